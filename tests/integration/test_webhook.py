@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from zerostate.stack.alerts.webhook import UnconfirmedError, UnreachableError, Webhook
+from zerostate.stack.alerts.webhook import DeliveryError, UnreachableError, Webhook
 
 
 def _post(response: bytes, *, user: str = "", text: str = "") -> bytes:
@@ -44,15 +44,15 @@ def test_post_sends_ascii_json_with_basic_auth_from_url():
 @pytest.mark.parametrize(
     ("response", "error"),
     [
-        (b"HTTP/1.1 400 No\r\n\r\n", UnconfirmedError),
-        (b"HTTP/1.1 302 There\r\nLocation: /other\r\n\r\n", UnconfirmedError),
+        (b"HTTP/1.1 400 No\r\n\r\n", DeliveryError),
+        (b"HTTP/1.1 302 There\r\nLocation: /other\r\n\r\n", DeliveryError),
         (b"HTTP/1.1 503 Busy\r\n\r\n", UnreachableError),
         (b"", UnreachableError),
         (b"nonsense\r\n\r\n", UnreachableError),
     ],
 )
 def test_non_2xx_response_raises_without_leaking_url_path(response, error):
-    with pytest.raises(UnconfirmedError) as caught:
+    with pytest.raises(DeliveryError) as caught:
         _post(response)
 
     assert type(caught.value) is error

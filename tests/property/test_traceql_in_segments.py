@@ -14,7 +14,7 @@ from zerostate.stack.otlp import Event, ValueMap, encode_protobuf
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.store.evaluation.structure import TraceTree
-from zerostate.stack.store.evaluation.values import meets
+from zerostate.stack.store.evaluation.values import span_matches
 from zerostate.stack.store.matching import collapse
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import condition
@@ -158,6 +158,8 @@ def test_sql_conditions_match_reference(engine, trace_spans, queries):
             select("span_id").from_(SPANS).order_by("span_id"),
         )
         expected = [
-            row.span.span_id for row in trace.spans if meets(expression, row, tree)
+            row.span.span_id
+            for row in trace.spans
+            if span_matches(expression, row, tree)
         ]
         assert [id_ for (id_,) in rows] == sorted(expected), query

@@ -101,7 +101,7 @@ class Stack:
     def states(self) -> dict[str, str]:
         return {
             alert.labels["part"]: str(alert.state)
-            for alerts in self.alerting.book.alerts.values()
+            for alerts in self.alerting.state_store.alerts.values()
             for alert in alerts.values()
         }
 

@@ -11,10 +11,16 @@ from typing import Final, final
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
-from zerostate.stack.alerts.evaluation import Alerts, Notice, judged, notices, resolved
+from zerostate.stack.alerts.evaluation import (
+    Alerts,
+    Notification,
+    resolved_notification,
+    state_changes,
+    update_alerts,
+)
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.sender import Post, Sender
-from zerostate.stack.alerts.state_store import Book
+from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.alerts.webhook import Webhook
@@ -50,7 +56,7 @@ class Alerting:
 
     Attributes:
         watched: The active rules.
-        book: The persistent alert state.
+        state_store: The persistent alert state.
         evaluations: The latest evaluation of each rule, by rule id.
     """
 
@@ -79,11 +85,11 @@ class Alerting:
             StoreCorruptError: The state file is corrupt.
         """
         self.watched: Final = watched
-        self.book: Final = Book(directory)
+        self.state_store: Final = AlertStateStore(directory)
         self._webhook = Webhook()
         self.evaluations: Final[dict[str, Evaluation]] = {}
         self.sender: Final = Sender(
-            self.book, page_url, self._write, post or self._webhook.post
+            self.state_store, page_url, self._write, post or self._webhook.post
         )
         self.sender.url = watched.rules.webhook
         self._reader = reader
@@ -125,13 +131,13 @@ class Alerting:
         """Return the number of firing alerts."""
         return sum(
             alert.state is State.FIRING
-            for alerts in list(self.book.alerts.values())
+            for alerts in list(self.state_store.alerts.values())
             for alert in alerts.values()
         )
 
     def close(self) -> None:
         """Close the state store."""
-        self.book.close()
+        self.state_store.close()
 
     async def _evaluate(self, group: Group, rule: Rule, now_ns: int) -> None:
         try:
@@ -144,10 +150,10 @@ class Alerting:
             self._record_failure(rule, now_ns, f"{type(error).__name__}: {error}")
             return
         self.evaluations[rule.id] = Evaluation(
-            now_ns, rule.expression.strongest(values)
+            now_ns, rule.expression.most_extreme(values)
         )
-        before = self.book.alerts.get(rule.id, {})
-        after = judged(
+        before = self.state_store.alerts.get(rule.id, {})
+        after = update_alerts(
             rule,
             before,
             values,
@@ -159,10 +165,10 @@ class Alerting:
         )
         is_pending = any(alert.state is State.PENDING for alert in after.values())
         if is_pending or _states(before) != _states(after):
-            await self._record(rule.id, after, tuple(notices(before, after)))
+            await self._record(rule.id, after, tuple(state_changes(before, after)))
         else:
             # Only values changed, and they need not be persisted.
-            self.book.alerts[rule.id] = after
+            self.state_store.alerts[rule.id] = after
 
     async def _measure(
         self, group: Group, rule: Rule, now_ns: int
@@ -196,10 +202,10 @@ class Alerting:
         """Resolve the alerts of deleted rules, so that receivers do not show them forever."""
         known = {rule.id for _, rule in self.watched.rules.rules()}
         now_ns = self._clock.wall_ns()
-        for rule_id in self.book.alerts.keys() - known:
+        for rule_id in self.state_store.alerts.keys() - known:
             notifications = [
-                resolved(alert, now_ns)
-                for alert in self.book.alerts[rule_id].values()
+                resolved_notification(alert, now_ns)
+                for alert in self.state_store.alerts[rule_id].values()
                 if alert.state is State.FIRING
             ]
             await self._record(rule_id, {}, notifications)
@@ -209,12 +215,12 @@ class Alerting:
         self,
         rule_id: str,
         after: Alerts,
-        notifications: tuple[Notice, ...] | list[Notice],
+        notifications: tuple[Notification, ...] | list[Notification],
     ) -> None:
-        for notice in notifications:
-            _log.warning("%s", _log_line(notice))
+        for notification in notifications:
+            _log.warning("%s", _log_line(notification))
         queued = notifications if self.watched.rules.webhook else ()
-        await self._write(lambda: self.book.record(rule_id, after, queued))
+        await self._write(lambda: self.state_store.record(rule_id, after, queued))
         self.sender.wake()
 
     async def _write(self, change: Callable[[], None]) -> None:
@@ -232,10 +238,12 @@ def _states(alerts: Alerts) -> dict[str, State]:
     return {key: alert.state for key, alert in alerts.items()}
 
 
-def _log_line(notice: Notice) -> str:
+def _log_line(notification: Notification) -> str:
     # JSON encoding prevents log injection through span data.
-    summary = notice.annotations.get("summary") or notice.annotations.get("description")
-    labels = json.dumps(dict(notice.labels))
-    return f"alert {notice.status}: {labels}" + (
+    summary = notification.annotations.get("summary") or notification.annotations.get(
+        "description"
+    )
+    labels = json.dumps(dict(notification.labels))
+    return f"alert {notification.status}: {labels}" + (
         f" {json.dumps(summary)}" if summary else ""
     )

@@ -14,11 +14,11 @@ from zerostate.errors import ConfigError, InvalidQueryError, QueryError
 from zerostate.stack.alerts.alerting import Alerting, Evaluation
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.expression import Expression
-from zerostate.stack.alerts.history import Episode, course, episodes
+from zerostate.stack.alerts.history import FiringPeriod, firing_periods, value_history
 from zerostate.stack.alerts.rules import Group, Rule, parse_rules
-from zerostate.stack.alerts.search_link import search_behind
+from zerostate.stack.alerts.search_link import search_query
 from zerostate.stack.alerts.states import Alert, State
-from zerostate.stack.alerts.webhook import time_text
+from zerostate.stack.alerts.webhook import format_time
 from zerostate.stack.api.params import first, parse_duration_ns
 from zerostate.stack.api.responses import answer, v3_errors
 from zerostate.stack.store import Reader
@@ -71,7 +71,7 @@ class AlertsApi:
                 "file": str(watched.path),
                 "problem": watched.problem or None,
                 "webhook": {
-                    "waiting": len(self._alerting.book.notices),
+                    "waiting": len(self._alerting.state_store.notifications),
                     "problem": sender.problem or None,
                 }
                 if watched.rules.webhook
@@ -80,7 +80,7 @@ class AlertsApi:
                     _rule_json(group, rule)
                     | _status_json(
                         rule.expression,
-                        self._alerting.book.alerts.get(rule.id, {}),
+                        self._alerting.state_store.alerts.get(rule.id, {}),
                         self._alerting.evaluations.get(rule.id),
                     )
                     for group, rule in watched.rules.rules()
@@ -121,7 +121,7 @@ class AlertsApi:
             if rule.id == params.get("rule"):
                 now_ns = self._clock.wall_ns()
                 start_ns, end_ns = self._backtest_range(group, now_ns, since_ns)
-                points = await course(rule, self._reader, start_ns, end_ns)
+                points = await value_history(rule, self._reader, start_ns, end_ns)
                 fired = await self._backtest(group, rule, now_ns, since_ns)
                 return answer({"points": points, **fired})
         raise InvalidQueryError("parameter 'rule' must be the id of an active rule")
@@ -136,10 +136,10 @@ class AlertsApi:
     ) -> dict[str, object]:
         start_ns, end_ns = self._backtest_range(group, now_ns, since_ns)
         try:
-            periods = await episodes(group, rule, self._reader, start_ns, end_ns)
+            periods = await firing_periods(group, rule, self._reader, start_ns, end_ns)
         except QueryError as error:
             return {"error": str(error), "fired": []}
-        return {"error": None, "fired": [_episode_json(period) for period in periods]}
+        return {"error": None, "fired": [_period_json(period) for period in periods]}
 
 
 def _rule_json(group: Group, rule: Rule) -> dict[str, object]:
@@ -151,7 +151,7 @@ def _rule_json(group: Group, rule: Rule) -> dict[str, object]:
         "expr": rule.expression.text,
         "comparison": threshold.operator,
         "threshold": threshold.value,
-        "traceql": search_behind(rule.expression),
+        "traceql": search_query(rule.expression),
         "rangeSeconds": rule.range_ns / NS_PER_S,
         "forSeconds": rule.hold_ns / NS_PER_S,
         "labels": {name: text.text for name, text in rule.labels},
@@ -177,12 +177,12 @@ def _status_json(
     )
     return {
         "state": state,
-        "since": time_text(min(since_ns)) if since_ns else None,
+        "since": format_time(min(since_ns)) if since_ns else None,
         "value": last.value if last else None,
-        "lastEvaluation": time_text(last.time_ns) if last else None,
+        "lastEvaluation": format_time(last.time_ns) if last else None,
         "lastError": (last.error if last else None) or None,
         "alerts": [
-            _alert_json(alert) | {"traceql": search_behind(expression, alert.labels)}
+            _alert_json(alert) | {"traceql": search_query(expression, alert.labels)}
             for alert in shown
         ],
     }
@@ -191,18 +191,18 @@ def _status_json(
 def _alert_json(alert: Alert) -> dict[str, object]:
     return {
         "state": alert.state,
-        "since": time_text(alert.since_ns),
+        "since": format_time(alert.since_ns),
         "value": alert.value,
         "labels": dict(alert.labels),
         "annotations": dict(alert.annotations),
     }
 
 
-def _episode_json(episode: Episode) -> dict[str, object]:
+def _period_json(period: FiringPeriod) -> dict[str, object]:
     return {
-        "startsAt": time_text(episode.alert.fired_ns),
-        "endsAt": time_text(episode.ended_ns) if episode.ended_ns else None,
-        "value": episode.alert.value,
-        "labels": dict(episode.alert.labels),
-        "annotations": dict(episode.alert.annotations),
+        "startsAt": format_time(period.alert.fired_ns),
+        "endsAt": format_time(period.ended_ns) if period.ended_ns else None,
+        "value": period.alert.value,
+        "labels": dict(period.alert.labels),
+        "annotations": dict(period.alert.annotations),
     }

@@ -5,9 +5,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-from zerostate.stack.alerts.expression import label_texts
+from zerostate.stack.alerts.expression import label_strings
 from zerostate.stack.alerts.rules import Rule
-from zerostate.stack.alerts.states import Alert, State, found, not_found
+from zerostate.stack.alerts.states import (
+    Alert,
+    State,
+    on_condition_false,
+    on_condition_true,
+)
 from zerostate.stack.store.records import Labels
 
 NAME_LABEL: Final = "alertname"
@@ -21,7 +26,7 @@ Alerts: TypeAlias = Mapping[str, Alert]
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class Notification:
     """A webhook notification that an alert has started firing or has resolved."""
 
     status: Literal["firing", "resolved"]
@@ -31,7 +36,7 @@ class Notice:
     ends_ns: int = 0
 
 
-def judged(
+def update_alerts(
     rule: Rule,
     before: Alerts,
     values: Mapping[Labels, float],
@@ -54,10 +59,10 @@ def judged(
     for series, value in values.items():
         if not rule.expression.holds(value):
             continue
-        series_labels = label_texts(series)
+        series_labels = label_strings(series)
         key = json.dumps(series_labels, sort_keys=True)
         rule_labels = {
-            name: text.filled(series_labels, value) for name, text in rule.labels
+            name: text.render(series_labels, value) for name, text in rule.labels
         }
         current = Alert(
             state=State.PENDING,
@@ -73,11 +78,11 @@ def judged(
                 if text
             },
             annotations={
-                name: text.filled(series_labels, value)
+                name: text.render(series_labels, value)
                 for name, text in rule.annotations
             },
         )
-        after[key] = found(
+        after[key] = on_condition_true(
             before.get(key), current, hold_ns=rule.hold_ns, interval_ns=interval_ns
         )
     ended = []
@@ -86,7 +91,7 @@ def judged(
             continue
         if alert.is_active and not may_resolve:
             after[key] = alert
-        elif retained := not_found(alert, now_ns):
+        elif retained := on_condition_false(alert, now_ns):
             ended.append((key, retained))
     ended.sort(key=lambda entry: -entry[1].since_ns)
     # Newly resolved alerts are exempt from the limit, because they need a notification.
@@ -98,22 +103,26 @@ def judged(
     return after | dict(visible)
 
 
-def notices(before: Alerts, after: Alerts) -> Iterator[Notice]:
+def state_changes(before: Alerts, after: Alerts) -> Iterator[Notification]:
     """Yield a notification for each alert that started firing or resolved."""
     for key, alert in after.items():
         previous = before.get(key)
         if alert.state is State.FIRING and (
             previous is None or previous.state != alert.state
         ):
-            yield Notice("firing", alert.labels, alert.annotations, alert.fired_ns)
+            yield Notification(
+                "firing", alert.labels, alert.annotations, alert.fired_ns
+            )
         if (
             alert.state is State.RESOLVED
             and previous
             and previous.state is State.FIRING
         ):
-            yield resolved(alert, alert.since_ns)
+            yield resolved_notification(alert, alert.since_ns)
 
 
-def resolved(alert: Alert, now_ns: int) -> Notice:
+def resolved_notification(alert: Alert, now_ns: int) -> Notification:
     """Return the notification for a resolved alert."""
-    return Notice("resolved", alert.labels, alert.annotations, alert.fired_ns, now_ns)
+    return Notification(
+        "resolved", alert.labels, alert.annotations, alert.fired_ns, now_ns
+    )

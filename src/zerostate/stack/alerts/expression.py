@@ -10,15 +10,19 @@ from zerostate.errors import (
     QuerySyntaxError,
 )
 from zerostate.stack.store import Reader, SeriesQuery
-from zerostate.stack.store.evaluation.metrics import Measured, Points, computed
+from zerostate.stack.store.evaluation.metrics import (
+    Points,
+    SeriesByLabels,
+    evaluate_metrics,
+)
 from zerostate.stack.store.evaluation.values import COMPARISONS
 from zerostate.stack.store.records import Labels
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
-    Combined,
     Compare,
     Literal,
     Metrics,
+    MetricsArithmetic,
     Narrowed,
     Series,
     Threshold,
@@ -88,7 +92,7 @@ class Expression:
             value, self.threshold.value
         )
 
-    def strongest(self, values: Mapping[Labels, float]) -> float | None:
+    def most_extreme(self, values: Mapping[Labels, float]) -> float | None:
         """Return the most extreme value in the direction of the threshold."""
         return (min if "<" in self.threshold.operator else max)(
             values.values(), default=None
@@ -96,7 +100,7 @@ class Expression:
 
     async def values(
         self, reader: Reader, query: SeriesQuery, known_from_ns: int
-    ) -> Measured:
+    ) -> SeriesByLabels:
         """Evaluate the left-hand side for each step of `query`.
 
         Counts without ``by`` are 0 for empty steps that start at or after
@@ -107,7 +111,7 @@ class Expression:
             QueryDeadlineError: The query timed out.
             InvalidQueryError: The result has more than `MAX_SERIES` series.
         """
-        leaf_results: dict[Series, Measured] = {}
+        leaf_results: dict[Series, SeriesByLabels] = {}
         for leaf in self._leaves():
             if leaf in leaf_results:
                 continue
@@ -118,7 +122,7 @@ class Expression:
                 )
             by_labels = {series.labels: series.values for series in page.series}
             leaf_results[leaf] = _with_zeros(leaf, by_labels, query, known_from_ns)
-        result = computed(self.measured, query, leaf_results.__getitem__)
+        result = evaluate_metrics(self.measured, query, leaf_results.__getitem__)
         if len(result) > MAX_SERIES:
             raise InvalidQueryError(
                 f"query returned {len(result)} series, the limit is {MAX_SERIES}; "
@@ -134,7 +138,7 @@ class Expression:
                     yield series
                 case Narrowed(metrics=inner):
                     stack.append(inner)
-                case Combined(left=left, right=right):
+                case MetricsArithmetic(left=left, right=right):
                     stack += [right, left]
                 case Literal():
                     pass
@@ -145,16 +149,18 @@ def label_name(field: str) -> str:
     return field.removeprefix(".")
 
 
-def label_texts(labels: Labels) -> dict[str, str]:
+def label_strings(labels: Labels) -> dict[str, str]:
     """Convert label values to strings, omitting missing and empty ones."""
     return {
-        label_name(name): number_text(value) if isinstance(value, float) else str(value)
+        label_name(name): format_number(value)
+        if isinstance(value, float)
+        else str(value)
         for name, value in labels
         if value not in (None, "")
     }
 
 
-def number_text(value: float) -> str:
+def format_number(value: float) -> str:
     """Format a number for display: integers in full, others to six significant digits."""
     return f"{value:.0f}" if value.is_integer() else f"{value:.6g}"
 
@@ -170,8 +176,8 @@ def _leaf_query(query: SeriesQuery, leaf: Series) -> SeriesQuery:
 
 
 def _with_zeros(
-    leaf: Series, series: Measured, query: SeriesQuery, known_from_ns: int
-) -> Measured:
+    leaf: Series, series: SeriesByLabels, query: SeriesQuery, known_from_ns: int
+) -> SeriesByLabels:
     measure = leaf.measure
     if isinstance(measure, Compare) or measure.by or measure.function not in _COUNTING:
         return series

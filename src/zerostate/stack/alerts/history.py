@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from zerostate.stack.alerts.evaluation import Alerts, judged
+from zerostate.stack.alerts.evaluation import Alerts, update_alerts
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.store import Reader, SeriesQuery
 from zerostate.stack.store.records import Labels
 
-MAX_EPISODES: Final = 1_000
+MAX_FIRING_PERIODS: Final = 1_000
 """Maximum number of firing periods returned per rule. The most recent are kept."""
 
 _MAX_PASSES: Final = 12
@@ -21,7 +21,7 @@ _MAX_STEPS: Final = 300
 
 
 @dataclass(frozen=True, slots=True)
-class Episode:
+class FiringPeriod:
     """A period during which an alert was firing.
 
     Attributes:
@@ -33,9 +33,9 @@ class Episode:
     ended_ns: int | None = None
 
 
-async def episodes(
+async def firing_periods(
     group: Group, rule: Rule, reader: Reader, start_ns: int, end_ns: int
-) -> tuple[Episode, ...]:
+) -> tuple[FiringPeriod, ...]:
     """Return the periods in which `rule` would have fired, in chronological order.
 
     The evaluation interval is widened if there would be more than `_MAX_PASSES` evaluations
@@ -48,8 +48,8 @@ async def episodes(
     passes = max(1, min(_MAX_PASSES, rule.range_ns // group.interval_ns))
     interval_ns = rule.range_ns // passes
     before: Alerts = {}
-    firing: dict[str, Episode] = {}
-    ended: list[Episode] = []
+    firing: dict[str, FiringPeriod] = {}
+    ended: list[FiringPeriod] = []
     chunk_ns = _MAX_STEPS * rule.range_ns
     # Live evaluation starts before a full range of spans exists, so start early.
     for from_ns in range(start_ns - rule.range_ns, end_ns, chunk_ns):
@@ -60,19 +60,21 @@ async def episodes(
             for number in range(passes)
         ]
         for now_ns, values in _chronological(results):
-            after = judged(rule, before, values, now_ns=now_ns, interval_ns=interval_ns)
+            after = update_alerts(
+                rule, before, values, now_ns=now_ns, interval_ns=interval_ns
+            )
             for key, alert in after.items():
                 if alert.state is State.FIRING and key not in firing:
-                    firing[key] = Episode(alert)
+                    firing[key] = FiringPeriod(alert)
                 if alert.state is State.RESOLVED and key in firing:
-                    ended.append(Episode(firing.pop(key).alert, alert.since_ns))
+                    ended.append(FiringPeriod(firing.pop(key).alert, alert.since_ns))
             before = after
     periods = [*ended, *firing.values()]
     periods.sort(key=lambda period: period.alert.fired_ns)
-    return tuple(periods[-MAX_EPISODES:])
+    return tuple(periods[-MAX_FIRING_PERIODS:])
 
 
-async def course(
+async def value_history(
     rule: Rule, reader: Reader, start_ns: int, end_ns: int
 ) -> list[tuple[int, float | None]]:
     """Return the rule's most extreme value over time, as (time_ns, value) pairs.
@@ -85,7 +87,7 @@ async def course(
     for from_ns in range(start_ns, end_ns, _MAX_STEPS * rule.range_ns):
         evaluations = await _values(rule, reader, from_ns, end_ns, start_ns)
         points += [
-            (time_ns, rule.expression.strongest(values))
+            (time_ns, rule.expression.most_extreme(values))
             for time_ns, values in evaluations
         ]
     return points

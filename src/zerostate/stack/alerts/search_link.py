@@ -13,7 +13,7 @@ _PLAIN_NAME: Final = re.compile(r"[\w.:/@-]+")
 """An attribute name that needs no quotes in TraceQL."""
 
 
-def search_behind(
+def search_query(
     expression: Expression, labels: Mapping[str, str] | None = None
 ) -> str:
     """Return a TraceQL search for the spans that `expression` measures.

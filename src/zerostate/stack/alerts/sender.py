@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, TypeAlias, final
 
-from zerostate.stack.alerts.state_store import Book
+from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.webhook import (
-    UnconfirmedError,
+    DeliveryError,
     UnreachableError,
-    message,
+    build_payload,
 )
 
 INITIAL_BACKOFF_S: Final = 1.0
@@ -36,15 +36,15 @@ class Sender:
 
     def __init__(
         self,
-        book: Book,
+        state_store: AlertStateStore,
         page_url: str,
         write: Callable[[Callable[[], None]], Awaitable[None]],
         post: Post,
     ) -> None:
-        """Send the queue of `book` with `post`, routing all its updates through `write`."""
+        """Send the queue of `state_store` with `post`, routing all its updates through `write`."""
         self.url: str | None = None
         self.problem = ""
-        self._book = book
+        self._state_store = state_store
         self._page_url = page_url
         self._write = write
         self._post = post
@@ -78,14 +78,14 @@ class Sender:
             return
         problem = ""
         failed: set[str] = set()
-        for number, notice in list(self._book.notices.items()):
-            alert = json.dumps(dict(notice.labels), sort_keys=True)
+        for number, notification in list(self._state_store.notifications.items()):
+            alert = json.dumps(dict(notification.labels), sort_keys=True)
             if alert in failed:
                 # Preserve the order per alert: "resolved" must not overtake "firing".
                 continue
             try:
-                await self._post(self.url, message(notice, self._page_url))
-            except UnconfirmedError as error:
+                await self._post(self.url, build_payload(notification, self._page_url))
+            except DeliveryError as error:
                 if str(error) != self.problem:
                     _log.warning("alerts: %s; retrying", error)
                 self.problem = problem = str(error)
@@ -93,5 +93,5 @@ class Sender:
                 if isinstance(error, UnreachableError):
                     return
             else:
-                await self._write(partial(self._book.confirm, number))
+                await self._write(partial(self._state_store.acknowledge, number))
         self.problem = problem

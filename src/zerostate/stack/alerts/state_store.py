@@ -16,12 +16,12 @@ from typing import Final, final
 
 from zerostate._base.files import touch_private
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.alerts.evaluation import Alerts, Notice
+from zerostate.stack.alerts.evaluation import Alerts, Notification
 from zerostate.stack.alerts.states import Alert, State
 
 STATE_FILE_NAME: Final = "alerts.db"
 
-MAX_NOTICES: Final = 10_000
+MAX_QUEUED_NOTIFICATIONS: Final = 10_000
 """Maximum number of queued notifications. The oldest are dropped first."""
 
 FORMAT: Final = 1
@@ -38,7 +38,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
-class Book:
+class AlertStateStore:
     """The alerts and queued notifications of a stack. Not thread-safe.
 
     If a disk write fails, the in-memory state is still updated, and the write is
@@ -46,7 +46,7 @@ class Book:
 
     Attributes:
         alerts: The alerts by rule id.
-        notices: Unacknowledged notifications by sequence number, oldest first.
+        notifications: Unacknowledged notifications by sequence number, oldest first.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -68,8 +68,8 @@ class Book:
         try:
             self._prepare()
             self.alerts: Final = self._read_alerts()
-            self.notices: Final = {
-                number: Notice(**json.loads(body))
+            self.notifications: Final = {
+                number: Notification(**json.loads(body))
                 for number, body in self._db.execute(
                     "select number, body from notice order by number"
                 )
@@ -82,9 +82,9 @@ class Book:
             raise StoreCorruptError(
                 f"{self._path} is corrupt ({error}); delete it to reset the alert state"
             ) from error
-        self._last_number = max(self.notices, default=0)
+        self._last_number = max(self.notifications, default=0)
         self._dirty_rules: set[str] = set()
-        self._dirty_notices: dict[int, Notice | None] = {}
+        self._dirty_notifications: dict[int, Notification | None] = {}
 
     def _prepare(self) -> None:
         self._db.execute("pragma locking_mode=exclusive")
@@ -107,8 +107,10 @@ class Book:
             alerts.setdefault(rule, {})[series] = alert
         return dict(alerts)
 
-    def record(self, rule: str, alerts: Alerts, notices: Iterable[Notice]) -> None:
-        """Replace the alerts of `rule` and enqueue `notices`.
+    def record(
+        self, rule: str, alerts: Alerts, notifications: Iterable[Notification]
+    ) -> None:
+        """Replace the alerts of `rule` and enqueue `notifications`.
 
         Raises:
             StoreUnavailableError: The disk write failed.
@@ -118,39 +120,41 @@ class Book:
         else:
             self.alerts.pop(rule, None)
         self._dirty_rules.add(rule)
-        new = dict(enumerate(notices, self._last_number + 1))
+        new = dict(enumerate(notifications, self._last_number + 1))
         self._last_number += len(new)
-        self._dirty_notices |= new
-        surplus = list(self.notices)[: max(0, len(self.notices) - MAX_NOTICES)]
+        self._dirty_notifications |= new
+        surplus = list(self.notifications)[
+            : max(0, len(self.notifications) - MAX_QUEUED_NOTIFICATIONS)
+        ]
         if surplus:
             _log.error(
                 "alerts: notification queue is full (%d); dropping the oldest",
-                MAX_NOTICES,
+                MAX_QUEUED_NOTIFICATIONS,
             )
         for number in surplus:
-            del self.notices[number]
-            self._dirty_notices[number] = None
+            del self.notifications[number]
+            self._dirty_notifications[number] = None
         try:
             self._write()
         finally:
             # The sender must not see them before the write has been attempted.
-            self.notices.update(new)
+            self.notifications.update(new)
 
-    def confirm(self, number: int) -> None:
+    def acknowledge(self, number: int) -> None:
         """Remove an acknowledged notification from the queue.
 
         Raises:
             StoreUnavailableError: The disk write failed, so a restart may resend it.
         """
-        if number not in self.notices:
+        if number not in self.notifications:
             return
-        self._dirty_notices[number] = None
+        self._dirty_notifications[number] = None
         try:
             self._write()
         finally:
             # Remove it last: the API reports it as queued while a restart would resend
             # it.
-            del self.notices[number]
+            del self.notifications[number]
 
     def close(self) -> None:
         self._db.close()
@@ -166,17 +170,17 @@ class Book:
                         for series, alert in self.alerts.get(rule, {}).items()
                     ],
                 )
-            for number, notice in self._dirty_notices.items():
+            for number, notification in self._dirty_notifications.items():
                 self._db.execute("delete from notice where number=?", (number,))
-                if notice:
+                if notification:
                     self._db.execute(
                         "insert into notice values(?,?)",
-                        (number, json.dumps(asdict(notice))),
+                        (number, json.dumps(asdict(notification))),
                     )
 
         self._transact(write)
         self._dirty_rules.clear()
-        self._dirty_notices.clear()
+        self._dirty_notifications.clear()
 
     def _transact(self, work: Callable[[], None]) -> None:
         try:

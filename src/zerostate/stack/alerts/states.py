@@ -62,7 +62,9 @@ class Alert:
         return self.state in (State.PENDING, State.FIRING)
 
 
-def found(before: Alert | None, now: Alert, *, hold_ns: int, interval_ns: int) -> Alert:
+def on_condition_true(
+    before: Alert | None, now: Alert, *, hold_ns: int, interval_ns: int
+) -> Alert:
     """Return the alert after an evaluation in which its condition was true.
 
     Args:
@@ -84,7 +86,7 @@ def found(before: Alert | None, now: Alert, *, hold_ns: int, interval_ns: int) -
     return replace(now, state=State.FIRING, since_ns=now.seen_ns, fired_ns=now.seen_ns)
 
 
-def not_found(before: Alert, now_ns: int) -> Alert | None:
+def on_condition_false(before: Alert, now_ns: int) -> Alert | None:
     """Return the alert after an evaluation with a false condition, or None to drop it."""
     if before.state is State.FIRING:
         return replace(before, state=State.RESOLVED, since_ns=now_ns)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from zerostate.stack.alerts.expression import label_name, number_text
+from zerostate.stack.alerts.expression import format_number, label_name
 
 _PLACEHOLDER: Final = re.compile(r"\{\{-?\s*(.*?)\s*-?\}\}", re.DOTALL)
 _VALUE: Final = re.compile(r"\$value(?:\s*\|\s*(\w+))?")
@@ -30,7 +30,7 @@ def _duration(value: float) -> str:
 
 
 _FORMATS: Final[dict[str | None, Callable[[float], str]]] = {
-    None: number_text,
+    None: format_number,
     "humanizePercentage": _percentage,
     "humanizeDuration": _duration,
 }
@@ -61,7 +61,7 @@ class Template:
                 return f"unknown label “{label[1] or label[2]}”; available: {names}"
         return ""
 
-    def filled(self, labels: Mapping[str, str], value: float) -> str:
+    def render(self, labels: Mapping[str, str], value: float) -> str:
         """Render the template for one alert."""
 
         def substitute(placeholder: re.Match[str]) -> str:

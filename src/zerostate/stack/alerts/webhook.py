@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, final
 from urllib.parse import urlsplit
 
-from zerostate.stack.alerts.evaluation import Notice
+from zerostate.stack.alerts.evaluation import Notification
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
@@ -27,15 +27,15 @@ _FNV_PRIME: Final = 0x100000001B3
 """Parameters of the 64-bit FNV-1a hash."""
 
 
-class UnconfirmedError(Exception):
+class DeliveryError(Exception):
     """The webhook did not acknowledge a notification."""
 
 
-class UnreachableError(UnconfirmedError):
+class UnreachableError(DeliveryError):
     """The webhook is down or overloaded, so other notifications would also fail."""
 
 
-def message(notice: Notice, page_url: str) -> dict[str, object]:
+def build_payload(notice: Notification, page_url: str) -> dict[str, object]:
     """Build the payload in version 4 of Alertmanager's webhook format."""
     labels = dict(sorted(notice.labels.items()))
     group = ", ".join(f"{name}={json.dumps(text)}" for name, text in labels.items())
@@ -55,8 +55,8 @@ def message(notice: Notice, page_url: str) -> dict[str, object]:
                 "status": notice.status,
                 "labels": labels,
                 "annotations": annotations,
-                "startsAt": time_text(notice.starts_ns),
-                "endsAt": time_text(notice.ends_ns) if notice.ends_ns else _ZERO_TIME,
+                "startsAt": format_time(notice.starts_ns),
+                "endsAt": format_time(notice.ends_ns) if notice.ends_ns else _ZERO_TIME,
                 "generatorURL": page_url,
                 "fingerprint": fingerprint(labels),
             }
@@ -64,7 +64,7 @@ def message(notice: Notice, page_url: str) -> dict[str, object]:
     }
 
 
-def time_text(time_ns: int) -> str:
+def format_time(time_ns: int) -> str:
     """Format a timestamp as RFC 3339, in UTC with second precision."""
     moment = datetime.fromtimestamp(time_ns // NS_PER_S, UTC)
     return moment.isoformat().replace("+00:00", "Z")
@@ -121,7 +121,7 @@ class Webhook:
         if status >= _SERVER_ERROR or status == _TOO_MANY_REQUESTS:
             raise UnreachableError(f"{origin} returned HTTP {status}")
         if not response.is_success:
-            raise UnconfirmedError(f"{origin} returned HTTP {status}")
+            raise DeliveryError(f"{origin} returned HTTP {status}")
 
     async def aclose(self) -> None:
         if self._client is not None:

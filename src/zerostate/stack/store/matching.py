@@ -5,9 +5,9 @@ from functools import reduce
 from typing import Final
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.store.dedup import each_once
+from zerostate.stack.store.dedup import deduplicate
 from zerostate.stack.store.evaluation import TraceTree, selected
-from zerostate.stack.store.evaluation.values import meets
+from zerostate.stack.store.evaluation.values import span_matches
 from zerostate.stack.store.records import StoredSpan, Trace, TraceQuery
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -96,7 +96,7 @@ def matching_spans(query: TraceQuery, trace: Trace) -> Iterator[StoredSpan]:
     condition, tree = span_condition(query), TraceTree(trace)
     for row in trace.spans if query.traceql is None else selected(query.traceql, trace):
         in_range = query.start_min_ns <= row.span.start_ns <= query.start_max_ns
-        if in_range and meets(condition, row, tree):
+        if in_range and span_matches(condition, row, tree):
             yield row
 
 
@@ -118,6 +118,6 @@ def collapse(rows: Iterable[StoredSpan]) -> list[StoredSpan]:
     If a client and a server span share both, the client comes first.
     """
     return sorted(
-        each_once(rows),
+        deduplicate(rows),
         key=lambda row: (row.span.start_ns, row.span.span_id, -row.span.kind),
     )

@@ -18,8 +18,8 @@ from zerostate.stack.store.evaluation import (
     sorted_series,
     values,
 )
-from zerostate.stack.store.evaluation.links import TraceLinks, followed
-from zerostate.stack.store.evaluation.values import label
+from zerostate.stack.store.evaluation.links import TraceLinks, resolve_links
+from zerostate.stack.store.evaluation.values import first_label
 from zerostate.stack.store.index import GenerationIndex
 from zerostate.stack.store.matching import (
     collapse,
@@ -113,7 +113,7 @@ class MemoryReader:
             return ()
         tree = TraceTree(trace)
         return tuple(
-            outline_of(row, None if of is None else label(values(of, row, tree)))
+            outline_of(row, None if of is None else first_label(values(of, row, tree)))
             for row in trace.spans
         )
 
@@ -246,7 +246,7 @@ class MemoryReader:
     def _with_links(self, query: TraceQuery) -> TraceQuery:
         if query.traceql is None:
             return query
-        traceql = followed(query.traceql, TraceLinks(self._traces()))
+        traceql = resolve_links(query.traceql, TraceLinks(self._traces()))
         return replace(query, traceql=traceql)
 
     def _traces(self) -> Iterator[Trace]:

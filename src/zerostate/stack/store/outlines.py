@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.dedup import places_once
+from zerostate.stack.store.dedup import unique_indices
 from zerostate.stack.store.records import Label, StoredSpan
-from zerostate.stack.store.shared_ids import SpanIds, separated_ids
+from zerostate.stack.store.shared_ids import SpanIds, reassigned_ids
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 
 
@@ -121,7 +121,7 @@ def separate_outlines(spans: Sequence[SpanOutline]) -> list[SpanOutline]:
     """
     if _have_unique_ids(spans):
         return list(spans)
-    changed: Mapping[int, SpanIds] = separated_ids(
+    changed: Mapping[int, SpanIds] = reassigned_ids(
         [(span.span_id, span.parent_id, span.kind, span.start_ns) for span in spans]
     )
     if not changed:
@@ -139,7 +139,7 @@ def _deduplicate(spans: Iterable[SpanOutline]) -> list[SpanOutline]:
     if _have_unique_ids(outlines):
         return outlines
     keys = [(span.span_id, span.kind, span.start_ns) for span in outlines]
-    return [outlines[index] for index in places_once(keys)]
+    return [outlines[index] for index in unique_indices(keys)]
 
 
 def _have_unique_ids(spans: Sequence[SpanOutline]) -> bool:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final, TypeAlias
 
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.dedup import each_once
+from zerostate.stack.store.dedup import deduplicate
 from zerostate.stack.store.records import StoredSpan
 
 _TIME_BYTES: Final = 8
@@ -30,7 +30,7 @@ def separate_shared_ids(spans: Iterable[StoredSpan]) -> tuple[StoredSpan, ...]:
     trace arrives, and an exported trace can be re-imported without creating duplicates.
     """
     rows = tuple(spans)
-    changed = separated_ids(
+    changed = reassigned_ids(
         [
             (span.span_id, span.parent_span_id, span.kind, span.start_ns)
             for span in (stored.span for stored in rows)
@@ -39,7 +39,7 @@ def separate_shared_ids(spans: Iterable[StoredSpan]) -> tuple[StoredSpan, ...]:
     if not changed:
         return rows
     return tuple(
-        each_once(
+        deduplicate(
             replace(
                 row,
                 span=replace(row.span, span_id=ids[0], parent_span_id=ids[1]),
@@ -51,7 +51,7 @@ def separate_shared_ids(spans: Iterable[StoredSpan]) -> tuple[StoredSpan, ...]:
     )
 
 
-def separated_ids(
+def reassigned_ids(
     spans: Sequence[tuple[bytes, bytes, int, int]],
 ) -> dict[int, SpanIds]:
     """Return the new ids of the spans that need them, keyed by index.

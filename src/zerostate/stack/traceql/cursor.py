@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Final, TypeVar, final
 
 from zerostate.errors import QuerySyntaxError
-from zerostate.stack.traceql.tokens import Token, at, tokens
+from zerostate.stack.traceql.tokens import Token, syntax_error_at, tokens
 
 MAX_DEPTH: Final = 64
 """Maximum nesting depth of parentheses, braces and unary operators."""
@@ -102,7 +102,7 @@ class Cursor:
 
     def error(self, token: Token, problem: str) -> QuerySyntaxError:
         """Return a syntax error located at `token`."""
-        return at(self._query, token.start, problem)
+        return syntax_error_at(self._query, token.start, problem)
 
     @contextmanager
     def nested(self) -> Iterator[None]:

@@ -19,29 +19,29 @@ from zerostate.stack.traceql.syntax import (
     Attribute,
     Both,
     Coalesce,
-    Combined,
     Compare,
     Either,
     Expression,
     Field,
     Filter,
     GroupBy,
-    Having,
-    Keep,
     Linked,
     Literal,
     Measure,
     Metrics,
+    MetricsArithmetic,
     Narrowed,
     Pipeline,
     Query,
-    Related,
     Relation,
     Scalar,
+    ScalarFilter,
     Select,
     Series,
     Spans,
     Stage,
+    Structural,
+    StructuralMode,
     Threshold,
     Top,
     Type,
@@ -61,7 +61,7 @@ _AGGREGATING: Final = (
 _COMPARISONS: Final = ("=", "!=", "<", "<=", ">", ">=")
 _NUMERIC_TYPES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
 
-_Node: TypeAlias = Spans | Scalar | Metrics | Having
+_Node: TypeAlias = Spans | Scalar | Metrics | ScalarFilter
 
 
 def parse(query: str) -> Query:
@@ -76,9 +76,9 @@ def parse(query: str) -> Query:
         return Query(Filter(None))
     start = cursor.token
     root = _pipeline(cursor)
-    if isinstance(root, Having):
+    if isinstance(root, ScalarFilter):
         root = Pipeline(Filter(None), (root,))
-    if not isinstance(root, Spans | Series | Narrowed | Combined):
+    if not isinstance(root, Spans | Series | Narrowed | MetricsArithmetic):
         raise cursor.error(
             start, "a scalar is not a valid query; add a comparison such as > 1"
         )
@@ -93,7 +93,7 @@ def _pipeline(cursor: Cursor) -> _Node:
     stages: list[Stage | Spans] = []
     while cursor.token.text == "|":
         bar = cursor.take()
-        if isinstance(first, Having):
+        if isinstance(first, ScalarFilter):
             stages, first = [first], Filter(None)
         if isinstance(first, Metrics):
             first = _thresholds(cursor, Narrowed(first, _top_k(cursor)))
@@ -195,19 +195,19 @@ def _spans(cursor: Cursor, operator: Token, left: Spans, right: Spans) -> Spans:
         return Linked(sign == "->>", left, right)
     if sign not in STRUCTURAL | {"<", ">", "!~"}:
         raise cursor.error(operator, f"{operator} is not a spanset operator")
-    keep = Keep(sign[0]) if sign[0] in "!&" else Keep.RIGHT
-    return Related(Relation(sign.lstrip("!&")), keep, left, right)
+    keep = StructuralMode(sign[0]) if sign[0] in "!&" else StructuralMode.RIGHT
+    return Structural(Relation(sign.lstrip("!&")), keep, left, right)
 
 
 def _scalar(
     cursor: Cursor, operator: Token, left: Scalar, right: Scalar
-) -> Having | Arithmetic:
+) -> ScalarFilter | Arithmetic:
     sign = operator.text
     if sign in _COMPARISONS:
         if not are_comparable(left.type, right.type):
             problem = f"{operator} cannot be applied to {left.type} and {right.type}"
             raise cursor.error(operator, problem)
-        return Having(sign, left, right)
+        return ScalarFilter(sign, left, right)
     if sign in ("+", "-", "*", "/", "%", "^"):
         result = arithmetic_type(sign, left.type, right.type)
         return Arithmetic(sign, left, right, result)
@@ -218,10 +218,10 @@ def _scalar(
 
 def _metrics(
     cursor: Cursor, operator: Token, left: Metrics, right: Metrics
-) -> Narrowed | Combined:
+) -> Narrowed | MetricsArithmetic:
     sign = operator.text
     if sign in ("+", "-", "*", "/"):
-        return Combined(sign, left, right)
+        return MetricsArithmetic(sign, left, right)
     match right:
         case Literal(value=int() | float() as value, type=kind) if sign in _COMPARISONS:
             # Series express durations in seconds.
@@ -255,7 +255,7 @@ def _stage(cursor: Cursor) -> Stage | Spans | Measure | Compare:
             name, f"{name} must follow a metrics function such as rate()"
         )
     stage = _binary_expression(cursor)
-    if isinstance(stage, Having | Spans):
+    if isinstance(stage, ScalarFilter | Spans):
         return stage
     raise cursor.error(
         name, "expected a pipeline stage; a scalar needs a comparison such as > 1"

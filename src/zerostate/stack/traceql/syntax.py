@@ -149,7 +149,7 @@ class Binary:
 
 
 @dataclass(frozen=True, slots=True)
-class Among:
+class InSet:
     """A set membership test. It has no syntax and is produced by link resolution."""
 
     field: Field
@@ -172,7 +172,7 @@ class Mention:
 
 
 Expression: TypeAlias = (
-    Literal | Attribute | Field | Unary | Binary | Among | Mention | TagCondition
+    Literal | Attribute | Field | Unary | Binary | InSet | Mention | TagCondition
 )
 """A field expression, evaluated for each span."""
 
@@ -240,7 +240,7 @@ _REVERSE = {
 }
 
 
-class Keep(StrEnum):
+class StructuralMode(StrEnum):
     """Which spans a structural operator returns."""
 
     RIGHT = ""
@@ -254,11 +254,11 @@ class Keep(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Related:
+class Structural:
     """A structural operation, such as ``{ … } >> { … }``."""
 
     relation: Relation
-    keep: Keep
+    keep: StructuralMode
     left: "Spans"
     right: "Spans"
 
@@ -318,7 +318,7 @@ Scalar: TypeAlias = Literal | Aggregate | Arithmetic
 
 
 @dataclass(frozen=True, slots=True)
-class Having:
+class ScalarFilter:
     """A scalar filter, such as ``count() > 2``, which drops non-matching spansets."""
 
     operator: str
@@ -345,7 +345,7 @@ class Select:
     fields: tuple[Attribute | Field, ...]
 
 
-Stage: TypeAlias = Having | GroupBy | Coalesce | Select
+Stage: TypeAlias = ScalarFilter | GroupBy | Coalesce | Select
 
 
 @dataclass(frozen=True, slots=True)
@@ -359,7 +359,7 @@ class Pipeline:
     then: "tuple[Stage | Spans, ...]"
 
 
-Spans: TypeAlias = Filter | Related | Both | Either | Linked | Pipeline
+Spans: TypeAlias = Filter | Structural | Both | Either | Linked | Pipeline
 """A spanset expression."""
 
 
@@ -418,7 +418,7 @@ class Narrowed:
 
 
 @dataclass(frozen=True, slots=True)
-class Combined:
+class MetricsArithmetic:
     """Pointwise arithmetic on two metrics expressions."""
 
     operator: str
@@ -426,7 +426,7 @@ class Combined:
     right: "Metrics"
 
 
-Metrics: TypeAlias = Series | Narrowed | Combined | Literal
+Metrics: TypeAlias = Series | Narrowed | MetricsArithmetic | Literal
 """A metrics expression. A literal is a constant series."""
 
 

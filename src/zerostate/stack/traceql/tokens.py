@@ -76,7 +76,9 @@ def tokens(query: str) -> Iterator[Token]:
         if match.lastgroup == "blank":
             continue
         if kind == "wrong":
-            raise at(query, match.start(), _invalid_token_message(match.group()))
+            raise syntax_error_at(
+                query, match.start(), _invalid_token_message(match.group())
+            )
         yield Token(kind, match.group(), match.start())
     yield Token("end", "", len(query))
 
@@ -91,7 +93,7 @@ def surrogate_error(text: str) -> str | None:
     return None
 
 
-def at(query: str, start: int, problem: str) -> QuerySyntaxError:
+def syntax_error_at(query: str, start: int, problem: str) -> QuerySyntaxError:
     """Return a syntax error for the character offset `start`, with line and column."""
     before = query[:start]
     line, column = before.count("\n") + 1, start - (before.rfind("\n") + 1) + 1

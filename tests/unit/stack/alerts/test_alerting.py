@@ -213,7 +213,7 @@ def test_retries_back_off_exponentially_while_webhook_is_down(stack):
     async def run_for_minutes():
         nonlocal started_s
         started_s = asyncio.get_running_loop().time()
-        sender = Sender(stack.alerting.book, "", stack.loop.run, fail)
+        sender = Sender(stack.alerting.state_store, "", stack.loop.run, fail)
         sender.url = f"http://{NOBODY}"
         sender.wake()
         with pytest.raises(TimeoutError):

@@ -5,10 +5,10 @@ from contextlib import closing
 
 import pytest
 
-from zerostate.stack.alerts.evaluation import Notice
-from zerostate.stack.alerts.state_store import Book
+from zerostate.stack.alerts.evaluation import Notification
+from zerostate.stack.alerts.state_store import AlertStateStore
 
-NOTICE = Notice("firing", {"alertname": "Failures"}, {}, starts_ns=1)
+NOTIFICATION = Notification("firing", {"alertname": "Failures"}, {}, starts_ns=1)
 
 
 @pytest.fixture
@@ -22,30 +22,30 @@ def traced_store(tmp_path, monkeypatch):
         return connections[-1]
 
     monkeypatch.setattr(sqlite3, "connect", recording_connect)
-    with closing(Book(tmp_path)) as book:
+    with closing(AlertStateStore(tmp_path)) as state_store:
         queue_lengths = []
 
         def on_statement(statement):
             if statement == "commit":
-                queue_lengths.append(len(book.notices))
+                queue_lengths.append(len(state_store.notifications))
 
         connections[0].set_trace_callback(on_statement)
-        yield book, queue_lengths
+        yield state_store, queue_lengths
 
 
 def test_notification_is_queued_only_after_commit(traced_store):
-    book, queue_lengths = traced_store
+    state_store, queue_lengths = traced_store
 
-    book.record("rule", {}, [NOTICE])
+    state_store.record("rule", {}, [NOTIFICATION])
 
-    assert (queue_lengths, len(book.notices)) == ([0], 1)
+    assert (queue_lengths, len(state_store.notifications)) == ([0], 1)
 
 
 def test_notification_is_dequeued_only_after_commit(traced_store):
-    book, queue_lengths = traced_store
-    book.record("rule", {}, [NOTICE])
+    state_store, queue_lengths = traced_store
+    state_store.record("rule", {}, [NOTIFICATION])
     queue_lengths.clear()
 
-    book.confirm(*book.notices)
+    state_store.acknowledge(*state_store.notifications)
 
-    assert (queue_lengths, len(book.notices)) == ([1], 0)
+    assert (queue_lengths, len(state_store.notifications)) == ([1], 0)

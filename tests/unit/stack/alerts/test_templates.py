@@ -22,11 +22,11 @@ def test_value_and_labels_are_substituted(text, expected):
     template = Template(text)
 
     assert template.problem(frozenset(_LABELS)) == ""
-    assert template.filled(_LABELS, 0.123456789) == expected
+    assert template.render(_LABELS, 0.123456789) == expected
 
 
 def test_label_values_are_not_expanded():
-    assert Template("{{ $labels.code }}").filled(_LABELS, 5) == "{{ $value }}"
+    assert Template("{{ $labels.code }}").render(_LABELS, 5) == "{{ $value }}"
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_label_values_are_not_expanded():
     [(5.0, "5"), (1234567.0, "1234567"), (0.5, "0.5"), (-2.0, "-2")],
 )
 def test_integers_are_rendered_in_full(value, text):
-    assert Template("{{ $value }}").filled({}, value) == text
+    assert Template("{{ $value }}").render({}, value) == text
 
 
 @pytest.mark.parametrize(
@@ -42,4 +42,4 @@ def test_integers_are_rendered_in_full(value, text):
     [(2.5, "2.5s"), (90.0, "1m 30s"), (3725.0, "1h 2m 5s"), (-0.25, "-250ms")],
 )
 def test_humanize_duration(value, text):
-    assert Template("{{ $value | humanizeDuration }}").filled({}, value) == text
+    assert Template("{{ $value | humanizeDuration }}").render({}, value) == text

@@ -15,24 +15,24 @@ from zerostate.stack.traceql.syntax import (
     Binary,
     Both,
     Coalesce,
-    Combined,
     Compare,
     Either,
     Field,
     Filter,
     GroupBy,
-    Having,
     Intrinsic,
-    Keep,
     Literal,
     Measure,
+    MetricsArithmetic,
     Narrowed,
     Pipeline,
-    Related,
     Relation,
+    ScalarFilter,
     Scope,
     Select,
     Series,
+    Structural,
+    StructuralMode,
     Threshold,
     Top,
     Type,
@@ -126,12 +126,12 @@ def test_and_and_or_have_equal_precedence():
     )
 
 
-@pytest.mark.parametrize("keep", Keep)
+@pytest.mark.parametrize("keep", StructuralMode)
 @pytest.mark.parametrize("relation", Relation)
 def test_structural_operators(keep, relation):
     parsed = parse(f"{{ }} {keep}{relation} {{ span.a }}").root
 
-    assert parsed == Related(relation, keep, ALL, Filter(is_true(A)))
+    assert parsed == Structural(relation, keep, ALL, Filter(is_true(A)))
 
 
 def test_logical_spanset_operators():
@@ -148,7 +148,7 @@ def test_pipeline_stages():
         Filter(is_true(A)),
         (
             GroupBy(B),
-            Having(">", count, number(1)),
+            ScalarFilter(">", count, number(1)),
             Select((DURATION, C)),
             Coalesce(),
         ),
@@ -157,7 +157,7 @@ def test_pipeline_stages():
 
 def test_scalar_filter_without_spanset():
     average = Aggregate("avg", DURATION, Type.DURATION)
-    long = Having(">", average, Literal(20_000_000, Type.DURATION))
+    long = ScalarFilter(">", average, Literal(20_000_000, Type.DURATION))
 
     assert parse("avg(duration) > 20ms").root == Pipeline(ALL, (long,))
 
@@ -165,7 +165,7 @@ def test_scalar_filter_without_spanset():
 def test_parenthesised_pipeline_as_operand():
     parsed = parse("({ } | count() > 1) && { span.a }").root
 
-    many = Having(">", Aggregate("count", None, Type.NUMBER), number(1))
+    many = ScalarFilter(">", Aggregate("count", None, Type.NUMBER), number(1))
     assert parsed == Both(Pipeline(ALL, (many,)), Filter(is_true(A)))
 
 
@@ -186,8 +186,10 @@ def test_metrics_arithmetic():
     parsed = parse("({ span.a } | rate()) / ({ } | rate()) * 100 > 10").root
 
     rate = Measure("rate", None, (), ())
-    ratio = Combined("/", Series(Filter(is_true(A)), rate), Series(ALL, rate))
-    assert parsed == Narrowed(Combined("*", ratio, number(100)), Threshold(">", 10))
+    ratio = MetricsArithmetic("/", Series(Filter(is_true(A)), rate), Series(ALL, rate))
+    assert parsed == Narrowed(
+        MetricsArithmetic("*", ratio, number(100)), Threshold(">", 10)
+    )
 
 
 @pytest.mark.parametrize(

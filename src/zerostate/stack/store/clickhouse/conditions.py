@@ -5,7 +5,7 @@ from typing import Final
 
 from sqlglot import exp
 
-from zerostate.stack.store.clickhouse.fields import LISTS, MAPS, TableFields
+from zerostate.stack.store.clickhouse.fields import LISTS, MAPS, ClickHouseFields
 from zerostate.stack.store.queries.expressions import condition
 from zerostate.stack.traceql.syntax import Expression, operands
 from zerostate.stack.traceql.tags import TagCondition
@@ -33,7 +33,7 @@ def conditions(
         if isinstance(term, TagCondition)
     ]
     indexed = {tag: exp.or_(*_indexed(tag, columns)) for tag in tags}
-    yield exp.and_(in_range, condition(expression, TableFields(columns, indexed)))
+    yield exp.and_(in_range, condition(expression, ClickHouseFields(columns, indexed)))
     if tags:
         nested = {tag: exp.or_(*_nested(tag)) for tag in tags}
         # A single tag is implied by `nested`, which saves reading the attribute maps.
@@ -41,17 +41,19 @@ def conditions(
             tag: exp.or_(indexed[tag], nested[tag]) if len(nested) > 1 else exp.true()
             for tag in nested
         }
-        matches = condition(expression, TableFields(columns, anywhere))
+        matches = condition(expression, ClickHouseFields(columns, anywhere))
         yield exp.and_(in_range, exp.or_(*nested.values()), matches)
 
 
 def started_between(first_ns: int, last_ns: int) -> exp.Expr:
     """Return the condition for spans that started in a range."""
-    first, last = (time(min(bound_ns, _LATEST_NS)) for bound_ns in (first_ns, last_ns))
+    first, last = (
+        timestamp_sql(min(bound_ns, _LATEST_NS)) for bound_ns in (first_ns, last_ns)
+    )
     return exp.column("Timestamp").between(first, last)
 
 
-def time(at_ns: int) -> exp.Expr:
+def timestamp_sql(at_ns: int) -> exp.Expr:
     """Convert a nanosecond timestamp to a ClickHouse ``DateTime64`` expression."""
     return exp.func("fromUnixTimestamp64Nano", exp.convert(at_ns), dialect="clickhouse")
 
@@ -59,13 +61,14 @@ def time(at_ns: int) -> exp.Expr:
 def _indexed(tag: TagCondition, columns: frozenset[str]) -> Iterator[exp.Expr]:
     for name in MAPS.values():
         if name in columns:
-            yield in_map(exp.column(name), tag)
+            yield map_matches(exp.column(name), tag)
 
 
 def _nested(tag: TagCondition) -> Iterator[exp.Expr]:
     for name in LISTS.values():
         predicate = exp.Lambda(
-            this=in_map(exp.column("one"), tag), expressions=[exp.to_identifier("one")]
+            this=map_matches(exp.column("one"), tag),
+            expressions=[exp.to_identifier("one")],
         )
         yield exp.func(
             "arrayExists",
@@ -75,7 +78,7 @@ def _nested(tag: TagCondition) -> Iterator[exp.Expr]:
         )
 
 
-def in_map(attributes: exp.Expr, tag: TagCondition) -> exp.Expr:
+def map_matches(attributes: exp.Expr, tag: TagCondition) -> exp.Expr:
     """Return the condition that the map `attributes` matches `tag`."""
     key = exp.convert(tag.key)
     value = exp.Bracket(this=attributes, expressions=[key])

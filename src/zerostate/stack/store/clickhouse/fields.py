@@ -84,7 +84,7 @@ matching rows. A leading ``(?-i)`` turns it off without changing the pattern's m
 
 
 @final
-class TableFields:
+class ClickHouseFields:
     """The `Fields` implementation for the exporter's span table."""
 
     def __init__(
@@ -227,7 +227,7 @@ def _sql(text: str) -> exp.Expr:
     return exp.Paren(this=parse_one(text, dialect="clickhouse"))
 
 
-def in_clickhouse(tree: exp.Expr) -> str:
+def to_clickhouse_sql(tree: exp.Expr) -> str:
     """Render `tree` as ClickHouse SQL, replacing constructs that it lacks."""
     return tree.transform(_rewrite_node).sql("clickhouse")
 

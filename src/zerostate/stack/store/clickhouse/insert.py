@@ -25,7 +25,7 @@ from zerostate.stack.store.records import Accepted
 from zerostate.units import NS_PER_S
 
 MAX_START_NS: Final = 2**32 * NS_PER_S
-"""The largest time in `schema.TIMES`, in 2106. Later traces could not be looked up."""
+"""The largest time in `schema.TRACE_TIMES`, in 2106. Later traces could not be looked up."""
 
 _TEXT: Final = pa.string()
 _ATTRIBUTES: Final = pa.map_(_TEXT, _TEXT)
@@ -62,7 +62,7 @@ def too_late(columns: Columns | LogColumns) -> npt.NDArray[np.bool_]:
     return late
 
 
-def rows_of(columns: Columns, present: frozenset[str]) -> pa.Table:
+def span_rows(columns: Columns, present: frozenset[str]) -> pa.Table:
     """Convert spans to rows with the `present` columns, dropping `too_late` spans."""
     spans = Spans(*columns.spans)
     starts = columns.starts()
@@ -88,7 +88,7 @@ def rows_of(columns: Columns, present: frozenset[str]) -> pa.Table:
     return _table(columns, data, present)
 
 
-def log_rows_of(columns: LogColumns, present: frozenset[str]) -> pa.Table:
+def log_rows(columns: LogColumns, present: frozenset[str]) -> pa.Table:
     """Convert log records to rows with the `present` columns, dropping `too_late` ones."""
     records = Records(*columns.records)
     starts, ends, others = columns.text_bodies()

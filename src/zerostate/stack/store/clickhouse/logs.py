@@ -18,10 +18,10 @@ from zerostate.stack.otlp.log_decoder import decode_logs
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.clickhouse.client import Client
-from zerostate.stack.store.clickhouse.conditions import in_map, started_between
-from zerostate.stack.store.clickhouse.insert import log_rows_of, outcomes_of, too_late
-from zerostate.stack.store.clickhouse.schema import LOGS, Schema, make_logs_table
-from zerostate.stack.store.clickhouse.stringify import text_conditions
+from zerostate.stack.store.clickhouse.conditions import map_matches, started_between
+from zerostate.stack.store.clickhouse.insert import log_rows, outcomes_of, too_late
+from zerostate.stack.store.clickhouse.schema import LOGS, Schema, create_logs_table
+from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.group_commit import GroupedWrites, Outcome
 from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume, StoredLog
 from zerostate.stack.store.records import Accepted, SpanOrigin
@@ -151,9 +151,9 @@ class LogsTable:
         if not decoded:
             return outcomes_of(outcomes)
         if not self._columns():
-            make_logs_table(self._client, self._database, self._keep_s)
+            create_logs_table(self._client, self._database, self._keep_s)
         columns = LogColumns.join(decoded)
-        self._client.insert(self._table, log_rows_of(columns, self._columns()))
+        self._client.insert(self._table, log_rows(columns, self._columns()))
         return outcomes_of(outcomes, too_late(columns))
 
 
@@ -173,8 +173,8 @@ def _condition(query: LogQuery) -> str:
     terms += map(_body_contains, query.words)
     attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
     terms += [
-        exp.or_(*(in_map(exp.column(name), tag) for name in attributes))
-        for tag in text_conditions(query.tags)
+        exp.or_(*(map_matches(exp.column(name), tag) for name in attributes))
+        for tag in stringified_conditions(query.tags)
     ]
     return exp.and_(*terms).sql("clickhouse")
 

@@ -21,7 +21,7 @@ _MIN_WRAPPED_DURATION: Final = 2**63
 """Durations from this value up have wrapped around: the span ended before it started."""
 
 MINUTE: Final = f"intDiv(toUnixTimestamp64Nano(Timestamp), {MINUTE_NS})"
-LENGTH: Final = (
+DURATION: Final = (
     f"if(Duration >= {_MIN_WRAPPED_DURATION}, 0, least(Duration, {MAX_DURATION_NS}))"
 )
 """The span duration in nanoseconds, clamped to the valid range."""
@@ -29,8 +29,8 @@ LENGTH: Final = (
 _KEY: Final = "point, ServiceName, SpanName, SpanKind, StatusCode"
 
 
-def metrics_question(query: MetricsQuery, table: str, columns: frozenset[str]) -> str:
-    """Return the SQL for `query`. `metrics_of` parses the result."""
+def metrics_sql(query: MetricsQuery, table: str, columns: frozenset[str]) -> str:
+    """Return the SQL for `query`. `parse_metrics` parses the result."""
     [condition] = conditions(
         query.first_minute * MINUTE_NS,
         (query.last_minute + 1) * MINUTE_NS - 1,
@@ -39,11 +39,11 @@ def metrics_question(query: MetricsQuery, table: str, columns: frozenset[str]) -
     )
     where = condition.sql("clickhouse")
     return f"""
-WITH {MINUTE} AS minute, {LENGTH} AS length
+WITH {MINUTE} AS minute, {DURATION} AS length
 SELECT {_KEY}, sum(total), arraySort(groupArray((bucket, spans))), max(slowest)
 FROM (
-    SELECT {point_of(query)} AS point, ServiceName, SpanName, SpanKind, StatusCode,
-        {bucket_of("length")} AS bucket,
+    SELECT {step_sql(query)} AS point, ServiceName, SpanName, SpanKind, StatusCode,
+        {bucket_sql("length")} AS bucket,
         count() AS spans, sum(length) AS total,
         max((length, TraceId, SpanId)) AS slowest
     FROM {table} WHERE {where} GROUP BY {_KEY}, bucket
@@ -52,13 +52,13 @@ GROUP BY {_KEY}
 """  # noqa: S608  # our own names, and conditions that sqlglot has written
 
 
-def point_of(query: MetricsQuery) -> str:
+def step_sql(query: MetricsQuery) -> str:
     """Return SQL for the first minute of the step that contains ``minute``."""
     first, step = query.first_minute, query.step_minutes
     return f"toInt64({f'minute - (minute - {first}) % {step}' if step else first})"
 
 
-def bucket_of(length: str) -> str:
+def bucket_sql(length: str) -> str:
     """Return the SQL equivalent of `span_metrics.bucket_of` for the expression `length`."""
     positive = f"toFloat64(greatest({length}, 1))"
     octave = f"floor(log2({positive}))"
@@ -68,8 +68,8 @@ def bucket_of(length: str) -> str:
     )
 
 
-def metrics_of(rows: list[tuple[Any, ...]]) -> tuple[OperationMetrics, ...]:
-    """Parse the result rows of `metrics_question`."""
+def parse_metrics(rows: list[tuple[Any, ...]]) -> tuple[OperationMetrics, ...]:
+    """Parse the result rows of `metrics_sql`."""
     metrics = [
         OperationMetrics(
             minute=minute,

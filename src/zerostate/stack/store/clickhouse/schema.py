@@ -16,7 +16,7 @@ from zerostate.stack.store.clickhouse.rows import span_columns
 
 TRACES: Final = "otel_traces"
 LOGS: Final = "otel_logs"
-TIMES: Final = "otel_traces_trace_id_ts"
+TRACE_TIMES: Final = "otel_traces_trace_id_ts"
 """The lookup table with each trace's time range, in seconds.
 
 It makes lookups by trace id efficient, because the span table is sorted by service,
@@ -78,7 +78,7 @@ class Schema:
     Attributes:
         database: The database name.
         columns: The columns of `TRACES`.
-        has_times: Whether `TIMES` exists. Custom schemas may omit it.
+        has_times: Whether `TRACE_TIMES` exists. Custom schemas may omit it.
     """
 
     database: str
@@ -113,10 +113,10 @@ def prepare(client: Client, database: str, keep_s: float) -> Schema:
             f"table {TRACES} in {database} does not store attributes as {ATTRIBUTES}; "
             "tables created with the exporter's 'json' option are not supported"
         )
-    return Schema(database, frozenset(columns[TRACES]), bool(columns[TIMES]))
+    return Schema(database, frozenset(columns[TRACES]), bool(columns[TRACE_TIMES]))
 
 
-def make_logs_table(client: Client, database: str, keep_s: float) -> None:
+def create_logs_table(client: Client, database: str, keep_s: float) -> None:
     """Create the logs table with a TTL of `keep_s`, unless it exists."""
     attributes = {"res": "Resource", "scope": "Scope", "log": "Log"}
     body = "idx_lower_body lower(Body) TYPE tokenbf_v1(32768, 3, 0)"
@@ -134,12 +134,13 @@ def _quoted(name: str) -> str:
 
 
 def _columns(client: Client, database: str) -> dict[str, dict[str, str]]:
-    columns: dict[str, dict[str, str]] = {TRACES: {}, TIMES: {}}
+    columns: dict[str, dict[str, str]] = {TRACES: {}, TRACE_TIMES: {}}
     query = (
         select("table", "name", "type")
         .from_("system.columns")
         .where(
-            exp.column("database").eq(database), exp.column("table").isin(TRACES, TIMES)
+            exp.column("database").eq(database),
+            exp.column("table").isin(TRACES, TRACE_TIMES),
         )
     )
     for table, name, kind in client.rows(query.sql("clickhouse")):
@@ -188,7 +189,7 @@ def _statements(database: str, keep_s: float) -> Iterator[str]:
         f"{_ttl('Timestamp', keep_s)}{_SETTINGS}"
     )
     yield (
-        f"CREATE TABLE IF NOT EXISTS {database}.{TIMES} ("
+        f"CREATE TABLE IF NOT EXISTS {database}.{TRACE_TIMES} ("
         "TraceId String CODEC(ZSTD(3)), "
         "Start DateTime CODEC(Delta, ZSTD(3)), End DateTime CODEC(Delta, ZSTD(3)), "
         "INDEX idx_trace_id TraceId TYPE bloom_filter(0.01) GRANULARITY 1) "
@@ -196,8 +197,8 @@ def _statements(database: str, keep_s: float) -> Iterator[str]:
         f"ORDER BY (TraceId, Start) {_ttl('Start', keep_s)}{_SETTINGS}"
     )
     yield (
-        f"CREATE MATERIALIZED VIEW IF NOT EXISTS {database}.{TIMES}_mv "  # noqa: S608  # names
-        f"TO {database}.{TIMES} AS SELECT TraceId, min(Timestamp) AS Start, "
+        f"CREATE MATERIALIZED VIEW IF NOT EXISTS {database}.{TRACE_TIMES}_mv "  # noqa: S608  # names
+        f"TO {database}.{TRACE_TIMES} AS SELECT TraceId, min(Timestamp) AS Start, "
         f"max(Timestamp) AS End FROM {database}.{TRACES} WHERE TraceId != '' "
         "GROUP BY TraceId"
     )

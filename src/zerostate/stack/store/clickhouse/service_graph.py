@@ -17,10 +17,10 @@ from zerostate.stack.store.call_metrics import (
 )
 from zerostate.stack.store.clickhouse.conditions import started_between
 from zerostate.stack.store.clickhouse.metrics import (
-    LENGTH,
+    DURATION,
     MINUTE,
-    bucket_of,
-    point_of,
+    bucket_sql,
+    step_sql,
 )
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.span_metrics import MINUTE_NS, Durations, MetricsQuery
@@ -41,7 +41,7 @@ def _names(*kinds: int) -> str:
 _ENDS: Final = f"""
 SELECT TraceId AS trace, if(role = 'child', ParentSpanId, SpanId) AS call, role,
     {MINUTE} AS minute, SpanKind IN {_names(SpanKind.PRODUCER)} AS is_producer,
-    (SpanId, {_SERVICE}, {LENGTH}, StatusCode IN {_ERRORS}) AS end,
+    (SpanId, {_SERVICE}, {DURATION}, StatusCode IN {_ERRORS}) AS end,
     arrayFirst(name -> name != '', [{_DATABASES}, '']) AS database,
     SpanAttributes['{EXTERNAL_KEY}'] AS external
 """
@@ -61,14 +61,14 @@ _THROUGH_TOPICS: Final = f"""
 SELECT {MINUTE} AS minute,
     if(is_sent, {_SERVICE}, topic) AS client, if(is_sent, topic, {_SERVICE}) AS server,
     if(is_sent, {Connection.PUBLISH:d}, {Connection.CONSUME:d}) AS connection,
-    StatusCode IN {_ERRORS} AS failed, [{LENGTH}, {LENGTH}] AS lengths,
+    StatusCode IN {_ERRORS} AS failed, [{DURATION}, {DURATION}] AS lengths,
     SpanKind IN {_names(SpanKind.PRODUCER)} AS is_sent,
     arrayFirst(name -> name != '', [{_TOPICS}, '']) AS topic
 """
 
 
-def calls_question(query: MetricsQuery, table: str) -> str:
-    """Return the SQL for `query`. `calls_of` parses the result."""
+def calls_sql(query: MetricsQuery, table: str) -> str:
+    """Return the SQL for `query`. `parse_calls` parses the result."""
     within = started_between(
         max(0, query.first_minute - query.apart_minutes) * MINUTE_NS,
         (query.last_minute + query.apart_minutes + 1) * MINUTE_NS - 1,
@@ -78,8 +78,8 @@ def calls_question(query: MetricsQuery, table: str) -> str:
         f"{service} IN (client, server)" if query.service is not None else "1"
     )
     return f"""
-SELECT {point_of(query)} AS point, client, server, connection, side,
-    {bucket_of("lengths[side]")} AS bucket, count(), sum(failed), sum(lengths[side])
+SELECT {step_sql(query)} AS point, client, server, connection, side,
+    {bucket_sql("lengths[side]")} AS bucket, count(), sum(failed), sum(lengths[side])
 FROM (
     SELECT minute, client, server, connection, failed, lengths FROM (
         {_THROUGH_TOPICS} FROM {table}
@@ -119,8 +119,8 @@ ORDER BY point, client, server, connection, side, bucket
 """  # noqa: S608  # our own names, and conditions that sqlglot has written
 
 
-def calls_of(rows: list[tuple[Any, ...]]) -> tuple[CallMetrics, ...]:
-    """Parse the result rows of `calls_question`."""
+def parse_calls(rows: list[tuple[Any, ...]]) -> tuple[CallMetrics, ...]:
+    """Parse the result rows of `calls_sql`."""
     ends: dict[tuple[int, str, str, int], dict[int, list[tuple[int, ...]]]] = {}
     for minute, client, server, connection, side, *sums in rows:
         key = minute, client, server, connection

@@ -12,12 +12,12 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.insert import (
     outcomes_of,
-    rows_of,
+    span_rows,
     too_late,
 )
 from zerostate.stack.store.clickhouse.logs import LogsTable
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema, prepare
-from zerostate.stack.store.clickhouse.table import SpansTable
+from zerostate.stack.store.clickhouse.table import ClickHouseBackend
 from zerostate.stack.store.group_commit import GroupedWrites, Outcome
 from zerostate.stack.store.queries.reader import StoredReader
 from zerostate.stack.store.records import Accepted
@@ -48,7 +48,7 @@ class ClickHouseStore:
     def __init__(self, client: Client, schema: Schema, keep_s: float = inf) -> None:
         self._client = client
         self._schema = schema
-        self.reader = StoredReader(SpansTable(client, schema))
+        self.reader = StoredReader(ClickHouseBackend(client, schema))
         self.logs = LogsTable(client, schema, keep_s)
         self.log_writer = self.logs
         self._writes = GroupedWrites(
@@ -102,6 +102,6 @@ class ClickHouseStore:
             return outcomes_of(outcomes)
         columns = Columns.join(decoded)
         self._client.insert(
-            self._schema.table(TRACES), rows_of(columns, self._schema.columns)
+            self._schema.table(TRACES), span_rows(columns, self._schema.columns)
         )
         return outcomes_of(outcomes, too_late(columns))

@@ -67,7 +67,7 @@ def _number_text(value: float) -> str:
     return _PADDED_EXPONENT.sub(r"e\1", repr(value))
 
 
-def text_conditions(tags: Iterable[TagCondition]) -> tuple[TagCondition, ...]:
+def stringified_conditions(tags: Iterable[TagCondition]) -> tuple[TagCondition, ...]:
     """Extend `tags` to also match the stringified form of their typed values."""
     return tuple(
         TagCondition(

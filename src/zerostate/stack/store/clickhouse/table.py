@@ -16,21 +16,21 @@ from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import (
     conditions,
     started_between,
-    time,
+    timestamp_sql,
 )
 from zerostate.stack.store.clickhouse.fields import (
     KIND,
     LISTS,
     MAPS,
     STATUS,
-    TableFields,
-    in_clickhouse,
+    ClickHouseFields,
+    to_clickhouse_sql,
 )
-from zerostate.stack.store.clickhouse.metrics import metrics_of, metrics_question
+from zerostate.stack.store.clickhouse.metrics import metrics_sql, parse_metrics
 from zerostate.stack.store.clickhouse.rows import span_columns, stored_span
-from zerostate.stack.store.clickhouse.schema import TIMES, TRACES, Schema
-from zerostate.stack.store.clickhouse.service_graph import calls_of, calls_question
-from zerostate.stack.store.clickhouse.stringify import KINDS, text_conditions
+from zerostate.stack.store.clickhouse.schema import TRACE_TIMES, TRACES, Schema
+from zerostate.stack.store.clickhouse.service_graph import calls_sql, parse_calls
+from zerostate.stack.store.clickhouse.stringify import KINDS, stringified_conditions
 from zerostate.stack.store.matching import collapse
 from zerostate.stack.store.queries.backend import (
     CALLER_WITHIN_NS,
@@ -93,7 +93,7 @@ SELECT unhex(TraceId) AS trace_id, unhex(SpanId) AS span_id,
 
 
 @dataclass(frozen=True, slots=True)
-class TableSpans:
+class ClickHouseSelection:
     """A selection of the spans that match a SQL condition."""
 
     client: Client
@@ -110,7 +110,7 @@ class TableSpans:
         tables = self._clients(columns)
         tables[SPANS] = self._spans(columns, self.condition)
         return self.client.rows(
-            sql_over(tables, in_clickhouse(statement)), self.deadline_s
+            sql_over(tables, to_clickhouse_sql(statement)), self.deadline_s
         )
 
     def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
@@ -125,11 +125,11 @@ class TableSpans:
     ) -> pa.Table:
         tables = {SPANS: self._spans(columns, self.condition)}
         return self.client.table(
-            sql_over(tables, in_clickhouse(statement)), self.deadline_s
+            sql_over(tables, to_clickhouse_sql(statement)), self.deadline_s
         ).cast(schema)
 
     def whole_traces(self, columns: Columns) -> pa.Table:
-        condition = in_clickhouse(self.condition)
+        condition = to_clickhouse_sql(self.condition)
         table = self.schema.table(TRACES)
         trace_ids = f"SELECT TraceId FROM {table} WHERE {condition}"  # noqa: S608  # our names
         spans = self._spans(columns, self._trace_window, f", {condition} AS {MATCHED}")
@@ -164,20 +164,18 @@ class TableSpans:
         """Return the `CLIENTS` table definition if the condition or a column needs it."""
         if not ask_clients([self.condition, *self._computed(columns).values()]):
             return {}
-        where = (
-            f"{KIND} = {int(SpanKind.CLIENT)} AND {in_clickhouse(self._trace_window)}"
-        )
+        where = f"{KIND} = {int(SpanKind.CLIENT)} AND {to_clickhouse_sql(self._trace_window)}"
         table = self.schema.table(TRACES)
         return {CLIENTS: f"SELECT TraceId, SpanId FROM {table} WHERE {where}"}  # noqa: S608  # our names
 
     def _computed(self, columns: Columns) -> dict[str, exp.Expr]:
-        fields = TableFields(self.schema.columns)
+        fields = ClickHouseFields(self.schema.columns)
         return {name: computed(column, fields) for name, column in columns.items()}
 
     def _spans(self, columns: Columns, condition: exp.Expr, extra: str = "") -> str:
         for name, value in self._computed(columns).items():
-            extra += f", {in_clickhouse(value)} AS {name}"
-        where = in_clickhouse(condition)
+            extra += f", {to_clickhouse_sql(value)} AS {name}"
+        where = to_clickhouse_sql(condition)
         return f"{_SPANS}{extra} FROM {self.schema.table(TRACES)} WHERE {where}"
 
 
@@ -185,7 +183,7 @@ _ARROW_TYPES: Final = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
 
 
 @dataclass(frozen=True, slots=True)
-class SpansTable:
+class ClickHouseBackend:
     """The span table, which serves as both `Stored` and `Respondent`."""
 
     client: Client
@@ -208,12 +206,12 @@ class SpansTable:
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
         table, columns = self.schema.table(TRACES), self.schema.columns
-        statement = metrics_question(query, table, columns)
-        return metrics_of(self.client.rows(statement, self.deadline_s))
+        statement = metrics_sql(query, table, columns)
+        return parse_metrics(self.client.rows(statement, self.deadline_s))
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
-        statement = calls_question(query, self.schema.table(TRACES))
-        return calls_of(self.client.rows(statement, self.deadline_s))
+        statement = calls_sql(query, self.schema.table(TRACES))
+        return parse_calls(self.client.rows(statement, self.deadline_s))
 
     def traces(
         self,
@@ -253,12 +251,12 @@ class SpansTable:
             .where(trace_id.between(first, last))
             .order_by(trace_id)
             .limit(limit),
-            TIMES if self.schema.has_times else TRACES,
+            TRACE_TIMES if self.schema.has_times else TRACES,
         )
         return tuple(bytes.fromhex(hex_id) for (hex_id,) in rows)
 
     def adapted(self, query: TraceQuery) -> TraceQuery:
-        return replace(query, tags=text_conditions(query.tags))
+        return replace(query, tags=stringified_conditions(query.tags))
 
     def attributes(self) -> frozenset[Attribute]:
         """Return the attribute names used in the most recent hour of data."""
@@ -272,7 +270,7 @@ class SpansTable:
             key_arrays = f"arrayMap(one -> mapKeys(one), {column}.Attributes)"
             keys[scope] = f"arrayFlatten({key_arrays})"
         names = [f"groupUniqArrayArray({expression})" for expression in keys.values()]
-        since = exp.column("Timestamp") >= time(
+        since = exp.column("Timestamp") >= timestamp_sql(
             max(0, newest_ns - _ATTRIBUTE_WINDOW_NS)
         )
         [row] = self._rows(select(*names, dialect="clickhouse").where(since), TRACES)
@@ -293,7 +291,7 @@ class SpansTable:
         condition: Expression | None = None,
         *,
         in_memory: bool = False,
-    ) -> Iterator[TableSpans]:
+    ) -> Iterator[ClickHouseSelection]:
         oldest_ns, newest_ns = self._time_range()
         first_ns = max(query.start_min_ns, oldest_ns)
         last_ns = min(query.start_max_ns, newest_ns)
@@ -308,7 +306,7 @@ class SpansTable:
 
     def started(
         self, first_ns: int, last_ns: int, condition: Expression | None
-    ) -> TableSpans:
+    ) -> ClickHouseSelection:
         [where] = conditions(first_ns, last_ns, condition, self.schema.columns)
         return self._spans(where, first_ns, last_ns)
 
@@ -324,20 +322,22 @@ class SpansTable:
         )
         return oldest_ns, newest_ns
 
-    def of_traces(self, trace_ids: Iterable[bytes]) -> TableSpans:
+    def of_traces(self, trace_ids: Iterable[bytes]) -> ClickHouseSelection:
         return self._spans(self._of_traces(trace_ids))
 
-    def linking_to(self, trace_id: bytes) -> TableSpans:
+    def linking_to(self, trace_id: bytes) -> ClickHouseSelection:
         linked = exp.column("TraceId", "Links")
         condition: exp.Expr = exp.func(
             "has", linked, exp.convert(trace_id.hex()), dialect="clickhouse"
         )
         if times := self._trace_times([trace_id]):
             start_ns = times[0][0] * NS_PER_S - _LINK_LOOKBACK_NS
-            condition = exp.and_(exp.column("Timestamp") >= time(start_ns), condition)
+            condition = exp.and_(
+                exp.column("Timestamp") >= timestamp_sql(start_ns), condition
+            )
         return self._spans(condition)
 
-    def started_between(self, first_ns: int, last_ns: int) -> TableSpans:
+    def started_between(self, first_ns: int, last_ns: int) -> ClickHouseSelection:
         return self._spans(
             started_between(
                 max(0, first_ns - CALLER_WITHIN_NS), last_ns + CALLER_WITHIN_NS
@@ -349,8 +349,8 @@ class SpansTable:
         condition: exp.Expr,
         first_start_ns: int = 0,
         last_start_ns: int = END_OF_TIME_NS,
-    ) -> TableSpans:
-        return TableSpans(
+    ) -> ClickHouseSelection:
+        return ClickHouseSelection(
             self.client,
             self.deadline_s,
             self.schema,
@@ -366,7 +366,9 @@ class SpansTable:
             return id_filter
         within = [
             started_between(first_s * NS_PER_S, (last_s + 1) * NS_PER_S - 1)
-            for first_s, last_s in joined(self._trace_times(ids), _MAX_INTERVALS)
+            for first_s, last_s in merge_intervals(
+                self._trace_times(ids), _MAX_INTERVALS
+            )
         ]
         return exp.and_(id_filter, exp.or_(*within)) if within else exp.false()
 
@@ -384,7 +386,7 @@ class SpansTable:
                 exp.column("TraceId").isin(*(trace_id.hex() for trace_id in trace_ids))
             )
             .group_by("TraceId"),
-            TIMES,
+            TRACE_TIMES,
         )
 
     def _rows(self, query: exp.Select, table: str) -> list[tuple[Any, ...]]:
@@ -392,7 +394,9 @@ class SpansTable:
         return self.client.rows(named.sql("clickhouse"), self.deadline_s)
 
 
-def joined(intervals: Iterable[tuple[int, int]], limit: int) -> list[tuple[int, int]]:
+def merge_intervals(
+    intervals: Iterable[tuple[int, int]], limit: int
+) -> list[tuple[int, int]]:
     """Merge `intervals` into at most `limit` intervals, closing the smallest gaps first."""
     ordered: list[tuple[int, int]] = []
     for first, last in sorted(intervals):

@@ -7,22 +7,22 @@ from typing import Final, Protocol, final
 from zerostate.stack.store.evaluation.sets import selected
 from zerostate.stack.store.records import Trace
 from zerostate.stack.traceql.syntax import (
-    Among,
     Binary,
     Both,
     Either,
     Field,
     Filter,
+    InSet,
     Intrinsic,
     Linked,
     Literal,
     Pipeline,
-    Related,
     Spans,
+    Structural,
     Type,
 )
 
-MOST_LINKED: Final = 1_000
+MAX_LINKED_TRACES: Final = 1_000
 """Maximum number of traces per link operator. The newest spans take precedence."""
 
 _LINKS_TO: Final = Field(Intrinsic.LINK_TRACE_ID)
@@ -35,10 +35,10 @@ class Links(Protocol):
     """Cross-trace lookups needed to resolve link operators."""
 
     def linked_from(self, spans: Spans) -> frozenset[str]:
-        """Return up to `MOST_LINKED` ids of the traces that the matching spans link to."""
+        """Return up to `MAX_LINKED_TRACES` ids of the traces that the matching spans link to."""
 
     def traces_of(self, spans: Spans) -> frozenset[str]:
-        """Return up to `MOST_LINKED` ids of the traces that contain a matching span."""
+        """Return up to `MAX_LINKED_TRACES` ids of the traces that contain a matching span."""
 
 
 @final
@@ -63,20 +63,20 @@ class TraceLinks:
         )
 
 
-def followed(query: Spans, links: Links) -> Spans:
+def resolve_links(query: Spans, links: Links) -> Spans:
     """Rewrite the link operators in `query` as filters on trace ids."""
 
     def resolve(spans: Spans) -> Spans:
-        return followed(spans, links)
+        return resolve_links(spans, links)
 
     match query:
         case Linked(is_forward=is_forward, left=left, right=right):
             find: Callable[[Spans], frozenset[str]]
             find = links.linked_from if is_forward else links.traces_of
             field = Field(Intrinsic.TRACE_ID) if is_forward else _LINKS_TO
-            id_filter = Filter(Among(field, find(resolve(left))))
+            id_filter = Filter(InSet(field, find(resolve(left))))
             return Pipeline(resolve(right), (id_filter,))
-        case Related() | Both() | Either():
+        case Structural() | Both() | Either():
             return replace(query, left=resolve(query.left), right=resolve(query.right))
         case Pipeline(first=first, then=then):
             stages = (

@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterable, Mapping
 from math import isfinite
 from typing import TypeAlias
 
-from zerostate.stack.store.evaluation.values import COMPARISONS, calculated
+from zerostate.stack.store.evaluation.values import COMPARISONS, calculate
 from zerostate.stack.store.records import Labels, MetricSeries, SeriesQuery
 from zerostate.stack.traceql.syntax import (
-    Combined,
     Literal,
     Metrics,
+    MetricsArithmetic,
     Narrowed,
     Series,
     Threshold,
@@ -19,28 +19,28 @@ from zerostate.stack.traceql.syntax import (
 Points: TypeAlias = tuple[float | None, ...]
 """The values of one series."""
 
-Measured: TypeAlias = Mapping[Labels, Points]
+SeriesByLabels: TypeAlias = Mapping[Labels, Points]
 """Series keyed by label set."""
 
 
-def sorted_series(results: Measured) -> tuple[MetricSeries, ...]:
+def sorted_series(results: SeriesByLabels) -> tuple[MetricSeries, ...]:
     """Return the series sorted by label, omitting those without samples."""
     series = (
         MetricSeries(labels, points)
         for labels, points in results.items()
         if any(point is not None for point in points)
     )
-    return tuple(sorted(series, key=lambda item: label_text(item.labels)))
+    return tuple(sorted(series, key=lambda item: label_sort_key(item.labels)))
 
 
-def label_text(labels: Labels) -> tuple[tuple[str, str], ...]:
+def label_sort_key(labels: Labels) -> tuple[tuple[str, str], ...]:
     """Return the sort key for a label set."""
     return tuple((name, str(value)) for name, value in labels)
 
 
-def computed(
-    metrics: Metrics, query: SeriesQuery, measure: Callable[[Series], Measured]
-) -> Measured:
+def evaluate_metrics(
+    metrics: Metrics, query: SeriesQuery, measure: Callable[[Series], SeriesByLabels]
+) -> SeriesByLabels:
     """Evaluate `metrics`, calling `measure` for each metrics function in it."""
     match metrics:
         case Series():
@@ -49,19 +49,21 @@ def computed(
             number = float(value) if isinstance(value, (int, float)) else None
             return {(): (number,) * query.step_count}
         case Narrowed(metrics=inner, to=selector):
-            series = computed(inner, query, measure)
+            series = evaluate_metrics(inner, query, measure)
             return (
                 _top(series, selector)
                 if isinstance(selector, Top)
                 else _apply_threshold(series, selector)
             )
-        case Combined(operator=sign, left=left, right=right):
+        case MetricsArithmetic(operator=sign, left=left, right=right):
             return _apply_operator(
-                sign, computed(left, query, measure), computed(right, query, measure)
+                sign,
+                evaluate_metrics(left, query, measure),
+                evaluate_metrics(right, query, measure),
             )
 
 
-def _apply_threshold(series: Measured, threshold: Threshold) -> Measured:
+def _apply_threshold(series: SeriesByLabels, threshold: Threshold) -> SeriesByLabels:
     compare = COMPARISONS[threshold.operator]
     return {
         labels: tuple(
@@ -72,10 +74,10 @@ def _apply_threshold(series: Measured, threshold: Threshold) -> Measured:
     }
 
 
-def _top(series: Measured, top: Top) -> Measured:
+def _top(series: SeriesByLabels, top: Top) -> SeriesByLabels:
     """Apply ``topk`` or ``bottomk`` to each step."""
     sign = 1 if top.is_bottom else -1
-    ordered = sorted(series, key=label_text)
+    ordered = sorted(series, key=label_sort_key)
     result: dict[Labels, list[float | None]] = {
         labels: [None] * len(series[labels]) for labels in ordered
     }
@@ -90,7 +92,9 @@ def _top(series: Measured, top: Top) -> Measured:
     return {labels: tuple(points) for labels, points in result.items()}
 
 
-def _apply_operator(sign: str, left: Measured, right: Measured) -> Measured:
+def _apply_operator(
+    sign: str, left: SeriesByLabels, right: SeriesByLabels
+) -> SeriesByLabels:
     """Apply an operator to series with equal labels, broadcasting an unlabelled one."""
     return {
         labels: _pointwise(sign, left[a], right[b])
@@ -98,7 +102,9 @@ def _apply_operator(sign: str, left: Measured, right: Measured) -> Measured:
     }
 
 
-def _pairs(left: Measured, right: Measured) -> Iterable[tuple[Labels, Labels, Labels]]:
+def _pairs(
+    left: SeriesByLabels, right: SeriesByLabels
+) -> Iterable[tuple[Labels, Labels, Labels]]:
     if left.keys() == {()}:
         return [(labels, (), labels) for labels in right]
     if right.keys() == {()}:
@@ -108,7 +114,7 @@ def _pairs(left: Measured, right: Measured) -> Iterable[tuple[Labels, Labels, La
 
 def _pointwise(sign: str, left: Points, right: Points) -> Points:
     results = (
-        None if a is None or b is None else calculated(sign, a, b)
+        None if a is None or b is None else calculate(sign, a, b)
         for a, b in zip(left, right, strict=True)
     )
     return tuple(

@@ -6,11 +6,21 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from zerostate.stack.store.evaluation.links import TraceLinks, followed
-from zerostate.stack.store.evaluation.metrics import Measured, Points, computed
+from zerostate.stack.store.evaluation.links import TraceLinks, resolve_links
+from zerostate.stack.store.evaluation.metrics import (
+    Points,
+    SeriesByLabels,
+    evaluate_metrics,
+)
 from zerostate.stack.store.evaluation.sets import selected
 from zerostate.stack.store.evaluation.structure import TraceTree
-from zerostate.stack.store.evaluation.values import label, meets, numbers, plain, values
+from zerostate.stack.store.evaluation.values import (
+    first_label,
+    normalise_number,
+    numbers,
+    span_matches,
+    values,
+)
 from zerostate.stack.store.records import Labels, SeriesQuery, StoredSpan, Trace
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -45,17 +55,19 @@ BUCKET: Final = "__bucket"
 Row = tuple[StoredSpan, TraceTree]
 
 
-def measured_series(query: SeriesQuery, traces: Iterable[Trace]) -> Measured:
+def measured_series(query: SeriesQuery, traces: Iterable[Trace]) -> SeriesByLabels:
     """Evaluate a metrics query over `traces`."""
     trace_list = list(traces)
-    return computed(query.metrics, query, partial(_evaluate_series, query, trace_list))
+    return evaluate_metrics(
+        query.metrics, query, partial(_evaluate_series, query, trace_list)
+    )
 
 
 def _evaluate_series(
     query: SeriesQuery, traces: Iterable[Trace], series: Series
-) -> Measured:
+) -> SeriesByLabels:
     steps: list[list[Row]] = [[] for _ in range(query.step_count)]
-    spans = followed(series.spans, TraceLinks(traces))
+    spans = resolve_links(series.spans, TraceLinks(traces))
     for trace in traces:
         tree = TraceTree(trace)
         for row in selected(spans, trace):
@@ -69,28 +81,31 @@ def _evaluate_series(
 
 def _aggregate_steps(
     query: SeriesQuery, measure: Measure, steps: Sequence[Sequence[Row]]
-) -> Measured:
+) -> SeriesByLabels:
     groups: defaultdict[Labels, list[list[float]]] = defaultdict(
         lambda: [[] for _ in steps]
     )
     for number, rows in enumerate(steps):
         for row, tree in rows:
             labels = tuple(
-                (str(field), label(values(field, row, tree))) for field in measure.by
+                (str(field), first_label(values(field, row, tree)))
+                for field in measure.by
             )
             if measure.of is None:
                 groups[labels][number].append(1)
                 continue
             if samples := tuple(numbers(values(measure.of, row, tree)))[:1]:
                 if measure.function == "histogram_over_time":
-                    upper = plain(scaled(measure, bucket(samples[0])))
+                    upper = normalise_number(
+                        to_series_unit(measure, bucket(samples[0]))
+                    )
                     groups[(*labels, (BUCKET, upper))][number].append(1)
                 else:
-                    groups[labels][number].append(scaled(measure, samples[0]))
+                    groups[labels][number].append(to_series_unit(measure, samples[0]))
     return dict(_reduce_groups(query, measure, groups.items()))
 
 
-def scaled(measure: Measure, value: float) -> float:
+def to_series_unit(measure: Measure, value: float) -> float:
     """Convert nanoseconds to seconds if `measure` is applied to a duration."""
     is_duration = measure.of is not None and measure.of.type is Type.DURATION
     return value / NS_PER_S if is_duration else value
@@ -112,7 +127,7 @@ def _reduce_groups(
                 yield (
                     labels,
                     tuple(
-                        len(samples) / length_s(query, number)
+                        len(samples) / step_width_s(query, number)
                         for number, samples in enumerate(steps)
                     ),
                 )
@@ -138,7 +153,7 @@ _REDUCERS: Final[dict[str, Callable[[Sequence[float]], float]]] = {
 }
 
 
-def length_s(query: SeriesQuery, step: int) -> float:
+def step_width_s(query: SeriesQuery, step: int) -> float:
     """Return the width of a step in seconds. The last step may be truncated."""
     start_ns = query.start_ns + step * query.step_ns
     return min(query.step_ns, query.end_ns - start_ns) / NS_PER_S
@@ -154,7 +169,7 @@ def _quantile(ordered: Sequence[float], quantile: float) -> float | None:
     return ordered[below] + (rank - below) * (ordered[above] - ordered[below])
 
 
-def _compare(compare: Compare, steps: Sequence[Sequence[Row]]) -> Measured:
+def _compare(compare: Compare, steps: Sequence[Sequence[Row]]) -> SeriesByLabels:
     counts: defaultdict[tuple[str, str], defaultdict[str | float, Counter[int]]]
     counts = defaultdict(lambda: defaultdict(Counter))
     for number, rows in enumerate(steps):
@@ -182,7 +197,7 @@ def _is_selected(compare: Compare, row: StoredSpan, tree: TraceTree) -> bool:
     return (
         (first_ns is None or first_ns <= row.span.start_ns)
         and (end_ns is None or row.span.start_ns < end_ns)
-        and meets(compare.selection.condition, row, tree)
+        and span_matches(compare.selection.condition, row, tree)
     )
 
 
@@ -199,5 +214,5 @@ def _field_values(
     ):
         fields += [Attribute(scope, name) for name, _ in attributes]
     for field in dict.fromkeys(fields):
-        if (value := label(values(field, row, tree))) is not None:
+        if (value := first_label(values(field, row, tree))) is not None:
             yield str(field), value

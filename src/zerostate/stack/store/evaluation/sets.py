@@ -8,10 +8,10 @@ from typing import Final
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.evaluation.values import (
     COMPARISONS,
-    calculated,
-    label,
-    meets,
+    calculate,
+    first_label,
     numbers,
+    span_matches,
     values,
 )
 from zerostate.stack.store.records import Label, StoredSpan, Trace
@@ -24,16 +24,16 @@ from zerostate.stack.traceql.syntax import (
     Expression,
     Filter,
     GroupBy,
-    Having,
-    Keep,
     Linked,
     Literal,
     Pipeline,
-    Related,
     Scalar,
+    ScalarFilter,
     Select,
     Spans,
     Stage,
+    Structural,
+    StructuralMode,
 )
 
 _REDUCERS: Final[dict[str, Callable[[Sequence[float]], float]]] = {
@@ -91,11 +91,11 @@ def _evaluate(query: Spans, tree: TraceTree, input_set: SpanSet) -> tuple[SpanSe
 
 
 def _select(
-    query: Filter | Related | Both | Either, tree: TraceTree, input_set: SpanSet
+    query: Filter | Structural | Both | Either, tree: TraceTree, input_set: SpanSet
 ) -> tuple[StoredSpan, ...]:
     if isinstance(query, Filter):
         return tuple(
-            row for row in input_set.spans if meets(query.condition, row, tree)
+            row for row in input_set.spans if span_matches(query.condition, row, tree)
         )
     left, right = (
         {
@@ -108,14 +108,15 @@ def _select(
     match query:
         case Both() if not left or not right:
             return ()
-        case Related(relation=relation, keep=keep):
+        case Structural(relation=relation, keep=keep):
             related = {
                 id_: row
                 for id_, row in right.items()
-                if tree.has(row, relation, set(left)) != (keep is Keep.NEITHER)
+                if tree.has(row, relation, set(left))
+                != (keep is StructuralMode.NEITHER)
             }
             wanted = set(related)
-            if keep is Keep.BOTH:
+            if keep is StructuralMode.BOTH:
                 reverse = relation.reverse
                 wanted |= {
                     id_
@@ -131,7 +132,7 @@ def _apply_stage(
     stage: Stage | Spans, tree: TraceTree, sets: tuple[SpanSet, ...]
 ) -> tuple[SpanSet, ...]:
     match stage:
-        case Having():
+        case ScalarFilter():
             return tuple(
                 span_set for span_set in sets if _passes(stage, span_set, tree)
             )
@@ -156,12 +157,12 @@ def _apply_stage(
 def _groups(key: Expression, input_set: SpanSet, tree: TraceTree) -> Iterable[SpanSet]:
     groups: dict[Label, list[StoredSpan]] = {}
     for row in input_set.spans:
-        groups.setdefault(label(values(key, row, tree)), []).append(row)
+        groups.setdefault(first_label(values(key, row, tree)), []).append(row)
     for value, spans in groups.items():
         yield SpanSet(tuple(spans), (*input_set.by, value))
 
 
-def _passes(stage: Having, input_set: SpanSet, tree: TraceTree) -> bool:
+def _passes(stage: ScalarFilter, input_set: SpanSet, tree: TraceTree) -> bool:
     left, right = (_scalar(side, input_set, tree) for side in (stage.left, stage.right))
     if left is None or right is None or not math.isfinite(left + right):
         return False
@@ -183,5 +184,5 @@ def _scalar(scalar: Scalar, input_set: SpanSet, tree: TraceTree) -> float | None
             return _REDUCERS[function](samples) if samples else None
         case Arithmetic(operator=sign, left=left, right=right):
             a, b = _scalar(left, input_set, tree), _scalar(right, input_set, tree)
-            return None if a is None or b is None else calculated(sign, a, b)
+            return None if a is None or b is None else calculate(sign, a, b)
     return None

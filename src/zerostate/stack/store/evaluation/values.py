@@ -20,11 +20,11 @@ from zerostate.stack.patterns import full_match
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.traceql.syntax import (
-    Among,
     Attribute,
     Binary,
     Expression,
     Field,
+    InSet,
     Intrinsic,
     Literal,
     Mention,
@@ -65,7 +65,9 @@ _KINDS: Final[tuple[type, ...]] = (float, bool, SpanKind, StatusCode, str)
 """Two fields are compared as the first of these types that both have."""
 
 
-def meets(condition: Expression | None, row: StoredSpan, tree: TraceTree) -> bool:
+def span_matches(
+    condition: Expression | None, row: StoredSpan, tree: TraceTree
+) -> bool:
     """Return whether a span matches `condition`. None matches every span."""
     return condition is None or values(condition, row, tree) == (True,)
 
@@ -84,7 +86,7 @@ def values(  # noqa: C901, PLR0911  # a table
             return tuple(_attribute(scope, name, row))
         case Field(intrinsic=intrinsic):
             return tuple(_intrinsic(intrinsic, row, tree))
-        case Among(field=field, texts=texts):
+        case InSet(field=field, texts=texts):
             return (any(value in texts for value in values(field, row, tree)),)
         case Mention(text=text):
             return (
@@ -98,14 +100,14 @@ def values(  # noqa: C901, PLR0911  # a table
             )
             return (any(map(tag.accepts_any, attribute_lists)),)
         case Unary(operator="!", operand=operand):
-            return (not meets(operand, row, tree),)
+            return (not span_matches(operand, row, tree),)
         case Unary(operand=operand):
             operands = _of_kind(float, values(operand, row, tree)[:1])
             return tuple(-float(value) for value in operands)
         case Binary(operator="&&", left=left, right=right):
-            return (meets(left, row, tree) and meets(right, row, tree),)
+            return (span_matches(left, row, tree) and span_matches(right, row, tree),)
         case Binary(operator="||", left=left, right=right):
-            return (meets(left, row, tree) or meets(right, row, tree),)
+            return (span_matches(left, row, tree) or span_matches(right, row, tree),)
         case Binary(operator=sign, left=left, right=right):
             return _apply_binary(
                 sign, values(left, row, tree), values(right, row, tree), (left, right)
@@ -135,7 +137,7 @@ def _apply_binary(
         operand_pairs = itertools.product(
             *(_of_kind(float, side[:1]) for side in (left, right))
         )
-        return tuple(calculated(sign, a, b) for a, b in operand_pairs)
+        return tuple(calculate(sign, a, b) for a, b in operand_pairs)
     kinds = _KINDS
     if literals:
         kinds = (kind_of(literals[0]),)
@@ -156,7 +158,7 @@ def _compare(sign: str, left: Value, right: Value) -> bool:
     return COMPARISONS[sign](left, right)
 
 
-def calculated(sign: str, left: Value, right: Value) -> float:
+def calculate(sign: str, left: Value, right: Value) -> float:
     """Apply an arithmetic operator with IEEE 754 semantics; the result may be non-finite."""
     with np.errstate(all="ignore"):
         return float(ARITHMETIC[sign](np.float64(left), np.float64(right)))
@@ -186,12 +188,12 @@ def numbers(candidates: Iterable[Value]) -> Iterator[float]:
         yield float(value)
 
 
-def plain(number: float) -> float:
+def normalise_number(number: float) -> float:
     """Normalise a number for use as a label: integral floats become integers."""
     return int(number) if number == int(number) else number
 
 
-def label(results: Values) -> Label:
+def first_label(results: Values) -> Label:
     """Convert the first value to a label. Non-numeric values become strings."""
     match next(iter(results), None):
         case bool() as value:
@@ -199,7 +201,7 @@ def label(results: Values) -> Label:
         case SpanKind() | StatusCode() as value:
             return value.name.lower()
         case float() as value:
-            return plain(value) if math.isfinite(value) else None
+            return normalise_number(value) if math.isfinite(value) else None
         case value:
             return value
 

@@ -10,10 +10,10 @@ from zerostate.stack.store.queries.backend import SPANS, Selection
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.points import (
     Point,
+    group_by_ordinals,
     label_columns,
-    places,
+    pop_label,
     step_start,
-    take_label,
 )
 from zerostate.stack.store.records import SeriesQuery
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
@@ -22,7 +22,7 @@ _SELECTED: Final = exp.column("selected")
 _COUNT: Final = exp.Count(this=exp.Star())
 
 
-def compared(
+def compare_points(
     spans: Selection,
     compare: Compare,
     fields: Sequence[Attribute | Field],
@@ -47,7 +47,7 @@ def compared(
         ):
             step = (start_ns - query.start_ns) // query.step_ns
             name = SELECTION if is_selected else BASELINE
-            label = (str(field), take_label(field, values))
+            label = (str(field), pop_label(field, values))
             yield step, ((META, name), label), float(count)
             yield step, ((META, name + TOTAL), (str(field), None)), float(total)
 
@@ -70,7 +70,7 @@ def _statement(
         )
         .from_(SPANS)
         .where(exp.or_(*map(not_null, values)))
-        .group_by(*places(2 + len(values)))
+        .group_by(*group_by_ordinals(2 + len(values)))
     )
     step, group, size = map(exp.column, ("step", "chosen", "spans"))
     # Rank by the count over all steps. A single step needs no window sum.

@@ -11,11 +11,11 @@ from sqlglot import exp
 
 from zerostate.stack.store.evaluation.values import NUMBER
 from zerostate.stack.traceql.syntax import (
-    Among,
     Attribute,
     Binary,
     Expression,
     Field,
+    InSet,
     Literal,
     Mention,
     Type,
@@ -124,7 +124,7 @@ def condition(  # noqa: C901, PLR0911  # a table
             return exp.true()
         case Literal(value=value):
             return exp.convert(bool(value))
-        case Among(field=field, texts=texts):
+        case InSet(field=field, texts=texts):
             if not texts:
                 return exp.false()
             return fields.any(

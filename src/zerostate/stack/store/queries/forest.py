@@ -13,9 +13,9 @@ from zerostate.stack.store.queries.span_ids import (
     Mask,
     Numbers,
     SharedIds,
-    copies,
+    colliding_rows,
+    duplicate_rows,
     groups_by_id,
-    repeated,
     rows_by_id,
     span_ids,
     trace_runs,
@@ -40,14 +40,17 @@ class Forest:
         """Index `table`, which must have the `backend.LINKING` columns."""
         # Spans of a trace are usually adjacent, so encoding runs saves most lookups.
         trace_ids, lengths = trace_runs(table["trace_id"])
-        trace, ids = codes(trace_ids).repeat(lengths), span_ids(table["span_id"])
-        collisions = repeated(trace, ids)
+        trace, ids = (
+            encode_values(trace_ids).repeat(lengths),
+            span_ids(table["span_id"]),
+        )
+        collisions = colliding_rows(trace, ids)
         if len(collisions):
             is_kept = np.ones(len(trace), np.bool_)
-            is_kept[copies(collisions, trace, ids, table)] = False
+            is_kept[duplicate_rows(collisions, trace, ids, table)] = False
             table = table.filter(pa.array(is_kept))
             trace, ids = trace[is_kept], ids[is_kept]
-            collisions = repeated(trace, ids)
+            collisions = colliding_rows(trace, ids)
         self.table: Final = table
         self.trace: Final = trace
         self.is_root: Final[Mask] = _mask(table["parent_id"].is_null())
@@ -119,7 +122,7 @@ class Forest:
         rows = np.flatnonzero(~self.is_root & (sets != NONE))
         groups = self._sibling_group[rows]
         if (sets[rows] != self.trace[rows]).any():
-            groups = pairs(groups, sets[rows])
+            groups = encode_pairs(groups, sets[rows])
         is_left = left[rows]
         # A span is not its own sibling.
         return rows[np.bincount(groups, weights=is_left)[groups] > is_left]
@@ -145,7 +148,7 @@ class Forest:
             ancestors = self._parent[ancestors]
 
 
-def codes(values: pa.ChunkedArray | pa.Array) -> Numbers:
+def encode_values(values: pa.ChunkedArray | pa.Array) -> Numbers:
     """Dictionary-encode `values` as integers, with `NONE` for null."""
     if isinstance(values, pa.ChunkedArray):
         values = values.combine_chunks()
@@ -155,7 +158,7 @@ def codes(values: pa.ChunkedArray | pa.Array) -> Numbers:
     return _int64(indices.to_numpy(zero_copy_only=False))
 
 
-def pairs(first: Numbers, second: Numbers) -> Numbers:
+def encode_pairs(first: Numbers, second: Numbers) -> Numbers:
     """Dictionary-encode the pairs of `first` and `second` as integers from 0."""
     _, first_codes = np.unique(first, return_inverse=True)
     _, pair_codes = np.unique(

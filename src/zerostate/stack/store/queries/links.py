@@ -7,11 +7,11 @@ from sqlglot import exp, parse_one, select
 
 from zerostate.stack.store.evaluation.links import (
     HAS_LINKS,
-    MOST_LINKED,
-    followed,
+    MAX_LINKED_TRACES,
+    resolve_links,
 )
 from zerostate.stack.store.queries.backend import SPANS, Stored
-from zerostate.stack.store.queries.planner import selections
+from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.traceql.syntax import Pipeline, Spans
 
@@ -29,18 +29,18 @@ LINKS: Final = parse_one(
 
 
 @final
-class StoredLinks:
+class SqlLinks:
     """An `evaluation.links.Links` implementation backed by SQL."""
 
-    def __init__(self, stored: Stored) -> None:
-        self._stored = stored
+    def __init__(self, snapshot: Stored) -> None:
+        self._snapshot = snapshot
 
     def linked_from(self, spans: Spans) -> frozenset[str]:
         sources = self._newest(Pipeline(spans, (HAS_LINKS,)), "trace_id", "span_id")
         traces = {trace_id for trace_id, _ in sources}
         if not traces:
             return frozenset()
-        rows = self._stored.of_traces(traces).rows(LINKS)
+        rows = self._snapshot.of_traces(traces).rows(LINKS)
         linked = (other for trace, own, other, _ in rows if (trace, own) in sources)
         return frozenset(linked_id.hex() for linked_id in linked)
 
@@ -56,18 +56,18 @@ class StoredLinks:
             .from_(SPANS)
             .group_by(*columns)
             .order_by("latest DESC")
-            .limit(MOST_LINKED)
+            .limit(MAX_LINKED_TRACES)
         )
         keys: set[tuple[bytes, ...]] = set()
-        for selection in selections(self._stored, TraceQuery(traceql=spans)):
+        for selection in plan_selections(self._snapshot, TraceQuery(traceql=spans)):
             keys.update(row[:-1] for row in selection.rows(statement))
-            if len(keys) >= MOST_LINKED:
+            if len(keys) >= MAX_LINKED_TRACES:
                 break
         return keys
 
 
-def with_links(stored: Stored, query: TraceQuery) -> TraceQuery:
+def resolve_query_links(snapshot: Stored, query: TraceQuery) -> TraceQuery:
     """Return `query` with its link operators resolved to trace ids."""
     if query.traceql is None:
         return query
-    return replace(query, traceql=followed(query.traceql, StoredLinks(stored)))
+    return replace(query, traceql=resolve_links(query.traceql, SqlLinks(snapshot)))

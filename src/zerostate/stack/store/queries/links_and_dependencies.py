@@ -43,50 +43,52 @@ _CALLS: Final = parse_one(
 """Counts calls per pair of services.
 
 Shared span ids are resolved as in `separate_shared_ids`, and duplicates are removed as
-in `each_once`.
+in `dedup.deduplicate`.
 """
 
 
-def links(stored: Stored, trace_id: bytes) -> tuple[TraceLink, ...]:
+def links(snapshot: Stored, trace_id: bytes) -> tuple[TraceLink, ...]:
     """Return up to `MAX_LINKS` links between a trace and other traces."""
     id_text = exp.func("unhex", exp.convert(trace_id.hex()), dialect="duckdb")
     outgoing = LINKS.limit(MAX_LINKS)
     incoming = outgoing.where(exp.column("trace_id", "link").eq(id_text))
     results = {
         TraceLink("out", other, other_span, own_span)
-        for _, own_span, other, other_span in stored.of_traces([trace_id]).rows(
+        for _, own_span, other, other_span in snapshot.of_traces([trace_id]).rows(
             outgoing
         )
     }
     results.update(
         TraceLink("in", other, other_span, own_span)
-        for other, other_span, _, own_span in stored.linking_to(trace_id).rows(incoming)
+        for other, other_span, _, own_span in snapshot.linking_to(trace_id).rows(
+            incoming
+        )
     )
     return tuple(sorted(results)[:MAX_LINKS])
 
 
 def dependencies(
-    stored: Stored, start_min_ns: int, start_max_ns: int
+    snapshot: Stored, start_min_ns: int, start_max_ns: int
 ) -> tuple[Dependency, ...]:
     """Count the calls between services for the spans that started in the range."""
     within = exp.column("start_ns", "span").between(start_min_ns, start_max_ns)
     try:
-        spans = stored.started_between(start_min_ns, start_max_ns)
+        spans = snapshot.started_between(start_min_ns, start_max_ns)
     except TooManySpansError:
-        return _from_call_metrics(stored, start_min_ns, start_max_ns)
+        return _from_call_metrics(snapshot, start_min_ns, start_max_ns)
     calls = spans.rows(_CALLS.where(within))
     return tuple(sorted(Dependency(*call) for call in calls))
 
 
 def _from_call_metrics(
-    stored: Stored, start_min_ns: int, start_max_ns: int
+    snapshot: Stored, start_min_ns: int, start_max_ns: int
 ) -> tuple[Dependency, ...]:
     """Count only paired client and server spans, from the per-minute call metrics."""
     query = MetricsQuery(
         first_minute=start_min_ns // MINUTE_NS, last_minute=start_max_ns // MINUTE_NS
     )
     counts: Counter[tuple[str, str]] = Counter()
-    for edge in stored.call_metrics(query):
+    for edge in snapshot.call_metrics(query):
         if edge.connection in (Connection.REQUEST, Connection.MESSAGING):
             counts[edge.client, edge.server] += edge.client_durations.span_count
     return tuple(sorted(Dependency(*pair, count) for pair, count in counts.items()))

@@ -18,7 +18,7 @@ from zerostate.stack.store.outlines import (
 )
 from zerostate.stack.store.queries.backend import SPANS, Stored, TooManySpansError
 from zerostate.stack.store.queries.expressions import Column
-from zerostate.stack.store.queries.points import label_columns, take_label
+from zerostate.stack.store.queries.points import label_columns, pop_label
 from zerostate.stack.store.records import Label
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -53,14 +53,14 @@ _OUTLINE: Final = parse_one(
 """Selects the fields of `SpanOutline`, in order."""
 
 
-def find_outline_table(stored: Stored, trace_id: bytes) -> pa.Table:
+def find_outline_table(snapshot: Stored, trace_id: bytes) -> pa.Table:
     """Implement `Reader.outline_table`.
 
     Raises:
         TooManySpansError: The trace has more than `MAX_OUTLINES` spans.
     """
     statement = _OUTLINE.order_by("start_ns", "stored_id", "kind DESC")
-    table = stored.of_traces([trace_id]).table(statement, _HOSTS, OUTLINE_COLUMNS)
+    table = snapshot.of_traces([trace_id]).table(statement, _HOSTS, OUTLINE_COLUMNS)
     _check_size(table)
     if pc.count_distinct(table["span_id"]).as_py() == len(table):
         return table
@@ -69,7 +69,7 @@ def find_outline_table(stored: Stored, trace_id: bytes) -> pa.Table:
 
 
 def find_outlines(
-    stored: Stored, trace_id: bytes, of: Expression | None
+    snapshot: Stored, trace_id: bytes, of: Expression | None
 ) -> tuple[SpanOutline, ...]:
     """Implement `Reader.outlines`.
 
@@ -81,14 +81,14 @@ def find_outlines(
         extra = label_columns(of, 0)
     elif of is not None:
         extra = {"is_met": Column(of, Type.BOOLEAN)}
-    rows = stored.of_traces([trace_id]).rows(
+    rows = snapshot.of_traces([trace_id]).rows(
         _OUTLINE.select(*extra or ("NULL",)), _HOSTS | extra
     )
     _check_size(rows)
 
     def value(values: list[object]) -> Label:
         if isinstance(of, (Attribute, Field)):
-            return take_label(of, values)
+            return pop_label(of, values)
         return str(bool(values[0])).lower()
 
     with LONG_WORK:

@@ -21,9 +21,9 @@ from zerostate.stack.store.queries.backend import (
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.forest import Forest
 from zerostate.stack.store.queries.span_ids import Mask
-from zerostate.stack.store.queries.summaries import summarised
+from zerostate.stack.store.queries.summaries import load_summaries
 from zerostate.stack.store.queries.tables import table_rows
-from zerostate.stack.store.queries.vector_eval import Selecting
+from zerostate.stack.store.queries.vector_eval import VectorEvaluator
 from zerostate.stack.store.records import Trace, TraceQuery
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -32,17 +32,17 @@ from zerostate.stack.traceql.syntax import (
     Either,
     Expression,
     Filter,
-    Keep,
     Pipeline,
-    Related,
     Select,
     Spans,
+    Structural,
+    StructuralMode,
     Type,
     is_of_one_span,
 )
 
 
-def selections(stored: Stored, query: TraceQuery) -> Iterator[Selection]:
+def plan_selections(snapshot: Stored, query: TraceQuery) -> Iterator[Selection]:
     """Yield the spans that match `query` in chunks of increasing size, newest first.
 
     Only tags can cause false positives.
@@ -51,36 +51,36 @@ def selections(stored: Stored, query: TraceQuery) -> Iterator[Selection]:
     if traceql is not None:
         condition = all_of(condition, necessary_condition(traceql))
     if traceql is None or is_span_level_query(traceql):
-        yield from stored.matching(query, condition)
+        yield from snapshot.matching(query, condition)
         return
-    for chunk in stored.matching(query, condition, in_memory=True):
+    for chunk in snapshot.matching(query, condition, in_memory=True):
         yield TraceLevelSelection(chunk, traceql)
 
 
-def fitting(
-    stored: Stored, query: TraceQuery, trace_ids: Sequence[bytes]
+def load_matching_traces(
+    snapshot: Stored, query: TraceQuery, trace_ids: Sequence[bytes]
 ) -> dict[bytes, Trace]:
-    """Load the candidate traces from `selections` and drop false positives."""
+    """Load the candidate traces from `plan_selections` and drop false positives."""
     is_exact = not query.tags
     if query.summarised and is_exact:
-        return summarised(stored, trace_ids)
+        return load_summaries(snapshot, trace_ids)
     if query.outlined and is_exact:
-        return stored.traces(trace_ids, outlined=True)
+        return snapshot.traces(trace_ids, outlined=True)
     return {
         trace_id: trace
-        for trace_id, trace in stored.traces(trace_ids).items()
+        for trace_id, trace in snapshot.traces(trace_ids).items()
         if any(matching_spans(query, trace))
     }
 
 
-def started(
-    stored: Stored, spans: Spans, first_ns: int, last_ns: int, *, of_traces: bool
+def select_in_range(
+    snapshot: Stored, spans: Spans, first_ns: int, last_ns: int, *, of_traces: bool
 ) -> Selection:
     """Select the spans that match `spans` and started in the range.
 
     Set `of_traces` if trace-level columns will be requested from the result.
     """
-    candidates = stored.started(first_ns, last_ns, necessary_condition(spans))
+    candidates = snapshot.started(first_ns, last_ns, necessary_condition(spans))
     if is_span_level_query(spans) and not of_traces:
         return candidates
     return TraceLevelSelection(candidates, spans)
@@ -116,9 +116,13 @@ def necessary_condition(query: Spans) -> Expression | None:
                 if isinstance(stage, Spans):
                     required = all_of(required, necessary_condition(stage))
             return required
-        case Related(right=right, keep=Keep.RIGHT | Keep.NEITHER):
+        case Structural(
+            right=right, keep=StructuralMode.RIGHT | StructuralMode.NEITHER
+        ):
             return necessary_condition(right)
-        case Related(left=left, right=right) | Both(left, right) | Either(left, right):
+        case (
+            Structural(left=left, right=right) | Both(left, right) | Either(left, right)
+        ):
             left_condition, right_condition = (
                 necessary_condition(left),
                 necessary_condition(right),
@@ -173,7 +177,7 @@ class TraceLevelSelection:
             return no_spans({"value": column})["value"].combine_chunks()
 
         # A dry run on an empty table collects the required columns.
-        self._evaluate(Selecting(Forest(no_spans({})), plan), columns)
+        self._evaluate(VectorEvaluator(Forest(no_spans({})), plan), columns)
         named = {name: column for column, name in needed.items()}
         forest = Forest(self.candidates.whole_traces(named))
         table = forest.table
@@ -181,7 +185,7 @@ class TraceLevelSelection:
         def column_of(column: Column) -> pa.Array:
             return table[needed[column]].combine_chunks()
 
-        mask, values = self._evaluate(Selecting(forest, column_of), columns)
+        mask, values = self._evaluate(VectorEvaluator(forest, column_of), columns)
         mask &= table[MATCHED].to_numpy()
         table = table.select(LINKING)
         for name, value in values.items():
@@ -189,7 +193,7 @@ class TraceLevelSelection:
         return table.filter(pa.array(mask))
 
     def _evaluate(
-        self, evaluator: Selecting, columns: Columns
+        self, evaluator: VectorEvaluator, columns: Columns
     ) -> tuple[Mask, dict[str, pa.Array]]:
         return evaluator.selected(self.query), {
             name: evaluator.values(column) for name, column in columns.items()

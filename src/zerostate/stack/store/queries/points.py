@@ -5,7 +5,7 @@ from typing import Any, Final, TypeAlias
 from sqlglot import exp
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.store.evaluation.values import plain
+from zerostate.stack.store.evaluation.values import normalise_number
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.records import Label, Labels, SeriesQuery
 from zerostate.stack.traceql.syntax import Attribute, Field, Type
@@ -26,15 +26,15 @@ def label_columns(field: Attribute | Field, number: int) -> dict[str, Column]:
     }
 
 
-def take_label(field: Attribute | Field, values: list[Any]) -> Label:
+def pop_label(field: Attribute | Field, values: list[Any]) -> Label:
     """Pop the values of `label_columns` from the front of `values` and return the label."""
     if codes := _CODES.get(field.type):
         return codes(values.pop(0)).name.lower()
     text, number = values.pop(0), values.pop(0)
-    return plain(number) if text is None and number is not None else text
+    return normalise_number(number) if text is None and number is not None else text
 
 
-def places(count: int) -> list[exp.Expr]:
+def group_by_ordinals(count: int) -> list[exp.Expr]:
     """Return the ordinals 1 to `count`, for use in GROUP BY."""
     return [exp.convert(number) for number in range(1, count + 1)]
 

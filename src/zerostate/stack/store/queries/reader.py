@@ -56,13 +56,13 @@ class StoredReader:
         )
 
     async def services(self) -> tuple[str, ...]:
-        operations = await self._run(lambda stored: stored.operations())
+        operations = await self._run(lambda snapshot: snapshot.operations())
         return tuple(sorted({service for service, _ in operations}))
 
     async def operations(
         self, service: str, kind: int | None = None
     ) -> tuple[Operation, ...]:
-        operations = await self._run(lambda stored: stored.operations())
+        operations = await self._run(lambda snapshot: snapshot.operations())
         return tuple(
             sorted(
                 operation
@@ -72,67 +72,69 @@ class StoredReader:
         )
 
     async def trace(self, trace_id: bytes) -> Trace | None:
-        traces = await self._run(lambda stored: stored.traces([trace_id]))
+        traces = await self._run(lambda snapshot: snapshot.traces([trace_id]))
         return traces.get(trace_id)
 
     async def outlined_traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         if not trace_ids:
             return {}
-        return await self._run(lambda stored: stored.traces(trace_ids, outlined=True))
+        return await self._run(
+            lambda snapshot: snapshot.traces(trace_ids, outlined=True)
+        )
 
     async def outlines(
         self, trace_id: bytes, of: Expression | None = None
     ) -> tuple[SpanOutline, ...]:
-        return await self._run(lambda stored: find_outlines(stored, trace_id, of))
+        return await self._run(lambda snapshot: find_outlines(snapshot, trace_id, of))
 
     async def outline_table(self, trace_id: bytes) -> pa.Table:
-        return await self._run(lambda stored: find_outline_table(stored, trace_id))
+        return await self._run(lambda snapshot: find_outline_table(snapshot, trace_id))
 
     async def spans(self, trace_id: bytes, span_id: bytes) -> tuple[StoredSpan, ...]:
-        traces = await self._run(lambda stored: stored.traces([trace_id], span_id))
+        traces = await self._run(lambda snapshot: snapshot.traces([trace_id], span_id))
         return traces[trace_id].spans if traces else ()
 
     async def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
-        return await self._run(lambda stored: stored.trace_ids(prefix, limit))
+        return await self._run(lambda snapshot: snapshot.trace_ids(prefix, limit))
 
     async def find_traces(self, query: TraceQuery) -> tuple[Trace, ...]:
         return (await self.find_page(query)).traces
 
     async def find_page(self, query: TraceQuery) -> TracePage:
         if query.longest_first:
-            return await self._run(lambda stored: find_longest(stored, query))
-        return await self._run(lambda stored: Search(stored, query).run())
+            return await self._run(lambda snapshot: find_longest(snapshot, query))
+        return await self._run(lambda snapshot: Search(snapshot, query).run())
 
     async def find_spans(self, query: TraceQuery) -> SpanPage:
-        return await self._run(lambda stored: find_spans(stored, query))
+        return await self._run(lambda snapshot: find_spans(snapshot, query))
 
     async def series(self, query: SeriesQuery) -> SeriesPage:
-        return await self._run(lambda stored: find_series(stored, query))
+        return await self._run(lambda snapshot: find_series(snapshot, query))
 
     async def attributes(self) -> tuple[Attribute, ...]:
-        attributes = await self._run(lambda stored: stored.attributes())
+        attributes = await self._run(lambda snapshot: snapshot.attributes())
         return tuple(sorted(attributes, key=str))
 
     async def operation_metrics(
         self, query: MetricsQuery
     ) -> tuple[OperationMetrics, ...]:
-        return await self._run(lambda stored: stored.operation_metrics(query))
+        return await self._run(lambda snapshot: snapshot.operation_metrics(query))
 
     async def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
-        return await self._run(lambda stored: stored.call_metrics(query))
+        return await self._run(lambda snapshot: snapshot.call_metrics(query))
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
         """Return at most `MAX_LINKS` links."""
         return await self._run(
-            lambda stored: links_and_dependencies.links(stored, trace_id)
+            lambda snapshot: links_and_dependencies.links(snapshot, trace_id)
         )
 
     async def dependencies(
         self, start_min_ns: int, start_max_ns: int
     ) -> tuple[Dependency, ...]:
         return await self._run(
-            lambda stored: links_and_dependencies.dependencies(
-                stored, start_min_ns, start_max_ns
+            lambda snapshot: links_and_dependencies.dependencies(
+                snapshot, start_min_ns, start_max_ns
             )
         )
 

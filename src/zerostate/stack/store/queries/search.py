@@ -9,8 +9,8 @@ from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.queries.backend import SPANS, Selection, Stored
-from zerostate.stack.store.queries.links import with_links
-from zerostate.stack.store.queries.planner import fitting, selections
+from zerostate.stack.store.queries.links import resolve_query_links
+from zerostate.stack.store.queries.planner import load_matching_traces, plan_selections
 from zerostate.stack.store.records import END_OF_TIME_NS, Trace, TracePage, TraceQuery
 from zerostate.units import NS_PER_US
 
@@ -50,9 +50,9 @@ class Search:
     A result is final once no remaining trace can start later.
     """
 
-    def __init__(self, stored: Stored, query: TraceQuery) -> None:
-        self._stored = stored.until(monotonic() + query.timeout_s)
-        self._query = stored.adapted(query)
+    def __init__(self, snapshot: Stored, query: TraceQuery) -> None:
+        self._snapshot = snapshot.until(monotonic() + query.timeout_s)
+        self._query = snapshot.adapted(query)
         self._heap: list[_Candidate] = []
         self._seen: set[bytes] = set()
         self._matches: list[tuple[int, bytes, Trace]] = []
@@ -61,10 +61,10 @@ class Search:
     def run(self) -> TracePage:
         is_partial = False
         try:
-            self._query = with_links(self._stored, self._query)
+            self._query = resolve_query_links(self._snapshot, self._query)
             self._heap = [
                 _Candidate((-selection.last_start_ns, b""), selection)
-                for selection in selections(self._stored, self._query)
+                for selection in plan_selections(self._snapshot, self._query)
             ]
             heapq.heapify(self._heap)
             while self._heap and not self._is_complete():
@@ -83,12 +83,12 @@ class Search:
         if last > order:
             return False
         # Deduplication may select a copy of the span that starts later within the same
-        # microsecond than the copy that matched; see `dedup.each_once`.
+        # microsecond than the copy that matched; see `dedup.deduplicate`.
         first_ns = -order[0] // NS_PER_US * NS_PER_US
         last_ns = min(first_ns + NS_PER_US - 1, END_OF_TIME_NS)
         if -last[0] > last_ns:
             return True
-        [(earliest, latest)] = self._stored.started(first_ns, last_ns, None).rows(
+        [(earliest, latest)] = self._snapshot.started(first_ns, last_ns, None).rows(
             _STARTS
         )
         return bool(earliest == latest)
@@ -106,7 +106,9 @@ class Search:
         if not new:
             return
         self._seen.update(new)
-        for trace_id, trace in fitting(self._stored, self._query, new).items():
+        for trace_id, trace in load_matching_traces(
+            self._snapshot, self._query, new
+        ).items():
             key = (-trace.start_ns, trace_id)
             if self._comes_after(key):
                 self._matches.append((*key, trace))

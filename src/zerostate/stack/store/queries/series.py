@@ -9,27 +9,27 @@ from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.evaluation import sorted_series
-from zerostate.stack.store.evaluation.links import followed
-from zerostate.stack.store.evaluation.metrics import Measured, computed
+from zerostate.stack.store.evaluation.links import resolve_links
+from zerostate.stack.store.evaluation.metrics import SeriesByLabels, evaluate_metrics
 from zerostate.stack.store.evaluation.series import (
     BUCKET,
     COMPARED_INTRINSICS,
     QUANTILE,
-    length_s,
-    scaled,
+    step_width_s,
+    to_series_unit,
 )
-from zerostate.stack.store.evaluation.values import plain
+from zerostate.stack.store.evaluation.values import normalise_number
 from zerostate.stack.store.queries.backend import SPANS, Selection, Stored
-from zerostate.stack.store.queries.comparison import compared
+from zerostate.stack.store.queries.comparison import compare_points
 from zerostate.stack.store.queries.expressions import Column, not_null
-from zerostate.stack.store.queries.links import StoredLinks
-from zerostate.stack.store.queries.planner import started
+from zerostate.stack.store.queries.links import SqlLinks
+from zerostate.stack.store.queries.planner import select_in_range
 from zerostate.stack.store.queries.points import (
     Point,
+    group_by_ordinals,
     label_columns,
-    places,
+    pop_label,
     step_start,
-    take_label,
 )
 from zerostate.stack.store.records import Labels, SeriesPage, SeriesQuery
 from zerostate.stack.traceql.syntax import (
@@ -61,10 +61,10 @@ _AGGREGATES: Final[dict[str, type[exp.AggFunc]]] = {
 _VALUE: Final = exp.column("value")
 
 
-def find_series(stored: Stored, query: SeriesQuery) -> SeriesPage:
+def find_series(snapshot: Stored, query: SeriesQuery) -> SeriesPage:
     """Implement `Reader.series`."""
-    evaluator = _SeriesEvaluator(stored.until(monotonic() + query.timeout_s), query)
-    series = computed(query.metrics, query, evaluator.evaluate)
+    evaluator = _SeriesEvaluator(snapshot.until(monotonic() + query.timeout_s), query)
+    series = evaluate_metrics(query.metrics, query, evaluator.evaluate)
     return SeriesPage(sorted_series(series), evaluator.is_partial)
 
 
@@ -72,18 +72,18 @@ def find_series(stored: Stored, query: SeriesQuery) -> SeriesPage:
 class _SeriesEvaluator:
     """Evaluates the metrics functions of one query."""
 
-    def __init__(self, stored: Stored, query: SeriesQuery) -> None:
-        self._stored = stored
+    def __init__(self, snapshot: Stored, query: SeriesQuery) -> None:
+        self._snapshot = snapshot
         self._query = query
         self.is_partial = False
 
-    def evaluate(self, series: Series) -> Measured:
+    def evaluate(self, series: Series) -> SeriesByLabels:
         """Evaluate `series`. On timeout, return the steps completed so far."""
         query, measure = self._query, series.measure
         points: dict[Labels, dict[int, float]] = defaultdict(dict)
         first_complete = query.step_count
         try:
-            spans = followed(series.spans, StoredLinks(self._stored))
+            spans = resolve_links(series.spans, SqlLinks(self._snapshot))
             series = Series(spans, measure)
             for first, end in _windows(query.step_count, measure):
                 for step, labels, value in self._points(series, first, end):
@@ -114,18 +114,18 @@ class _SeriesEvaluator:
         measure = series.measure
         expressions = () if isinstance(measure, Compare) else (measure.of, *measure.by)
         of_traces = not all(map(is_of_one_span, expressions))
-        spans = started(
-            self._stored, series.spans, first_ns, end_ns - 1, of_traces=of_traces
+        spans = select_in_range(
+            self._snapshot, series.spans, first_ns, end_ns - 1, of_traces=of_traces
         )
         if isinstance(measure, Compare):
             fields: list[Attribute | Field] = [*map(Field, COMPARED_INTRINSICS)]
             fields += self._comparable_attributes(spans)
-            yield from compared(spans, measure, fields, query)
+            yield from compare_points(spans, measure, fields, query)
         else:
             yield from _function_points(spans, measure, query)
 
     def _comparable_attributes(self, spans: Selection) -> Iterable[Attribute]:
-        known = self._stored.attributes()
+        known = self._snapshot.attributes()
         return spans.having(
             attribute
             for attribute in known
@@ -152,14 +152,14 @@ def _function_points(
     if measure.function == "histogram_over_time":
         groups.append(_bucket())
     statement = select(*groups, *_aggregates(measure)).from_(SPANS)
-    statement = statement.group_by(*places(len(groups)))
+    statement = statement.group_by(*group_by_ordinals(len(groups)))
     if measure.of is not None:
         columns[_VALUE.name] = Column(measure.of, Type.NUMBER)
         statement = statement.where(not_null(_VALUE))
     for start_ns, *values in spans.rows(statement, columns):
         step = (start_ns - query.start_ns) // query.step_ns
-        labels = tuple((str(field), take_label(field, values)) for field in measure.by)
-        for extra_labels, value in _values(measure, values, length_s(query, step)):
+        labels = tuple((str(field), pop_label(field, values)) for field in measure.by)
+        for extra_labels, value in _values(measure, values, step_width_s(query, step)):
             yield step, labels + extra_labels, value
 
 
@@ -175,21 +175,24 @@ def _aggregates(measure: Measure) -> list[exp.Expr]:
 
 
 def _values(
-    measure: Measure, values: list[Any], length_s: float
+    measure: Measure, values: list[Any], step_width_s: float
 ) -> Iterator[tuple[Labels, float]]:
     """Yield the values of one step, each with the labels that the function adds."""
     match measure.function:
         case "rate":
-            yield (), values[0] / length_s
+            yield (), values[0] / step_width_s
         case "count_over_time":
             yield (), float(values[0])
         case "histogram_over_time":
-            yield ((BUCKET, plain(scaled(measure, values[0]))),), float(values[1])
+            yield (
+                ((BUCKET, normalise_number(to_series_unit(measure, values[0]))),),
+                float(values[1]),
+            )
         case "quantile_over_time":
             for quantile, value in zip(measure.quantiles, values, strict=True):
-                yield ((QUANTILE, quantile),), scaled(measure, value)
+                yield ((QUANTILE, quantile),), to_series_unit(measure, value)
         case _:
-            yield (), float(scaled(measure, values[0]))
+            yield (), float(to_series_unit(measure, values[0]))
 
 
 def _bucket() -> exp.Expr:

@@ -72,7 +72,7 @@ def _words(ids: pa.Array, size_bytes: int) -> Ids:
     return data[ids.offset * size_bytes :][: len(ids) * size_bytes].view(np.uint64)
 
 
-def repeated(trace: Numbers, ids: Ids) -> Numbers:
+def colliding_rows(trace: Numbers, ids: Ids) -> Numbers:
     """Return the rows whose id occurs more than once in a trace, with rare false positives."""
     mixed = trace.view(np.uint64) * _MIXER
     mixed ^= ids
@@ -83,8 +83,8 @@ def repeated(trace: Numbers, ids: Ids) -> Numbers:
     return np.sort(order[_is_repeated(mixed[order])])
 
 
-def copies(rows: Numbers, trace: Numbers, ids: Ids, table: pa.Table) -> Numbers:
-    """Return the duplicates among `rows` that `dedup.each_once` would discard."""
+def duplicate_rows(rows: Numbers, trace: Numbers, ids: Ids, table: pa.Table) -> Numbers:
+    """Return the duplicates among `rows` that `dedup.deduplicate` would discard."""
     starts, kinds = _starts_and_kinds(table, rows)
     key = np.stack((trace[rows], ids[rows].view(np.int64), kinds, starts // NS_PER_US))
     # The most precise start comes first.

@@ -11,8 +11,8 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.matching import longest_first, matching_spans, newest_first
 from zerostate.stack.store.queries.backend import SPANS, Columns, Stored
 from zerostate.stack.store.queries.expressions import Column
-from zerostate.stack.store.queries.links import with_links
-from zerostate.stack.store.queries.planner import fitting, selections
+from zerostate.stack.store.queries.links import resolve_query_links
+from zerostate.stack.store.queries.planner import load_matching_traces, plan_selections
 from zerostate.stack.store.records import (
     SpanPage,
     StoredSpan,
@@ -59,31 +59,31 @@ _LONGEST: Final = _Order(
 )
 
 
-def find_spans(stored: Stored, query: TraceQuery) -> SpanPage:
+def find_spans(snapshot: Stored, query: TraceQuery) -> SpanPage:
     """Implement `Reader.find_spans`."""
-    timed = stored.until(monotonic() + query.timeout_s)
-    query = stored.adapted(query)
+    timed = snapshot.until(monotonic() + query.timeout_s)
+    query = snapshot.adapted(query)
     try:
-        query = with_links(timed, query)
+        query = resolve_query_links(timed, query)
     except QueryDeadlineError:
         return SpanPage((), is_partial=True)
     order = _LONGEST if query.longest_first else _NEWEST
     limit = query.limit
     while True:
         keys, is_exhaustive, is_partial = _top_keys(timed, query, limit, order)
-        spans = _load(stored, query, keys, order)
+        spans = _load(snapshot, query, keys, order)
         # The SQL filter may return false positives.
         if is_partial or is_exhaustive or len(spans) >= query.limit:
             return SpanPage(tuple(spans[: query.limit]), is_partial)
         limit *= _GROWTH
 
 
-def find_longest(stored: Stored, query: TraceQuery) -> TracePage:
+def find_longest(snapshot: Stored, query: TraceQuery) -> TracePage:
     """Return the traces with the longest spans that match `query`."""
-    timed = stored.until(monotonic() + query.timeout_s)
-    query = stored.adapted(query)
+    timed = snapshot.until(monotonic() + query.timeout_s)
+    query = snapshot.adapted(query)
     try:
-        query = with_links(timed, query)
+        query = resolve_query_links(timed, query)
     except QueryDeadlineError:
         return TracePage((), is_partial=True)
     # Several spans may belong to the same trace.
@@ -94,7 +94,7 @@ def find_longest(stored: Stored, query: TraceQuery) -> TracePage:
         results: list[Trace] = []
         while ids and len(results) < query.limit:
             batch, ids = ids[: query.limit], ids[query.limit :]
-            traces = fitting(stored, query, batch)
+            traces = load_matching_traces(snapshot, query, batch)
             results += (traces[trace_id] for trace_id in batch if trace_id in traces)
         if is_partial or is_exhaustive or len(results) >= query.limit:
             return TracePage(tuple(results[: query.limit]), is_partial)
@@ -102,7 +102,7 @@ def find_longest(stored: Stored, query: TraceQuery) -> TracePage:
 
 
 def _top_keys(
-    stored: Stored, query: TraceQuery, limit: int, order: _Order
+    snapshot: Stored, query: TraceQuery, limit: int, order: _Order
 ) -> tuple[list[_Key], bool, bool]:
     """Return the top keys, whether they are exhaustive, and whether the query timed out."""
     is_exhaustive = True
@@ -113,7 +113,7 @@ def _top_keys(
     # A full result may contain duplicates, so keys past its last row may be missing.
     complete_to: _Key | None = None
     try:
-        for selection in selections(stored, query):
+        for selection in plan_selections(snapshot, query):
             pruned = statement
             if len(keys) == limit:
                 cutoff = -keys[-1][0]
@@ -137,10 +137,10 @@ def _top_keys(
 
 
 def _load(
-    stored: Stored, query: TraceQuery, keys: list[_Key], order: _Order
+    snapshot: Stored, query: TraceQuery, keys: list[_Key], order: _Order
 ) -> list[StoredSpan]:
     wanted = set(keys)
-    traces = stored.traces(list({trace_id for _, _, trace_id in keys}))
+    traces = snapshot.traces(list({trace_id for _, _, trace_id in keys}))
     rows = (
         row
         for trace in traces.values()

@@ -44,15 +44,17 @@ _BY_SERVICE: Final = parse_one(
 )
 
 
-def summarised(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+def load_summaries(snapshot: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
     """Return summary-only traces for the stored traces among `trace_ids`."""
-    return stored.summaries(trace_ids, partial(_query_summaries, stored))
+    return snapshot.summaries(trace_ids, partial(_query_summaries, snapshot))
 
 
-def _query_summaries(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+def _query_summaries(
+    snapshot: Stored, trace_ids: Sequence[bytes]
+) -> dict[bytes, Trace]:
     if not trace_ids:
         return {}
-    rows = stored.of_traces(trace_ids).rows(_BY_SERVICE)
+    rows = snapshot.of_traces(trace_ids).rows(_BY_SERVICE)
     summaries: dict[bytes, Trace] = {}
     ambiguous: list[bytes] = []
     for trace_id, services in groupby(rows, key=lambda row: row[0]):
@@ -63,7 +65,7 @@ def _query_summaries(stored: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, 
             summaries[trace_id] = Trace(trace_id, (), _merge_services(parts))
     # SQL aggregates cannot distinguish duplicate spans from a client and a server span
     # that share an id, so these traces are summarised in Python.
-    for trace_id, trace in stored.traces(ambiguous, outlined=True).items():
+    for trace_id, trace in snapshot.traces(ambiguous, outlined=True).items():
         summaries[trace_id] = Trace(trace_id, (), summary_of(trace))
     return summaries
 

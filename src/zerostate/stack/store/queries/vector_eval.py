@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from zerostate.stack.patterns import anchored
 from zerostate.stack.store.evaluation.values import ARITHMETIC
 from zerostate.stack.store.queries.expressions import Column
-from zerostate.stack.store.queries.forest import Forest, codes, pairs
+from zerostate.stack.store.queries.forest import Forest, encode_pairs, encode_values
 from zerostate.stack.store.queries.span_ids import NONE, Mask, Numbers
 from zerostate.stack.traceql.syntax import (
     Aggregate,
@@ -25,18 +25,18 @@ from zerostate.stack.traceql.syntax import (
     Field,
     Filter,
     GroupBy,
-    Having,
     Intrinsic,
-    Keep,
     Linked,
     Literal,
     Pipeline,
-    Related,
     Scalar,
+    ScalarFilter,
     Scope,
     Select,
     Spans,
     Stage,
+    Structural,
+    StructuralMode,
     Type,
     Unary,
     is_of_one_span,
@@ -68,7 +68,7 @@ _STRING_COMPARISONS: Final = {
 
 
 @final
-class Selecting:
+class VectorEvaluator:
     """Evaluates a query over all traces of a `Forest` in one pass.
 
     Spansets are represented as an array that holds each span's set id, or `NONE`.
@@ -106,7 +106,7 @@ class Selecting:
         return np.where(self._spans(query, input_sets), input_sets, NONE)
 
     def _spans(
-        self, query: Filter | Related | Both | Either, input_sets: Numbers
+        self, query: Filter | Structural | Both | Either, input_sets: Numbers
     ) -> Mask:
         if isinstance(query, Filter):
             return _mask(input_sets != NONE) & self.condition(query.condition)
@@ -114,7 +114,7 @@ class Selecting:
             _mask(self._sets(side, input_sets) != NONE)
             for side in (query.left, query.right)
         )
-        if isinstance(query, Related):
+        if isinstance(query, Structural):
             return self._related(query, left, right, input_sets)
         mask = left | right
         if isinstance(query, Both):
@@ -125,25 +125,27 @@ class Selecting:
         return mask
 
     def _related(
-        self, query: Related, left: Mask, right: Mask, input_sets: Numbers
+        self, query: Structural, left: Mask, right: Mask, input_sets: Numbers
     ) -> Mask:
         mask = self._forest.related(query.relation, left, input_sets)
-        if query.keep is Keep.NEITHER:
+        if query.keep is StructuralMode.NEITHER:
             return right & ~mask
         mask &= right
-        if query.keep is Keep.BOTH:
+        if query.keep is StructuralMode.BOTH:
             reverse = self._forest.related(query.relation.reverse, mask, input_sets)
             mask = mask | (left & reverse)
         return mask
 
     def _apply_stage(self, stage: Stage | Spans, sets: Numbers) -> Numbers:
         match stage:
-            case Having(operator=sign, left=left, right=right):
+            case ScalarFilter(operator=sign, left=left, right=right):
                 a, b = self._scalar(left, sets), self._scalar(right, sets)
                 passes = _COMPARISONS[sign](a, b) & np.isfinite(a) & np.isfinite(b)
                 return np.where((sets != NONE) & passes[sets], sets, NONE)
             case GroupBy(key=key):
-                return np.where(sets == NONE, NONE, pairs(self._groups(key), sets))
+                return np.where(
+                    sets == NONE, NONE, encode_pairs(self._groups(key), sets)
+                )
             case Coalesce():
                 return np.where(sets == NONE, NONE, self._forest.trace)
             case Select():
@@ -154,15 +156,15 @@ class Selecting:
     def _groups(self, key: Expression) -> Numbers:
         if not is_of_one_span(key):
             if key.type is Type.STRING:
-                return codes(self._strings(key))
-            return codes(pa.array(self._numbers(key)))
+                return encode_values(self._strings(key))
+            return encode_values(pa.array(self._numbers(key)))
         if key.type in (Type.KIND, Type.STATUS):
-            return codes(self._column(Column(key, key.type)))
+            return encode_values(self._column(Column(key, key.type)))
         text, number = (
-            codes(self._column(Column(key, kind)))
+            encode_values(self._column(Column(key, kind)))
             for kind in (Type.STRING, Type.NUMBER)
         )
-        return pairs(text, number)
+        return encode_pairs(text, number)
 
     def _scalar(self, scalar: Scalar, sets: Numbers) -> Floats:
         """Evaluate `scalar` for each spanset, indexed by set id."""

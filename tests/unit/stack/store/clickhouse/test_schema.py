@@ -5,7 +5,7 @@ from zerostate.stack.store.clickhouse.rows import span_columns
 from zerostate.stack.store.clickhouse.schema import (
     ATTRIBUTES,
     TRACES,
-    make_logs_table,
+    create_logs_table,
     prepare,
 )
 
@@ -49,7 +49,7 @@ def test_new_tables_use_retention_as_ttl(keep_s, ttl):
 
     prepare(client, "traces", keep_s)
 
-    make_logs_table(client, "traces", keep_s)
+    create_logs_table(client, "traces", keep_s)
 
     _database, *tables, _view, logs = client.statements
     tables.append(logs)

@@ -1,7 +1,10 @@
 import pytest
 
 from zerostate.stack.otlp import ValueMap
-from zerostate.stack.store.clickhouse.stringify import attribute_text, text_conditions
+from zerostate.stack.store.clickhouse.stringify import (
+    attribute_text,
+    stringified_conditions,
+)
 from zerostate.stack.traceql.tags import TagCondition
 
 
@@ -36,7 +39,7 @@ def test_attribute_text_matches_collector_format(value, text):
 
 @pytest.mark.parametrize("value", ["x", True, 42, 2.5])
 def test_condition_matches_stringified_value(value):
-    [condition] = text_conditions([TagCondition.from_value("k", value)])
+    [condition] = stringified_conditions([TagCondition.from_value("k", value)])
 
     assert condition.accepts(attribute_text(value))
     assert condition.accepts(value)
