@@ -60,7 +60,7 @@ def backend(request):
 
 
 @pytest.fixture
-def ask_store(backend, tmp_path):
+def query_store(backend, tmp_path):
     """Return a function that writes batches to a fresh store and runs a query on it."""
     _, open_store = backend
 

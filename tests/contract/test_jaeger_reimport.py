@@ -11,13 +11,13 @@ from zerostate.stack.store.shared_ids import separate_shared_ids
 from zerostate.stack.trace_files.jaeger import decode_jaeger
 from zerostate.stack.traceql import parse
 
-BEGIN_NS = T0_NS + 1234
+START_NS = T0_NS + 1234
 ORIGIN = SpanOrigin(Resource((("service.name", "a"),)), Scope(), "", "", "a")
 
 
-def test_reimported_jaeger_trace_is_deduplicated(ask_store):
+def test_reimported_jaeger_trace_is_deduplicated(query_store):
     spans = [
-        replace(item, start_ns=BEGIN_NS, end_ns=BEGIN_NS + 5678)
+        replace(item, start_ns=START_NS, end_ns=START_NS + 5678)
         for item in (
             span(1, 1),
             span(1, 2, parent=1, kind=SpanKind.CLIENT),
@@ -37,8 +37,8 @@ def test_reimported_jaeger_trace_is_deduplicated(ask_store):
             await reader.dependencies(T0_NS, T0_NS + 10**9),
         )
 
-    trace, match_count, calls = ask_store(batches, run_queries)
+    trace, match_count, calls = query_store(batches, run_queries)
     separated = separate_shared_ids(trace.spans)
-    assert [row.span.start_ns for row in separated] == [BEGIN_NS] * 4
+    assert [row.span.start_ns for row in separated] == [START_NS] * 4
     assert match_count == 1
     assert calls == (Dependency("a", "a", 3),)

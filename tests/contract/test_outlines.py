@@ -8,7 +8,7 @@ from zerostate.stack.store import outlines_in
 from zerostate.stack.traceql.syntax import Attribute, Mention, Scope
 
 
-def test_outlines_match_spans_of_trace(ask_store):
+def test_outlines_match_spans_of_trace(query_store):
     spans = (
         span(1, 1, "", duration_ms=9, kind=SpanKind.SERVER),
         span(1, 2, "b", parent=1, start_ms=2, duration_ms=0, error=True),
@@ -31,7 +31,7 @@ def test_outlines_match_spans_of_trace(ask_store):
             await reader.outline_table(trace_id(2)),
         )
 
-    outlines, trace, table, other = ask_store(batches, query)
+    outlines, trace, table, other = query_store(batches, query)
 
     assert [outline[1:10] for outline in outlines] == [
         (
@@ -55,12 +55,12 @@ def test_outlines_match_spans_of_trace(ask_store):
     assert [outline.name for outline in outlines_in(other)] == ["op"]
 
 
-def test_outline_table_separates_shared_span_ids(ask_store):
+def test_outline_table_separates_shared_span_ids(query_store):
     call = span(1, 1, "call", kind=SpanKind.CLIENT)
     served = replace(call, kind=SpanKind.SERVER)
     batches = [batch(of_service("a", call), of_service("b", served))]
 
-    table = ask_store(batches, lambda reader: reader.outline_table(trace_id(1)))
+    table = query_store(batches, lambda reader: reader.outline_table(trace_id(1)))
 
     [client], [server] = (
         [outline for outline in outlines_in(table) if outline.service == name]
@@ -69,7 +69,7 @@ def test_outline_table_separates_shared_span_ids(ask_store):
     assert server.stored_id == client.span_id == server.parent_id != server.span_id
 
 
-def test_outlines_include_value_of_requested_expression(ask_store):
+def test_outlines_include_value_of_requested_expression(query_store):
     spans = (
         span(1, 1, "GET Ö", attributes=(("text", 'a "Quote"'), ("n", 42))),
         span(1, 2, "x", start_ms=1, attributes=(("Text", "b"),)),
@@ -98,9 +98,9 @@ def test_outlines_include_value_of_requested_expression(ask_store):
             ],
         ]
 
-    texts, *mentioned = ask_store([batch(of_service("a", *spans))], query)
+    strings, *mentioned = query_store([batch(of_service("a", *spans))], query)
 
-    assert texts == ['a "Quote"', None, None]
+    assert strings == ['a "Quote"', None, None]
     assert mentioned == [
         [True, False, False],
         [True, False, False],
@@ -114,7 +114,7 @@ def test_outlines_include_value_of_requested_expression(ask_store):
     ]
 
 
-def test_spans_returns_all_spans_with_id(ask_store):
+def test_spans_returns_all_spans_with_id(query_store):
     spans = (span(1, 1), span(1, 2, "b"), span(1, 2, "c", start_ms=1), span(2, 2))
 
     async def query(reader):
@@ -123,10 +123,10 @@ def test_spans_returns_all_spans_with_id(ask_store):
             for number in (2, 7)
         ]
 
-    assert ask_store([batch(of_service("a", *spans))], query) == [["b", "c"], []]
+    assert query_store([batch(of_service("a", *spans))], query) == [["b", "c"], []]
 
 
-def test_outlined_traces_returns_only_stored_traces(ask_store):
+def test_outlined_traces_returns_only_stored_traces(query_store):
     spans = (
         span(1, 1, "a"),
         span(1, 2, "b", parent=1, start_ms=1),
@@ -138,7 +138,7 @@ def test_outlined_traces_returns_only_stored_traces(ask_store):
         assert await reader.outlined_traces([]) == {}
         return await reader.outlined_traces([trace_id(number) for number in (1, 2, 9)])
 
-    traces = ask_store([batch(of_service("shop", *spans))], query)
+    traces = query_store([batch(of_service("shop", *spans))], query)
 
     assert {
         key: [(row.origin.service_name, row.span.name) for row in trace.spans]

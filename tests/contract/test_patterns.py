@@ -35,7 +35,7 @@ EXPECTED = {
 }
 
 
-def test_patterns_have_re2_semantics_on_every_path(ask_store):
+def test_patterns_have_re2_semantics_on_every_path(query_store):
     spans = [span(number, 1, name) for number, name in enumerate(NAMES, 1)]
     names = {item.trace_id: item.name for item in spans}
 
@@ -63,4 +63,4 @@ def test_patterns_have_re2_semantics_on_every_path(ask_store):
             }
             assert results == dict.fromkeys(results, expected), pattern
 
-    ask_store([batch(of_service("web", *spans))], check)
+    query_store([batch(of_service("web", *spans))], check)

@@ -89,7 +89,7 @@ CASES = [
 ]
 
 
-def test_query_fields_select_the_expected_traces(ask_store):
+def test_query_fields_select_the_expected_traces(query_store):
     async def check(reader):
         for fields, numbers in CASES:
             expected = {span(number, 1, "").trace_id for number in numbers}
@@ -98,7 +98,7 @@ def test_query_fields_select_the_expected_traces(ask_store):
                 traces = await reader.find_traces(query)
                 assert {trace.trace_id for trace in traces} == expected, fields
 
-    ask_store(spans(), check)
+    query_store(spans(), check)
 
 
 @pytest.mark.parametrize(

@@ -26,13 +26,13 @@ _OPTED_OUT = {
 
 
 @pytest.fixture
-def query_backend(request, backend, ask_store):
-    """Return `ask_store`, marking the test as xfail if the backend opts out of it."""
+def query_backend(request, backend, query_store):
+    """Return `query_store`, marking the test as xfail if the backend opts out of it."""
     name, _ = backend
     test = request.node.name.replace(f"{name}-", "").replace(f"[{name}]", "")
     if reason := _OPTED_OUT.get(name, {}).get(test):
         request.applymarker(pytest.mark.xfail(reason=reason, strict=True))
-    return ask_store
+    return query_store
 
 
 def _ids(traces):

@@ -12,7 +12,7 @@ from zerostate.stack.store import Connection, Durations, Exemplar, MetricsQuery
 from zerostate.stack.store.span_metrics import MINUTE_NS
 
 
-def test_operation_metrics_group_by_minute_operation_kind_and_status(ask_store):
+def test_operation_metrics_group_by_minute_operation_kind_and_status(query_store):
     minute = T0_NS // MINUTE_NS
     batches = [
         batch(
@@ -34,7 +34,7 @@ def test_operation_metrics_group_by_minute_operation_kind_and_status(ask_store):
             )
         ]
 
-    (quick, failed, late), [other], before, after = ask_store(batches, run_queries)
+    (quick, failed, late), [other], before, after = query_store(batches, run_queries)
 
     assert quick.key == (minute, "a", "x", SpanKind.INTERNAL, 0)
     assert quick.durations.span_count == 100
@@ -67,7 +67,7 @@ def _call(number, client, server, *, kinds=(SpanKind.CLIENT, SpanKind.SERVER), *
     return batch(of_service(client, calling)), batch(of_service(server, called))
 
 
-def test_call_metrics_pair_spans_in_any_arrival_order(ask_store):
+def test_call_metrics_pair_spans_in_any_arrival_order(query_store):
     first, second = _call(10, "web", "shop"), _call(20, "web", "shop", error=True)
     message = _call(30, "shop", "mail", kinds=(SpanKind.PRODUCER, SpanKind.CONSUMER))
     more = batch(of_service("log", span(1, 32, parent=30, kind=SpanKind.CONSUMER)))
@@ -90,7 +90,7 @@ def test_call_metrics_pair_spans_in_any_arrival_order(ask_store):
             ),
         )
 
-    (to_log, to_mail, web), [filtered], later = ask_store(batches, run_queries)
+    (to_log, to_mail, web), [filtered], later = query_store(batches, run_queries)
 
     assert to_log.key == (0, "shop", "log", Connection.MESSAGING)
     assert filtered == to_mail
@@ -104,7 +104,7 @@ def test_call_metrics_pair_spans_in_any_arrival_order(ask_store):
 
 @pytest.mark.parametrize("extra_attributes", [0, 40])
 def test_call_metrics_infer_databases_and_uninstrumented_peers(
-    ask_store, extra_attributes
+    query_store, extra_attributes
 ):
     # Exceed the number of dedicated attribute columns in a segment.
     others = tuple((f"a{number}", number) for number in range(extra_attributes))
@@ -122,7 +122,7 @@ def test_call_metrics_infer_databases_and_uninstrumented_peers(
     shop = span(1, 5, parent=3, kind=SpanKind.SERVER)
     batches = [batch(of_service("web", *spans)), batch(of_service("shop", shop))]
 
-    edges = ask_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
+    edges = query_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
 
     assert [(edge.server, edge.connection) for edge in edges] == [
         ("bank", Connection.EXTERNAL),
@@ -132,7 +132,7 @@ def test_call_metrics_infer_databases_and_uninstrumented_peers(
 
 
 @pytest.mark.parametrize("extra_attributes", [0, 40])
-def test_call_metrics_include_edges_to_and_from_topics(ask_store, extra_attributes):
+def test_call_metrics_include_edges_to_and_from_topics(query_store, extra_attributes):
     # Exceed the number of dedicated attribute columns in a segment.
     others = tuple((f"a{number}", number) for number in range(extra_attributes))
 
@@ -158,7 +158,7 @@ def test_call_metrics_include_edges_to_and_from_topics(ask_store, extra_attribut
             await reader.call_metrics(MetricsQuery(service="mail")),
         )
 
-    (consumed, published), mail_edges = ask_store(batches, run_queries)
+    (consumed, published), mail_edges = query_store(batches, run_queries)
 
     assert consumed.key == (0, "orders", "mail", Connection.CONSUME)
     assert consumed.server_durations == Durations.of([9 * MS_NS])
@@ -168,12 +168,12 @@ def test_call_metrics_include_edges_to_and_from_topics(ask_store, extra_attribut
     assert mail_edges == (consumed,)
 
 
-def test_call_metrics_pair_spans_with_shared_id(ask_store):
+def test_call_metrics_pair_spans_with_shared_id(query_store):
     client = span(1, 2, parent=1, kind=SpanKind.CLIENT)
     server = span(1, 2, parent=1, kind=SpanKind.SERVER)
     batches = [batch(of_service("web", client)), batch(of_service("shop", server))]
 
-    [edge] = ask_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
+    [edge] = query_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
 
     assert (edge.client, edge.server) == ("web", "shop")
 
@@ -201,7 +201,7 @@ def _random_traces(seed):
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_metrics_match_exact_values_for_random_traces(ask_store, seed):
+def test_metrics_match_exact_values_for_random_traces(query_store, seed):
     by_service = _random_traces(seed)
     operations, calls = defaultdict(list), defaultdict(list)
     ends = {}
@@ -227,7 +227,7 @@ def test_metrics_match_exact_values_for_random_traces(ask_store, seed):
             MetricsQuery()
         )
 
-    metrics, graph = ask_store(batches, run_queries)
+    metrics, graph = query_store(batches, run_queries)
 
     assert [entry.key for entry in metrics] == sorted(operations)
     for entry in metrics:

@@ -36,22 +36,22 @@ def _ids(traces):
     ],
 )
 def test_longest_first_orders_traces_by_matching_span(
-    ask_store, query, limit, expected
+    query_store, query, limit, expected
 ):
     search = TraceQuery(
         traceql=parse(query).root if query else None, limit=limit, longest_first=True
     )
-    assert _ids(ask_store([_BATCH], lambda r: r.find_traces(search))) == expected
+    assert _ids(query_store([_BATCH], lambda r: r.find_traces(search))) == expected
 
 
-def test_longest_first_applies_service_and_operation_filters(ask_store):
+def test_longest_first_applies_service_and_operation_filters(query_store):
     search = TraceQuery(service="shop", operation="pay", limit=1, longest_first=True)
-    assert _ids(ask_store([_BATCH], lambda r: r.find_traces(search))) == [2]
+    assert _ids(query_store([_BATCH], lambda r: r.find_traces(search))) == [2]
 
 
-def test_longest_first_orders_spans_by_duration(ask_store):
+def test_longest_first_orders_spans_by_duration(query_store):
     search = TraceQuery(limit=3, longest_first=True)
-    page = ask_store([_BATCH], lambda reader: reader.find_spans(search))
+    page = query_store([_BATCH], lambda reader: reader.find_spans(search))
     assert [row.span.duration_ns for row in page.spans] == [
         90_000_000,
         85_000_000,
@@ -60,10 +60,10 @@ def test_longest_first_orders_spans_by_duration(ask_store):
 
 
 @pytest.mark.parametrize("operation", [None, "checkout"])
-def test_outlined_traces_keep_fields_needed_by_trace_lists(ask_store, operation):
+def test_outlined_traces_keep_fields_needed_by_trace_lists(query_store, operation):
     def find(*, outlined):
         query = TraceQuery(operation=operation, limit=2, outlined=outlined)
-        return ask_store([_BATCH], lambda reader: reader.find_traces(query))
+        return query_store([_BATCH], lambda reader: reader.find_traces(query))
 
     def list_fields(traces):
         return [
@@ -77,7 +77,7 @@ def test_outlined_traces_keep_fields_needed_by_trace_lists(ask_store, operation)
     assert traces[-1].trace_id == trace_id(2 if operation is None else 1)
 
 
-def test_summary_matches_summary_of_full_trace(ask_store):
+def test_summary_matches_summary_of_full_trace(query_store):
     """Includes traces with a shared span id and with a missing root span."""
     call = span(3, 1, "call", kind=SpanKind.CLIENT, duration_ms=9)
     batches = [
@@ -102,7 +102,7 @@ def test_summary_matches_summary_of_full_trace(ask_store):
 
     def find(*, summarised):
         query = TraceQuery(summarised=summarised)
-        return ask_store(batches, lambda reader: reader.find_traces(query))
+        return query_store(batches, lambda reader: reader.find_traces(query))
 
     full_traces = find(summarised=False)
     summaries = [(trace.trace_id, summary_of(trace)) for trace in find(summarised=True)]

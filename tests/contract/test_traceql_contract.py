@@ -57,16 +57,18 @@ def shop():
         ("{ } ->> ({ } > { duration < 100ms })", [1]),
     ],
 )
-def test_find_traces_with_traceql(ask_store, shop, query, traces):
-    results = ask_store(
+def test_find_traces_with_traceql(query_store, shop, query, traces):
+    results = query_store(
         shop, lambda reader: reader.find_traces(TraceQuery(traceql=parse(query).root))
     )
     assert [trace.trace_id[-1] for trace in results] == traces
 
 
-def test_find_spans_with_traceql(ask_store, shop):
+def test_find_spans_with_traceql(query_store, shop):
     query = parse("{ span.user = `ann` } >> { }").root
-    page = ask_store(shop, lambda reader: reader.find_spans(TraceQuery(traceql=query)))
+    page = query_store(
+        shop, lambda reader: reader.find_spans(TraceQuery(traceql=query))
+    )
     assert [(row.span.trace_id[-1], row.span.name) for row in page.spans] == [
         (3, "query"),
         (1, "query"),
@@ -123,18 +125,18 @@ def test_find_spans_with_traceql(ask_store, shop):
         ),
     ],
 )
-def test_metrics_functions_aggregate_spans_per_step(ask_store, shop, query, series):
+def test_metrics_functions_aggregate_spans_per_step(query_store, shop, query, series):
     series_query = SeriesQuery(
         metrics=parse(query).root,
         start_ns=T0_NS,
         end_ns=T0_NS + 4 * STEP_NS,
         step_ns=STEP_NS,
     )
-    page = ask_store(shop, lambda reader: reader.series(series_query))
+    page = query_store(shop, lambda reader: reader.series(series_query))
     assert {result.labels: list(result.values) for result in page.series} == series
 
 
-def test_server_span_with_shared_id_is_not_root(ask_store):
+def test_server_span_with_shared_id_is_not_root(query_store):
     called = span(1, 1, kind=SpanKind.CLIENT)
     served = span(1, 1, kind=SpanKind.SERVER, start_ms=1)
     other = span(2, 1, kind=SpanKind.SERVER)
@@ -144,7 +146,7 @@ def test_server_span_with_shared_id_is_not_root(ask_store):
         end_ns=T0_NS + STEP_NS,
         step_ns=STEP_NS,
     )
-    page = ask_store(
+    page = query_store(
         [batch(of_service("a", called)), batch(of_service("b", served, other))],
         lambda reader: reader.series(series_query),
     )
@@ -154,14 +156,14 @@ def test_server_span_with_shared_id_is_not_root(ask_store):
     }
 
 
-def test_compare_counts_selection_and_baseline(ask_store, shop):
+def test_compare_counts_selection_and_baseline(query_store, shop):
     series_query = SeriesQuery(
         metrics=parse("{ name = `order` } | compare({ duration > 250ms })").root,
         start_ns=T0_NS,
         end_ns=T0_NS + 4 * STEP_NS,
         step_ns=4 * STEP_NS,
     )
-    page = ask_store(shop, lambda reader: reader.series(series_query))
+    page = query_store(shop, lambda reader: reader.series(series_query))
     # ClickHouse stores all attributes as strings.
     counts = {
         (group, name, str(value)): result.values
@@ -174,8 +176,8 @@ def test_compare_counts_selection_and_baseline(ask_store, shop):
     assert counts["baseline", "resource.service.name", "web"] == (2,)
 
 
-def test_attributes_are_listed_with_scope(ask_store, shop):
-    attributes = ask_store(shop, lambda reader: reader.attributes())
+def test_attributes_are_listed_with_scope(query_store, shop):
+    attributes = query_store(shop, lambda reader: reader.attributes())
     assert list(map(str, attributes)) == [
         "resource.service.name",
         "span.items",

@@ -84,7 +84,7 @@ def stores(backend, tmp_path_factory):
         runner.run(opened.__aexit__(None, None, None))
 
 
-texts = st.sampled_from([*NAMES, "' or 1=1 --", "\\", "\n"]).map(json.dumps)
+strings = st.sampled_from([*NAMES, "' or 1=1 --", "\\", "\n"]).map(json.dumps)
 numbers = st.sampled_from(["1", "2", "2.5", "4ms"])
 patterns = st.sampled_from(
     [r"caf\W", r"\w+", r"\pL+", r"\d", "(?i)a.b", "a|b", r"\Qx y", "[[:alpha:]]", ".*é"]
@@ -97,9 +97,9 @@ conditions = st.one_of(
         patterns,
     ),
     st.just(""),
-    st.builds("name = {}".format, texts),
-    st.builds("span.k = {}".format, texts | numbers | st.just("true")),
-    st.builds("span.K != {}".format, texts | numbers),
+    st.builds("name = {}".format, strings),
+    st.builds("span.k = {}".format, strings | numbers | st.just("true")),
+    st.builds("span.K != {}".format, strings | numbers),
     st.builds("duration > {}".format, st.just("4ms")),
     st.builds("resource.service.name = {}".format, st.sampled_from(["`s0`", "`s1`"])),
     st.sampled_from(

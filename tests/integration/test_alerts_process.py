@@ -161,4 +161,4 @@ def test_invalid_rules_file_fails_startup(tmp_path):
     code, errors = run_stack(tmp_path / "data", "--alerts", str(rules))
 
     assert code == 1
-    assert f"{rules}: line 2: group: expected name:" in errors
+    assert f"{rules}: line 2: group: name is missing" in errors

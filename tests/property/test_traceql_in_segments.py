@@ -77,7 +77,9 @@ fields = st.builds(
     st.sampled_from(["span", "resource", "event", "link", "instrumentation", ""]),
     st.sampled_from(KEYS),
 )
-texts = st.sampled_from(["a", "b", "ab", "", "5", '"', "'", "\\", "e"]).map(json.dumps)
+strings = st.sampled_from(["a", "b", "ab", "", "5", '"', "'", "\\", "e"]).map(
+    json.dumps
+)
 textual = st.sampled_from(
     [
         "name",
@@ -110,10 +112,10 @@ def compared(*parts):
 
 conditions = st.recursive(
     fields
-    | compared(fields, orders, texts | numbers | fields)
+    | compared(fields, orders, strings | numbers | fields)
     | compared(fields, equals, st.sampled_from(["true", "false", "nil"]))
     | compared(fields | textual, st.sampled_from(["=~", "!~"]), patterns)
-    | compared(textual, orders, texts | fields)
+    | compared(textual, orders, strings | fields)
     | compared(textual, equals, st.just("nil"))
     | compared(sizes, orders, sizes)
     | compared(st.just("status"), equals, st.sampled_from(["ok", "error", "unset"]))
