@@ -21,16 +21,16 @@ def summary_of(trace: Trace) -> TraceSummary:
     """Return `trace.summary` if it is set, or compute the summary from the spans."""
     if trace.summary is not None:
         return trace.summary
-    stored = separate_shared_ids(trace.spans)
-    spans = [row.span for row in stored]
+    rows = separate_shared_ids(trace.spans)
+    spans = [row.span for row in rows]
     span_ids = {span.span_id for span in spans}
-    counts = Counter(row.origin.service_name for row in stored)
+    counts = Counter(row.origin.service_name for row in rows)
     errors = Counter(
         row.origin.service_name
-        for row in stored
+        for row in rows
         if row.span.status.code == StatusCode.ERROR
     )
-    root = root_of(Trace(trace.trace_id, stored))
+    root = root_of(Trace(trace.trace_id, rows))
     return TraceSummary(
         start_ns=min(span.start_ns for span in spans),
         # Not `end_ns`, which precedes the start if the clock was set back.

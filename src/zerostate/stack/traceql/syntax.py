@@ -153,7 +153,7 @@ class InSet:
     """A set membership test. It has no syntax and is produced by link resolution."""
 
     field: Field
-    texts: frozenset[str]
+    strings: frozenset[str]
 
     @property
     def type(self) -> Type:

@@ -16,8 +16,8 @@ from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns, Records
 from zerostate.stack.store.clickhouse.stringify import (
-    KIND_TEXTS,
-    STATUS_TEXTS,
+    KIND_NAMES,
+    STATUS_NAMES,
     attribute_text,
 )
 from zerostate.stack.store.group_commit import Outcome
@@ -74,12 +74,12 @@ def span_rows(columns: Columns, present: frozenset[str]) -> pa.Table:
         "ParentSpanId": _ids_or_empty(columns, spans.parent_id, 8),
         "TraceState": _strings(columns, spans.trace_state, spans.trace_state_end),
         "SpanName": _strings(columns, spans.name, spans.name_end),
-        "SpanKind": [KIND_TEXTS.get(kind, "") for kind in spans.kind.tolist()],
+        "SpanKind": [KIND_NAMES.get(kind, "") for kind in spans.kind.tolist()],
         **_origins(columns, spans.resource, spans.scope),
         "SpanAttributes": _attributes(columns, columns.attributes, spans.attributes),
         "Duration": columns.ends() - starts,
         "StatusCode": _take(
-            status, (STATUS_TEXTS.get(entry.code, "") for entry in statuses)
+            status, (STATUS_NAMES.get(entry.code, "") for entry in statuses)
         ),
         "StatusMessage": _take(status, (entry.message for entry in statuses)),
         **_events(columns),

@@ -10,14 +10,14 @@ from typing import Final
 from zerostate.stack.otlp import AnyValue, SpanKind, StatusCode, ValueMap
 from zerostate.stack.traceql.tags import TagCondition, value_text
 
-KIND_TEXTS: Final = {int(member): member.name.capitalize() for member in SpanKind}
-STATUS_TEXTS: Final = {int(member): member.name.capitalize() for member in StatusCode}
+KIND_NAMES: Final = {int(member): member.name.capitalize() for member in SpanKind}
+STATUS_NAMES: Final = {int(member): member.name.capitalize() for member in StatusCode}
 
 # Early exporter versions wrote the protobuf enum names.
-KINDS: Final = {text: kind for kind, text in KIND_TEXTS.items()} | {
+KINDS: Final = {text: kind for kind, text in KIND_NAMES.items()} | {
     f"SPAN_KIND_{member.name}": int(member) for member in SpanKind
 }
-STATUSES: Final = {text: code for code, text in STATUS_TEXTS.items()} | {
+STATUSES: Final = {text: code for code, text in STATUS_NAMES.items()} | {
     f"STATUS_CODE_{member.name}": int(member) for member in StatusCode
 }
 

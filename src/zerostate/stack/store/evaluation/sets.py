@@ -69,10 +69,10 @@ def selected(query: Spans, trace: Trace) -> tuple[StoredSpan, ...]:
     sets = _evaluate(query, tree, SpanSet(tree.spans))
     ids = {row.span.span_id for span_set in sets for row in span_set.spans}
     # The tree has rewritten shared span ids, but preserves the order of the spans.
-    stored = trace.spans if len(trace.spans) == len(tree.spans) else tree.spans
+    rows = trace.spans if len(trace.spans) == len(tree.spans) else tree.spans
     return tuple(
         row
-        for row, separated in zip(stored, tree.spans, strict=True)
+        for row, separated in zip(rows, tree.spans, strict=True)
         if separated.span.span_id in ids
     )
 

@@ -86,8 +86,8 @@ def values(  # noqa: C901, PLR0911  # a table
             return tuple(_attribute(scope, name, row))
         case Field(intrinsic=intrinsic):
             return tuple(_intrinsic(intrinsic, row, tree))
-        case InSet(field=field, texts=texts):
-            return (any(value in texts for value in values(field, row, tree)),)
+        case InSet(field=field, strings=strings):
+            return (any(value in strings for value in values(field, row, tree)),)
         case Mention(text=text):
             return (
                 any(text.lower() in part.lower() for part in _searchable_strings(row)),

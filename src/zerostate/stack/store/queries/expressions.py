@@ -124,11 +124,11 @@ def condition(  # noqa: C901, PLR0911  # a table
             return exp.true()
         case Literal(value=value):
             return exp.convert(bool(value))
-        case InSet(field=field, texts=texts):
-            if not texts:
+        case InSet(field=field, strings=strings):
+            if not strings:
                 return exp.false()
             return fields.any(
-                field, Type.STRING, lambda text: text.isin(*sorted(texts))
+                field, Type.STRING, lambda text: text.isin(*sorted(strings))
             )
         case Mention(text=text):
             return fields.mentions(text)

@@ -33,7 +33,7 @@ class _Candidate:
     Attributes:
         order: A lower bound on the (negated start time, trace id) of those matches.
         spans: The selection.
-        asked: The limit of the last query on this selection.
+        last_limit: The limit of the last query on this selection.
     """
 
     order: tuple[int, bytes]
