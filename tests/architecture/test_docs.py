@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from configparser import ConfigParser
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -132,6 +133,9 @@ def test_every_code_block_has_a_language_that_is_checked(path: Path) -> None:
                 yaml.safe_load(block.text)
             case "json":
                 json.loads(block.text)
+            case "ini":
+                # An environment file has no section header.
+                ConfigParser(interpolation=None).read_string(f"[file]\n{block.text}")
             case "python":
                 compile(block.text, where(block), "exec")
             case language:
