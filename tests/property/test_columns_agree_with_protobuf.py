@@ -113,7 +113,7 @@ def _extents(kind: type[SpanExtents], body: bytes) -> object:
     except (ValueError, IndexError) as error:
         return type(error).__name__
     return (
-        extents.begins,
+        extents.starts,
         extents.ends,
         extents.resources,
         extents.resource_ends,

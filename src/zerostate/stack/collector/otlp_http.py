@@ -180,7 +180,6 @@ class _Receiver:
         self._bounds = bounds
 
     async def store(self, request: Request) -> Response:
-        """Handle a trace export request."""
 
         async def accept(body: bytes, encoding: _Encoding) -> bytes:
             decoded = await self._ingest.accept(body, encoding.decode)

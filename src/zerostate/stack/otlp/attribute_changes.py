@@ -159,7 +159,6 @@ def parse_request(request: bytes, signal: PipelineSignal) -> Any:  # noqa: ANN40
 
 
 def edit_attributes(owner: Any, edit: AttributeEdit) -> None:  # noqa: ANN401  # any message with attributes
-    """Replace the attributes of a message in place."""
     edited = edit(tuple(map(attribute_of, owner.attributes)))
     del owner.attributes[:]
     owner.attributes.extend(encode_attributes(edited))
@@ -168,7 +167,6 @@ def edit_attributes(owner: Any, edit: AttributeEdit) -> None:  # noqa: ANN401  #
 def edit_resources(
     request: bytes, signal: PipelineSignal, edit: AttributeEdit
 ) -> bytes:
-    """Return an export request with edited resource attributes."""
     message = parse_request(request, signal)
     for group in _groups(message, signal):
         edit_attributes(group.resource, edit)

@@ -28,27 +28,27 @@ class Pairs:
     Attributes:
         kinds: `TEXT`, `BOOL`, `INT` or `DOUBLE`, or 0 for attributes that need the slow
             path: arrays, maps, bytes, empty values and non-canonical encodings.
-        key_begins: Start offset of each key.
+        key_starts: Start offset of each key.
         key_ends: End offset of each key.
         value_begins: Start offset of each value; for a string, of its content.
         numbers: The values of integer attributes.
     """
 
-    def __init__(self, data: Numbers, begins: Numbers, ends: Numbers) -> None:
-        """Parse the messages at ``data[begins:ends]``. `data` must end with `PADDING`.
+    def __init__(self, data: Numbers, starts: Numbers, ends: Numbers) -> None:
+        """Parse the messages at ``data[starts:ends]``. `data` must end with `PADDING`.
 
         Raises:
             FastPathError: A message is malformed.
         """
         self.data = data
-        self.begins = begins
+        self.starts = starts
         self.ends = ends
         zeros = len(data) - len(PADDING)
-        key_sizes = data.take(begins + 1)
-        self.key_begins = begins + 2
-        self.key_ends = self.key_begins + key_sizes
+        key_sizes = data.take(starts + 1)
+        self.key_starts = starts + 2
+        self.key_ends = self.key_starts + key_sizes
         canonical = (
-            (data.take(begins) == _KEY)
+            (data.take(starts) == _KEY)
             & (key_sizes < _CONTINUATION_BIT)
             & (self.key_ends < ends)
             & (data.take(self.key_ends) == _VALUE)
@@ -73,10 +73,10 @@ class Pairs:
 
     @classmethod
     def distinct(
-        cls, data: Numbers, begins: Numbers, ends: Numbers
+        cls, data: Numbers, starts: Numbers, ends: Numbers
     ) -> tuple[Numbers, "Pairs"]:
         """Dictionary-encode the messages and return their indices and the distinct attributes."""
-        encoded = byte_strings(data, begins, ends).dictionary_encode()
+        encoded = byte_strings(data, starts, ends).dictionary_encode()
         _, offsets, strings = encoded.dictionary.buffers()
         count = len(encoded.dictionary)
         boundaries = np.zeros(1, np.int64)
@@ -90,7 +90,7 @@ class Pairs:
         )
 
     def __len__(self) -> int:
-        return len(self.begins)
+        return len(self.starts)
 
     def keys(self) -> tuple[Numbers, list[str]]:
         """Return each attribute's key index and the distinct keys."""
@@ -98,7 +98,7 @@ class Pairs:
         indices = np.empty(len(self), np.int64)
         fast_rows = self.kinds.nonzero()[0]
         encoded = byte_strings(
-            self.data, self.key_begins[fast_rows], self.key_ends[fast_rows]
+            self.data, self.key_starts[fast_rows], self.key_ends[fast_rows]
         ).dictionary_encode()
         fast_indices = [
             key_index.setdefault(key, len(key_index))
@@ -125,16 +125,16 @@ class Pairs:
         """
         kind = self.kinds[row]
         if not kind:
-            raw = self._bytes(self.begins[row], self.ends[row])
+            raw = self._bytes(self.starts[row], self.ends[row])
             return attribute_of(common_pb2.KeyValue.FromString(raw))
-        key = self._text(self.key_begins[row], self.key_ends[row])
-        begin = self.value_begins[row]
+        key = self._text(self.key_starts[row], self.key_ends[row])
+        start = self.value_begins[row]
         if kind == TEXT:
-            return key, self._text(begin, self.ends[row])
+            return key, self._text(start, self.ends[row])
         if kind == INT:
             return key, int(self.numbers[row])
         if kind == BOOL:
-            return key, bool(self.data[begin])
+            return key, bool(self.data[start])
         return key, float(self.doubles(np.array([row]))[0])
 
     def doubles(self, rows: Numbers) -> Numbers:
@@ -151,8 +151,8 @@ class Pairs:
         for row in self.unusual():
             self.pair(row)
 
-    def _text(self, begin: int, end: int) -> str:
-        return self._bytes(begin, end).decode(errors="replace")
+    def _text(self, start: int, end: int) -> str:
+        return self._bytes(start, end).decode(errors="replace")
 
-    def _bytes(self, begin: int, end: int) -> bytes:
-        return self.data[begin:end].tobytes()
+    def _bytes(self, start: int, end: int) -> bytes:
+        return self.data[start:end].tobytes()

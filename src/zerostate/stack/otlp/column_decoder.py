@@ -112,11 +112,11 @@ def _decode_fast(bodies: Sequence[bytes]) -> tuple[Columns, list[int]]:
 
 def _columns(data: Numbers, extents: SpanExtents) -> Columns:
     # `fromiter` is twice as fast as `array`.
-    begins, ends = (
+    starts, ends = (
         np.fromiter(offsets, np.int64, len(offsets))
-        for offsets in (extents.begins, extents.ends)
+        for offsets in (extents.starts, extents.ends)
     )
-    fields = FieldReader(data, begins, ends)
+    fields = FieldReader(data, starts, ends)
     trace_id = fields.fixed(_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
     span_id = fields.fixed(_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
     trace_state = fields.extent(_TRACE_STATE)
@@ -142,7 +142,7 @@ def _columns(data: Numbers, extents: SpanExtents) -> Columns:
         data=data,
         spans=np.stack(
             Spans(
-                begin=begins,
+                begin=starts,
                 stop=ends,
                 trace_id=trace_id,
                 span_id=span_id,

@@ -103,9 +103,9 @@ class Requests:
         """Return the fixed-width values of NumPy dtype `kind` at `offsets`."""
         return values_at(self.data, offsets, kind)
 
-    def texts(self, begins: Numbers, ends: Numbers) -> pa.DictionaryArray:
+    def texts(self, starts: Numbers, ends: Numbers) -> pa.DictionaryArray:
         """Return the strings at the given ranges, which must be in ascending order."""
-        encoded = byte_strings(self.data, begins, ends).dictionary_encode()
+        encoded = byte_strings(self.data, starts, ends).dictionary_encode()
         return pa.DictionaryArray.from_arrays(
             encoded.indices, valid_texts(encoded.dictionary)
         )
@@ -118,7 +118,6 @@ class Requests:
         return np.where(times == 0, self.values(fallback, "<u8"), times)
 
     def resource_spans(self) -> list[ResourceSpans]:
-        """Decode `resources`."""
         decoded = {
             raw: resource_of(trace_pb2.ResourceSpans.FromString(raw))
             for raw in set(self.resources)
@@ -126,7 +125,6 @@ class Requests:
         return [decoded[raw] for raw in self.resources]
 
     def scope_spans(self) -> list[ScopeSpans]:
-        """Decode `scopes`."""
         decoded = {
             raw: scope_of(trace_pb2.ScopeSpans.FromString(raw))
             for raw in set(self.scopes)
@@ -174,13 +172,13 @@ class Columns(Requests):
             Status(status.message, int(status.code)) for status in statuses
         ]
 
-    def raw(self, begins: Numbers, ends: Numbers) -> list[bytes]:
+    def raw(self, starts: Numbers, ends: Numbers) -> list[bytes]:
         """Return the bytes of each non-empty range."""
-        present = (ends > begins).nonzero()[0]
+        present = (ends > starts).nonzero()[0]
         return [
-            self.data[begin:end].tobytes()
-            for begin, end in zip(
-                begins[present].tolist(), ends[present].tolist(), strict=True
+            self.data[start:end].tobytes()
+            for start, end in zip(
+                starts[present].tolist(), ends[present].tolist(), strict=True
             )
         ]
 
@@ -196,7 +194,6 @@ class Columns(Requests):
 
     @classmethod
     def join(cls, parts: Sequence["Columns"]) -> "Columns":
-        """Concatenate `parts`."""
         if len(parts) == 1:
             return parts[0]
         joined = Concatenation(parts)
@@ -255,12 +252,12 @@ def values_at(data: Numbers, offsets: Numbers, kind: str) -> Numbers:
     return view[offsets]
 
 
-def byte_strings(data: Numbers, begins: Numbers, ends: Numbers) -> pa.Array:
+def byte_strings(data: Numbers, starts: Numbers, ends: Numbers) -> pa.Array:
     """Return the byte strings at the given ranges, which must be in ascending order."""
     # Arrow strings are contiguous, so the gaps between the ranges become strings too.
     # Taking every second element drops them.
-    offsets = np.empty(2 * len(begins), np.int32)
-    offsets[0::2] = begins
+    offsets = np.empty(2 * len(starts), np.int32)
+    offsets[0::2] = starts
     offsets[1::2] = ends
     buffers = [None, pa.py_buffer(offsets), pa.py_buffer(data)]
     with_gaps = pa.Array.from_buffers(pa.binary(), max(len(offsets) - 1, 0), buffers)

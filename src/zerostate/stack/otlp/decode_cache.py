@@ -62,7 +62,7 @@ def unpack_columns(packed: bytes, body: bytes) -> Columns | None:
     [sizes] = rows.next(1)
     arrays = {name: rows.next(count) for name, count in _ROWS.items()}
     ends = [rows.offset, *(rows.offset + sizes.cumsum()).tolist()]
-    parts = tuple(packed[begin:end] for begin, end in pairwise(ends))
+    parts = tuple(packed[start:end] for start, end in pairwise(ends))
     return Columns(
         data=np.frombuffer(body + PADDING, np.uint8),
         resources=parts[:resource_count],

@@ -33,7 +33,6 @@ class LogOrigin:
     """The resource and scope that consecutive records share."""
 
     def __init__(self, resource: Resource, group: Any, scope: Any) -> None:  # noqa: ANN401  # protobuf messages
-        """Describe the ``ScopeLogs`` `scope` of the ``ResourceLogs`` `group`."""
         self.resource = resource
         self.scope = Scope(scope.scope.name, scope.scope.version)
         self.group_message = group
@@ -49,7 +48,6 @@ class LogEntry:
 
     @property
     def body(self) -> AnyValue:
-        """The decoded body."""
         return value_of(self.message.body)
 
     def attribute(self, key: str) -> AnyValue:
@@ -60,7 +58,6 @@ class LogEntry:
         return None
 
     def with_attributes(self, edit: AttributeEdit) -> "LogEntry":
-        """Return a copy with edited attributes."""
         message = logs_pb2.LogRecord()
         message.CopyFrom(self.message)
         edit_attributes(message, edit)

@@ -32,11 +32,11 @@ class FieldReader:
     yields zero, or the offset of the zero padding.
     """
 
-    def __init__(self, data: Numbers, begins: Numbers, ends: Numbers) -> None:
+    def __init__(self, data: Numbers, starts: Numbers, ends: Numbers) -> None:
         self._data = data
         self._ends = ends
         self._zeros = len(data) - len(PADDING)
-        self._seek(begins)
+        self._seek(starts)
 
     def fixed(self, tag: int, size: int, second: int | None = None) -> Numbers:
         """Read a fixed-width field and return its offsets.
@@ -80,15 +80,15 @@ class FieldReader:
         present = self._tags == tag
         if not np.count_nonzero(present):
             return self._offsets, self._offsets
-        sizes, begins = read_varints(
+        sizes, starts = read_varints(
             self._data, np.where(present, self._offsets + 1, self._zeros)
         )
-        begins = np.where(present, begins, self._offsets)
-        ends = begins + sizes
-        if np.count_nonzero((ends < begins) | (ends > self._ends)):
+        starts = np.where(present, starts, self._offsets)
+        ends = starts + sizes
+        if np.count_nonzero((ends < starts) | (ends > self._ends)):
             raise FastPathError
         self._seek(ends)
-        return begins, ends
+        return starts, ends
 
     def repeated(self, tag: int) -> tuple[Numbers, Numbers, Numbers]:
         """Read a repeated field and return the count per message and all start and end offsets."""
@@ -99,23 +99,23 @@ class FieldReader:
         passes = []
         offsets = self._offsets.copy()
         while len(rows):
-            sizes, begins = read_varints(self._data, offsets[rows] + 1)
-            ends = begins + sizes
+            sizes, starts = read_varints(self._data, offsets[rows] + 1)
+            ends = starts + sizes
             stops = self._ends[rows]
-            if np.count_nonzero((ends < begins) | (ends > stops)):
+            if np.count_nonzero((ends < starts) | (ends > stops)):
                 raise FastPathError
-            passes.append((rows, begins, ends))
+            passes.append((rows, starts, ends))
             counts[rows] += 1
             offsets[rows] = ends
             rows = rows[(self._data.take(ends) == tag) & (ends < stops)]
         self._seek(offsets)
         firsts = counts.cumsum() - counts
-        all_begins, all_ends = np.empty((2, counts.sum()), np.int64)
-        for index, (rows, begins, ends) in enumerate(passes):
+        all_starts, all_ends = np.empty((2, counts.sum()), np.int64)
+        for index, (rows, starts, ends) in enumerate(passes):
             positions = firsts[rows] + index
-            all_begins[positions] = begins
+            all_starts[positions] = starts
             all_ends[positions] = ends
-        return counts, all_begins, all_ends
+        return counts, all_starts, all_ends
 
     def finish(self) -> None:
         """Raise `FastPathError` unless every message was fully consumed."""

@@ -85,8 +85,8 @@ def find_items(bodies: Sequence[bytes]) -> tuple[SpanExtents, Numbers, list[int]
     for body in bodies:
         extents.add(body, base)
         base += len(body)
-        ends.append(len(extents.begins))
-    if not extents.begins:
+        ends.append(len(extents.starts))
+    if not extents.starts:
         raise FastPathError
     for resource in set(extents.resources):
         resource_of(trace_pb2.ResourceSpans.FromString(resource))
@@ -102,4 +102,4 @@ def group_indices(ends: list[int]) -> Numbers:
 
 
 def _counts(ends: list[int]) -> list[int]:
-    return [end - begin for begin, end in pairwise([0, *ends])]
+    return [end - start for start, end in pairwise([0, *ends])]

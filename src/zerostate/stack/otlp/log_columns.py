@@ -69,12 +69,12 @@ class LogColumns(Requests):
         records = Records(*self.records)
         present = records.body_end > records.body
         is_text = present & (self.data.take(records.body) == TEXT)
-        sizes, begins = read_varints(
+        sizes, starts = read_varints(
             self.data, np.where(is_text, records.body + 1, self.zeros)
         )
-        is_text &= begins + sizes == records.body_end
+        is_text &= starts + sizes == records.body_end
         return (
-            np.where(is_text, begins, records.body_end),
+            np.where(is_text, starts, records.body_end),
             records.body_end,
             (present & ~is_text).nonzero()[0].tolist(),
         )
@@ -92,7 +92,6 @@ class LogColumns(Requests):
 
     @classmethod
     def join(cls, parts: Sequence["LogColumns"]) -> "LogColumns":
-        """Concatenate `parts`."""
         if len(parts) == 1:
             return parts[0]
         joined = Concatenation(parts)

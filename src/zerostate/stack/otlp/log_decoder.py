@@ -67,10 +67,10 @@ def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
         extents = SpanExtents()
         extents.add(body, 0)
         if all(
-            end > begin
-            and body[begin] in (_TIME, _OBSERVED)
-            and body[begin + 1 : begin + 9] != _NO_TIME
-            for begin, end in zip(extents.begins, extents.ends, strict=True)
+            end > start
+            and body[start] in (_TIME, _OBSERVED)
+            and body[start + 1 : start + 9] != _NO_TIME
+            for start, end in zip(extents.starts, extents.ends, strict=True)
         ):
             return body
     try:
@@ -137,11 +137,11 @@ def _clear_malformed_ids(record: logs_pb2.LogRecord) -> None:
 
 
 def _columns(data: Numbers, extents: SpanExtents) -> LogColumns:
-    begins, ends = (
+    starts, ends = (
         np.fromiter(offsets, np.int64, len(offsets))
-        for offsets in (extents.begins, extents.ends)
+        for offsets in (extents.starts, extents.ends)
     )
-    fields = FieldReader(data, begins, ends)
+    fields = FieldReader(data, starts, ends)
     time = fields.fixed(_TIME, 8)
     # The Java exporter writes the observed time before the severity.
     early_observed = fields.fixed(_OBSERVED, 8)

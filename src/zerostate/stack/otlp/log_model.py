@@ -45,4 +45,3 @@ SEVERITY_NUMBERS: Final = {
     severity_name(number): number
     for number in range(1, len(SEVERITIES) * _NUMBERS_PER_NAME + 1)
 }
-"""Severity numbers by name."""

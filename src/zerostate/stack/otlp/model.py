@@ -180,7 +180,6 @@ class DecodedRequest:
 
 
 def is_valid_id(value: bytes, length_bytes: int) -> bool:
-    """Return whether `value` has the given length and is not all zeros."""
     return len(value) == length_bytes and any(value)
 
 

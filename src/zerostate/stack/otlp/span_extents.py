@@ -20,7 +20,7 @@ class SpanExtents:
     """Offsets of the spans in a sequence of concatenated requests."""
 
     def __init__(self) -> None:
-        self.begins: list[int] = []
+        self.starts: list[int] = []
         self.ends: list[int] = []
         self.resources: list[bytes] = []
         """``ResourceSpans`` without spans."""
@@ -42,19 +42,19 @@ class SpanExtents:
         while offset < size:
             if body[offset] != _RESOURCE_SPANS:
                 raise FastPathError
-            begin, offset = _extent(body, offset + 1, size)
-            self.resources.append(self._resource_spans(body, begin, offset, base))
-            self.resource_ends.append(len(self.begins))
+            start, offset = _extent(body, offset + 1, size)
+            self.resources.append(self._resource_spans(body, start, offset, base))
+            self.resource_ends.append(len(self.starts))
 
     def _resource_spans(self, body: bytes, offset: int, stop: int, base: int) -> bytes:
         rest = b""
         while offset < stop:
             first = offset
             tag = body[offset]
-            begin, offset = _extent(body, offset + 1, stop)
+            start, offset = _extent(body, offset + 1, stop)
             if tag == _CONTENT:
-                self.scopes.append(self._scope_spans(body, begin, offset, base))
-                self.scope_ends.append(len(self.begins))
+                self.scopes.append(self._scope_spans(body, start, offset, base))
+                self.scope_ends.append(len(self.starts))
             elif tag < _CONTINUATION_BIT and tag & _WIRE_TYPE == _LENGTH_DELIMITED:
                 rest += body[first:offset]
             else:
@@ -62,7 +62,7 @@ class SpanExtents:
         return rest
 
     def _scope_spans(self, body: bytes, offset: int, stop: int, base: int) -> bytes:
-        begins = self.begins
+        starts = self.starts
         ends = self.ends
         rest = b""
         while offset < stop:
@@ -75,11 +75,11 @@ class SpanExtents:
                 )
                 if high < _CONTINUATION_BIT:
                     offset += 3
-                    begins.append(base + offset)
+                    starts.append(base + offset)
                     offset += low - _CONTINUATION_BIT + (high << 7)
                 else:
-                    begin, offset = _extent(body, offset + 1, stop)
-                    begins.append(base + begin)
+                    start, offset = _extent(body, offset + 1, stop)
+                    starts.append(base + start)
                 ends.append(base + offset)
             elif tag < _CONTINUATION_BIT and tag & _WIRE_TYPE == _LENGTH_DELIMITED:
                 first = offset

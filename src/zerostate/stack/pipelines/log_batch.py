@@ -52,13 +52,11 @@ class LogBatch:
         return LogBatch(self.entries[part])
 
     def where(self, is_kept: Numbers) -> "LogBatch":
-        """Return the records for which `is_kept` is true."""
         if is_kept.all():
             return self
         return LogBatch(list(compress(self.entries, is_kept)))
 
     def values(self, value: Callable[[LogEntry], AnyValue]) -> SpanValues:
-        """Apply `value` to each record."""
         return SpanValues(np.arange(len(self)), list(map(value, self.entries)))
 
     def attribute(self, key: str) -> SpanValues:
@@ -66,11 +64,9 @@ class LogBatch:
         return self.values(lambda entry: entry.attribute(key))
 
     def of_resource(self, value: Callable[[Resource], AnyValue]) -> SpanValues:
-        """Apply `value` to each record's resource."""
         return self._of_origin(lambda origin: value(origin.resource))
 
     def of_scope(self, value: Callable[[Scope], AnyValue]) -> SpanValues:
-        """Apply `value` to each record's scope."""
         return self._of_origin(lambda origin: value(origin.scope))
 
     def with_attributes(self, is_affected: Numbers, edit: AttributeEdit) -> "LogBatch":

@@ -147,9 +147,9 @@ class _Parser:
     def _next(self) -> _Token:
         return self._tokens[self._position]
 
-    def _accept(self, *texts: str) -> str:
+    def _accept(self, *strings: str) -> str:
         token = self._next
-        if token.text not in texts or token.kind == "text":
+        if token.text not in strings or token.kind == "text":
             return ""
         self._position += 1
         return token.text
@@ -316,8 +316,8 @@ def is_match(values: SpanValues, pattern: str) -> SpanValues:
         ArrowInvalid: `pattern` is not a valid regular expression.
     """
     # Arrow uses RE2, like the Collector, so matching takes linear time.
-    texts = pa.array([_text(value) for value in values.distinct], pa.string())
-    matches = pc.match_substring_regex(texts, pattern).to_pylist()
+    strings = pa.array([_text(value) for value in values.distinct], pa.string())
+    matches = pc.match_substring_regex(strings, pattern).to_pylist()
     return SpanValues(values.numbers, [value is True for value in matches])
 
 

@@ -5,14 +5,14 @@ from collections.abc import Iterable
 from zerostate.stack.patterns import Pattern, compile_pattern
 
 
-def compile_patterns(setting: str, texts: Iterable[str]) -> list[Pattern]:
+def compile_patterns(setting: str, strings: Iterable[str]) -> list[Pattern]:
     """Compile the patterns of `setting` with RE2.
 
     Raises:
         ValueError: A pattern is invalid.
     """
     patterns = []
-    for text in texts:
+    for text in strings:
         try:
             patterns.append(compile_pattern(text))
         except ValueError as error:

@@ -66,11 +66,11 @@ def encode_spans(
         content = [resources[resource]]
         for scope, scope_runs in groupby(resource_runs, key=itemgetter(1)):
             spans = [scopes[scope]]
-            for _, _, row, size, begin, stop in scope_runs:
+            for _, _, row, size, start, stop in scope_runs:
                 if row in replaced:
                     spans += (_CONTENT, _varint(len(replaced[row])), replaced[row])
                 else:
-                    spans += (_CONTENT, _varint(size), data[begin:stop])
+                    spans += (_CONTENT, _varint(size), data[start:stop])
             content += _message(_CONTENT, spans)
         request += _message(_RESOURCE_SPANS, content)
     return b"".join(request)
@@ -80,14 +80,14 @@ def _runs(
     locations: SpanLocations, replaced: Mapping[int, bytes]
 ) -> tuple[Numbers, ...]:
     """Merge adjacent spans into runs, each with the size of its first span."""
-    row, begin, stop = locations.row, locations.begin, locations.stop
-    size = stop - begin
+    row, start, stop = locations.row, locations.begin, locations.stop
+    size = stop - start
     # Each message is preceded by its tag and length.
     prefix_bytes = 2 + np.searchsorted(_VARINT_MAXIMA, size)
     is_run_start = np.ones(len(row), bool)
     # Two spans of one scope may be separated by an unselected span or another field.
     is_run_start[1:] = (locations.scope[1:] != locations.scope[:-1]) | (
-        begin[1:] - stop[:-1] != prefix_bytes[1:]
+        start[1:] - stop[:-1] != prefix_bytes[1:]
     )
     if replaced:
         is_replaced = np.isin(row, list(replaced))
@@ -95,7 +95,7 @@ def _runs(
         is_run_start[1:] |= is_replaced[:-1]
     firsts = is_run_start.nonzero()[0]
     lasts = np.append(firsts, len(row))[1:] - 1
-    columns = (locations.resource, locations.scope, row, size, begin)
+    columns = (locations.resource, locations.scope, row, size, start)
     return (*(column[firsts] for column in columns), stop[lasts])
 
 

@@ -88,7 +88,6 @@ class SpanBatch:
         return SpanBatch(self.columns, self.rows[part])
 
     def where(self, is_kept: Numbers) -> "SpanBatch":
-        """Return the spans for which `is_kept` is true."""
         return self if is_kept.all() else SpanBatch(self.columns, self.rows[is_kept])
 
     @property
@@ -108,11 +107,9 @@ class SpanBatch:
 
     @cached_property
     def spans(self) -> Spans:
-        """The columns of the selected spans."""
         return Spans(*self.columns.spans[:, self.rows])
 
     def trace_ids(self) -> list[bytes]:
-        """Return each span's trace id."""
         ids: list[bytes] = self.columns.values(self.spans.trace_id, "V16").tolist()
         return ids
 
@@ -122,15 +119,14 @@ class SpanBatch:
         tails: Numbers = ends & np.uint64((1 << 8 * size) - 1)
         return tails
 
-    def texts(self, begin: str, end: str) -> SpanValues:
-        """Return the strings delimited by the `Spans` columns named `begin` and `end`."""
+    def texts(self, start: str, end: str) -> SpanValues:
+        """Return the strings delimited by the `Spans` columns named `start` and `end`."""
         encoded = self.columns.texts(
-            getattr(self.spans, begin), getattr(self.spans, end)
+            getattr(self.spans, start), getattr(self.spans, end)
         )
         return SpanValues(encoded.indices.to_numpy(), encoded.dictionary.to_pylist())
 
     def names(self) -> SpanValues:
-        """Return each span's name."""
         return self.texts("name", "name_end")
 
     @cached_property
@@ -139,22 +135,20 @@ class SpanBatch:
         return [group.resource for group in self.columns.resource_spans()]
 
     def of_resource(self, value: Callable[[Resource], AnyValue]) -> SpanValues:
-        """Apply `value` to each span's resource."""
         return SpanValues(
             self.spans.resource, [value(resource) for resource in self.resources]
         )
 
     def of_scope(self, value: Callable[[Scope], AnyValue]) -> SpanValues:
-        """Apply `value` to each span's scope."""
         scopes = [value(group.scope) for group in self.columns.scope_spans()]
         return SpanValues(self.spans.scope, scopes)
 
     def attribute(self, key: str) -> SpanValues:
         """Return each span's attribute `key`, or None if absent. The last duplicate wins."""
-        begins, ends = self.columns.attributes
+        starts, ends = self.columns.attributes
         candidates = self._candidates_for(key.encode())
         numbers, pairs = Pairs.distinct(
-            self.columns.data, begins[candidates], ends[candidates]
+            self.columns.data, starts[candidates], ends[candidates]
         )
         decoded = [pairs.pair(row) for row in range(len(pairs))]
         # The candidates include attributes that encode the value before the key.
@@ -226,12 +220,12 @@ class SpanBatch:
 
     def _candidates_for(self, key: bytes) -> Numbers:
         """Return the indices of all attributes with `key`, plus rare false positives."""
-        data, begins = self.columns.data, self.columns.attributes[0]
+        data, starts = self.columns.data, self.columns.attributes[0]
         if not 0 < len(key) < _CONTINUATION_BIT:
-            return np.arange(len(begins))
-        same_length = (data.take(begins + 1) == len(key)).nonzero()[0]
-        keys = self.columns.values(begins[same_length] + 2, f"V{len(key)}")
-        non_canonical = (data.take(begins) != _KEY).nonzero()[0]
+            return np.arange(len(starts))
+        same_length = (data.take(starts + 1) == len(key)).nonzero()[0]
+        keys = self.columns.values(starts[same_length] + 2, f"V{len(key)}")
+        non_canonical = (data.take(starts) != _KEY).nonzero()[0]
         return np.union1d(same_length[keys == np.void(key)], non_canonical)
 
     @cached_property

@@ -23,7 +23,6 @@ class SpanValues:
         self.distinct: Final = distinct
 
     def each(self, change: Callable[[AnyValue], AnyValue]) -> "SpanValues":
-        """Map `change` over the values."""
         return SpanValues(self.numbers, [change(value) for value in self.distinct])
 
     def where(self, predicate: Callable[[AnyValue], bool]) -> Numbers:

@@ -184,7 +184,6 @@ class ExporterAccount:
         self._dropped_spans = dropped_spans
 
     def lose(self, reason: str, spans: Batch) -> None:
-        """Count spans that were lost for `reason`."""
         self.dropped[reason] += len(spans)
         self._dropped_spans.note(self.id, reason, spans)
 

@@ -24,11 +24,9 @@ COMPRESSORS: Final[Mapping[str, Callable[[bytes], bytes]]] = {
     "zlib": lambda body: zlib.compress(body, _COMPRESSION_LEVEL),
     "deflate": lambda body: zlib.compress(body, _COMPRESSION_LEVEL),
 }
-"""Compression functions by ``Content-Encoding`` value."""
 
 
 def request_to_json(request: bytes, signal: PipelineSignal) -> dict[str, Any]:
-    """Return an export request as OTLP/JSON."""
     if signal == "logs":
         return logs_to_json(request)
     return resource_spans_to_json(decode_protobuf(request).batch.resource_spans)

@@ -45,8 +45,6 @@ class RotationSettings:
 
 @dataclass(frozen=True, slots=True)
 class FileSettings:
-    """Settings of the ``file`` exporter."""
-
     path: str
     rotation: RotationSettings | None = None
     format: Literal["json", "proto"] = "json"
@@ -104,7 +102,6 @@ class FileExporter:
         account.sent += len(spans)
 
     async def run(self) -> None:
-        """Close the file when cancelled."""
         try:
             await asyncio.Event().wait()
         finally:

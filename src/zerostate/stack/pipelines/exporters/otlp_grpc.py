@@ -54,8 +54,6 @@ _SCHEMES: Final = ("https://", "http://")
 
 @dataclass(frozen=True, slots=True)
 class OtlpGrpcSettings:
-    """Settings of the ``otlp_grpc`` exporter."""
-
     endpoint: str
     headers: Mapping[str, str] = field(default_factory=dict)
     compression: Literal["gzip", "none", ""] = "gzip"
@@ -81,7 +79,6 @@ class OtlpGrpcSettings:
         self.tls.check_encryption(is_encrypted=self.is_encrypted)
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
-        """Yield each setting that the others override, with the reason."""
         yield from ineffective_retries(self.sending_queue, self.retry_on_failure)
         yield from self.tls.ineffective_for(is_encrypted=self.is_encrypted)
 

@@ -43,8 +43,6 @@ _MAX_DETAIL_CHARS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class OtlpHttpSettings:
-    """Settings of the ``otlp_http`` exporter."""
-
     endpoint: str = ""
     traces_endpoint: str = ""
     headers: Mapping[str, str] = field(default_factory=dict)
@@ -70,7 +68,6 @@ class OtlpHttpSettings:
         self.tls.check_encryption(is_encrypted=self.is_encrypted)
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
-        """Yield each setting that the others override, with the reason."""
         yield from ineffective_retries(self.sending_queue, self.retry_on_failure)
         yield from self.tls.ineffective_for(is_encrypted=self.is_encrypted)
 

@@ -13,7 +13,6 @@ from zerostate.stack.pipelines.disk_space import FreeBytes, free_bytes
 from zerostate.stack.pipelines.request_file import RequestFile
 
 FORMAT: Final = 1
-"""File format version."""
 
 _SCHEMA: Final = """
 create table request(

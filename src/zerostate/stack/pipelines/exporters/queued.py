@@ -327,7 +327,6 @@ class DirectExporter:
         self._account.dropped[REJECTED] += rejected
 
     async def run(self) -> None:
-        """Close the sender when cancelled."""
         try:
             await asyncio.Event().wait()
         finally:

@@ -35,7 +35,6 @@ class BearerTokenSettings:
             raise ValueError("token, tokens or filename is required")
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
-        """Yield each setting that the others override, with the reason."""
         for name in ("token", "tokens") if self.filename else ():
             yield name, "only the tokens in filename are accepted"
 

@@ -15,8 +15,6 @@ _TIMEOUT: Final = Duration(NS_PER_S)
 
 @dataclass(frozen=True, slots=True)
 class FileStorageSettings:
-    """Settings of the ``file_storage`` extension."""
-
     directory: str = "/var/lib/otelcol/file_storage"
     create_directory: bool = True
     directory_permissions: str = ""

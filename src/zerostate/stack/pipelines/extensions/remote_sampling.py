@@ -59,7 +59,5 @@ class SamplingHttpSettings:
 
 @dataclass(frozen=True, slots=True)
 class RemoteSamplingSettings:
-    """Settings of the ``remote_sampling`` extension."""
-
     adaptive: AdaptiveSettings = field(default_factory=AdaptiveSettings)
     http: SamplingHttpSettings = field(default_factory=SamplingHttpSettings)

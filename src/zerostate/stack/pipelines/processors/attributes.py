@@ -81,7 +81,6 @@ class AttributesSettings:
 
     @property
     def removes_data(self) -> bool:
-        """Whether an action deletes or hashes attributes."""
         return any(action.action in _REMOVING_ACTIONS for action in self.actions)
 
 
@@ -93,7 +92,6 @@ class ResourceSettings:
 
     @property
     def removes_data(self) -> bool:
-        """Whether an action deletes or hashes attributes."""
         return any(action.action in _REMOVING_ACTIONS for action in self.attributes)
 
 

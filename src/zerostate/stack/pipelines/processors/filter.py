@@ -18,22 +18,16 @@ _SIGNALS: Final[tuple[PipelineSignal, ...]] = ("traces", "logs")
 
 @dataclass(frozen=True, slots=True)
 class TraceConditions:
-    """OTTL conditions on spans."""
-
     span: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class LogConditions:
-    """OTTL conditions on log records."""
-
     log_record: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class FilterSettings:
-    """Settings of the ``filter`` processor."""
-
     error_mode: ErrorMode = "propagate"
     traces: TraceConditions = field(default_factory=TraceConditions)
     trace_conditions: tuple[str, ...] = ()

@@ -114,10 +114,10 @@ class SpanMatcher:
             if library.version is not None:
                 yield _scope_version, self._is_one_of([library.version])
 
-    def _is_one_of(self, texts: Iterable[str]) -> Callable[[AnyValue], bool]:
+    def _is_one_of(self, strings: Iterable[str]) -> Callable[[AnyValue], bool]:
         if self._is_strict:
-            return frozenset(texts).__contains__
-        patterns = compile_patterns("match_type regexp", texts)
+            return frozenset(strings).__contains__
+        patterns = compile_patterns("match_type regexp", strings)
         return lambda value: matches_any(patterns, _text(value))
 
     def _attribute_predicate(

@@ -56,7 +56,6 @@ class MemoryLimiterSettings:
             raise ValueError("limit_mib or limit_percentage is missing")
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
-        """Yield each setting that the others override, with the reason."""
         unit, other = ("mib", "percentage") if self.limit_mib else ("percentage", "mib")
         for name in (f"limit_{other}", f"spike_limit_{other}"):
             if getattr(self, name):

@@ -18,8 +18,6 @@ _ALL_PERCENT: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class ProbabilisticSamplerSettings:
-    """Settings of the ``probabilistic_sampler`` processor."""
-
     sampling_percentage: float
 
     def __post_init__(self) -> None:

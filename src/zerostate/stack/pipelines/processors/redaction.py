@@ -79,7 +79,6 @@ class RedactionSettings:
         RedactionRules(self)
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
-        """Yield each setting that the others override, with the reason."""
         if self.allow_all_keys and self.allowed_keys:
             yield "allowed_keys", "allow_all_keys keeps every attribute"
         if self.hmac_key and not self.hash_function:

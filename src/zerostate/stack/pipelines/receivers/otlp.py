@@ -70,8 +70,6 @@ class CorsSettings:
 
 @dataclass(frozen=True, slots=True)
 class GrpcSettings:
-    """Settings of the OTLP/gRPC server."""
-
     endpoint: str = ""
     transport: Literal["tcp"] = "tcp"
     tls: TlsSettings | None = None
@@ -99,14 +97,11 @@ class GrpcSettings:
 
     @property
     def max_bytes(self) -> int:
-        """Maximum message size."""
         return (self.max_recv_msg_size_mib or 4) * _MIB
 
 
 @dataclass(frozen=True, slots=True)
 class HttpSettings:
-    """Settings of the OTLP/HTTP server."""
-
     endpoint: str = ""
     tls: TlsSettings | None = None
     auth: AuthSettings | None = None

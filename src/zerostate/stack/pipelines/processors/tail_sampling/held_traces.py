@@ -56,10 +56,10 @@ class SpoolLocations:
             return
         counts = np.add.reduceat(self.span_counts, firsts)
         is_complete = (counts == self.request_spans[firsts]).tolist()
-        begins = [*firsts.tolist(), len(self)]
-        for (begin, end), complete in zip(pairwise(begins), is_complete, strict=True):
-            traces = None if complete else set(ids_as_bytes(self.traces[begin:end]))
-            yield int(self.requests[begin]), traces
+        starts = [*firsts.tolist(), len(self)]
+        for (start, end), complete in zip(pairwise(starts), is_complete, strict=True):
+            traces = None if complete else set(ids_as_bytes(self.traces[start:end]))
+            yield int(self.requests[start]), traces
 
 
 @final
@@ -93,7 +93,6 @@ class PendingTraces:
         return int(self._span_count[self._is_held].sum())
 
     def span_count_of(self, rows: Numbers) -> int:
-        """Return the total span count of the traces in `rows`."""
         return int(self._span_count[rows].sum())
 
     def row(self, trace_id: bytes) -> int:
@@ -125,12 +124,12 @@ class PendingTraces:
         """
         spans = Spans(*columns.spans)
         halves = [columns.values(spans.trace_id + offset, "<u8") for offset in (0, 8)]
-        begins = np.ones(len(columns), bool)
+        starts = np.ones(len(columns), bool)
         # The spans of a trace are usually adjacent, so process runs.
-        begins[1:] = np.logical_or.reduce(
+        starts[1:] = np.logical_or.reduce(
             [column[1:] != column[:-1] for column in (*halves, requests)]
         )
-        firsts = begins.nonzero()[0]
+        firsts = starts.nonzero()[0]
         ids = columns.values(spans.trace_id[firsts], "V16").tolist()
         if new := [
             trace_id for trace_id in dict.fromkeys(ids) if trace_id not in self._rows

@@ -23,7 +23,6 @@ class LinkedTraces:
                 self._add(other, trace)
 
     def of(self, trace: bytes) -> Iterable[bytes]:
-        """Return the traces linked to `trace`."""
         return self._neighbours.get(trace, ())
 
     def forget(self, trace: bytes) -> None:

@@ -104,8 +104,8 @@ def _string(settings: StringAttribute) -> SpanPredicate:
     pattern = "|".join(f"(?:{value})" for value in settings.values)
 
     def matches(values: SpanValues) -> Numbers:
-        texts = values.each(lambda value: value if isinstance(value, str) else None)
-        return is_match(texts, pattern).where(lambda result: result is True)
+        strings = values.each(lambda value: value if isinstance(value, str) else None)
+        return is_match(strings, pattern).where(lambda result: result is True)
 
     return partial(_attribute, settings.key, matches)
 

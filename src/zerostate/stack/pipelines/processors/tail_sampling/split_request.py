@@ -35,21 +35,21 @@ def extract_traces(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]
 def _extract_fast(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
     extents = SpanExtents()
     extents.add(body, 0)
-    if not extents.begins:
+    if not extents.starts:
         return b"", 0
     data = np.frombuffer(body, np.uint8)
-    begin, stop = (
+    start, stop = (
         np.fromiter(offsets, np.int64, len(offsets))
-        for offsets in (extents.begins, extents.ends)
+        for offsets in (extents.starts, extents.ends)
     )
-    if (stop - begin < len(_TRACE_ID) + _ID_BYTES).any() or any(
-        (data[begin + position] != byte).any()
+    if (stop - start < len(_TRACE_ID) + _ID_BYTES).any() or any(
+        (data[start + position] != byte).any()
         for position, byte in enumerate(_TRACE_ID)
     ):
         raise FastPathError
     id_view = np.ndarray((len(data) - _ID_BYTES + 1,), "V16", data, strides=(1,))
-    row = membership_mask(traces, id_view[begin + len(_TRACE_ID)].tolist()).nonzero()[0]
-    if len(row) == len(begin):
+    row = membership_mask(traces, id_view[start + len(_TRACE_ID)].tolist()).nonzero()[0]
+    if len(row) == len(start):
         return body, len(row)
     resource, scope = (
         np.repeat(
@@ -58,7 +58,7 @@ def _extract_fast(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
         )
         for ends in (extents.resource_ends, extents.scope_ends)
     )
-    locations = SpanLocations(row, begin[row], stop[row], resource[row], scope[row])
+    locations = SpanLocations(row, start[row], stop[row], resource[row], scope[row])
     return encode_spans(body, locations, extents.resources, extents.scopes, {}), len(
         row
     )

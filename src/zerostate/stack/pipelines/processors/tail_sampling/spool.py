@@ -22,7 +22,6 @@ from zerostate.stack.pipelines.request_file import RequestFile
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
 FORMAT: Final = 2
-"""File format version."""
 
 _SCHEMA: Final = """
 create table request(
@@ -62,9 +61,8 @@ class SpoolEntry:
     columns: bytes = b""
 
     def requests(self) -> Iterator[bytes]:
-        """Yield the original requests."""
-        for begin, end in pairwise((0, *accumulate(self.sizes or (len(self.body),)))):
-            yield self.body[begin:end]
+        for start, end in pairwise((0, *accumulate(self.sizes or (len(self.body),)))):
+            yield self.body[start:end]
 
     def spans_of(self, traces: AbstractSet[bytes] | None) -> SpanBatch:
         """Return the spans of `traces`, or all spans if it is None."""
@@ -166,7 +164,6 @@ class Spool:
         self._file.write(insert)
 
     def decisions(self) -> list[Decision]:
-        """Return the stored decisions in order."""
         [(current, forwarded_up_to)] = self._read("select * from progress", ())
         return [
             Decision(
