@@ -93,7 +93,7 @@ $(BENCH)/.installed: requirements-bench.lock $(FULL)
 	@touch $@
 
 docs: $(FULL) ## Write the generated documents and check all links
-	@$(VENV)/bin/python tools/generate_config_reference.py
+	@$(VENV)/bin/python tools/generate_references.py
 	@$(VENV)/bin/python tools/generate_semconv.py
 	@$(VENV)/bin/pytest -q tests/architecture/test_docs.py
 

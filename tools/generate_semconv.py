@@ -36,12 +36,15 @@ LEVELS = {
 
 
 def main() -> int:
-    """Write the generated files, or check that they are up to date."""
     try:
-        files = render(load())
+        return write_or_check(render(load()))
     except RegistryError as error:
         print(error, file=sys.stderr)
         return 1
+
+
+def write_or_check(files: dict[Path, str]) -> int:
+    """Write `files`, or with ``--check`` report the stale ones; return the exit code."""
     if "--check" not in sys.argv[1:]:
         for path, text in files.items():
             path.write_text(text)

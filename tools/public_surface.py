@@ -32,6 +32,8 @@ from typing_extensions import override
 DOCUMENTS: Final = (
     "README.md",
     "docs/*.md",
+    "docs/guides/*.md",
+    "docs/reference/*.md",
     "deployments/*.md",
     "examples/**/*.md",
     "examples/**/*.py",

@@ -1,0 +1,27 @@
+"""The generated references are current and complete."""
+
+import re
+import subprocess
+import sys
+
+from architecture.repository import ROOT, documents, package_files
+from zerostate.telemetry.known_variables import READ_HERE
+
+
+def test_generated_references_are_up_to_date() -> None:
+    command = [sys.executable, ROOT / "tools" / "generate_references.py", "--check"]
+
+    subprocess.run(command, check=True, timeout=60)
+
+
+def test_environment_reference_lists_every_variable() -> None:
+    (page,) = (path for path in documents() if path.name == "environment.md")
+    name = r"(?:OTEL|ZEROSTATE)_[A-Z_]*[A-Z]"
+    in_source = {
+        variable
+        for path in package_files()
+        if path.name != "known_variables.py"  # also lists variables that are not read
+        for variable in re.findall(f'"({name})"', path.read_text())
+    }
+
+    assert set(re.findall(f"`({name})`", page.read_text())) == READ_HERE | in_source

@@ -1,0 +1,230 @@
+"""Generator of the configuration, CLI, environment and Python API references.
+
+python tools/generate_references.py            write the files
+python tools/generate_references.py --check    exit 1 if one of them is stale
+"""
+
+import ast
+import dataclasses
+import enum
+import inspect
+import os
+import re
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import Any
+
+import typer
+import yaml
+from generate_semconv import ROOT, table, write_or_check
+
+from zerostate.cli.main import app
+from zerostate.telemetry.known_variables import READ_HERE
+
+DOCS = ROOT / "docs"
+SOURCE = yaml.safe_load(Path(__file__).with_name("references.yaml").read_text())
+"""The parts of the references that cannot be derived from the code."""
+
+Command = Any
+Parameter = Any
+
+
+def render() -> dict[Path, str]:
+    """Return the contents of each generated file."""
+    pages = {
+        DOCS / "config.md": ("Configuration reference", config_page()),
+        DOCS / "reference" / "cli.md": ("Command-line reference", cli_page()),
+        DOCS / "reference" / "environment.md": ("Environment variables", env_page()),
+        DOCS / "reference" / "api.md": ("Python API", api_page()),
+    }
+    files = {}
+    for path, (title, body) in pages.items():
+        generator = os.path.relpath(Path(__file__).resolve(), path.parent)
+        notice = f"[Generated]({generator}) by `make docs`; do not edit."
+        parts = (f"# {title}", SOURCE["introductions"][path.stem], notice, *body)
+        files[path] = "\n\n".join(part.strip("\n") for part in parts if part) + "\n"
+    return files
+
+
+def config_page() -> Iterator[str]:
+    for dotted_name in SOURCE["settings"]:
+        module, _, name = dotted_name.rpartition(".")
+        cls = resolve_name(f"{module}:{name}")
+        tree = ast.parse(inspect.getsource(import_module(cls.__module__)))
+        (node,) = (n for n in tree.body if getattr(n, "name", "") == cls.__name__)
+        summary = (ast.get_docstring(node) or "").partition("\nRaises:")[0]
+        rows = [
+            (
+                f"`{field}`",
+                f"`{type_name(annotation, tree)}`",
+                default(cls, field),
+                markdown(doc),
+            )
+            for field, annotation, doc in annotated_fields(node)
+            if not field.startswith("_") and f"{name}.{field}" not in SOURCE["internal"]
+        ]
+        yield from (f"## {name}", f"In `{module}`.", summary.replace("``", "`"))
+        yield table(("setting", "type", "default", "description"), rows)
+
+
+def annotated_fields(node: ast.ClassDef) -> Iterator[tuple[str, ast.expr, str]]:
+    """Yield the name, annotation and docstring of each field of a class."""
+    for item, following in zip(node.body, [*node.body[1:], None], strict=True):
+        match item, following:
+            case ast.AnnAssign(ast.Name(name), hint), ast.Expr(ast.Constant(str(doc))):
+                yield name, hint, doc
+            case ast.AnnAssign(ast.Name(name), hint), _:
+                yield name, hint, ""
+
+
+def type_name(annotation: ast.expr, module: ast.Module) -> str:
+    """Format a type with private aliases expanded and `Annotated` metadata removed."""
+    aliases = {
+        target.id: node.value
+        for node in module.body
+        if isinstance(node, ast.Assign)
+        for target in node.targets
+        if isinstance(target, ast.Name) and target.id.startswith("_")
+    }
+
+    class Simplifier(ast.NodeTransformer):
+        def visit_Name(self, node: ast.Name) -> ast.expr:
+            return self.visit(aliases[node.id]) if node.id in aliases else node
+
+        def visit_Subscript(self, node: ast.Subscript) -> ast.AST:
+            match node:
+                case ast.Subscript(ast.Name("Annotated"), ast.Tuple([inner, *_])):
+                    return self.visit(inner)
+            return self.generic_visit(node)
+
+    if isinstance(annotation, ast.Constant):  # a forward reference
+        return str(annotation.value)
+    return ast.unparse(Simplifier().visit(annotation))
+
+
+def default(cls: type, name: str) -> str:
+    """Format the default of a field of a dataclass or a pydantic model."""
+    if dataclasses.is_dataclass(cls):
+        field = cls.__dataclass_fields__[name]
+        has_factory = field.default_factory is not dataclasses.MISSING
+        value = field.default_factory() if has_factory else field.default
+        is_required = value is dataclasses.MISSING
+    else:
+        field = cls.model_fields[name]
+        value = field.get_default(call_default_factory=True)
+        is_required = field.is_required()
+    return "required" if is_required else f"`{literal(value)}`"
+
+
+def literal(value: object) -> str:
+    """Format a default value as Python source."""
+    match value:
+        case enum.Enum():
+            return f"{type(value).__name__}.{value.name}"
+        case tuple([only]):
+            return f"({literal(only)},)"
+        case int() if value >= 10**5:
+            return f"{value:_}"
+    is_nested_config = dataclasses.is_dataclass(value)
+    return f"{type(value).__name__}()" if is_nested_config else repr(value)
+
+
+def commands(command: Command = None, path: str = "zerostate") -> dict[str, Command]:
+    """Return `command` and its visible subcommands, by full name."""
+    command = command or typer.main.get_command(app)
+    by_path = {path: command}
+    if hasattr(command, "list_commands"):
+        context = typer.Context(command)
+        for name in command.list_commands(context):
+            if not (child := command.get_command(context, name)).hidden:
+                by_path |= commands(child, f"{path} {name}")
+    return by_path
+
+
+def cli_page() -> Iterator[str]:
+    by_path = commands()
+    summaries = [
+        (f"[`{path}`](#{path.replace(' ', '-')})", paragraphs(command)[0])
+        for path, command in by_path.items()
+        if path.count(" ") == 1
+    ]
+    yield table(("command", "purpose"), summaries)
+    for path, command in by_path.items():
+        pieces = command.collect_usage_pieces(typer.Context(command))
+        usage = " ".join([path, *(piece.strip("{}") for piece in pieces)])
+        yield f"{'###' if path.count(' ') > 1 else '##'} {path}"
+        yield from (f"`{usage}`", *paragraphs(command))
+        if rows := [parameter_row(p) for p in command.params if not p.hidden]:
+            yield table(("option", "variable", "default", "description"), rows)
+
+
+def paragraphs(command: Command) -> list[str]:
+    text = "\n\n".join(filter(None, (command.help, command.epilog)))
+    return [markdown(paragraph) for paragraph in text.split("\n\n")]
+
+
+def parameter_row(parameter: Parameter) -> tuple[str, ...]:
+    metavar = parameter.metavar or parameter.name.upper()
+    if parameter.param_type_name == "argument":
+        syntax = metavar
+    else:
+        flags = ", ".join([*parameter.opts, *parameter.secondary_opts])
+        syntax = flags if parameter.is_flag else f"{flags} {metavar}"
+    # The help text gives the defaults that are computed at run time.
+    description, _, computed = markdown(parameter.help or "").partition(" Default: ")
+    value = parameter.default
+    if parameter.required:
+        shown = "required"
+    elif computed or value is False or value in (None, "", (), []):
+        shown = computed.removesuffix(".")
+    else:
+        shown = f"`{getattr(value, 'value', value)}`"
+    variable = f"`{parameter.envvar}`" if parameter.envvar else ""
+    return f"`{syntax}`", variable, shown, description
+
+
+def env_page() -> Iterator[str]:
+    """Yield the tables of variables; exit if a variable has no description."""
+    options = {}
+    for parameter in commands()["zerostate up"].params:
+        if parameter.envvar:
+            syntax, variable, *rest = parameter_row(parameter)
+            options[parameter.envvar] = (variable, syntax, *rest)
+    sections = SOURCE["variables"]
+    described = {*options, *(name for rows in sections.values() for name in rows)}
+    general_forms = {name.replace("_OTLP_TRACES_", "_OTLP_") for name in READ_HERE}
+    if missing := general_forms - described:
+        sys.exit(f"tools/references.yaml: no description for {sorted(missing)}")
+    yield "## Tracing stack"
+    yield SOURCE["introductions"]["stack_variables"]
+    yield table(("variable", "option", "default", "description"), options.values())
+    for title, variables in sections.items():
+        rows = [(spellings(name), *cells) for name, cells in variables.items()]
+        yield f"## {title}"
+        yield table(("variable", "default", "description"), rows)
+
+
+def spellings(name: str) -> str:
+    """Format a variable's name, followed by its trace-specific variant if there is one."""
+    variant = name.replace("OTEL_EXPORTER_OTLP_", "OTEL_EXPORTER_OTLP_TRACES_")
+    return ", ".join(f"`{each}`" for each in dict.fromkeys((name, variant)))
+
+
+def api_page() -> Iterator[str]:
+    for title, modules in SOURCE["modules"].items():
+        rows = [(f"`{import_module(m).__name__}`", text) for m, text in modules.items()]
+        yield from (f"## {title}", table(("module", "purpose"), rows))
+
+
+def markdown(text: str) -> str:
+    """Convert a docstring or help text to one line of Markdown."""
+    text = " ".join(text.replace("``", "`").split())
+    # Outside code spans, these characters would be markup.
+    return re.sub(r"(`[^`]*`)|([*<])", lambda match: match[1] or rf"\{match[2]}", text)
+
+
+if __name__ == "__main__":
+    sys.exit(write_or_check(render()))

@@ -1,0 +1,122 @@
+# Input of generate_references.py. A module that is named here becomes public (see
+# public_surface.py), so use released import paths.
+introductions:
+  config: |
+    Every settings class, with the types and defaults of its fields.
+  cli: |
+    Every command and option of `zerostate`. `zerostate COMMAND --help` prints the same text.
+    An option takes precedence over its [environment variable](environment.md).
+  environment: |
+    Every `ZEROSTATE_*` and `OTEL_*` variable that ZeroState reads. Command-line options and
+    arguments in code take precedence over variables. The tracing library ignores an invalid
+    value with a warning, and `zerostate doctor` prints the effective settings.
+    An `OTEL_EXPORTER_OTLP_TRACES_*` variable takes precedence over its general form.
+  stack_variables: |
+    Each variable sets an option of [`zerostate up`](cli.md#zerostate-up). `ZEROSTATE_DATA`
+    also applies to `backup`, `repair` and `token`, and `ZEROSTATE_VERBOSE` to every command.
+  api: |
+    The modules that are supported for use in your own code. Their docstrings document the
+    classes and functions: use `help()` or `python -m pydoc MODULE`.
+
+    Any other name that a release exported or documented keeps working under its released
+    import path, but is not meant for new code. Everything else is internal and may change.
+
+settings:
+  - zerostate.telemetry.config.TelemetryConfig
+  - zerostate.telemetry.config.BatchConfig
+  - zerostate.telemetry.recorder.limits.SpanLimits
+  - zerostate.telemetry.sanitising.config.SanitiseConfig
+  - zerostate.telemetry.trust.TrustPolicy
+  - zerostate.telemetry.export.destination.DestinationConfig
+  - zerostate.telemetry.export.destination.SpoolConfig
+  - zerostate.telemetry.export.retry.RetryConfig
+  - zerostate.telemetry.export.tls.TlsConfig
+  - zerostate.stack.config.StackConfig
+  - zerostate.stack.bounds.StoreBounds
+  - zerostate.node.config.NodeConfig
+  - zerostate.p2p.config.P2PConfig
+  - zerostate.guild.config.GuildConfig
+  - zerostate.execution.config.ExecutionConfig
+  - zerostate.payment.config.PaymentConfig
+  - zerostate.payment.chain.config.ChainConfig
+  - zerostate.payment.watchtower.config.WatchtowerConfig
+
+# Fields that only the command line sets.
+internal: [StackConfig.chosen, StackConfig.retention]
+
+# Section -> variable -> [default, description]. The variables of `zerostate up` are
+# taken from its options.
+variables:
+  Commands and peers:
+    ZEROSTATE_URL: ["`http://127.0.0.1:16686`", "URL of the stack that query commands use (`--url`)."]
+    ZEROSTATE_TOKEN: ["", "Read token that query commands send to the stack."]
+    ZEROSTATE_NODE: ["", "Settings file or data directory of the node to control (`--node`)."]
+    ZEROSTATE_PAYMENT_PASSPHRASE: ["", "Passphrase of the payment key, if no passphrase file is configured."]
+    ZEROSTATE_COMPILED: ["", "`0` disables the compiled modules and runs their Python source instead."]
+    ZEROSTATE_PARENT_PID: ["", "Obsolete; accepted and ignored."]
+  "Tracing library: general":
+    OTEL_SDK_DISABLED: ["`false`", "`true` disables recording; trace context is still propagated."]
+    OTEL_SERVICE_NAME: ["`unknown_service:python`", "Value of `service.name`."]
+    OTEL_RESOURCE_ATTRIBUTES: ["", "Additional resource attributes, as comma-separated `key=value` pairs."]
+    OTEL_EXPERIMENTAL_RESOURCE_DETECTORS: ["", "Comma-separated names of installed OpenTelemetry resource detectors to run."]
+    OTEL_PROPAGATORS: ["`tracecontext,baggage`", "Comma-separated propagators, or `none`. Others, such as `b3` and `jaeger`, require their OpenTelemetry packages."]
+    OTEL_TRACES_SAMPLER: ["`parentbased_always_on`", "`always_on`, `always_off`, `traceidratio` or `jaeger_remote`, each optionally prefixed with `parentbased_`."]
+    OTEL_TRACES_SAMPLER_ARG: ["`1`", "Sampling rate from 0 to 1, or the `key=value` settings of `jaeger_remote`."]
+    OTEL_LOG_LEVEL: ["", "Level of the library's own logger."]
+  "Tracing library: export":
+    OTEL_TRACES_EXPORTER: ["`otlp`", "Comma-separated exporters: `otlp`, `console` and `otlp/stdout`; or `none`."]
+    OTEL_EXPORTER_OTLP_ENDPOINT: ["`http://localhost:4318`; port 4317 for gRPC", "Base URL of the receiver; for HTTP, `/v1/traces` is appended. The `TRACES` form is used as is."]
+    OTEL_EXPORTER_OTLP_PROTOCOL: ["`http/protobuf`, or `grpc` for port 4317", "`http/protobuf`, `http/json` or `grpc`."]
+    OTEL_EXPORTER_OTLP_HEADERS: ["", "Request headers, as comma-separated `name=value` pairs with percent-encoded values."]
+    OTEL_EXPORTER_OTLP_COMPRESSION: ["`none`", "`none`, `gzip` or `zstd` (HTTP only)."]
+    OTEL_EXPORTER_OTLP_TIMEOUT: ["`10000`", "Timeout of one export attempt, in milliseconds."]
+    OTEL_EXPORTER_OTLP_INSECURE: ["`false`", "`true` disables TLS for a gRPC endpoint that has no scheme."]
+    OTEL_EXPORTER_OTLP_CERTIFICATE: ["system trust store", "PEM file with the CA certificates for verifying the receiver. Query commands also use it to verify the stack."]
+    OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE: ["", "PEM file with the client certificate for mutual TLS."]
+    OTEL_EXPORTER_OTLP_CLIENT_KEY: ["", "PEM file with the private key of the client certificate."]
+    OTEL_BSP_MAX_QUEUE_SIZE: ["`2048`", "Maximum number of queued spans; further spans are dropped and counted."]
+    OTEL_BSP_MAX_EXPORT_BATCH_SIZE: ["`512`", "Maximum number of spans per export."]
+    OTEL_BSP_SCHEDULE_DELAY: ["`5000`", "Maximum delay before a partial batch is exported, in milliseconds."]
+    OTEL_BSP_EXPORT_TIMEOUT: ["", "Timeout of one export attempt, in milliseconds, if shorter than `OTEL_EXPORTER_OTLP_TIMEOUT`."]
+    ZEROSTATE_SPOOL_DIR: ["", "Directory that buffers undelivered batches across outages and restarts."]
+  "Tracing library: span limits":
+    OTEL_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Default for the three attribute count limits below."]
+    OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Maximum attributes per span."]
+    OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Maximum attributes per event."]
+    OTEL_LINK_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Maximum attributes per link."]
+    OTEL_SPAN_EVENT_COUNT_LIMIT: ["`128`", "Maximum events per span."]
+    OTEL_SPAN_LINK_COUNT_LIMIT: ["`128`", "Maximum links per span."]
+    OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT: ["", "Maximum characters in a string attribute. If unset, only the sanitiser's `max_value_chars` applies."]
+    OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT: ["", "Overrides the previous limit for span attributes."]
+  Under opentelemetry-instrument:
+    OTEL_PYTHON_CONFIGURATOR: ["`zerostate`", "Configurator that starts tracing."]
+    OTEL_METRICS_EXPORTER: ["", "Metric exporters, which the OpenTelemetry SDK runs."]
+    OTEL_LOGS_EXPORTER: ["", "Log exporters, which the OpenTelemetry SDK runs."]
+    OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED: ["`false`", "`true` attaches the SDK's handler to the root logger."]
+
+modules:
+  Tracing library:
+    zerostate: "`init_tracer`, `TelemetryConfig` and `TelemetryHandle`: start and stop tracing."
+    zerostate.telemetry: Instrumentation helpers, error recording and context propagation in messages.
+    zerostate.telemetry.helper: "`TraceHelper`: spans with task, peer, guild and channel attributes."
+    zerostate.telemetry.environment: Context propagation to child processes.
+    zerostate.telemetry.logs: Structured logs that carry trace ids.
+    zerostate.telemetry.export: "Export destinations: HTTP, gRPC, files and vendor presets, with retries and a disk spool."
+    zerostate.telemetry.sampling: Head samplers.
+    zerostate.telemetry.sanitising: Redaction of secrets and sensitive attributes.
+    zerostate.telemetry.trust: Policy for trace context received from other peers.
+  Tracing stack:
+    zerostate.stack.config: "`StackConfig`: ports, storage and access control."
+    zerostate.stack.bounds: "`StoreBounds`: retention limits."
+  Task network:
+    zerostate.p2p: Signed, traced messages between peers, directly and over gossip.
+    zerostate.p2p.logs: Suppression of libp2p's routine log output.
+    zerostate.evidence.identity: A peer's signing key and peer id.
+    zerostate.execution.manifest: Task manifests, with their resource limits and prices.
+    zerostate.execution.signed_manifest: Signing and verification of manifests.
+    zerostate.execution.bundle: Packing and unpacking of a task's files.
+  Common:
+    zerostate.errors: The exception hierarchy and its error codes.
+    zerostate.clock: The clock interface and `SystemClock`.
+    zerostate.units: Types and parsers for amounts, sizes and durations.
+    zerostate.testing: "Test utilities: a fake clock, a span recorder and trace assertions."
