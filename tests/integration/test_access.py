@@ -1,4 +1,4 @@
-"""Who may talk to a stack's ports. One process, on loopback, asked to require tokens."""
+"""Authentication on every port of a loopback stack that requires tokens."""
 
 import asyncio
 import os
@@ -33,32 +33,34 @@ _PROTOBUF = {"content-type": "application/x-protobuf"}
 class _Secured:
     """A stack with tokens and TLS, and clients that trust it."""
 
-    def __init__(self, stack, made, secrets):
+    def __init__(self, stack, certificates, secrets):
         self.ready = stack.ready
-        self.made = made
+        self.certificates = certificates
         self.secrets = secrets
-        self.http = httpx.Client(verify=ssl.create_default_context(cafile=made.ca))
+        self.http = httpx.Client(
+            verify=ssl.create_default_context(cafile=certificates.ca)
+        )
 
-    def headers(self, who):
-        return {"authorization": f"Bearer {self.secrets[who]}"} if who else {}
+    def headers(self, user):
+        return {"authorization": f"Bearer {self.secrets[user]}"} if user else {}
 
-    def ask(self, path, who=None, method="GET"):
+    def request(self, path, user=None, method="GET"):
         url = self.ready["ui"] + path
-        return self.http.request(method, url, headers=self.headers(who))
+        return self.http.request(method, url, headers=self.headers(user))
 
-    def post(self, path, who=None):
+    def post(self, path, user=None):
         url = self.ready["otlp_http"] + path
-        headers = _PROTOBUF | self.headers(who)
+        headers = _PROTOBUF | self.headers(user)
         return self.http.post(url, content=_BODY, headers=headers)
 
-    def call(self, method, who=None):
+    def call(self, method, user=None):
         """Return the status of an export over gRPC."""
         address = self.ready["otlp_grpc"].removeprefix("https://")
-        trust = grpc.ssl_channel_credentials(self.made.ca.read_bytes())
+        trust = grpc.ssl_channel_credentials(self.certificates.ca.read_bytes())
         with grpc.secure_channel(address, trust) as channel:
             export = channel.unary_unary(method)
             try:
-                export(_BODY, timeout=20, metadata=list(self.headers(who).items()))
+                export(_BODY, timeout=20, metadata=list(self.headers(user).items()))
             except grpc.RpcError as error:
                 return error.code().name
         return "OK"
@@ -67,60 +69,60 @@ class _Secured:
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory):
     data = tmp_path_factory.mktemp("data")
-    made = make_certificates(tmp_path_factory.mktemp("certificates"))
+    certificates = make_certificates(tmp_path_factory.mktemp("certificates"))
     secrets = {
-        who: add_token(data, who, permissions)
-        for who, permissions in (("reader", ["read"]), ("writer", ["write"]))
+        user: add_token(data, user, permissions)
+        for user, permissions in (("reader", ["read"]), ("writer", ["write"]))
     }
     secrets["stranger"] = "zs_unknown"
     access = {
         "ZEROSTATE_REQUIRE_TOKENS": "1",
-        "ZEROSTATE_TLS_CERT": str(made.server),
-        "ZEROSTATE_TLS_KEY": str(made.server_key),
+        "ZEROSTATE_TLS_CERT": str(certificates.server),
+        "ZEROSTATE_TLS_KEY": str(certificates.server_key),
     }
     with StackProcess(data, env=os.environ | access) as stack:
-        one = _Secured(stack, made, secrets)
-        with one.http:
-            yield one
+        client = _Secured(stack, certificates, secrets)
+        with client.http:
+            yield client
 
 
 @pytest.mark.parametrize("who", [None, "stranger"])
-def test_without_a_token_nothing_is_read_or_written(secured, who):
-    def books():
-        return secured.ask("/api/zs/ledger", "reader").json()
+def test_requests_without_valid_token_are_denied(secured, user):
+    def ledger():
+        return secured.request("/api/zs/ledger", "reader").json()
 
-    before = books()
+    before = ledger()
     pages = ["/", "/healthz", "/static/app.js", "/api/services", "/api/zs/about"]
     for path in [*pages, "/tempo/api/search?q={}", "/api/v1/query?query=up", "/none"]:
-        assert secured.ask(path, who).status_code == 401, path
-    assert secured.ask("/api/zs/import", who, "POST").status_code == 401
+        assert secured.request(path, user).status_code == 401, path
+    assert secured.request("/api/zs/import", user, "POST").status_code == 401
     for signal in ("traces", "logs", "metrics"):
-        assert secured.post(f"/v1/{signal}", who).status_code == 401
-    assert {secured.call(one, who) for one in _EXPORTS} == {"UNAUTHENTICATED"}
+        assert secured.post(f"/v1/{signal}", user).status_code == 401
+    assert {secured.call(method, user) for method in _EXPORTS} == {"UNAUTHENTICATED"}
 
-    after = books()
+    after = ledger()
     assert after["receivedSpans"] == before["receivedSpans"]
-    refused = [one["refusedRequests"].get("unauthorized", 0) for one in (before, after)]
+    refused = [
+        stats["refusedRequests"].get("unauthorized", 0) for stats in (before, after)
+    ]
     assert refused[1] - refused[0] == 6
 
 
-def test_each_token_does_what_it_may(secured):
+def test_token_permissions_are_enforced(secured):
     assert secured.post("/v1/traces", "writer").status_code == 200
     assert secured.call(_EXPORTS[0], "writer") == "OK"
     path = f"/api/traces/{trace_id(1).hex()}"
-    assert secured.ask(path, "reader").status_code == 200
-    assert secured.ask(path, "writer").status_code == 403
+    assert secured.request(path, "reader").status_code == 200
+    assert secured.request(path, "writer").status_code == 403
     assert secured.post("/v1/traces", "reader").status_code == 403
     assert secured.call(_EXPORTS[0], "reader") == "PERMISSION_DENIED"
 
 
 @pytest.mark.parametrize("protocol", ["http", "grpc"])
-def test_our_own_senders_and_readers_get_in_by_their_variables(
-    secured, protocol, monkeypatch
-):
+def test_built_in_clients_authenticate_from_environment(secured, protocol, monkeypatch):
     token = secured.secrets["writer"]
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", f"Authorization=Bearer%20{token}")
-    monkeypatch.setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", str(secured.made.ca))
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", str(secured.certificates.ca))
     monkeypatch.setenv("ZEROSTATE_TOKEN", secured.secrets["reader"])
     endpoint = secured.ready[f"otlp_{protocol}"]
     kind = "grpc" if protocol == "grpc" else "http/protobuf"
@@ -137,32 +139,32 @@ def test_our_own_senders_and_readers_get_in_by_their_variables(
         async with open_query(secured.ready["ui"]) as query:
             return await query.trace(sent_id)
 
-    assert [one.name for one in asyncio.run(read()).spans] == ["sent"]
+    assert [stored.name for stored in asyncio.run(read()).spans] == ["sent"]
 
 
-def test_no_port_speaks_without_encryption(secured):
+def test_all_ports_reject_plaintext(secured):
     for name in ("otlp_http", "otlp_grpc", "ui"):
         url = httpx.URL(secured.ready[name])
         assert url.scheme == "https"
         with socket.create_connection((url.host, url.port), timeout=20) as plain:
             plain.sendall(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            answer = b""
+            response = b""
             try:
                 while part := plain.recv(4096):
-                    answer += part
+                    response += part
             except ConnectionResetError:
                 pass
-        assert b"HTTP" not in answer
+        assert b"HTTP" not in response
 
 
-def test_health_tells_probes_nothing_but_whether_all_is_well(secured):
-    answer = secured.http.get(secured.ready["otlp_http"] + "/healthz")
+def test_unauthenticated_health_check_returns_only_status(secured):
+    response = secured.http.get(secured.ready["otlp_http"] + "/healthz")
 
-    assert answer.json() == {"status": "ok"}
+    assert response.json() == {"status": "ok"}
 
 
-def test_a_program_that_starts_a_stack_gets_a_token_of_its_own(secured):
+def test_ready_event_includes_token_with_all_permissions(secured):
     secured.secrets["starter"] = secured.ready["token"]
 
-    assert secured.ask("/api/services", "starter").status_code == 200
+    assert secured.request("/api/services", "starter").status_code == 200
     assert secured.post("/v1/traces", "starter").status_code == 200

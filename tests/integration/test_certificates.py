@@ -1,4 +1,4 @@
-"""Encrypted ports: renewed certificates, and clients that must show one."""
+"""TLS listeners: certificate reloading and mutual TLS."""
 
 import asyncio
 import shutil
@@ -36,30 +36,30 @@ def others(tmp_path_factory):
 
 
 class _Renewable:
-    """Files of a server that may change, read by `Certificates` at once."""
+    """Replaceable certificate files that `Certificates` reloads without delay."""
 
-    def __init__(self, directory, made):
+    def __init__(self, directory, bundle):
         self.files = TlsFiles(
             cert_file=directory / "server.pem",
             key_file=directory / "server-key.pem",
             client_ca_file=directory / "ca.pem",
         )
         self.clock = FakeClock()
-        self.put(made)
+        self.put(bundle)
         self.certificates = Certificates(self.files, self.clock)
 
-    def put(self, made):
-        shutil.copy(made.server, self.files.cert_file)
-        shutil.copy(made.server_key, self.files.key_file)
-        shutil.copy(made.ca, self.files.client_ca_file)
+    def put(self, bundle):
+        shutil.copy(bundle.server, self.files.cert_file)
+        shutil.copy(bundle.server_key, self.files.key_file)
+        shutil.copy(bundle.ca, self.files.client_ca_file)
         self.clock.advance(self.files.look_every_s)
 
 
-async def _ask(port, trusted, own=None):
-    """Return the answer over HTTP, or nothing if the server refuses the certificate."""
+async def _get(port, trusted, identity=None):
+    """Return the HTTP response body, or b"" if the client certificate is rejected."""
     context = ssl.create_default_context(cafile=trusted.ca)
-    if own:
-        context.load_cert_chain(own.client, own.client_key)
+    if identity:
+        context.load_cert_chain(identity.client, identity.client_key)
     reader, writer = await asyncio.open_connection(
         "127.0.0.1", port, ssl=context, server_hostname="localhost"
     )
@@ -72,7 +72,7 @@ async def _ask(port, trusted, own=None):
         writer.close()
 
 
-def test_http_takes_renewed_certificates_and_authorities(tmp_path, ours, others):
+def test_http_reloads_certificate_and_client_ca(tmp_path, ours, others):
     async def run():
         renewable = _Renewable(tmp_path, ours)
         listening = listen("127.0.0.1", 0, "--otlp-http")
@@ -82,19 +82,23 @@ def test_http_takes_renewed_certificates_and_authorities(tmp_path, ours, others)
         )
         running = asyncio.create_task(server.run_until_stopped())
         await server.ready.wait()
-        answers = [await _ask(port, ours, own) for own in (ours, others, None)]
+        responses = [
+            await _get(port, ours, identity) for identity in (ours, others, None)
+        ]
         renewable.put(others)
         with pytest.raises(ssl.SSLCertVerificationError):
-            await _ask(port, ours, ours)
-        answers += [await _ask(port, others, own) for own in (others, ours, None)]
+            await _get(port, ours, ours)
+        responses += [
+            await _get(port, others, identity) for identity in (others, ours, None)
+        ]
         server.stop()
         await running
-        return answers
+        return responses
 
     assert asyncio.run(run()) == [b"in", b"", b""] * 2
 
 
-def test_idle_clients_do_not_hold_up_the_end(ours):
+def test_idle_tls_client_does_not_delay_shutdown(ours):
     async def run():
         files = TlsFiles(cert_file=ours.server, key_file=ours.server_key)
         listening = listen("127.0.0.1", 0, "--ui")
@@ -104,16 +108,16 @@ def test_idle_clients_do_not_hold_up_the_end(ours):
         )
         running = asyncio.create_task(server.run_until_stopped())
         await server.ready.wait()
-        client = await asyncio.to_thread(_connect_and_ask, address, ours)
+        client = await asyncio.to_thread(_idle_connection, address, ours)
         server.stop()
-        # Long before requests under way would have to end.
+        # Well below the 60 s grace period.
         await asyncio.wait_for(running, 30)
         client.close()
 
     asyncio.run(run())
 
 
-def test_a_client_that_never_begins_is_cut_off(ours):
+def test_tls_handshake_times_out(ours):
     async def run():
         files = TlsFiles(cert_file=ours.server, key_file=ours.server_key)
         listening = listen("127.0.0.1", 0, "--ui")
@@ -124,19 +128,19 @@ def test_a_client_that_never_begins_is_cut_off(ours):
         running = asyncio.create_task(server.run_until_stopped())
         await server.ready.wait()
         loop = asyncio.get_running_loop()
-        began_s = loop.time()
+        start_s = loop.time()
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         assert await reader.read() == b""
         writer.close()
         server.stop()
         await running
-        return loop.time() - began_s
+        return loop.time() - start_s
 
     assert run_jumping(run()) < 2 * HANDSHAKE_TIMEOUT_S
 
 
-def _connect_and_ask(address, trusted):
-    """Return a connection whose client looks at nothing that comes after the answer."""
+def _idle_connection(address, trusted):
+    """Make one request, and return the connection without reading from it again."""
     context = ssl.create_default_context(cafile=trusted.ca)
     client = context.wrap_socket(
         socket.create_connection(address), server_hostname="localhost"
@@ -146,14 +150,16 @@ def _connect_and_ask(address, trusted):
     return client
 
 
-async def _export(port, trusted, own):
+async def _export(port, trusted, identity):
     credentials = grpc.ssl_channel_credentials(
-        trusted.ca.read_bytes(), own.client_key.read_bytes(), own.client.read_bytes()
+        trusted.ca.read_bytes(),
+        identity.client_key.read_bytes(),
+        identity.client.read_bytes(),
     )
-    # One connection each, or the first would be used again.
-    alone = [("grpc.use_local_subchannel_pool", 1)]
+    # Prevent gRPC from reusing the first connection.
+    options = [("grpc.use_local_subchannel_pool", 1)]
     async with grpc.aio.secure_channel(
-        f"localhost:{port}", credentials, options=alone
+        f"localhost:{port}", credentials, options=options
     ) as channel:
         try:
             body = batch(of_service(str(trusted.ca), span(1, 1))).payload
@@ -163,31 +169,33 @@ async def _export(port, trusted, own):
     return "OK"
 
 
-def test_grpc_takes_renewed_certificates_and_authorities(tmp_path, ours, others):
+def test_grpc_reloads_certificate_and_client_ca(tmp_path, ours, others):
     async def run():
         renewable = _Renewable(tmp_path, ours)
         ledger = Ledger()
         receiver = GrpcReceiver(Ingest(MemoryStore(), ledger))
         port = await receiver.start("127.0.0.1", 0, renewable.certificates)
-        answers = [await _export(port, ours, own) for own in (ours, others)]
+        responses = [await _export(port, ours, identity) for identity in (ours, others)]
         renewable.put(others)
-        answers += [await _export(port, others, own) for own in (others, ours)]
+        responses += [
+            await _export(port, others, identity) for identity in (others, ours)
+        ]
         await receiver.aclose(0)
-        return answers, ledger.received_spans
+        return responses, ledger.received_spans
 
     assert asyncio.run(run()) == (["OK", "UNAVAILABLE"] * 2, 2)
 
 
-def test_the_lowest_version_is_kept(ours):
+def test_minimum_tls_version_is_enforced(ours):
     files = TlsFiles(cert_file=ours.server, key_file=ours.server_key, min_version="1.3")
     server = Certificates(files).server_context()
     client = ssl.create_default_context(cafile=ours.ca)
     client.maximum_version = ssl.TLSVersion.TLSv1_2
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    asking = client.wrap_bio(to_client, to_server, server_hostname="localhost")
-    answering = server.wrap_bio(to_server, to_client, server_side=True)
+    client_side = client.wrap_bio(to_client, to_server, server_hostname="localhost")
+    server_side = server.wrap_bio(to_server, to_client, server_side=True)
     with pytest.raises(ssl.SSLWantReadError):
-        asking.do_handshake()
+        client_side.do_handshake()
 
     with pytest.raises(ssl.SSLError, match=r"(?i)version|protocol"):
-        answering.do_handshake()
+        server_side.do_handshake()

@@ -1,4 +1,4 @@
-"""The stack's ports, taken before anything is started."""
+"""Binding the stack's ports before startup."""
 
 import socket
 from contextlib import ExitStack
@@ -11,21 +11,21 @@ from zerostate.stack.server.sockets import listen_on_all
 HOST = "127.0.0.1"
 
 
-def test_all_ports_in_use_are_told_at_once_with_their_options():
+def test_all_port_conflicts_are_reported_with_their_options():
     with ExitStack() as holders:
         holding = [holders.enter_context(socket.create_server((HOST, 0))) for _ in "ab"]
-        first, second = (each.getsockname()[1] for each in holding)
+        first, second = (holder.getsockname()[1] for holder in holding)
 
         with pytest.raises(PortInUseError) as caught:
             listen_on_all(HOST, {"--a": first, "--free": 0, "--b": second})
 
-    told = str(caught.value)
-    assert f"port {first} and port {second} of {HOST} are in use" in told
-    assert "change --a and --b" in told
-    assert "--free" not in told
+    message = str(caught.value)
+    assert f"port {first} and port {second} of {HOST} are in use" in message
+    assert "change --a and --b" in message
+    assert "--free" not in message
 
 
-def test_what_was_free_is_free_again_after_a_refusal():
+def test_bound_ports_are_released_after_conflict():
     with (
         socket.create_server((HOST, 0)) as holder,
         socket.create_server((HOST, 0)) as b,

@@ -1,4 +1,4 @@
-"""The stack as a real process: what it acknowledged, it keeps and shows."""
+"""The stack as a real process: durability, signals and startup errors."""
 
 import os
 import signal
@@ -36,12 +36,12 @@ def _post(stack, body, timeout_s=10.0):
     )
 
 
-def _one(number):
+def _request(number):
     return batch(of_service("load", span(number, number, f"op-{number}"))).payload
 
 
 def _export_a_small_trace(endpoint):
-    """Send a parent and a child by the SDK's own exporter; return the trace's id."""
+    """Export a parent and a child span with the SDK; return their and the linked trace id."""
     provider = TracerProvider(
         resource=Resource({"service.name": "shop", "host.name": "h"})
     )
@@ -57,43 +57,45 @@ def _export_a_small_trace(endpoint):
         with tracer.start_as_current_span("pay") as pay:
             pay.add_event("refused", {"amount": 5})
             pay.set_status(StatusCode.ERROR, "no funds")
-        traced = order.get_span_context().trace_id
+        exported_id = order.get_span_context().trace_id
     provider.shutdown()
-    return f"{traced:032x}", f"{linked.trace_id:032x}"
+    return f"{exported_id:032x}", f"{linked.trace_id:032x}"
 
 
-def test_what_the_sdk_exports_is_read_back_by_all_apis_and_after_kill_9(tmp_path):
+def test_sdk_export_is_served_by_all_apis_and_survives_sigkill(tmp_path):
     with StackProcess(tmp_path) as stack:
-        traced, linked = _export_a_small_trace(stack.ready["otlp_http"])
-        before = stack.get(f"/api/v3/traces/{traced}")
-        legacy = stack.get(f"/api/traces/{traced}")["data"][0]
-        books = stack.get("/api/zs/ledger")
+        exported_id, linked = _export_a_small_trace(stack.ready["otlp_http"])
+        before = stack.get(f"/api/v3/traces/{exported_id}")
+        legacy = stack.get(f"/api/traces/{exported_id}")["data"][0]
+        ledger = stack.get("/api/zs/ledger")
         links = stack.get(f"/api/zs/links/{linked}")["links"]
-        page = httpx.get(f"{stack.ready['ui']}/trace/{traced}")
+        page = httpx.get(f"{stack.ready['ui']}/trace/{exported_id}")
         stack.kill()
 
-    spans = {one["operationName"]: one for one in legacy["spans"]}
+    spans = {entry["operationName"]: entry for entry in legacy["spans"]}
     assert set(spans) == {"order", "pay"}
     assert {
         "refType": "CHILD_OF",
-        "traceID": traced,
+        "traceID": exported_id,
         "spanID": spans["order"]["spanID"],
     } in (spans["pay"]["references"])
     assert {"key": "error", "type": "bool", "value": True} in spans["pay"]["tags"]
     assert {"key": "items", "type": "string", "value": "[1,2]"} in spans["order"][
         "tags"
     ]
-    assert (books["storedSpans"], books["balanced"]) == (3, True)
-    assert [(one["traceId"], one["direction"]) for one in links] == [(traced, "in")]
+    assert (ledger["storedSpans"], ledger["balanced"]) == (3, True)
+    assert [(link["traceId"], link["direction"]) for link in links] == [
+        (exported_id, "in")
+    ]
     assert page.headers["content-type"].startswith("text/html")
 
     with StackProcess(tmp_path) as stack:
-        assert stack.get(f"/api/v3/traces/{traced}") == before
+        assert stack.get(f"/api/v3/traces/{exported_id}") == before
         assert stack.get("/api/services")["data"] == ["shop"]
-        found = stack.get("/api/traces", service="shop", tags='{"error":"true"}')
-        assert [one["traceID"] for one in found["data"]] == [traced]
-        found = stack.get("/tempo/api/search", q="{ status = error }")
-        assert [one["traceID"] for one in found["traces"]] == [traced]
+        response = stack.get("/api/traces", service="shop", tags='{"error":"true"}')
+        assert [trace["traceID"] for trace in response["data"]] == [exported_id]
+        response = stack.get("/tempo/api/search", q="{ status = error }")
+        assert [trace["traceID"] for trace in response["traces"]] == [exported_id]
 
 
 def _send_until_refused(url, numbers, acknowledged, enough):
@@ -101,7 +103,7 @@ def _send_until_refused(url, numbers, acknowledged, enough):
     with httpx.Client() as client:
         for number in numbers:
             try:
-                reply = client.post(url, content=_one(number), headers=headers)
+                reply = client.post(url, content=_request(number), headers=headers)
             except httpx.TransportError:
                 return
             assert reply.status_code == 200
@@ -110,7 +112,7 @@ def _send_until_refused(url, numbers, acknowledged, enough):
                 enough.set()
 
 
-def test_kill_9_under_load_loses_nothing_that_was_acknowledged(tmp_path):
+def test_sigkill_under_load_loses_no_acknowledged_spans(tmp_path):
     acknowledged, enough = [], threading.Event()
     with StackProcess(tmp_path) as stack:
         url = stack.ready["otlp_http"] + "/v1/traces"
@@ -134,34 +136,37 @@ def test_kill_9_under_load_loses_nothing_that_was_acknowledged(tmp_path):
             for number in acknowledged
             if stack.get(f"/api/traces/{trace_id(number).hex()}")["data"] == []
         ]
-        held = stack.get("/api/zs/ledger")["store"]
+        counters = stack.get("/api/zs/ledger")["store"]
 
     assert missing == []
-    assert held["spans"] >= len(acknowledged) >= 100
-    assert held["corruptRegions"] == 0
+    assert counters["spans"] >= len(acknowledged) >= 100
+    assert counters["corruptRegions"] == 0
 
 
-def test_grpc_takes_the_same_path(tmp_path):
+def test_grpc_export_is_validated_and_stored(tmp_path):
     with StackProcess(tmp_path) as stack:
         with grpc.insecure_channel(stack.ready["otlp_grpc"]) as channel:
             export = channel.unary_unary(_EXPORT)
-            assert export(_one(7), timeout=10, compression=grpc.Compression.Gzip) == b""
-            bad = ExportTraceServiceRequest.FromString(_one(8))
+            assert (
+                export(_request(7), timeout=10, compression=grpc.Compression.Gzip)
+                == b""
+            )
+            bad = ExportTraceServiceRequest.FromString(_request(8))
             bad.resource_spans[0].scope_spans[0].spans[0].span_id = b"short"
             assert b"span id must be" in export(bad.SerializeToString(), timeout=10)
             with pytest.raises(grpc.RpcError) as caught:
                 export(b"\xff", timeout=10)
         stored = stack.get(f"/api/traces/{trace_id(7).hex()}")["data"][0]["spans"]
-        books = stack.get("/api/zs/ledger")
+        ledger = stack.get("/api/zs/ledger")
 
     assert caught.value.code() == grpc.StatusCode.INVALID_ARGUMENT
-    assert [one["spanID"] for one in stored] == [span_id(7).hex()]
-    assert books["droppedSpans"] == {"malformed_ids": 1}
-    assert books["refusedRequests"] == {"malformed": 1}
+    assert [entry["spanID"] for entry in stored] == [span_id(7).hex()]
+    assert ledger["droppedSpans"] == {"malformed_ids": 1}
+    assert ledger["refusedRequests"] == {"malformed": 1}
 
 
 @pytest.mark.parametrize("option", ["--otlp-http", "--otlp-grpc", "--ui"])
-def test_a_port_in_use_is_told_with_port_and_option(tmp_path, option):
+def test_port_conflict_reports_port_and_option(tmp_path, option):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])
         free = [
@@ -177,7 +182,7 @@ def test_a_port_in_use_is_told_with_port_and_option(tmp_path, option):
     assert "Traceback" not in errors
 
 
-def test_a_supervised_stack_ignores_variables_and_reports_its_failure(tmp_path):
+def test_supervised_stack_ignores_environment_and_reports_failure(tmp_path):
     env = {**os.environ, "ZEROSTATE_KEEP": "never"}
 
     with StackProcess(tmp_path, "--supervised", env=env) as stack:
@@ -186,7 +191,7 @@ def test_a_supervised_stack_ignores_variables_and_reports_its_failure(tmp_path):
             assert second.ready["error"]["code"] == "store_locked"
 
 
-def test_a_second_stack_on_the_same_data_is_refused(tmp_path):
+def test_second_stack_on_same_data_directory_is_rejected(tmp_path):
     with StackProcess(tmp_path) as stack:
         code, errors = run_stack(
             tmp_path, "--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0"
@@ -196,7 +201,7 @@ def test_a_second_stack_on_the_same_data_is_refused(tmp_path):
         assert f"is in use by process {stack.process.pid}" in errors
 
 
-def test_a_stack_started_twice_names_the_process_of_the_first(tmp_path):
+def test_port_conflict_reports_pid_of_running_stack(tmp_path):
     with StackProcess(tmp_path) as stack:
         port = stack.ready["ui"].rpartition(":")[2]
         code, errors = run_stack(
@@ -205,12 +210,12 @@ def test_a_stack_started_twice_names_the_process_of_the_first(tmp_path):
 
         assert code == 1
         assert f"port {port} of 127.0.0.1 is in use" in errors
-        assert f"kill {stack.process.pid} ends it" in errors
+        assert f"stop it with: kill {stack.process.pid}" in errors
 
 
 @pytest.fixture
-def supervisor(tmp_path, monkeypatch):
-    """Give the socket on which systemd would hear how a stack is."""
+def notify_socket(tmp_path, monkeypatch):
+    """A socket that receives the stack's systemd notifications."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listening:
         listening.settimeout(10)
         listening.bind(str(tmp_path / "notify"))
@@ -220,16 +225,19 @@ def supervisor(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_the_stack_in_order_and_soon(tmp_path, number, supervisor):
+def test_signal_triggers_prompt_graceful_shutdown(tmp_path, number, notify_socket):
     with StackProcess(tmp_path) as stack, httpx.Client() as idle:
-        assert {supervisor.recv(99), supervisor.recv(99)} == {b"READY=1", b"WATCHDOG=1"}
-        assert _post(stack, _one(1)).status_code == 200
-        # An idle kept-alive connection must not hold the end up.
+        assert {notify_socket.recv(99), notify_socket.recv(99)} == {
+            b"READY=1",
+            b"WATCHDOG=1",
+        }
+        assert _post(stack, _request(1)).status_code == 200
+        # An idle keep-alive connection must not delay shutdown.
         idle.get(stack.ready["ui"] + "/api/services")
-        began = time.monotonic()
+        start_s = time.monotonic()
         code, errors = stack.end(number)
-        took_s = time.monotonic() - began
-        assert supervisor.recv(99) == b"STOPPING=1"
+        took_s = time.monotonic() - start_s
+        assert notify_socket.recv(99) == b"STOPPING=1"
 
     assert (code, errors) == (0, "")
     assert took_s < 5
@@ -239,28 +247,28 @@ def _port(address):
     return int(address.rpartition(":")[2])
 
 
-def test_idle_clients_on_every_port_lock_nobody_out(tmp_path):
+def test_idle_connections_do_not_block_other_clients(tmp_path):
     with StackProcess(tmp_path) as stack, ExitStack() as clients:
         for name, count in {"otlp_http": 520, "otlp_grpc": 40, "ui": 40}.items():
             address = ("127.0.0.1", _port(stack.ready[name]))
             for _ in range(count):
                 clients.enter_context(socket.create_connection(address, timeout=10))
-        assert _post(stack, _one(1)).status_code == 200
+        assert _post(stack, _request(1)).status_code == 200
         assert httpx.get(stack.ready["otlp_http"] + "/healthz").json()["status"] == "ok"
         with grpc.insecure_channel(stack.ready["otlp_grpc"]) as channel:
-            assert channel.unary_unary(_EXPORT)(_one(2), timeout=10) == b""
+            assert channel.unary_unary(_EXPORT)(_request(2), timeout=10) == b""
         assert stack.get("/api/services")["data"] == ["load"]
 
 
-def test_a_stack_outlives_its_terminal(tmp_path):
+def test_sighup_is_ignored(tmp_path):
     with StackProcess(tmp_path) as stack:
         stack.process.send_signal(signal.SIGHUP)
-        assert _post(stack, _one(1)).status_code == 200
+        assert _post(stack, _request(1)).status_code == 200
         assert stack.end() == (0, "")
 
 
-def test_a_request_under_way_is_finished_before_the_end(tmp_path):
-    body = _one(3)
+def test_in_flight_request_completes_during_shutdown(tmp_path):
+    body = _request(3)
     with StackProcess(tmp_path) as stack:
         port = _port(stack.ready["otlp_http"])
         with socket.create_connection(("127.0.0.1", port), timeout=10) as slow:
@@ -270,7 +278,7 @@ def test_a_request_under_way_is_finished_before_the_end(tmp_path):
                 f"Content-Length: {len(body)}\r\nExpect: 100-continue\r\n\r\n"
             )
             slow.sendall(head.encode())
-            # The server asks for the body: the request is under way.
+            # 100 Continue proves that the request is in flight.
             assert b"100 Continue" in slow.recv(1000)
             stack.process.send_signal(signal.SIGTERM)
             slow.sendall(body)
@@ -281,7 +289,7 @@ def test_a_request_under_way_is_finished_before_the_end(tmp_path):
         assert stack.get("/api/services")["data"] == ["load"]
 
 
-def test_off_loopback_the_page_and_the_api_need_the_token(tmp_path):
+def test_non_loopback_api_requires_token(tmp_path):
     with StackProcess(tmp_path, "--host", "0.0.0.0") as stack:
         api = stack.ready["ui"] + "/api/services"
         without = httpx.get(api)
@@ -292,7 +300,7 @@ def test_off_loopback_the_page_and_the_api_need_the_token(tmp_path):
     assert allowed.json()["data"] == []
 
 
-def test_a_foreign_host_name_is_refused_on_loopback(tmp_path):
+def test_foreign_host_header_is_rejected_on_loopback(tmp_path):
     with StackProcess(tmp_path) as stack:
         reply = httpx.get(
             stack.ready["ui"] + "/api/services", headers={"host": "evil.example"}
@@ -301,9 +309,9 @@ def test_a_foreign_host_name_is_refused_on_loopback(tmp_path):
     assert reply.status_code == 403
 
 
-def test_spans_sent_to_the_port_of_the_page_are_told_the_right_one(tmp_path):
+def test_export_to_ui_port_points_to_otlp_port(tmp_path):
     with StackProcess(tmp_path) as stack:
-        reply = httpx.post(stack.ready["ui"] + "/v1/traces", content=_one(1))
+        reply = httpx.post(stack.ready["ui"] + "/v1/traces", content=_request(1))
 
     assert reply.status_code == 404
-    assert "4318 unless --otlp-http says otherwise" in reply.text
+    assert "4318 by default; see --otlp-http" in reply.text

@@ -1,6 +1,6 @@
-"""The HTTP server with clients as they are: silent, slow, half gone, and many.
+"""The HTTP server with idle, slow, half-closed and numerous clients.
 
-Server and clients share one event loop, whose clock jumps.
+Server and clients share an event loop with a virtual clock.
 """
 
 import asyncio
@@ -21,16 +21,16 @@ from zerostate.stack.server.sockets import listen, port_of
 _GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 _DRAIN_S = 1.0
 _LARGE_BYTES = 20_000_000
-"""More than the system's buffers hold, so that a sender has to be read from."""
+"""Larger than the socket buffers, so that the client blocks unless the server reads."""
 
 
-async def _refuse(scope, receive, send):
-    """Answer without a look at the body."""
+async def _reject(scope, receive, send):
+    """Respond without reading the body."""
     await PlainTextResponse("no", 413)(scope, receive, send)
 
 
 async def _count(scope, receive, send):
-    """Answer with the length of the body, after a second's thought."""
+    """Respond with the length of the body after one second."""
     count, more = 0, True
     while more:
         message = await receive()
@@ -44,7 +44,7 @@ async def _count(scope, receive, send):
 
 @asynccontextmanager
 async def _serving(app, descriptors=None):
-    """Serve `app`, and yield what connects to it."""
+    """Serve `app`, and yield a function that connects to it."""
     listening = listen("127.0.0.1", 0, "--ui")
     port = port_of(listening)
     server = WebServer(app, listening, _DRAIN_S, descriptors)
@@ -61,8 +61,8 @@ async def _serving(app, descriptors=None):
         await running
 
 
-async def _answer(reader):
-    """Return status and body of an answer that has a ``Content-Length``."""
+async def _read_response(reader):
+    """Return the status and body of a response that has a ``Content-Length``."""
     head = await reader.readuntil(b"\r\n\r\n")
     length = head.lower().partition(b"content-length: ")[2].split()[0]
     return int(head.split()[1]), await reader.readexactly(int(length))
@@ -78,107 +78,107 @@ def _post(length_bytes, *headers):
     [(b"", HEAD_TIMEOUT_S), (_GET[:9], HEAD_TIMEOUT_S), (_GET, KEEP_ALIVE_S)],
     ids=["nothing", "half a head", "a request"],
 )
-def test_a_silent_connection_is_closed_in_the_end(sent, kept_s):
+def test_idle_connection_times_out(sent, kept_s):
     async def run():
         loop = asyncio.get_running_loop()
         async with _serving(_count) as connect:
             reader, writer = await connect()
-            began_s = loop.time()
+            start_s = loop.time()
             writer.write(sent)
             await reader.read()
             writer.close()
-            return loop.time() - began_s
+            return loop.time() - start_s
 
     assert run_jumping(run()) == pytest.approx(kept_s, abs=2)
 
 
-def test_a_head_that_never_ends_is_cut_off():
+def test_slowly_sent_headers_time_out():
     async def run():
         loop = asyncio.get_running_loop()
         async with _serving(_count) as connect:
             reader, writer = await connect()
-            began_s = loop.time()
+            start_s = loop.time()
             while not reader.at_eof():
                 writer.write(b"G")
                 reading = asyncio.ensure_future(reader.read())
                 await asyncio.wait([reading], timeout=HEAD_TIMEOUT_S / 4)
                 reading.cancel()
             writer.close()
-            return loop.time() - began_s
+            return loop.time() - start_s
 
     assert run_jumping(run()) < 2 * HEAD_TIMEOUT_S
 
 
-def test_many_idle_connections_lock_nobody_out():
+def test_many_idle_connections_do_not_block_new_client():
     async def run():
         async with _serving(_count) as connect:
             idle = [await connect() for _ in range(600)]
             reader, writer = await connect()
             writer.write(_GET)
-            answer = await _answer(reader)
-            for _, one in [*idle, (reader, writer)]:
-                one.close()
-            return answer
+            response = await _read_response(reader)
+            for _, stream in [*idle, (reader, writer)]:
+                stream.close()
+            return response
 
     assert run_jumping(run()) == (200, b"0")
 
 
-def test_when_descriptors_run_out_those_idle_for_longest_give_way(caplog):
+def test_longest_idle_connection_is_evicted_when_descriptors_run_low(caplog):
     async def run():
         lowest_free = os.open(os.devnull, os.O_RDONLY)
         os.close(lowest_free)
-        # Half of them are for connections, of which both ends are in this process.
+        # Half the limit is for connections, and both ends are in this process.
         few = Descriptors(2 * (lowest_free + 2 * 18))
         async with _serving(_count, few) as connect:
             clients = [await connect() for _ in range(20)]
             reader, writer = clients[0]
             writer.write(_GET)
-            await _answer(reader)
-            # The first one was heard of since; the second goes first.
+            await _read_response(reader)
+            # The first client was active more recently, so the second is evicted.
             await clients[1][0].read()
             writer.write(_GET)
-            answer = await _answer(reader)
-            for _, one in clients:
-                one.close()
-            return answer
+            response = await _read_response(reader)
+            for _, stream in clients:
+                stream.close()
+            return response
 
     assert run_jumping(run()) == (200, b"0")
     (record,) = caplog.records
-    assert "idle for longest are closed" in record.message
+    assert "idle connections are being closed" in record.message
 
 
 @pytest.mark.parametrize("version", [b"1.0", b"1.1"])
-def test_a_client_that_closes_its_side_after_the_request_gets_the_answer(version):
+def test_half_closed_client_receives_response(version):
     async def run():
         async with _serving(_count) as connect:
             reader, writer = await connect()
             writer.write(_post(3).replace(b"1.1", version) + b"abc")
             writer.write_eof()
-            answer = await reader.read()
+            response = await reader.read()
             writer.close()
-            return answer
+            return response
 
-    answer = run_jumping(run())
-    assert answer.startswith(b"HTTP/1.1 200")
-    assert answer.endswith(b"\r\n\r\n3")
+    response = run_jumping(run())
+    assert response.startswith(b"HTTP/1.1 200")
+    assert response.endswith(b"\r\n\r\n3")
 
 
-def test_nobody_works_for_a_browser_that_has_left():
+def test_query_is_cancelled_when_browser_disconnects():
     async def run():
-        begun, ended = asyncio.Event(), asyncio.Event()
+        started, ended = asyncio.Event(), asyncio.Event()
 
-        async def think(_scope, _receive, _send):
-            begun.set()
+        async def slow_app(_scope, _receive, _send):
+            started.set()
             try:
                 await asyncio.Event().wait()
             finally:
                 ended.set()
 
-        async with _serving(LeftClients(think)) as connect:
+        async with _serving(LeftClients(slow_app)) as connect:
             _, writer = await connect()
             head = b"GET /api/services HTTP/1.1\r\nUser-Agent: Mozilla/5.0 (X11)"
             writer.write(_GET.replace(b"GET / HTTP/1.1", head))
-            await begun.wait()
+            await started.wait()
             writer.close()
             await ended.wait()
 
@@ -186,58 +186,58 @@ def test_nobody_works_for_a_browser_that_has_left():
 
 
 @pytest.mark.parametrize("headers", [(), ("Connection: close",)], ids=["kept", "close"])
-def test_an_answer_before_the_end_of_the_body_reaches_the_sender(headers):
+def test_early_response_reaches_uploading_client(headers):
     async def run():
-        async with _serving(_refuse) as connect:
+        async with _serving(_reject) as connect:
             reader, writer = await connect()
             writer.write(_post(_LARGE_BYTES, *headers) + bytes(_LARGE_BYTES))
-            # As most clients do: first send everything, then look.
+            # Like most clients, send the entire body before reading.
             await writer.drain()
-            answer = await _answer(reader)
+            response = await _read_response(reader)
             writer.close()
-            return answer
+            return response
 
     assert run_jumping(run()) == (413, b"no")
 
 
-def test_the_rest_of_a_body_is_not_waited_for_forever():
+def test_body_drain_times_out():
     async def run():
         loop = asyncio.get_running_loop()
-        async with _serving(_refuse) as connect:
+        async with _serving(_reject) as connect:
             reader, writer = await connect()
             writer.write(_post(5, "Connection: close"))
-            assert await _answer(reader) == (413, b"no")
-            began_s = loop.time()
+            assert await _read_response(reader) == (413, b"no")
+            start_s = loop.time()
             await reader.read()
             writer.close()
-            return loop.time() - began_s
+            return loop.time() - start_s
 
     assert run_jumping(run()) == pytest.approx(LINGER_S, abs=1)
 
 
-def test_a_client_that_asks_before_it_sends_is_spared_the_sending():
+def test_early_response_to_expect_continue_closes_connection():
     async def run():
-        async with _serving(_refuse) as connect:
+        async with _serving(_reject) as connect:
             reader, writer = await connect()
             writer.write(_post(_LARGE_BYTES, "Expect: 100-continue"))
-            answer = await reader.read()
+            response = await reader.read()
             writer.close()
-            return answer
+            return response
 
-    answer = run_jumping(run())
-    assert answer.startswith(b"HTTP/1.1 413")
-    assert b"connection: close" in answer.lower()
+    response = run_jumping(run())
+    assert response.startswith(b"HTTP/1.1 413")
+    assert b"connection: close" in response.lower()
 
 
-def test_who_is_still_sending_does_not_hold_up_the_end(caplog):
+def test_uploading_client_does_not_delay_shutdown(caplog):
     async def run():
         loop = asyncio.get_running_loop()
         async with _serving(_count) as connect:
             reader, writer = await connect()
             writer.write(_post(3, "Expect: 100-continue"))
             await reader.readuntil(b"\r\n\r\n")
-            began_s = loop.time()
-        took_s = loop.time() - began_s
+            start_s = loop.time()
+        took_s = loop.time() - start_s
         writer.close()
         return took_s
 
@@ -245,13 +245,13 @@ def test_who_is_still_sending_does_not_hold_up_the_end(caplog):
     assert caplog.records == []
 
 
-def test_a_connection_goes_on_after_an_early_answer():
+def test_connection_is_reusable_after_early_response():
     async def run():
-        async with _serving(_refuse) as connect:
+        async with _serving(_reject) as connect:
             reader, writer = await connect()
             writer.write((_post(3) + b"abc") * 2)
-            answers = [await _answer(reader), await _answer(reader)]
+            responses = [await _read_response(reader), await _read_response(reader)]
             writer.close()
-            return answers
+            return responses
 
     assert run_jumping(run()) == [(413, b"no")] * 2

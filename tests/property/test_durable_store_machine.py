@@ -1,4 +1,4 @@
-"""Whatever happens to a durable store, it holds what it acknowledged, each span once."""
+"""State machine test: a store retains each acknowledged span exactly once."""
 
 import asyncio
 import itertools
@@ -27,7 +27,7 @@ _BOUNDS = StoreBounds(generation_spans=3, keep_s=7 * _DAY_S)
 
 
 class DurableStoreMachine(RuleBasedStateMachine):
-    """Numbers are written, one a span; the machine knows which must be there."""
+    """Writes numbered spans, and models which of them must be stored."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -38,11 +38,11 @@ class DurableStoreMachine(RuleBasedStateMachine):
         self.loop = asyncio.Runner()
         self.fresh = itertools.count(1)
         self.written_s: dict[int, float] = {}
-        """When each number was acknowledged that may still be there."""
+        """The acknowledgement time of each span that may still be stored."""
         self.years = 0
         self.jumped_s = 0.0
         self.early_s = 0.0
-        """By how much spans may go too early: jumps of the clock between two runs."""
+        """How early spans may expire because of clock jumps across restarts."""
         self.open()
 
     def open(self) -> None:
@@ -58,7 +58,7 @@ class DurableStoreMachine(RuleBasedStateMachine):
         written = list(itertools.islice(self.fresh, count))
 
         async def together() -> None:
-            await asyncio.gather(*(self.store.write(one(each)) for each in written))
+            await asyncio.gather(*(self.store.write(one(number)) for number in written))
 
         self.loop.run(together())
         self.written_s |= dict.fromkeys(written, self.now_s())
@@ -83,7 +83,7 @@ class DurableStoreMachine(RuleBasedStateMachine):
     @rule(years=st.sampled_from([-50, 50]))
     def let_the_clock_jump(self, years: int) -> None:
         if abs(self.years + years) > 100:
-            years = -years  # no clock counts nanoseconds for 300 years
+            years = -years  # stay within the 64-bit nanosecond range
         self.years += years
         self.clock.jump(years * 365 * _DAY_S)
         self.jumped_s = max(0.0, self.jumped_s + years * 365 * _DAY_S)
@@ -95,7 +95,7 @@ class DurableStoreMachine(RuleBasedStateMachine):
 
     @rule()
     def kill(self) -> None:
-        """Go on with what a process that died would have left."""
+        """Continue from a copy of the files that a killed process would leave."""
         self.loop.run(self.store.tidy())
         killed, self.path = self.path, next(self.paths)
         shutil.copytree(killed, self.path)
@@ -104,12 +104,14 @@ class DurableStoreMachine(RuleBasedStateMachine):
 
     @invariant()
     def holds_each_span_once(self) -> None:
-        held = self.loop.run(numbers(self.store))
+        stored = self.loop.run(numbers(self.store))
         oldest_s = self.now_s() + self.early_s - _BOUNDS.keep_s
-        must = {number for number, at_s in self.written_s.items() if at_s > oldest_s}
+        required = {
+            number for number, at_s in self.written_s.items() if at_s > oldest_s
+        }
 
-        assert self.store.counters.spans == len(held)
-        assert must <= set(held) <= self.written_s.keys()
+        assert self.store.counters.spans == len(stored)
+        assert required <= set(stored) <= self.written_s.keys()
 
     def teardown(self) -> None:
         self.loop.run(self.store.aclose())

@@ -1,4 +1,4 @@
-"""_wasmtime.segments: a module with merged data segments fills its memory alike."""
+"""Merging the data segments of a WebAssembly module preserves its initial memory."""
 
 import pytest
 from hypothesis import example, given
@@ -25,9 +25,10 @@ def engine():
     return Engine()
 
 
-def module_of(placed, *, extra=""):
+def module_of(data_segments, *, extra=""):
     data = "".join(
-        f'(data (i32.const {start}) "{escaped(content)}")' for start, content in placed
+        f'(data (i32.const {start}) "{escaped(content)}")'
+        for start, content in data_segments
     )
     return bytes(wat2wasm(f'(module (memory (export "memory") 1) {data} {extra})'))
 
@@ -36,8 +37,8 @@ def escaped(content):
     return "".join(f"\\{byte:02x}" for byte in content)
 
 
-def ending_of(engine, wasm):
-    """Return the memory of a new instance, or how it trapped."""
+def instantiate(engine, wasm):
+    """Return the memory of a new instance, or its trap code."""
     store = Store(engine)
     try:
         exports = Instance(store, Module(engine, wasm), []).exports(store)
@@ -50,16 +51,18 @@ def ending_of(engine, wasm):
 @example([(0, b"abc"), (2, b"xyz"), (1, b"-")])
 @example([(100, b"abc"), (10, b"x"), (150, b"z")])
 @example([(PAGE_BYTES - 4, b"abc"), (PAGE_BYTES + 1, b"")])
-def test_a_module_with_merged_segments_begins_alike(engine, placed):
-    wasm = module_of(placed)
+def test_merging_preserves_initial_memory(engine, data_segments):
+    wasm = module_of(data_segments)
 
     merged = merge_segments(engine, wasm, few=0)
 
-    assert ending_of(engine, merged) == ending_of(engine, wasm)
+    assert instantiate(engine, merged) == instantiate(engine, wasm)
 
 
 @given(segments, st.sampled_from([USES_A_SEGMENT, '(data "passive")']))
-def test_a_module_that_uses_its_segments_is_left_alone(engine, placed, extra):
-    wasm = module_of(placed, extra=extra)
+def test_module_with_passive_or_referenced_segments_is_unchanged(
+    engine, data_segments, extra
+):
+    wasm = module_of(data_segments, extra=extra)
 
     assert merge_segments(engine, wasm, few=0) is wasm

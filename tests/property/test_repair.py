@@ -34,7 +34,7 @@ def history(tmp_path_factory):
     """Snapshots of a running store. Before the last, 1 and 2 expire and 3 and 4 merge."""
     home, clock, snapshots = tmp_path_factory.mktemp("history"), FakeClock(), []
 
-    async def live(store):
+    async def workload(store):
         for written, hours in [
             ((1, 2), 2), ((), 101), ((3,), 2), ((4,), 2), ((), 11), (range(5, 9), 2),
             ((9, 10, 11), 2), ((12,), 0), ((13,), 0),
@@ -48,23 +48,25 @@ def history(tmp_path_factory):
                 await store.tidy()
         assert (store.counters.segments, store.counters.retired_spans) == (3, 2)
 
-    with_store(home / "data", live, BOUNDS, clock)
-    # The last is of a clean shutdown; the others are what a killed process leaves.
+    with_store(home / "data", workload, BOUNDS, clock)
+    # The last snapshot follows a clean shutdown; the others simulate a crash.
     return [*snapshots, home / "data"], clock
 
 
 def inject(fault, path, versions, rng):
     data = bytearray(path.read_bytes()) or bytearray(1)
-    at = rng.randrange(len(data))
+    offset = rng.randrange(len(data))
     if fault == "flip":
         # Most of a catalog is unused space, where a flip would test nothing.
-        used = [at for at in rng.choices(range(len(data)), k=2000) if data[at]]
-        data[used[0] if used else at] ^= 1 << rng.randrange(8)
+        used = [
+            offset for offset in rng.choices(range(len(data)), k=2000) if data[offset]
+        ]
+        data[used[0] if used else offset] ^= 1 << rng.randrange(8)
     elif fault == "zero":
-        at -= at % 65_536
-        data[at : at + 4096] = bytes(len(data[at : at + 4096]))
+        offset -= offset % 65_536
+        data[offset : offset + 4096] = bytes(len(data[offset : offset + 4096]))
     elif fault == "truncate":
-        del data[at:]
+        del data[offset:]
     elif fault == "roll back" and versions:
         data = rng.choice(versions).read_bytes()
     else:
@@ -87,7 +89,7 @@ async def contents(store):
     spans = await numbers(store)
     assert store.counters.damaged_files == store.logs.counters.damaged_files == 0
     assert store.counters.spans == len(spans)
-    return spans, sorted(int(found.record.body) for found in page.logs)
+    return spans, sorted(int(log.record.body) for log in page.logs)
 
 
 @settings(max_examples=settings().max_examples // 3)
@@ -115,8 +117,8 @@ def test_repair_recovers_intact_files_and_reports_every_loss(
     reports = repair(data, clock)
     assert not any(report.losses for report in repair(data, clock))
 
-    held = with_store(data, contents, BOUNDS, clock)
-    for name, report, records in zip(("", "logs"), reports, held, strict=True):
+    recovered = with_store(data, contents, BOUNDS, clock)
+    for name, report, records in zip(("", "logs"), reports, recovered, strict=True):
         lost = STORED - set(records)
         assert records == sorted(STORED - lost)
         assert lost <= (at_risk if name == store else set())
@@ -130,11 +132,11 @@ def test_repair_recovers_intact_files_and_reports_every_loss(
 @given(requests)
 def test_reindexing_a_file_yields_the_original_metadata(request):
     body = encode_protobuf(request)
-    recent = Recent()
-    recent.decode([body])
-    recent.publish([body], range(1))
-    assume(recent.span_count)
-    original = recent.whole()
+    memtable = Recent()
+    memtable.decode([body])
+    memtable.publish([body], range(1))
+    assume(memtable.span_count)
+    original = memtable.to_segment()
 
     rebuilt = reindex_spans(from_parquet(to_parquet(original.table)))
 

@@ -1,4 +1,4 @@
-"""Makes control and invisible characters visible in terminals, logs and error messages."""
+"""Escaping of control and invisible characters for terminals, logs and errors."""
 
 import logging
 import unicodedata
@@ -11,16 +11,15 @@ _JOINERS: Final = "\u200c\u200d"
 
 
 def escape(text: str, *, keep: str = "") -> str:
-    """Return `text` with unprintable characters, except those in `keep`, as escapes.
+    """Escape the unprintable characters in `text`, except those in `keep`.
 
-    These include terminal controls, line breaks and bidirectional controls. Escaping
-    twice changes nothing.
+    This covers terminal controls, line breaks and bidirectional controls. Idempotent.
     """
     if text.isprintable():
         return text
-    kept = _JOINERS + keep
+    allowed = _JOINERS + keep
     return "".join(
-        char if char.isprintable() or char in kept else ascii(char)[1:-1]
+        char if char.isprintable() or char in allowed else ascii(char)[1:-1]
         for char in text
     )
 
@@ -46,7 +45,7 @@ def describe_invisible(text: str) -> str:
 
 @final
 class EscapingFormatter(logging.Formatter):
-    """Prevents logged text from controlling a terminal or forging a log line."""
+    """A formatter that prevents terminal escape injection and forged log lines."""
 
     @override
     def formatMessage(self, record: logging.LogRecord) -> str:
@@ -54,7 +53,7 @@ class EscapingFormatter(logging.Formatter):
 
     @override
     def format(self, record: logging.LogRecord) -> str:
-        # A traceback needs its line breaks, and may quote a sender: indent it.
+        # Tracebacks need line breaks but may contain client input, so indent them.
         return escape(super().format(record), keep="\n").replace("\n", "\n  ")
 
 

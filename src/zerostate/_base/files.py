@@ -1,4 +1,4 @@
-"""Files that are written completely or not at all, and files with secrets."""
+"""Atomic and durable file writes, and permission checks for secret files."""
 
 import logging
 import os
@@ -11,23 +11,22 @@ from typing import Final
 from zerostate.errors import ConfigError
 
 PRIVATE_MODE: Final = 0o600
-"""Mode of private files: only the owner has access."""
 
 _log: Final = logging.getLogger(__name__)
 _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
 
 def read_private(path: Path, *, max_bytes: int, holds: str) -> bytes:
-    """Return the content of a file with a secret, at most ``max_bytes + 1`` bytes of it.
+    """Read up to ``max_bytes + 1`` bytes of a file that contains a secret.
 
     Args:
-        path: The file; may be a link, as mounted secrets of orchestrators are.
-        max_bytes: Longest valid content; one byte more shows that the file is longer.
-        holds: What the file contains, for messages.
+        path: The file. May be a symlink, as mounted secrets often are.
+        max_bytes: The maximum valid size; the extra byte reveals an oversized file.
+        holds: A description of the secret, for error messages.
 
     Raises:
-        FileNotFoundError: It does not exist.
-        ConfigError: Other users have access to it, it is not a regular file, or it
+        FileNotFoundError: The file does not exist.
+        ConfigError: The file is accessible to other users, is not a regular file, or
             cannot be read.
     """
     content, mode = _read(path, max_bytes)
@@ -40,34 +39,28 @@ def read_private(path: Path, *, max_bytes: int, holds: str) -> bytes:
 
 
 def read_own(path: Path, *, max_bytes: int, holds: str) -> bytes:
-    """Return the content of a file that this program wrote; refuse a link.
+    """Like `read_private`, but reject a symlink. For files that this program writes.
 
-    Otherwise as `read_private`. Replacing the file would replace the link only, and
-    leave the secret where it is.
+    Replacing a symlink would leave the old secret in its target.
     """
     if path.is_symlink():
         raise ConfigError(
-            f"{path}: is a link; put the file itself there (with {holds} in it)"
+            f"{path}: is a link; replace it with a regular file that contains {holds}"
         )
     return read_private(path, max_bytes=max_bytes, holds=holds)
 
 
 def read_any(path: Path, *, max_bytes: int) -> bytes:
-    """Return the content of a file that any user may read; otherwise as `read_private`.
-
-    Raises:
-        FileNotFoundError: It does not exist.
-        ConfigError: It is not a regular file, or it cannot be read.
-    """
+    """Like `read_private`, but without the permission check."""
     return _read(path, max_bytes)[0]
 
 
 def create_private(path: Path, content: bytes) -> None:
-    """Create a private file with `content`, durably and completely or not at all.
+    """Create a private file atomically and durably.
 
     Raises:
-        FileExistsError: The name is taken, if only by a dangling link. Nothing changed.
-        OSError: It cannot be written; nothing is left behind.
+        FileExistsError: `path` exists, even as a dangling symlink; nothing is changed.
+        OSError: The write failed; no file is left behind.
     """
     draft = draft_beside(path)
     try:
@@ -79,11 +72,7 @@ def create_private(path: Path, content: bytes) -> None:
 
 
 def draft_beside(path: Path) -> Path:
-    """Create an empty private file with a unique name in the directory of `path`.
-
-    Raises:
-        OSError: It cannot be created.
-    """
+    """Create an empty, private temporary file in the directory of `path`."""
     draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     os.close(os.open(draft, flags, PRIVATE_MODE))
@@ -91,11 +80,11 @@ def draft_beside(path: Path) -> Path:
 
 
 def publish(draft: Path, path: Path) -> None:
-    """Link a finished draft to its final name, durably. The draft's own name stays.
+    """Durably hard-link a finished draft to `path`. The draft is not removed.
 
     Raises:
-        FileExistsError: The name is taken.
-        OSError: The disk failed; the file may have its name nevertheless.
+        FileExistsError: `path` already exists.
+        OSError: An I/O error occurred; the link may have been created anyway.
     """
     _sync(draft, os.O_RDONLY)
     # Unlike a rename, a link never replaces another file.
@@ -104,10 +93,10 @@ def publish(draft: Path, path: Path) -> None:
 
 
 def write_new(path: Path, content: bytes, *, mode: int = PRIVATE_MODE) -> None:
-    """Create a file and wait until its content is on disk.
+    """Create a file exclusively and fsync its content.
 
     Raises:
-        OSError: It exists, or cannot be written; a part of it may be left.
+        OSError: The file exists, or the write failed and may have left a partial file.
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     with os.fdopen(os.open(path, flags, mode), "wb") as file:
@@ -117,12 +106,10 @@ def write_new(path: Path, content: bytes, *, mode: int = PRIVATE_MODE) -> None:
 
 
 def write_over(path: Path, content: bytes) -> None:
-    """Create or replace a private file, completely or not at all.
-
-    Not for several threads at once.
+    """Atomically create or replace a private file. Not thread-safe.
 
     Raises:
-        OSError: It cannot be written; an existing file is unchanged.
+        OSError: The write failed; an existing file is unchanged.
     """
     draft = path.with_name(f"{path.name}.new")
     try:
@@ -136,44 +123,43 @@ def write_over(path: Path, content: bytes) -> None:
 
 
 def touch_private(path: Path) -> None:
-    """Create an empty private file, unless the file exists.
+    """Create an empty private file if it does not exist.
 
-    SQLite gives its other files the mode of the first one.
+    SQLite copies the mode of the database to its auxiliary files.
 
     Raises:
-        OSError: It cannot be created, or not be written.
+        OSError: The file cannot be created, or is not writable.
     """
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE_MODE))
 
 
-def keep_private(path: Path, *endings: str) -> None:
+def keep_private(path: Path, *suffixes: str) -> None:
     """Create an empty private file, or remove other users' access to an existing one.
 
     Args:
-        path: The file; a link is followed.
-        endings: Suffixes of files beside it, which are made private too if they exist.
+        path: The file; symlinks are followed.
+        endings: Suffixes of sibling files, which are also made private if they exist.
     """
     real = path.resolve()
     with suppress(OSError):  # opening the file will report the cause
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         os.close(os.open(real, flags, PRIVATE_MODE))
-    for each in (real, *(real.with_name(real.name + ending) for ending in endings)):
+    for file_path in (
+        real,
+        *(real.with_name(real.name + suffix) for suffix in suffixes),
+    ):
         try:
             # By name: closing a descriptor would release SQLite's lock on the file.
-            if each.stat().st_mode & _OTHERS:
-                each.chmod(PRIVATE_MODE)
+            if file_path.stat().st_mode & _OTHERS:
+                file_path.chmod(PRIVATE_MODE)
         except FileNotFoundError:
             continue
         except OSError as exc:
-            _log.warning("other users can read %s: %s", each, exc.strerror)
+            _log.warning("other users can read %s: %s", file_path, exc.strerror)
 
 
 def remove_durably(path: Path) -> None:
-    """Remove a file, if it exists, so that no crash brings it back.
-
-    Raises:
-        OSError: It cannot be removed.
-    """
+    """Delete a file if it exists, and fsync its directory."""
     with suppress(FileNotFoundError):
         path.unlink()
     _sync(path.parent, os.O_RDONLY | os.O_DIRECTORY)
@@ -181,7 +167,7 @@ def remove_durably(path: Path) -> None:
 
 def _read(path: Path, max_bytes: int) -> tuple[bytes, int]:
     try:
-        # Do not wait for a writer if it is a pipe.
+        # O_NONBLOCK, so that opening a FIFO does not wait for a writer.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         with os.fdopen(descriptor, "rb") as file:
             mode = os.fstat(descriptor).st_mode

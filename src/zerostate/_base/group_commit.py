@@ -1,7 +1,7 @@
-"""Group commit: concurrent writes share one transaction and one wait for the disk.
+"""Group commit: concurrent SQLite writes share one transaction and one fsync.
 
-A disk can sync some hundred times per second, however little is written. So writes that
-arrive while it is busy are collected, and committed together.
+A disk can sync only a few hundred times per second, however little is written. Writes
+that arrive during a commit are therefore batched into the next one.
 """
 
 import sqlite3
@@ -16,25 +16,30 @@ from zerostate._base.sqlite import mapped, transaction
 from zerostate.errors import InternalError, StoreUnavailableError
 
 MAX_GATHERED: Final = 4096
-"""Writes that may wait for the disk: 4 MB of signed states. More are refused, because
-more work does not help a disk that is so far behind."""
+"""Maximum number of queued writes: 4 MB of signed states.
+
+Further writes are rejected, because queueing does not help a disk that is this far behind.
+"""
 
 MAX_ROWS_TOGETHER: Final = 256
-"""Approximate number of rows in one transaction. Larger ones would save nothing, and
-make all concurrent operations wait for the disk at the same time, and then for the
-network."""
+"""Approximate row limit per transaction.
+
+Larger batches save nothing, and make concurrent operations wait in lockstep, first for
+the disk and then for the network.
+"""
 
 T = TypeVar("T")
 Change = Callable[[sqlite3.Connection], T]
-"""Writes to the database, in another thread. May not begin or end a transaction. Is
-called again if another change in its batch fails."""
+"""A database write, run in a worker thread.
+
+It must not begin or end a transaction, and is retried if another change in its batch fails.
+"""
 
 Weigh = Callable[[Change[Any]], int]
-"""Returns about how many rows a change writes."""
+"""Estimates the number of rows that a change writes."""
 
 MakeAll = Callable[[sqlite3.Connection, Sequence[Change[Any]]], Sequence[Any]]
-"""Makes changes in order and returns their results, or raises the error of one of
-them."""
+"""Applies changes in order and returns their results, or raises the first error."""
 
 
 def _one_row(_change: Change[Any]) -> int:
@@ -44,7 +49,7 @@ def _one_row(_change: Change[Any]) -> int:
 def make_each(
     connection: sqlite3.Connection, changes: Sequence[Change[Any]]
 ) -> Sequence[Any]:
-    """Make `changes` one by one."""
+    """Apply `changes` one at a time."""
     return [change(connection) for change in changes]
 
 
@@ -60,22 +65,23 @@ class _Batch:
     outcomes: Sequence[Any] = ()
     """The result of each change, or its error."""
 
-    waiting: list[trio.lowlevel.Task] = field(default_factory=list)
-    """All callers but the first. A cancel scope and an event for each would be
-    slower."""
+    followers: list[trio.lowlevel.Task] = field(default_factory=list)
+    """All callers except the leader.
+
+    Parking tasks directly is faster than an event and a cancel scope for each.
+    """
 
 
-def _not_before_it_is_done(_raise_cancel: object) -> trio.lowlevel.Abort:
+def _deny_cancellation(_raise_cancel: object) -> trio.lowlevel.Abort:
     return trio.lowlevel.Abort.FAILED
 
 
 @final
 class Committer:
-    """Commits changes, many at a time.
+    """A group commit queue for one SQLite connection.
 
-    The first caller of a batch commits it in a worker thread as soon as the batch
-    before is done. The other callers wait. Batches, and the changes in them, are made
-    in the order of the calls.
+    The first caller in a batch is its leader, and commits it in a worker thread once
+    the previous batch is done. Changes are applied in call order.
     """
 
     def __init__(
@@ -86,55 +92,54 @@ class Committer:
         make_all: MakeAll = make_each,
         weigh: Weigh = _one_row,
     ) -> None:
-        """Write to `connection` while holding `lock`.
+        """Create an empty queue.
 
         Args:
-            connection: In autocommit mode.
+            connection: A connection in autocommit mode.
             lock: Held while a batch is written.
-            name: The name of the file in errors.
-            make_all: Writes a batch; may be faster than one change at a time.
-            weigh: Returns the size of a change.
+            name: The name of the database in error messages.
+            make_all: Applies a batch; may be faster than applying each change.
+            weigh: Estimates the size of a change.
         """
         self._connection = connection
         self._make_all = make_all
         self._weigh = weigh
-        self._waiting = 0
+        self._queued = 0
         self._lock = lock
         self._name = name
-        self._turn = trio.Lock()
-        self._gathered = _Batch()
+        self._commit_lock = trio.Lock()
+        self._open_batch = _Batch()
 
     async def write(self, change: Change[T]) -> T:
-        """Call `change`; its changes are on disk when this returns.
+        """Apply `change`, and return its result once it is durable.
 
-        If it raises, so does this, and none of its changes are kept; the rest of its
-        batch is. If the disk fails, the whole batch fails.
-
-        Cancellation: a write that is waiting already is finished, and its effect stays.
+        If `change` raises, it is rolled back and the exception propagates; the rest of
+        the batch is committed. A disk error fails the whole batch. Once queued, a write
+        cannot be cancelled.
 
         Raises:
-            StoreUnavailableError: `MAX_GATHERED` writes are waiting, or the disk
-                failed; nothing was written.
-            StoreError: Nothing was written.
+            StoreUnavailableError: The queue is full, or the disk failed; nothing was
+                written.
+            StoreError: Another database error occurred; nothing was written.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
-        if self._waiting >= MAX_GATHERED:
+        if self._queued >= MAX_GATHERED:
             raise StoreUnavailableError(
-                f"{self._waiting} writes wait for the disk already"
+                f"write queue is full: {self._queued} writes are waiting for the disk"
             )
-        batch, place = self._gathered, len(self._gathered.changes)
-        self._waiting += 1
+        batch, index = self._open_batch, len(self._open_batch.changes)
+        self._queued += 1
         batch.changes.append(change)
         batch.rows += self._weigh(change)
         if batch.rows >= MAX_ROWS_TOGETHER:
-            self._gathered = _Batch()
-        if place == 0:
+            self._open_batch = _Batch()
+        if index == 0:
             with trio.CancelScope(shield=True):
-                await self._take_to_disk(batch)
+                await self._flush(batch)
         else:
-            batch.waiting.append(trio.lowlevel.current_task())
-            await trio.lowlevel.wait_task_rescheduled(_not_before_it_is_done)
-        outcome = batch.outcomes[place]
+            batch.followers.append(trio.lowlevel.current_task())
+            await trio.lowlevel.wait_task_rescheduled(_deny_cancellation)
+        outcome = batch.outcomes[index]
         if not isinstance(outcome, _Failed):
             value: T = outcome
             return value
@@ -142,19 +147,19 @@ class Committer:
             raise mapped(outcome.error, self._name) from outcome.error
         raise outcome.error
 
-    async def _take_to_disk(self, batch: _Batch) -> None:
-        async with self._turn:
-            if self._gathered is batch:
-                self._gathered = _Batch()
-            self._waiting -= len(batch.changes)
-            broken = InternalError(f"{self._name}: a batch of writes was not finished")
-            batch.outcomes = [_Failed(broken)] * len(batch.changes)
+    async def _flush(self, batch: _Batch) -> None:
+        async with self._commit_lock:
+            if self._open_batch is batch:
+                self._open_batch = _Batch()
+            self._queued -= len(batch.changes)
+            incomplete = InternalError(f"{self._name}: group commit did not complete")
+            batch.outcomes = [_Failed(incomplete)] * len(batch.changes)
             try:
                 batch.outcomes = await trio.to_thread.run_sync(
                     self._commit, batch.changes
                 )
             finally:
-                for task in batch.waiting:
+                for task in batch.followers:
                     trio.lowlevel.reschedule(task)
 
     def _commit(self, changes: Sequence[Change[Any]]) -> Sequence[Any]:
@@ -162,27 +167,27 @@ class Committer:
             try:
                 with transaction(self._connection):
                     return self._make_all(self._connection, changes)
-            except Exception as exc:  # noqa: BLE001  # raised where it belongs, by `write`
+            except Exception as exc:  # noqa: BLE001  # re-raised by `write`
                 if len(changes) == 1:
                     return [_Failed(exc)]
-            return self._commit_apart(changes)
+            return self._commit_individually(changes)
 
-    def _commit_apart(self, changes: Sequence[Change[Any]]) -> Sequence[Any]:
-        """Commit the changes that do not fail, each in a savepoint."""
+    def _commit_individually(self, changes: Sequence[Change[Any]]) -> Sequence[Any]:
+        """Apply each change in a savepoint, and commit the ones that succeed."""
         try:
             with transaction(self._connection):
-                return [self._make_one(change) for change in changes]
+                return [self._apply_in_savepoint(change) for change in changes]
         except sqlite3.Error as exc:
             return [_Failed(exc)] * len(changes)
 
-    def _make_one(self, change: Change[Any]) -> object:
+    def _apply_in_savepoint(self, change: Change[Any]) -> object:
         self._connection.execute("SAVEPOINT one")
-        made: object
+        result: object
         try:
-            made = change(self._connection)
-        except Exception as exc:  # noqa: BLE001  # raised where it belongs, by `write`
+            result = change(self._connection)
+        except Exception as exc:  # noqa: BLE001  # re-raised by `write`
             # This fails too if the disk error ended the whole transaction.
             self._connection.execute("ROLLBACK TO one")
-            made = _Failed(exc)
+            result = _Failed(exc)
         self._connection.execute("RELEASE one")
-        return made
+        return result

@@ -1,9 +1,9 @@
-"""Runs a server as the work of its process: a stack, a node or a blockchain.
+"""The entry point wrapper for server processes: stack, node and blockchain.
 
-The program that started the process reads lines of JSON on its standard output:
-``{"event": "ready", "pid", ...}`` once the server can be used, and ``{"event": "failed",
-"error": {"code", "message"}}`` if it cannot start or continue. The code shows what that
-program can do about it, such as choosing another port. The error may also have a ``hint``.
+The parent process reads JSON lines from standard output: ``{"event": "ready", "pid",
+...}`` once the server accepts requests, and ``{"event": "failed", "error": {"code",
+"message"}}`` if it cannot start or continue. The code lets the parent react, for
+example by choosing another port. The error may also have a ``hint``.
 """
 
 import json
@@ -22,13 +22,13 @@ def launch(
     reports_failure: bool = True,
     failed_exit_code: int = 1,
 ) -> int:
-    """Run a server until it ends, and return the exit code.
+    """Run a server until it exits, and return the exit code.
 
     Args:
-        serve: Calls `report_ready`, and returns after the signal to end.
-        log: Writes an error of ours for people, to standard error.
-        reports_failure: Whether standard output gets the line about a failure.
-        failed_exit_code: The exit code after such an error.
+        serve: Calls `report_ready`, and returns on shutdown.
+        log: Writes a human-readable error to standard error.
+        reports_failure: Whether to write the ``failed`` event to standard output.
+        failed_exit_code: The exit code after a `ZeroStateError`.
     """
     escape_default_logs()
     try:
@@ -44,7 +44,7 @@ def launch(
 
 
 def report_ready(facts: Mapping[str, object]) -> None:
-    """Report that the server can be used; `facts` say where."""
+    """Write the ``ready`` event, with `facts` such as the listening addresses."""
     _write("ready", {"pid": os.getpid(), **facts})
 
 

@@ -1,13 +1,13 @@
-"""Which hosts are this machine itself."""
+"""Detection of loopback hosts."""
 
 import ipaddress
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine can reach `host`, a name or an address without port.
+    """Return whether `host`, a name or address without a port, is loopback.
 
-    That is ``localhost``, 127.0.0.0/8 and ::1. Other names that resolve to loopback do
-    not count: DNS rebinding attacks use them.
+    Only ``localhost``, 127.0.0.0/8 and ::1 qualify. Other names that resolve to
+    loopback do not, because DNS rebinding attacks rely on them.
     """
     if host.lower() == "localhost":
         return True

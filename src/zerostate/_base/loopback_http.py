@@ -1,7 +1,7 @@
-"""A small HTTP server for programs on this machine, based on the standard library.
+"""A minimal loopback-only HTTP server, based on the standard library.
 
-For services that only trust what a message proves. Web pages cannot use it: requests
-need a content type for which browsers ask permission first, and a loopback ``Host``.
+Intended for services whose messages are self-authenticating. Web pages cannot call it:
+requests need a loopback ``Host`` and a content type that triggers a CORS preflight.
 """
 
 import ipaddress
@@ -18,19 +18,18 @@ from zerostate._base.loopback import is_loopback
 from zerostate.errors import ConfigError, PortInUseError
 
 MAX_CONNECTIONS: Final = 64
-"""Connections that are served concurrently, each by a thread; others wait."""
+"""Maximum number of concurrent connections, one thread each. Others wait."""
 
 IDLE_CONNECTION_S: Final = 30.0
-"""How long a connection may be idle, in seconds."""
 
-_LOOK_S: Final = 0.1
-"""How soon a waiting connection notices that the server is stopping, in seconds."""
+_POLL_INTERVAL_S: Final = 0.1
+"""Interval at which a waiting connection checks for shutdown."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 class LoopbackServer(ThreadingHTTPServer):
-    """Listens on a loopback address. The caller runs ``serve_forever``.
+    """A threaded server on a loopback address. The caller runs ``serve_forever``.
 
     Raises:
         ConfigError: `host` is not a loopback address.
@@ -48,8 +47,8 @@ class LoopbackServer(ThreadingHTTPServer):
             )
         if ":" in host:
             self.address_family = socket.AF_INET6
-        self._places = threading.BoundedSemaphore(MAX_CONNECTIONS)
-        self._ending = False
+        self._slots = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        self._stopping = False
         try:
             super().__init__((host, port), handler)
         except OSError as exc:
@@ -57,22 +56,22 @@ class LoopbackServer(ThreadingHTTPServer):
 
     @property
     def url(self) -> str:
-        """The address that it listens on."""
+        """The server's base URL."""
         host, port = self.server_address[:2]
-        shown = f"[{host!s}]" if ":" in str(host) else str(host)
-        return f"http://{shown}:{port}"
+        url_host = f"[{host!s}]" if ":" in str(host) else str(host)
+        return f"http://{url_host}:{port}"
 
     @override
     def process_request(self, request: Any, client_address: Any) -> None:
-        while not self._places.acquire(timeout=_LOOK_S):
-            if self._ending:
+        while not self._slots.acquire(timeout=_POLL_INTERVAL_S):
+            if self._stopping:
                 self.shutdown_request(request)
                 return
         super().process_request(request, client_address)
 
     @override
     def shutdown(self) -> None:
-        self._ending = True
+        self._stopping = True
         super().shutdown()
 
     @override
@@ -80,19 +79,21 @@ class LoopbackServer(ThreadingHTTPServer):
         try:
             super().process_request_thread(request, client_address)
         finally:
-            self._places.release()
+            self._slots.release()
 
     @override
     def handle_error(self, request: Any, client_address: Any) -> None:
-        _log.debug("connection of %s ended early", client_address, exc_info=True)
+        _log.debug(
+            "connection from %s closed unexpectedly", client_address, exc_info=True
+        )
 
 
 class LoopbackHandler(BaseHTTPRequestHandler):
-    """Reads requests of limited size; subclasses have the ``do_…`` methods.
+    """A handler with a request size limit. Subclasses define the ``do_…`` methods.
 
     Attributes:
-        body_type: The only accepted content type of a request.
-        max_body_bytes: Largest body of a request.
+        body_type: The only accepted request content type.
+        max_body_bytes: The maximum size of a request body.
     """
 
     body_type: ClassVar[str]
@@ -105,7 +106,7 @@ class LoopbackHandler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def refusal(self) -> HTTPStatus | None:
-        """Return the status that refuses a request before its body is read, if any."""
+        """Validate the headers; return an error status, or None if they are acceptable."""
         if not self.names_loopback():
             return HTTPStatus.FORBIDDEN
         if self.headers.get_content_type() != self.body_type:
@@ -113,18 +114,18 @@ class LoopbackHandler(BaseHTTPRequestHandler):
         length = self.headers.get("Content-Length", "")
         if not length.isascii() or not length.isdecimal():
             return HTTPStatus.LENGTH_REQUIRED
-        most = self.max_body_bytes
-        if len(length) > len(str(most)) or int(length) > most:
+        limit = self.max_body_bytes
+        if len(length) > len(str(limit)) or int(length) > limit:
             return HTTPStatus.REQUEST_ENTITY_TOO_LARGE
         return None
 
     def names_loopback(self) -> bool:
-        """Whether the request's ``Host`` is this machine."""
+        """Return whether the ``Host`` header is a loopback host."""
         host = self.headers.get("Host", "").rpartition(":")[0].strip("[]")
         return is_loopback(host)
 
     def read_body(self) -> bytes:
-        """Return the body of a request that `refusal` accepted."""
+        """Read the body of a request whose headers have been validated."""
         return self.rfile.read(int(self.headers["Content-Length"]))
 
     def reply(
@@ -145,7 +146,7 @@ class LoopbackHandler(BaseHTTPRequestHandler):
 
 
 def _is_loopback_address(host: str) -> bool:
-    # Names are refused, because they can resolve to another address later.
+    # Host names are rejected, because they may later resolve to another address.
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

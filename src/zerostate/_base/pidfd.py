@@ -1,4 +1,4 @@
-"""Process file descriptors on every build of CPython."""
+"""A `pidfd_open` that works on every Linux build of CPython."""
 
 import os
 from typing import Final

@@ -1,4 +1,4 @@
-"""The ``Retry-After`` header."""
+"""Parsing of the ``Retry-After`` header."""
 
 import re
 from time import time
@@ -8,14 +8,14 @@ if TYPE_CHECKING:
     from datetime import datetime
 
 MAX_RETRY_AFTER_S: Final = 3600.0
-"""Longest wait, in seconds, that a receiver may ask for: beyond it lies a mistake."""
+"""Upper limit for a server-requested delay; a longer one is assumed to be a mistake."""
 
 _HTTP_DATE: Final = re.compile(
     r"[A-Z][a-z]{2}, (\d\d) ([A-Z][a-z]{2}) (\d{4}) (\d\d):(\d\d):(\d\d) GMT"
 )
 """IMF-fixdate, which all HTTP servers must send (RFC 9110, section 5.6.7)."""
 
-_DAYS_OF_MONTHS: Final = {
+_DAYS_IN_MONTH: Final = {
     "Jan": 31,
     "Feb": 28,
     "Mar": 31,
@@ -31,18 +31,18 @@ _DAYS_OF_MONTHS: Final = {
 }
 
 _DAYS_BEFORE_1970: Final = 719_163
-"""Up to and with 1 January 1970, from 1 January of year 1."""
+"""The proleptic Gregorian ordinal of 1970-01-01."""
 
 
 def parse_retry_after(text: str, now: "datetime | None" = None) -> float | None:
-    """Return the seconds that a ``Retry-After`` header asks to wait.
+    """Return the delay in a ``Retry-After`` header, in seconds.
 
     Args:
-        text: Seconds, or an HTTP date (RFC 9110, section 10.2.3).
-        now: What a date is counted from.
+        text: A number of seconds, or an HTTP date (RFC 9110, section 10.2.3).
+        now: The reference time for a date; the current time by default.
 
     Returns:
-        From 0 to `MAX_RETRY_AFTER_S`; None if `text` is neither.
+        The delay, clamped to 0..`MAX_RETRY_AFTER_S`, or None if `text` is invalid.
     """
     text = text.strip()
     if text.isascii() and text.isdigit():
@@ -58,24 +58,24 @@ def parse_retry_after(text: str, now: "datetime | None" = None) -> float | None:
 
 
 def _unix_s(date: re.Match[str]) -> int | None:
-    # By hand: this runs on an exporting thread, where nothing may be imported (a fork
-    # would leave the import's lock held in the child), and datetime costs 1 MB.
+    # Avoids datetime, which costs 1 MB and cannot be imported lazily: on an exporter
+    # thread, a fork would leave the import lock held in the child.
     month = date[2]
     day, year, hour, minute, second = (int(date[n]) for n in (1, 3, 4, 5, 6))
-    if month not in _DAYS_OF_MONTHS or year < 1:
+    if month not in _DAYS_IN_MONTH or year < 1:
         return None
-    days, is_leap = _DAYS_OF_MONTHS[month], _is_leap(year)
+    days, is_leap = _DAYS_IN_MONTH[month], _is_leap(year)
     length = days + 1 if month == "Feb" and is_leap else days
-    is_time = hour < 24 and minute < 60 and second < 60  # noqa: PLR2004  # a day's parts
+    is_time = hour < 24 and minute < 60 and second < 60  # noqa: PLR2004  # clock limits
     if not (1 <= day <= length and is_time):
         return None
-    months = list(_DAYS_OF_MONTHS)
-    before = months.index(month)
-    passed = sum(_DAYS_OF_MONTHS[m] for m in months[:before])
-    passed += is_leap and before > 1
-    full = year - 1
-    leap_days = full // 4 - full // 100 + full // 400
-    total = full * 365 + leap_days + passed + day - _DAYS_BEFORE_1970
+    months = list(_DAYS_IN_MONTH)
+    month_index = months.index(month)
+    days_this_year = sum(_DAYS_IN_MONTH[m] for m in months[:month_index])
+    days_this_year += is_leap and month_index > 1
+    full_years = year - 1
+    leap_days = full_years // 4 - full_years // 100 + full_years // 400
+    total = full_years * 365 + leap_days + days_this_year + day - _DAYS_BEFORE_1970
     return ((total * 24 + hour) * 60 + minute) * 60 + second
 
 

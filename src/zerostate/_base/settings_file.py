@@ -1,7 +1,4 @@
-"""Settings files: reading them, and describing what is wrong with them.
-
-They are JSON, which may have comments, or TOML.
-"""
+"""Parsing and error reporting for settings files in TOML, or JSON with comments."""
 
 import json
 import re
@@ -21,14 +18,14 @@ if TYPE_CHECKING:
     from pydantic import BaseModel, ValidationError
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
-"""Largest file that is read by default."""
+"""Default size limit for a settings file."""
 
-_TEXT: Final = r'"[^"\\\r\n]*(?:\\.[^"\\\r\n]*)*"?'
+_STRING: Final = r'"[^"\\\r\n]*(?:\\.[^"\\\r\n]*)*"?'
 _COMMENT: Final = re.compile(
-    rf"{_TEXT}|//[^\r\n]*|/\*.*?(?:(?P<end>\*/)|\Z)", re.DOTALL
+    rf"{_STRING}|//[^\r\n]*|/\*.*?(?:(?P<end>\*/)|\Z)", re.DOTALL
 )
-_LAST_COMMA: Final = re.compile(rf"{_TEXT}|[\[{{,]\s*,|,(?=\s*[\]}}])", re.DOTALL)
-_TOML_PLACE: Final = re.compile(r"at line (\d+), column (\d+)")
+_TRAILING_COMMA: Final = re.compile(rf"{_STRING}|[\[{{,]\s*,|,(?=\s*[\]}}])", re.DOTALL)
+_TOML_POSITION: Final = re.compile(r"at line (\d+), column (\d+)")
 _THOUSANDS: Final = re.compile(r"""\b(\w++)["']?\s*[:=]\s*["']?([1-9]\d{0,2})\.000\b""")
 
 _Model = TypeVar("_Model", bound="BaseModel")
@@ -38,7 +35,7 @@ def read_model(model: type[_Model], path: Path, *, max_bytes: int) -> _Model:
     """Return the settings in a file as a pydantic model.
 
     Raises:
-        ConfigError: As for `read_settings`, or with every invalid setting.
+        ConfigError: As for `read_settings`, or validation failed; lists every error.
     """
     from pydantic import ValidationError  # noqa: PLC0415  # not a dependency of the stack
 
@@ -67,11 +64,10 @@ def _is_integer_type(annotation: object) -> bool:
 def read_settings(
     path: Path, *, max_bytes: int = MAX_SETTINGS_BYTES
 ) -> dict[str, object]:
-    """Return the settings in a file; see `parse_settings`.
+    """Read and parse a settings file; see `parse_settings`.
 
     Raises:
-        ConfigError: It cannot be read, is larger than `max_bytes`, or `parse_settings`
-            refuses it.
+        ConfigError: The file is unreadable, larger than `max_bytes`, or malformed.
     """
     return parse_settings(_read(path, max_bytes), path)
 
@@ -80,7 +76,7 @@ def read_text(path: Path, *, max_bytes: int = MAX_SETTINGS_BYTES) -> str:
     """Return the text of a file, without its byte-order mark.
 
     Raises:
-        ConfigError: It cannot be read, is larger than `max_bytes`, or is not UTF-8.
+        ConfigError: The file is unreadable, larger than `max_bytes`, or not UTF-8.
     """
     return decode_text(_read(path, max_bytes), path)
 
@@ -97,14 +93,14 @@ def _read(path: Path, max_bytes: int) -> bytes:
 
 
 def parse_settings(data: bytes, path: Path) -> dict[str, object]:
-    """Return the settings in `data`, with JSON's types.
+    """Parse `data` into JSON-compatible values.
 
-    They are TOML if the name of `path` says so; dates become text. Otherwise they are
-    JSON, which may have ``//`` and ``/* */`` comments and a comma after the last item.
-    Both are UTF-8, with or without a byte-order mark.
+    A ``.toml`` file is parsed as TOML, with dates converted to strings. Any other file
+    is parsed as JSON that may have ``//`` and ``/* */`` comments and trailing commas.
+    The encoding is UTF-8, with an optional byte-order mark.
 
     Raises:
-        ConfigError: They are malformed; names `path`, line, column and cause.
+        ConfigError: The data is malformed; reports the path, line, column and cause.
     """
     text = decode_text(data, path)
     is_toml = path.suffix.lower() == ".toml"
@@ -112,13 +108,13 @@ def parse_settings(data: bytes, path: Path) -> dict[str, object]:
         settings = _parse_toml(text) if is_toml else _parse_json(text)
     except json.JSONDecodeError as exc:
         # Some causes end in "at", before the position.
-        place = f"(at line {exc.lineno}, column {exc.colno})"
-        cause = f"{exc.msg.removesuffix(' at')} {place}"
+        position = f"(at line {exc.lineno}, column {exc.colno})"
+        cause = f"{exc.msg.removesuffix(' at')} {position}"
         cause += _invisible_at(text, exc.lineno, exc.colno)
         raise ConfigError(f"{path}: not JSON: {cause}") from exc
     except (RecursionError, ValueError) as exc:
         language = "TOML" if is_toml else "JSON"
-        at = _TOML_PLACE.search(str(exc))
+        at = _TOML_POSITION.search(str(exc))
         note = _invisible_at(text, int(at[1]), int(at[2])) if at else ""
         raise ConfigError(f"{path}: not {language}: {exc}{note}") from exc
     if not isinstance(settings, dict):
@@ -128,7 +124,7 @@ def parse_settings(data: bytes, path: Path) -> dict[str, object]:
 
 
 def _invisible_at(text: str, line: int, column: int) -> str:
-    """Return the end of a message that names an invisible character at a position."""
+    """Return a message suffix that names the invisible character at a position, if any."""
     char = "".join(text.split("\n")[line - 1 : line])[column - 1 : column]
     return (
         f"; remove the {describe_invisible(char)}" if describe_invisible(char) else ""
@@ -152,10 +148,10 @@ def _check_keys(settings: dict[str, object], text: str, path: Path) -> None:
 
 
 def decode_text(data: bytes, path: Path) -> str:
-    """Return UTF-8 as text, without its byte-order mark.
+    """Decode UTF-8 and strip a byte-order mark.
 
     Raises:
-        ConfigError: It is something else; names `path` and the position.
+        ConfigError: `data` is not UTF-8; reports the path and position.
     """
     # A settings file begins with an ASCII character or a byte-order mark.
     if data.startswith((b"\xff\xfe", b"\xfe\xff")) or b"\0" in data[:2]:
@@ -165,51 +161,46 @@ def decode_text(data: bytes, path: Path) -> str:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as exc:
         before = exc.object[: exc.start].decode().split("\n")
-        place = f"(at line {len(before)}, column {len(before[-1]) + 1})"
+        position = f"(at line {len(before)}, column {len(before[-1]) + 1})"
         byte = exc.object[exc.start]
         raise ConfigError(
-            f"{path}: not UTF-8: byte 0x{byte:02x} {place}; save it as UTF-8"
+            f"{path}: not UTF-8: byte 0x{byte:02x} {position}; save it as UTF-8"
         ) from exc
 
 
 def did_you_mean(name: str, known: Iterable[str]) -> str:
-    """Return the end of a message about an unknown name: a suggestion, or nothing."""
+    """Return a message suffix that suggests a close match for `name`, or ""."""
     close = get_close_matches(name, list(known), n=1)
     return f"; did you mean {close[0]}?" if close else ""
 
 
 def no_such_setting(name: str, known: Iterable[str]) -> str:
-    """Return the message about a setting that is not `known`."""
+    """Return the error message for an unknown setting."""
     return f"there is no such setting{did_you_mean(name, known)}"
 
 
 def number_problem(value: object, default: float) -> str | None:
-    """Return why `value` cannot replace `default`, a number or a boolean, if so."""
+    """Return an error message if `value` lacks the numeric or boolean type of `default`."""
     match default:
         case bool():
-            fits, expected = isinstance(value, bool), "true or false"
+            is_valid, expected = isinstance(value, bool), "true or false"
         case int():
-            fits, expected = type(value) is int, "a whole number"
+            is_valid, expected = type(value) is int, "a whole number"
         case _:
-            fits, expected = type(value) in {int, float}, "a number"
-    return None if fits else f"{value!r} is not {expected}"
+            is_valid, expected = type(value) in {int, float}, "a number"
+    return None if is_valid else f"{value!r} is not {expected}"
 
 
 def validation_problems(
     error: "ValidationError", known: Iterable[str]
 ) -> Iterator[str]:
-    """Yield a message for each setting that a pydantic model refuses.
-
-    Args:
-        error: Of the model.
-        known: The names of the model's settings.
-    """
+    """Yield one message per validation error; `known` names are used for suggestions."""
     for problem in error.errors(include_url=False, include_input=False):
-        place = ".".join(str(part) for part in problem["loc"]) or "file"
+        position = ".".join(str(part) for part in problem["loc"]) or "file"
         text = problem["msg"].removeprefix("Value error, ")
         if problem["type"] == "extra_forbidden":
             text = no_such_setting(str(problem["loc"][0]), known)
-        yield f"{place}: {text}"
+        yield f"{position}: {text}"
 
 
 def _parse_toml(text: str) -> object:
@@ -217,15 +208,15 @@ def _parse_toml(text: str) -> object:
 
 
 def _parse_json(text: str) -> object:
-    # Each character keeps its place, for the line and column of an error.
+    # Comments are replaced with spaces, so that error positions stay correct.
     without_comments = _COMMENT.sub(_blank_comment, text)
-    return json.loads(_LAST_COMMA.sub(_blank_comma, without_comments))
+    return json.loads(_TRAILING_COMMA.sub(_blank_comma, without_comments))
 
 
-def _blank_comment(found: re.Match[str]) -> str:
-    is_comment = found[0].startswith("//") or found["end"] is not None
-    return re.sub(r"[^\r\n]", " ", found[0]) if is_comment else found[0]
+def _blank_comment(match: re.Match[str]) -> str:
+    is_comment = match[0].startswith("//") or match["end"] is not None
+    return re.sub(r"[^\r\n]", " ", match[0]) if is_comment else match[0]
 
 
-def _blank_comma(found: re.Match[str]) -> str:
-    return " " if found[0] == "," else found[0]
+def _blank_comma(match: re.Match[str]) -> str:
+    return " " if match[0] == "," else match[0]

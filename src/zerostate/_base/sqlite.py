@@ -1,6 +1,6 @@
-"""SQLite files that belong to one process: locked, durable and migrated when opened.
+"""Single-process SQLite databases, which are locked and migrated when opened.
 
-``PRAGMA user_version`` is the version of a file's schema.
+``PRAGMA user_version`` holds the schema version.
 """
 
 import os
@@ -22,53 +22,57 @@ from zerostate.errors import (
 )
 
 MAX_BACKUPS: Final = 8
-"""Backups kept of one version of a file. There is more than one only if a migration was
-interrupted or the file was restored; repeated failures must not fill the disk."""
+"""Maximum number of backups per schema version.
+
+Interrupted migrations and restores add more than one, and repeated failures must not
+fill the disk.
+"""
 
 LOG_PAGES: Final = 8192
-"""Size of the write-ahead log, in pages of 4 KiB, at which it is checkpointed. This syncs
-twice and rewrites each page, so small logs cost more than they save. After a crash,
-32 MiB are replayed in well under a second."""
+"""WAL checkpoint threshold, in 4 KiB pages.
+
+A checkpoint syncs twice and rewrites each page, so a small WAL is expensive. Replaying
+32 MiB takes well under a second.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """The schema of one kind of file, with its migrations."""
+    """A database schema, defined by its migrations."""
 
     name: str
-    """What the file is called in errors."""
+    """The name of the database in error messages."""
 
     migrations: tuple[tuple[str, ...], ...]
     """Statements that turn an empty file into version 1, version 1 into 2, and so on."""
 
     @property
     def version(self) -> int:
-        """The newest version; files with a higher one are refused."""
+        """The latest version; a database with a higher one is rejected."""
         return len(self.migrations)
 
 
 def open_database(
     path: Path, schema: Schema, *, lock_wait_s: float = 0.0
 ) -> sqlite3.Connection:
-    """Open the file at `path`, migrate it to the newest version and lock it.
+    """Open or create a database, lock it, and migrate it to the latest version.
 
-    The file is created if it does not exist, and stays locked until the connection is
-    closed. Only its owner has access to it and its log (mode 0600). A commit is on disk
-    when it returns (``synchronous=FULL``). A migration is one transaction. Before it,
-    the file is copied to ``<file>.v<version>.bak`` (with a number if that exists), which
-    can take its place again for an older program.
+    The lock is held until the connection is closed. The database and its WAL have mode
+    0600, and commits are durable (``synchronous=FULL``). A migration runs in one
+    transaction, after the file is copied to ``<file>.v<version>.bak`` (numbered if that
+    exists), which can be restored for a downgrade.
 
     Args:
-        path: The file; its directory must exist.
-        schema: Its schema.
-        lock_wait_s: How long to wait for another process to release it, in seconds.
+        path: The database file; its directory must exist.
+        schema: The expected schema.
+        lock_wait_s: How long to wait for another process to release the lock.
 
     Raises:
-        ConfigError: A newer version of this program wrote it, or it has `MAX_BACKUPS`
-            backups already. It is unchanged.
-        StoreLockedError: Another process has it open.
-        StoreCorruptError: It is not a database, or damaged.
-        StoreUnavailableError: The disk failed.
+        ConfigError: The database has a newer schema, or already has `MAX_BACKUPS`
+            backups. It is left unchanged.
+        StoreLockedError: Another process has the database open.
+        StoreCorruptError: The file is corrupt or is not a database.
+        StoreUnavailableError: An I/O error occurred.
     """
     keep_private(path, "-wal", "-shm")
     with mapped_errors(schema.name, path):
@@ -76,7 +80,7 @@ def open_database(
             path, timeout=lock_wait_s, isolation_level=None, check_same_thread=False
         )
         try:
-            # The mode before the first read: with it, WAL needs no shared memory.
+            # Set before the first read, so that WAL mode needs no shared memory.
             connection.execute("PRAGMA locking_mode = EXCLUSIVE")
             connection.execute("PRAGMA journal_mode = WAL")
             connection.execute("PRAGMA synchronous = FULL")
@@ -110,7 +114,7 @@ def ensure_temporary_directory(fallback: Path) -> None:
 
 @contextmanager
 def transaction(connection: sqlite3.Connection) -> Iterator[None]:
-    """Commit what the block writes, or nothing if it raises."""
+    """Run the block in a transaction, and roll back if it raises."""
     connection.execute("BEGIN IMMEDIATE")
     try:
         yield
@@ -123,7 +127,7 @@ def transaction(connection: sqlite3.Connection) -> Iterator[None]:
 
 @contextmanager
 def mapped_errors(name: str, path: Path | None = None) -> Iterator[None]:
-    """Convert SQLite's errors into ours, which call the file `name`."""
+    """Translate SQLite errors to `ZeroStateError`, prefixed with `path` and `name`."""
     try:
         yield
     except sqlite3.Error as exc:
@@ -131,7 +135,7 @@ def mapped_errors(name: str, path: Path | None = None) -> Iterator[None]:
 
 
 def mapped(exc: sqlite3.Error, where: str) -> ZeroStateError:
-    """Convert an error of SQLite into ours."""
+    """Translate an SQLite error to a `ZeroStateError`."""
     code = getattr(exc, "sqlite_errorcode", 0) & 0xFF
     if code in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:
         return StoreLockedError(
@@ -142,18 +146,18 @@ def mapped(exc: sqlite3.Error, where: str) -> ZeroStateError:
         return InternalError(f"{where}: {exc}")
     if code in {sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT}:
         return StoreCorruptError(
-            f"{where}: not what was written: {exc}; put a backup in its place, or move "
-            "it away to begin anew"
+            f"{where}: database is corrupt: {exc}; restore a backup, or move the file "
+            "away to start from scratch"
         )
     return StoreUnavailableError(f"{where}: {exc}")
 
 
 def _migrate(connection: sqlite3.Connection, path: Path, schema: Schema) -> None:
-    # Reading takes the lock, so nobody writes between the backup and the migration.
+    # Reading takes the lock, so nothing can write between backup and migration.
     version = _version(connection)
     if version > schema.version:
         raise ConfigError(
-            f"{path}: written by a newer ZeroState (schema {version}; this one knows "
+            f"{path}: written by a newer ZeroState (schema {version}; supported: up to "
             f"{schema.version}); use that version, or another data directory"
         )
     if version == schema.version:
@@ -170,12 +174,12 @@ def _migrate(connection: sqlite3.Connection, path: Path, schema: Schema) -> None
 def _version(connection: sqlite3.Connection) -> int:
     ((version,),) = connection.execute("PRAGMA user_version")
     ((tables,),) = connection.execute("SELECT count(*) FROM sqlite_schema")
-    # The first files had no version there.
+    # The earliest databases did not set user_version.
     return int(version) or min(int(tables), 1)
 
 
 def _back_up(connection: sqlite3.Connection, path: Path, version: int) -> None:
-    copy = _free_name(path, version)
+    copy = _unused_backup_path(path, version)
     draft = copy.with_name(f".{copy.name}.part")
     try:
         draft.unlink(missing_ok=True)
@@ -186,18 +190,18 @@ def _back_up(connection: sqlite3.Connection, path: Path, version: int) -> None:
         draft.unlink()
     except OSError as exc:
         raise StoreUnavailableError(
-            f"{path}: no backup could be made before the migration, so nothing was "
-            f"changed: {exc.strerror}"
+            f"{path}: cannot create a backup before migrating: {exc.strerror}; "
+            "the database is unchanged"
         ) from exc
 
 
-def _free_name(path: Path, version: int) -> Path:
+def _unused_backup_path(path: Path, version: int) -> Path:
     first = f"{path.name}.v{version}.bak"
     names = [first, *(f"{first}.{number}" for number in range(2, MAX_BACKUPS + 1))]
     for name in names:
         if not os.path.lexists(path.with_name(name)):
             return path.with_name(name)
     raise ConfigError(
-        f"{path}: {MAX_BACKUPS} backups of schema {version} lie beside it "
-        f"({first} …); keep the one you need elsewhere and remove the others"
+        f"{path}: {MAX_BACKUPS} backups of schema {version} already exist "
+        f"({first} …); move the one you need elsewhere and delete the others"
     )

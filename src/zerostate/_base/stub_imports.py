@@ -1,4 +1,4 @@
-"""Importing a library without a part of it that is not used and slow to load."""
+"""Temporary stub modules, to skip slow imports of unused parts of a library."""
 
 import sys
 from collections.abc import Iterator, Mapping
@@ -7,31 +7,32 @@ from types import ModuleType
 from typing import Never
 
 
-class Unused(Exception):  # noqa: N818  # some stand for what is named after `except`
-    """What stands for a class or function of a library: it can be named, not called."""
+class Unused(Exception):  # noqa: N818  # may appear in `except` clauses
+    """A placeholder for a stubbed class or function. Calling it raises."""
 
     def __new__(cls, *_arguments: object, **_options: object) -> Never:
-        """Refuse, so that a use is noticed."""
-        raise NotImplementedError("this part of the library is not loaded here")
+        raise NotImplementedError(
+            "this part of the library is stubbed out and not loaded"
+        )
 
 
 @contextmanager
 def standing_in(modules: Mapping[str, Mapping[str, object]]) -> Iterator[None]:
-    """Have other modules in the place of `modules` while the block imports something.
+    """Install stub modules for the duration of the block.
 
-    What is imported in the block keeps them; afterwards they are gone, and whoever
-    imports one gets the real one. One that is loaded already stays as it is.
+    Modules imported inside the block keep their references to the stubs; later imports
+    get the real modules. A module that is already loaded is not replaced.
 
     Args:
-        modules: By full name, what each has.
+        modules: The attributes of each stub, by fully qualified module name.
     """
-    placed = [name for name in modules if name not in sys.modules]
-    for name in placed:
+    stubbed = [name for name in modules if name not in sys.modules]
+    for name in stubbed:
         module = ModuleType(name)
         module.__dict__.update(modules[name])
         sys.modules[name] = module
     try:
         yield
     finally:
-        for name in placed:
+        for name in stubbed:
             sys.modules.pop(name, None)

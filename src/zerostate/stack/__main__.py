@@ -1,4 +1,4 @@
-"""``python -m zerostate.stack``: one stack, without the command line's comforts."""
+"""``python -m zerostate.stack``: a minimal entry point, independent of the CLI."""
 
 import argparse
 import os
@@ -38,16 +38,16 @@ from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run a stack until it is told to stop, and return the exit code."""
+    """Run a stack until it receives a stop signal, and return the exit code."""
     options = _parser().parse_args(arguments)
 
     def serve() -> None:
         config = _config(options, {} if options.supervised else os.environ)
-        # Imported late: the servers take 0.3 s, which a wrong option need not wait for.
+        # Imported lazily: it takes 0.3 s, and option errors should not wait for that.
         from zerostate.stack.app.stack import run  # noqa: PLC0415 - see above
 
         as_json = options.ready_json or options.supervised
-        run(config, on_ready=_show_json if as_json else _show_text)
+        run(config, on_ready=_print_json if as_json else _print_text)
 
     return launch(
         serve,
@@ -93,7 +93,7 @@ def _parser() -> argparse.ArgumentParser:
     defaults = StackConfig(data_dir=Path())
     parser = argparse.ArgumentParser(
         prog="python -m zerostate.stack",
-        description="Receive, keep and show traces. Port 0 takes any that is free.",
+        description="Receive, store and display traces. Port 0 picks a free port.",
     )
     parser.add_argument("--data", type=Path, metavar="DIR")
     parser.add_argument("--host", default=DEFAULT_HOST)
@@ -104,7 +104,7 @@ def _parser() -> argparse.ArgumentParser:
         "--cors-origin",
         action="append",
         metavar="ORIGIN",
-        help=f"a web page's that may send spans; may be repeated [{ORIGINS_VARIABLE}]",
+        help=f"origin allowed to send spans; may be repeated [{ORIGINS_VARIABLE}]",
     )
     parser.add_argument(
         "--alerts",
@@ -116,7 +116,7 @@ def _parser() -> argparse.ArgumentParser:
         "--config",
         type=Path,
         metavar="FILE",
-        help=f"pipelines, as for the OpenTelemetry Collector [{CONFIG_VARIABLE}]",
+        help=f"pipelines, in OpenTelemetry Collector format [{CONFIG_VARIABLE}]",
     )
     parser.add_argument(
         "--ready-json",
@@ -126,19 +126,19 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--supervised",
         action="store_true",
-        help="for a program that starts it: report readiness or failure as a line of"
-        " JSON, and take no settings from the environment",
+        help="run as a child process: report readiness or failure as a line of"
+        " JSON, and ignore environment variables",
     )
     return parser
 
 
-def _show_json(urls: StackUrls) -> None:
+def _print_json(urls: StackUrls) -> None:
     addresses = {"otlp_http": urls.otlp_http, "otlp_grpc": urls.otlp_grpc}
     report_ready({**addresses, "ui": urls.ui, "token": urls.token})
 
 
-def _show_text(urls: StackUrls) -> None:
-    # What is not for a terminal may end in a log, where a token does not belong.
+def _print_text(urls: StackUrls) -> None:
+    # Redirected output may end up in a log, so it must not contain the token.
     page = urls.page if sys.stdout.isatty() else urls.ui
     sys.stdout.write(
         f"OTLP/HTTP  {urls.otlp_http}\nOTLP/gRPC  {urls.otlp_grpc}\npage       {page}\n"

@@ -1,8 +1,8 @@
-"""Lives the life of a durable store again and again, each time until a later step.
+"""Runs a store workload repeatedly, killing it at a later crash point each time.
 
-Run as ``dying_store.py DIRECTORY FIRST STRIDE``. A step is a call that may change what a
-disk holds, before it or after it. At the step, the process dies as by ``kill -9``. For each
-life there is a line of JSON: where its data is, and what it said before it died.
+Usage: ``dying_store.py DIRECTORY FIRST STRIDE``. A step is the call or return of a
+function that may modify the disk. Prints one JSON line per run, with its data directory
+and the output of the process before it was killed.
 """
 
 import asyncio
@@ -38,35 +38,35 @@ STEPS = {
 
 
 def die_at(step: int) -> None:
-    """Let this process die at one of its `STEPS`, in whatever thread."""
-    passed = count(1)
+    """Send SIGKILL to this process at the given step, in any thread."""
+    steps = count(1)
 
-    def see(_frame: FrameType, event: str, what: object) -> None:
-        is_step = event in {"c_call", "c_return"} and what.__qualname__ in STEPS
-        if is_step and next(passed) == step:
+    def on_event(_frame: FrameType, event: str, function: object) -> None:
+        is_step = event in {"c_call", "c_return"} and function.__qualname__ in STEPS
+        if is_step and next(steps) == step:
             os.kill(os.getpid(), signal.SIGKILL)
 
-    threading.setprofile(see)
-    sys.setprofile(see)
+    threading.setprofile(on_event)
+    sys.setprofile(on_event)
 
 
-def live(path: Path, last_step: int, say: Callable[[object], None]) -> None:
-    """Import, write, seal, merge, expire and write again, up to a step."""
+def run_workload(path: Path, last_step: int, report: Callable[[object], None]) -> None:
+    """Import, write, seal, compact, expire and write again, until `last_step`."""
     die_at(last_step)
     clock = FakeClock()
     with asyncio.Runner() as loop:
         store = DurableStore.open(path, FOUR_A_SEGMENT, clock=clock)
         for number in range(1, 11):
             loop.run(store.write(one(number)))
-            say(number)
+            report(number)
         loop.run(store.tidy())
-        say("expiring")
+        report("expiring")
         clock.advance(FOUR_A_SEGMENT.keep_s + 1)
         loop.run(store.tidy())
         loop.run(store.tidy())
         for number in range(11, 16):
             loop.run(store.write(one(number)))
-            say(number)
+            report(number)
         loop.run(store.aclose())
 
 
@@ -75,10 +75,10 @@ def main(home: Path, first: int, stride: int) -> None:
         path = home / str(step)
         write_log(path, 0, [one(101).payload, one(102).payload])
         write_log(path, 1, [one(103).payload, one(104).payload])
-        child, lines = fork(partial(live, path, step))
+        child, lines = fork(partial(run_workload, path, step))
         with lines:
-            said = lines.read().split()
-        sys.stdout.write(json.dumps({"path": str(path), "said": said}) + "\n")
+            output = lines.read().split()
+        sys.stdout.write(json.dumps({"path": str(path), "output": output}) + "\n")
         _, status = os.waitpid(child, 0)
         if not os.WIFSIGNALED(status):
             sys.exit(os.waitstatus_to_exitcode(status))

@@ -1,7 +1,7 @@
-"""Kills a durable store under load, again and again on the same directory.
+"""Repeatedly kills a store under load, reusing the same data directory.
 
-Run as ``loaded_store.py DIRECTORY TIMES``. Prints the numbers of the spans that were
-acknowledged, one a line.
+Usage: ``loaded_store.py DIRECTORY TIMES``. Prints the number of each acknowledged span
+on a separate line.
 """
 
 import asyncio
@@ -22,32 +22,32 @@ SENDERS = 8
 BOUNDS = StoreBounds(generation_spans=40)
 
 
-async def serve(path: Path, first: int, say: Callable[[object], None]) -> None:
-    """Write numbers from `first` on, and tend the segments, until killed."""
+async def serve(path: Path, first: int, report: Callable[[object], None]) -> None:
+    """Write spans numbered from `first` and run maintenance, until killed."""
     store = DurableStore.open(path, BOUNDS)
 
     async def send(sender: int) -> None:
         for number in count(first + sender, SENDERS):
             await store.write(one(number))
-            say(number)
+            report(number)
 
-    async def tend() -> None:
+    async def maintain() -> None:
         while True:
             await store.tidy()
 
-    await asyncio.gather(tend(), *map(send, range(SENDERS)))
+    await asyncio.gather(maintain(), *map(send, range(SENDERS)))
 
 
-def live(path: Path, first: int, say: Callable[[object], None]) -> None:
-    asyncio.run(serve(path, first, say))
+def run_workload(path: Path, first: int, report: Callable[[object], None]) -> None:
+    asyncio.run(serve(path, first, report))
 
 
 def main(path: Path, times: int) -> None:
-    for life in range(times):
-        child, lines = fork(partial(live, path, 1 + life * 10**6))
+    for run in range(times):
+        child, lines = fork(partial(run_workload, path, 1 + run * 10**6))
         with lines:
-            # Each time at another moment of its life.
-            sys.stdout.writelines(islice(lines, 30 + 17 * life))
+            # Kill each run at a different point.
+            sys.stdout.writelines(islice(lines, 30 + 17 * run))
             os.kill(child, signal.SIGKILL)
             sys.stdout.write(lines.read())
         os.waitpid(child, 0)

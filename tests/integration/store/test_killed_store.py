@@ -1,4 +1,4 @@
-"""Whenever a store is killed, each span that it acknowledged is there, and once."""
+"""A killed store retains every acknowledged span exactly once."""
 
 import json
 import os
@@ -17,28 +17,28 @@ IMPORTED = {101, 102, 103, 104}
 
 
 def run(script, *arguments):
-    """Return what a script says."""
-    done = subprocess.run(
+    """Run a script and return its output lines."""
+    process = subprocess.run(
         [sys.executable, HERE / script, *map(str, arguments)],
         env={**os.environ, "PYTHONPATH": str(TESTS)},
         stdout=subprocess.PIPE,
         check=True,
         text=True,
     )
-    return done.stdout.splitlines()
+    return process.stdout.splitlines()
 
 
-async def held_and_stored(store):
-    """Return the numbers that are held, and how many rows are stored for them."""
-    held = await numbers(store)
+async def recovered_state(store):
+    """Return the stored span numbers and the row count."""
+    stored = await numbers(store)
     rows = store.counters.spans
     metrics = await store.reader.operation_metrics(MetricsQuery())
-    assert sum(one.durations.span_count for one in metrics) == rows
-    # It also goes on as if nothing had happened.
+    assert sum(row.durations.span_count for row in metrics) == rows
+    # The store remains writable.
     await store.write(one(1000))
     await store.tidy()
     assert 1000 in await numbers(store)
-    return set(held), rows
+    return set(stored), rows
 
 
 @pytest.mark.parametrize(
@@ -49,33 +49,29 @@ async def held_and_stored(store):
     ],
     ids=["at some steps", "at each step"],
 )
-def test_killed_while_it_imports_writes_seals_merges_or_expires(
-    tmp_path, first, stride
-):
-    lives = [
-        json.loads(line) for line in run("dying_store.py", tmp_path, first, stride)
-    ]
+def test_acknowledged_spans_survive_kill_at_any_crash_point(tmp_path, first, stride):
+    runs = [json.loads(line) for line in run("dying_store.py", tmp_path, first, stride)]
 
-    assert lives[-1]["said"][-1] == "15"
-    for life in lives:
-        held, rows = with_store(Path(life["path"]), held_and_stored, FOUR_A_SEGMENT)
-        written, expired, later = " ".join(life["said"]).partition("expiring")
-        must = set(map(int, later.split()))
+    assert runs[-1]["output"][-1] == "15"
+    for result in runs:
+        stored, rows = with_store(Path(result["path"]), recovered_state, FOUR_A_SEGMENT)
+        written, expired, later = " ".join(result["output"]).partition("expiring")
+        required = set(map(int, later.split()))
         if not expired:
-            must = IMPORTED | set(map(int, written.split()))
-        assert must <= held, life
-        assert rows == len(held), life
+            required = IMPORTED | set(map(int, written.split()))
+        assert required <= stored, result
+        assert rows == len(stored), result
 
 
 @pytest.mark.parametrize(
     "times",
     [3, pytest.param(40, marks=[pytest.mark.slow, pytest.mark.timeout(1200)])],
 )
-def test_killed_under_load(tmp_path, times):
+def test_acknowledged_spans_survive_kill_under_load(tmp_path, times):
     acknowledged = set(map(int, run("loaded_store.py", tmp_path, times)))
 
-    held, rows = with_store(tmp_path, held_and_stored, FOUR_A_SEGMENT)
+    stored, rows = with_store(tmp_path, recovered_state, FOUR_A_SEGMENT)
 
     assert len(acknowledged) > 30 * times
-    assert acknowledged <= held
-    assert rows == len(held)
+    assert acknowledged <= stored
+    assert rows == len(stored)

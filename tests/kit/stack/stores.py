@@ -1,4 +1,4 @@
-"""Durable stores for a test: tiny, and opened and closed around a piece of work."""
+"""Helpers for tests that use a small embedded store."""
 
 import asyncio
 import resource
@@ -19,7 +19,7 @@ FOUR_A_SEGMENT = StoreBounds(generation_spans=4)
 
 
 def one(number: int) -> TraceBatch:
-    """Return a trace of one span; both have the number for an id."""
+    """Return a single-span trace whose trace id and span id are `number`."""
     return batch(of_service("a", span(number, number, start_ms=number)))
 
 
@@ -31,7 +31,7 @@ def with_store(
     *,
     read_only: bool = False,
 ) -> _Result:
-    """Open the store at `path` for some work and return what comes of it."""
+    """Open the store at `path`, run `work` on it, close it, and return the result."""
 
     async def run() -> _Result:
         store = DurableStore.open(path, bounds, clock=clock, read_only=read_only)
@@ -44,8 +44,8 @@ def with_store(
 
 
 async def numbers(store: DurableStore) -> list[int]:
-    """Return the number of each span that `store` holds, duplicates included."""
-    # A busy machine would otherwise end the search before it has seen all.
+    """Return the ids of all stored spans as sorted integers, including duplicates."""
+    # A long timeout, so that a loaded machine does not cause partial results.
     query = TraceQuery(limit=100_000, timeout_s=3600.0)
     page = await store.reader.find_traces(query)
     return sorted(
@@ -53,11 +53,11 @@ async def numbers(store: DurableStore) -> list[int]:
     )
 
 
-def write(*given: int) -> Callable[[DurableStore], Awaitable[list[int]]]:
-    """Return work that writes `one` of each number and returns all `numbers`."""
+def write(*ids: int) -> Callable[[DurableStore], Awaitable[list[int]]]:
+    """Return a callback that writes a trace per id, and returns all stored span ids."""
 
     async def work(store: DurableStore) -> list[int]:
-        for number in given:
+        for number in ids:
             await store.write(one(number))
         return await numbers(store)
 
@@ -66,7 +66,7 @@ def write(*given: int) -> Callable[[DurableStore], Awaitable[list[int]]]:
 
 @contextmanager
 def files_at_most(size_bytes: int) -> Iterator[None]:
-    """Let writes beyond a file's size fail, perhaps half way, as on a full disk."""
+    """Simulate a full disk by limiting the file size. Writes may be partial."""
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, hard))
     try:

@@ -1,4 +1,4 @@
-"""Tokens in force without a file."""
+"""In-memory access tokens for tests."""
 
 from zerostate.stack.access.tokens import (
     PERMISSIONS,
@@ -10,7 +10,7 @@ from zerostate.stack.access.tokens import (
 
 
 def tokens_of(secret: str, *permissions: Permission) -> Tokens:
-    """Return the one with this secret, which may do everything unless told otherwise."""
+    """Return a set with one token, which has all permissions by default."""
     allowed = frozenset(permissions or PERMISSIONS)
     token = Token(name="anna", permissions=allowed, digest=digest_of(secret))
     return Tokens(None, [token])

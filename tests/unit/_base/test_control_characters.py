@@ -1,4 +1,4 @@
-"""Text from senders cannot control a terminal or forge a line of output."""
+"""Untrusted text cannot control a terminal or forge a line of output."""
 
 import logging
 import sys

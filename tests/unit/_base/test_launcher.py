@@ -1,4 +1,4 @@
-"""launcher: what the program that started a server reads of it."""
+"""The ready and failed events that a server reports to its parent process."""
 
 import json
 import os
@@ -13,7 +13,7 @@ def port_in_use():
     raise PortInUseError("it is taken")
 
 
-def test_a_server_reports_where_it_is(capsys):
+def test_ready_event_includes_pid_and_address(capsys):
     logged = []
 
     assert launch(lambda: report_ready({"url": "here"}), log=logged.append) == 0
@@ -22,7 +22,7 @@ def test_a_server_reports_where_it_is(capsys):
     assert logged == []
 
 
-def test_a_failure_is_logged_and_reported_with_its_code(capsys):
+def test_failure_is_logged_and_reported_with_its_code(capsys):
     logged = []
 
     assert launch(port_in_use, log=logged.append, failed_exit_code=2) == 2
@@ -31,12 +31,12 @@ def test_a_failure_is_logged_and_reported_with_its_code(capsys):
     assert list(map(str, logged)) == ["it is taken"]
 
 
-def test_the_line_about_a_failure_can_be_left_out(capsys):
+def test_failed_event_can_be_disabled(capsys):
     assert launch(port_in_use, log=str, reports_failure=False) == 1
     assert capsys.readouterr().out == ""
 
 
-def test_a_bug_keeps_its_traceback():
+def test_unexpected_exception_propagates():
     with pytest.raises(ZeroDivisionError):
         launch(lambda: 1 / 0, log=str)
 

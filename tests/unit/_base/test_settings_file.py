@@ -1,4 +1,4 @@
-"""Settings files, as people and their editors write them."""
+"""Parsing and error reporting of JSON and TOML settings files."""
 
 import codecs
 from pathlib import Path
@@ -19,7 +19,7 @@ COMMENTED = """\
   "chain": {"id": 5,},
 }
 """
-READ = {
+PARSED = {
     "url": "http://127.0.0.1/*:1",
     "said": 'a " // b',
     "peers": [1, 2],
@@ -43,20 +43,20 @@ id = 5
     ("name", "text"),
     [("a.json", COMMENTED), ("a", COMMENTED), ("a.toml", TOML), ("A.TOML", TOML)],
 )
-def test_comments_and_marks_are_no_settings(name, text, end, mark):
+def test_comments_and_byte_order_mark_are_ignored(name, text, end, mark):
     data = mark + text.replace("\n", end).encode()
 
-    assert parse_settings(data, Path(name)) == READ
+    assert parse_settings(data, Path(name)) == PARSED
 
 
-def test_a_date_in_toml_is_text():
+def test_toml_date_becomes_string():
     assert parse_settings(b"until = 2027-01-02", Path("a.toml")) == {
         "until": "2027-01-02"
     }
 
 
 @pytest.mark.parametrize(
-    ("data", "says"),
+    ("data", "expected"),
     [
         (
             b'{"a": 1,\n "b" 2}',
@@ -84,23 +84,23 @@ def test_a_date_in_toml_is_text():
     ],
     ids=lambda value: value[:40] if isinstance(value, str) else "",
 )
-def test_what_cannot_be_read_is_told_with_its_cause_and_place(data, says):
+def test_parse_error_reports_cause_and_position(data, expected):
     with pytest.raises(ConfigError) as caught:
         parse_settings(data, Path("a.json"))
 
     assert str(caught.value).startswith("a.json: ")
-    assert says in str(caught.value)
+    assert expected in str(caught.value)
 
 
-def test_a_mistake_in_toml_is_told_with_its_place():
+def test_toml_error_reports_position():
     with pytest.raises(ConfigError) as caught:
         parse_settings(b"a = 1\nb = x", Path("a.toml"))
 
-    told = "a.toml: not TOML: Invalid value (at line 2, column 5)"
-    assert str(caught.value) == told
+    message = "a.toml: not TOML: Invalid value (at line 2, column 5)"
+    assert str(caught.value) == message
 
 
-def test_a_file_that_is_too_large_or_not_there_is_named(tmp_path):
+def test_missing_or_oversized_file_is_named_in_error(tmp_path):
     path = tmp_path / "a.json"
     with pytest.raises(ConfigError, match=r"a\.json: cannot be read \(No such file"):
         read_settings(path)

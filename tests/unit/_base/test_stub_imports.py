@@ -1,4 +1,4 @@
-"""standing_in: a library is loaded without a part of it."""
+"""Temporary stub modules."""
 
 import subprocess
 import sys
@@ -17,7 +17,7 @@ def run(code):
     ).stdout.strip()
 
 
-def test_what_is_imported_in_the_block_gets_the_other_module():
+def test_import_inside_block_gets_stub():
     with standing_in({NAME: {"answer": 42}}):
         import zerostate_tests_no_such_module as imported
 
@@ -26,7 +26,7 @@ def test_what_is_imported_in_the_block_gets_the_other_module():
         __import__(NAME)
 
 
-def test_a_module_that_is_loaded_stays_as_it_is():
+def test_loaded_module_is_not_replaced():
     with standing_in({"json": {"dumps": None}}):
         import json
 
@@ -34,7 +34,7 @@ def test_a_module_that_is_loaded_stays_as_it_is():
     assert sys.modules["json"] is json
 
 
-def test_it_is_gone_after_a_failure_too():
+def test_stub_is_removed_after_exception():
     with pytest.raises(RuntimeError, match="broken"), standing_in({NAME: {}}):
         raise RuntimeError("broken")
 
@@ -49,7 +49,7 @@ def test_it_is_gone_after_a_failure_too():
         ("zerostate.p2p._libp2p", "^(aioquic|dns|requests|zeroconf)"),
     ],
 )
-def test_what_nobody_uses_is_not_loaded(module, unused):
+def test_unused_dependencies_are_not_imported(module, unused):
     code = (
         f"import {module}, re, sys; "
         f"print([m for m in sys.modules if re.search('{unused}', m)])"
@@ -58,7 +58,7 @@ def test_what_nobody_uses_is_not_loaded(module, unused):
     assert run(code) == "[]"
 
 
-def test_who_imports_the_real_one_afterwards_gets_it():
+def test_later_import_gets_real_module():
     code = (
         "import zerostate.payment.chain._web3, eth_keyfile; "
         "print(eth_keyfile.create_keyfile_json.__module__)"

@@ -1,1 +1,1 @@
-"""Who may talk to a stack: tokens, certificates, and which ports others can reach."""
+"""Authentication and TLS for the stack's listeners."""

@@ -1,4 +1,4 @@
-"""Certificates of a stack's ports, read again when they are renewed."""
+"""TLS certificates with automatic reloading."""
 
 import logging
 import ssl
@@ -20,42 +20,42 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Certificates:
-    """One port's certificates as they are now. Connections keep those they began with."""
+    """The current certificates of one listener. A reload affects only new connections."""
 
     def __init__(self, files: TlsFiles, clock: Clock | None = None) -> None:
-        """Read `files`.
+        """Load `files`.
 
         Raises:
-            ConfigError: One cannot be read, or they do not belong together.
+            ConfigError: A file is unreadable, or the key does not match the certificate.
         """
         self.files: Final = files
-        self._changed = ChangedFiles(
+        self._watcher = ChangedFiles(
             *files.paths, every_s=files.look_every_s, clock=clock
         )
         self._context = _context(files)
-        # gRPC asks on threads of its own.
+        # gRPC calls `renew` from its own threads.
         self._lock = threading.Lock()
 
     def renew(self) -> bool:
-        """Read the files if they have changed, and return whether there are new ones.
+        """Reload the files if they have changed, and return whether they were reloaded.
 
-        When something is wrong with them, the former ones stay.
+        If the new files are invalid, the previous certificates remain in use.
         """
         with self._lock:
-            if not self._changed.have_changed():
+            if not self._watcher.have_changed():
                 return False
             try:
                 self._context = _context(self.files)
             except ConfigError as error:
-                _log.error("the former certificate stays in use: %s", error)
+                _log.error("reload failed, keeping the previous certificate: %s", error)
                 return False
-        _log.warning("%s was read again", self.files.cert_file)
+        _log.warning("reloaded %s", self.files.cert_file)
         return True
 
     def server_context(self) -> ssl.SSLContext:
-        """Return a context for a server, which takes renewed certificates by itself."""
+        """Return a server context that picks up renewed certificates automatically."""
 
-        def take_newest(
+        def use_current_context(
             connection: ssl.SSLObject | ssl.SSLSocket,
             _name: str | None,
             _context: ssl.SSLContext,
@@ -64,8 +64,8 @@ class Certificates:
             connection.context = self._context
 
         context = _context(self.files)
-        # Called for each handshake, whether the client names a server or not.
-        context.sni_callback = take_newest
+        # Called on every handshake, even if the client sends no SNI.
+        context.sni_callback = use_current_context
         return context
 
 
@@ -79,21 +79,19 @@ def _context(files: TlsFiles) -> ssl.SSLContext:
     context.minimum_version = _VERSIONS[files.min_version]
     context.set_alpn_protocols(["http/1.1"])
     try:
-        # Without a password here, OpenSSL would ask for one on the terminal.
-        context.load_cert_chain(
-            files.cert_file, files.key_file, password=""
-        )  # see above
+        # The empty password stops OpenSSL from prompting on the terminal.
+        context.load_cert_chain(files.cert_file, files.key_file, password="")
     except (ssl.SSLError, ValueError) as error:
         raise ConfigError(
-            f"{files.cert_file}, {files.key_file}: are no certificate with its key, both "
-            f"PEM and without a password ({_reason(error)})"
+            f"{files.cert_file}, {files.key_file}: expected a PEM certificate and its "
+            f"unencrypted PEM key ({_reason(error)})"
         ) from error
     if files.client_ca_file is not None:
         try:
             context.load_verify_locations(files.client_ca_file)
         except ssl.SSLError as error:
             raise ConfigError(
-                f"{files.client_ca_file}: has no certificate in PEM ({_reason(error)})"
+                f"{files.client_ca_file}: contains no PEM certificate ({_reason(error)})"
             ) from error
         context.verify_mode = ssl.CERT_REQUIRED
     return context

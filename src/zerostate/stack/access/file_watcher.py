@@ -1,4 +1,4 @@
-"""Files that a running stack reads again when they change."""
+"""Detection of file changes by polling."""
 
 import os
 from pathlib import Path
@@ -8,14 +8,14 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.units import NS_PER_S
 
 LOOK_EVERY_S: Final = 1.0
-"""Shortest time between two looks at the same files, in seconds."""
+"""Default minimum interval between polls."""
 
 _Stamp = tuple[int, int, int] | None
 
 
 @final
 class ChangedFiles:
-    """Tells whether files are others than before. Costs nothing between two looks."""
+    """A file watcher that calls ``stat`` at most once per interval."""
 
     def __init__(
         self,
@@ -23,29 +23,29 @@ class ChangedFiles:
         every_s: float = LOOK_EVERY_S,
         clock: Clock | None = None,
     ) -> None:
-        """Begin with the files as they are now; read them after this."""
+        """Record the files' current state. Read them afterwards, so no change is missed."""
         self._paths = paths
-        self._every_ns = round(every_s * NS_PER_S)
+        self._interval_ns = round(every_s * NS_PER_S)
         self._clock = clock or SystemClock()
-        self._due_ns = self._clock.monotonic_ns() + self._every_ns
-        self._stamps = self._look()
+        self._due_ns = self._clock.monotonic_ns() + self._interval_ns
+        self._stamps = self._poll()
 
     def have_changed(self) -> bool:
-        """Return whether any file is new, gone or different since the last look."""
+        """Return whether any file was created, deleted or modified since the last poll."""
         now_ns = self._clock.monotonic_ns()
         if now_ns < self._due_ns:
             return False
-        self._due_ns = now_ns + self._every_ns
-        before, self._stamps = self._stamps, self._look()
+        self._due_ns = now_ns + self._interval_ns
+        before, self._stamps = self._stamps, self._poll()
         return self._stamps != before
 
-    def _look(self) -> tuple[_Stamp, ...]:
+    def _poll(self) -> tuple[_Stamp, ...]:
         return tuple(map(_stamp, self._paths))
 
 
 def _stamp(path: Path) -> _Stamp:
     try:
-        found = os.stat(path)  # noqa: PTH116  # follows links, as mounted secrets have them
+        status = os.stat(path)  # noqa: PTH116  # mounted secrets are symlinks
     except OSError:
         return None
-    return found.st_ino, found.st_mtime_ns, found.st_size
+    return status.st_ino, status.st_mtime_ns, status.st_size

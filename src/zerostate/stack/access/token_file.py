@@ -1,4 +1,4 @@
-"""The file with a stack's tokens, changed by commands while the stack runs."""
+"""Updates to the token file, which are safe while the stack is running."""
 
 import fcntl
 import json
@@ -22,7 +22,7 @@ from zerostate.stack.access.tokens import (
 )
 
 MAX_TOKENS: Final = 5_000
-"""Tokens in one file, which is read whole and may have 1 MiB."""
+"""Maximum number of tokens, which keeps the file below its 1 MiB limit."""
 
 _NAME: Final = re.compile(r"[\w.@-]{1,64}")
 _PRIVATE_DIRECTORY: Final = 0o700
@@ -30,27 +30,27 @@ _PRIVATE_FILE: Final = 0o600
 
 
 def add_token(data_dir: Path, name: str, permissions: Collection[Permission]) -> str:
-    """Add a token to those of a data directory, and return its secret.
+    """Create a token in a data directory, and return its secret.
 
-    The secret is stored nowhere. A running stack knows the token within a second.
+    The secret is not stored. A running stack accepts the token within a second.
 
     Raises:
-        ConfigError: The name is taken or none, or the file cannot be used.
+        ConfigError: The name is invalid or in use, or the file cannot be updated.
     """
     if not _NAME.fullmatch(name):
         raise ConfigError(
-            f"{name[:80]!r} is no name for a token: up to 64 letters, digits and any of _ . @ -"
+            f"invalid token name {name[:80]!r}: use up to 64 letters, digits and _ . @ -"
         )
     secret = new_secret()
     with _locked(data_dir) as path:
         tokens = read_tokens(path)
-        if any(one.name == name for one in tokens):
+        if any(token.name == name for token in tokens):
             raise ConfigError(
-                f"there is a token {name} already; `zerostate token revoke {name}` ends it"
+                f"token {name} already exists; remove it with `zerostate token revoke {name}`"
             )
         if len(tokens) >= MAX_TOKENS:
             raise ConfigError(
-                f"{path}: has {MAX_TOKENS} tokens, which is the most; revoke some"
+                f"{path}: limit of {MAX_TOKENS} tokens reached; revoke unused tokens"
             )
         added = Token(
             name=name,
@@ -63,23 +63,25 @@ def add_token(data_dir: Path, name: str, permissions: Collection[Permission]) ->
 
 
 def revoke_token(data_dir: Path, name: str) -> None:
-    """End a token. A running stack refuses it within a second.
+    """Revoke a token. A running stack rejects it within a second.
 
     Raises:
-        ConfigError: There is none of this name, or the file cannot be used.
+        ConfigError: The token does not exist, or the file cannot be updated.
     """
     with _locked(data_dir) as path:
         tokens = read_tokens(path)
-        left = [one for one in tokens if one.name != name]
-        if len(left) == len(tokens):
-            names = ", ".join(one.name for one in tokens[:20]) or "none"
-            raise ConfigError(f"{path}: has no token {name[:80]}; there are: {names}")
-        _write(path, left)
+        remaining = [token for token in tokens if token.name != name]
+        if len(remaining) == len(tokens):
+            names = ", ".join(token.name for token in tokens[:20]) or "none"
+            raise ConfigError(
+                f"{path}: unknown token {name[:80]}; existing tokens: {names}"
+            )
+        _write(path, remaining)
 
 
 @contextmanager
 def _locked(data_dir: Path) -> Iterator[Path]:
-    """Yield the file's path, which other commands leave alone meanwhile."""
+    """Lock the token file against concurrent updates, and yield its path."""
     try:
         data_dir.mkdir(mode=_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
         # A running stack locks the directory itself. This file is empty and readable by
@@ -88,8 +90,8 @@ def _locked(data_dir: Path) -> Iterator[Path]:
         lock = os.open(data_dir / ".tokens.lock", flags, 0o644)
     except OSError as error:
         raise ConfigError(
-            f"{data_dir}: cannot be used ({error.strerror}); "
-            "--data names the stack's directory"
+            f"{data_dir}: cannot be accessed ({error.strerror}); "
+            "pass the stack's data directory with --data"
         ) from error
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -103,30 +105,30 @@ def _write(path: Path, tokens: Iterable[Token]) -> None:
         "version": FORMAT_VERSION,
         "tokens": [
             {
-                "name": one.name,
-                "permissions": sorted(one.permissions),
-                "digest": one.digest,
-                "created": one.created,
+                "name": token.name,
+                "permissions": sorted(token.permissions),
+                "digest": token.digest,
+                "created": token.created,
             }
-            for one in tokens
+            for token in tokens
         ],
     }
-    # A stack reads the old file or the new one, and never a part.
-    new = path.with_name(f"{path.name}.new")
+    # Replace the file atomically, so that a stack never reads a partial one.
+    draft = path.with_name(f"{path.name}.new")
     try:
-        new.unlink(missing_ok=True)
-        file = os.open(
-            new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _PRIVATE_FILE
+        draft.unlink(missing_ok=True)
+        descriptor = os.open(
+            draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _PRIVATE_FILE
         )
-        with os.fdopen(file, "w", encoding="utf-8") as writing:
+        with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
             if os.geteuid() == 0:
                 # The stack's own user must be able to read it.
                 owner = path.parent.stat()
-                os.fchown(file, owner.st_uid, owner.st_gid)
-            json.dump(document, writing, indent=2)
-            writing.write("\n")
-            writing.flush()
-            os.fsync(file)
-        new.replace(path)
+                os.fchown(descriptor, owner.st_uid, owner.st_gid)
+            json.dump(document, stream, indent=2)
+            stream.write("\n")
+            stream.flush()
+            os.fsync(descriptor)
+        draft.replace(path)
     except OSError as error:
         raise ConfigError(f"{path}: cannot be written ({error.strerror})") from error

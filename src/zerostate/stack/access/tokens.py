@@ -1,4 +1,4 @@
-"""Tokens: secrets with a name, each of which may read, write, or both."""
+"""Named access tokens with read and write permissions."""
 
 import hashlib
 import hmac
@@ -15,52 +15,50 @@ from zerostate.errors import ConfigError
 from zerostate.stack.access.file_watcher import ChangedFiles
 
 Permission = Literal["read", "write"]
-"""``read`` for the page and its APIs, ``write`` for sending spans."""
+"""``read`` grants access to the web UI and its APIs; ``write`` allows sending spans."""
 
 PERMISSIONS: Final[tuple[Permission, ...]] = get_args(Permission)
 
 TOKENS_FILE: Final = "tokens.json"
-"""The name of the file with a stack's tokens, in its data directory."""
+"""The name of the token file in the data directory."""
 
 FORMAT_VERSION: Final = 1
-"""Version of that file."""
 
 MAX_SECRET_CHARS: Final = 512
-"""Longest secret looked at, in characters; what is longer is wrong without a look."""
+"""Longer secrets are rejected without being hashed."""
 
 _SECRET_BYTES: Final = 32
-"""Randomness of a secret. 256 bits cannot be guessed, so that a plain hash protects them."""
+"""Entropy of a secret. 256 bits cannot be brute-forced, so an unsalted hash suffices."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Token:
-    """What is stored of a token: enough to know it again, and not to use it."""
+    """A stored token. It can verify a secret, but does not reveal it."""
 
     name: str
     permissions: frozenset[Permission]
     digest: str
     created: str = ""
-    """The day, as in 2026-01-31."""
+    """The creation date, such as 2026-01-31."""
 
 
 def new_secret() -> str:
-    """Return a secret for a new token; the beginning tells people and scanners what it is."""
+    """Generate a secret. The prefix makes it recognisable to secret scanners."""
     return f"zs_{secrets.token_urlsafe(_SECRET_BYTES)}"
 
 
 def session_of(secret: str) -> str:
-    """Return what stands for a secret in a browser's cookie.
+    """Derive the session cookie value from a secret.
 
-    Whoever reads the cookie does not learn the secret, and whoever reads the file with
-    tokens learns neither.
+    The cookie does not reveal the secret, and the token file reveals neither.
     """
     return hmac.new(secret.encode(), b"zerostate session", hashlib.sha256).hexdigest()
 
 
 def digest_of(secret: str) -> str:
-    """Return what is stored of a secret."""
+    """Return the digest that is stored in place of a secret."""
     return _digest_of_session(session_of(secret))
 
 
@@ -69,7 +67,7 @@ def _digest_of_session(session: str) -> str:
 
 
 def token_for_everything(secret: str) -> Token:
-    """Return a token that is not stored."""
+    """Return an in-memory token with all permissions."""
     return Token(
         name="(not stored)",
         permissions=frozenset(PERMISSIONS),
@@ -79,7 +77,7 @@ def token_for_everything(secret: str) -> Token:
 
 @final
 class Tokens:
-    """The tokens in force: those of a file as it is now, and `more`."""
+    """The valid tokens: those in the token file, reloaded on change, plus `more`."""
 
     def __init__(
         self,
@@ -87,81 +85,80 @@ class Tokens:
         more: Iterable[Token] = (),
         clock: Clock | None = None,
     ) -> None:
-        """Read `path`, which need not exist; None for no file.
+        """Load the token file at `path`, which may be missing or None.
 
         Raises:
-            ConfigError: Something is wrong with it.
+            ConfigError: The file is unreadable or malformed.
         """
         self._path = path
-        self._more = tuple(more)
-        self._files = ChangedFiles(*([path] if path else []), clock=clock)
+        self._temporary = tuple(more)
+        self._watcher = ChangedFiles(*([path] if path else []), clock=clock)
         self._by_digest = self._read()
 
     def find(self, secret: str) -> Token | None:
-        """Return the token with this secret, if it is in force."""
+        """Return the valid token with this secret, or None."""
         if len(secret) > MAX_SECRET_CHARS:
             return None
         return self.find_session(session_of(secret))
 
     def find_session(self, session: str) -> Token | None:
-        """Return the token that a cookie stands for, if it is in force."""
-        if self._files.have_changed():
-            self._read_again()
-        # Looked up by its hash, so that the time tells nothing of the secret.
+        """Return the valid token for a session cookie, or None."""
+        if self._watcher.have_changed():
+            self._reload()
+        # The lookup is by hash, so its timing does not leak the secret.
         return self._by_digest.get(_digest_of_session(session))
 
     def add_temporary(self) -> str:
-        """Add a token for everything, which is stored nowhere, and return its secret."""
+        """Add an in-memory token with all permissions, and return its secret."""
         secret = new_secret()
         token = token_for_everything(secret)
-        self._more += (token,)
+        self._temporary += (token,)
         self._by_digest[token.digest] = token
         return secret
 
     def __len__(self) -> int:
-        """Return how many there are."""
         return len(self._by_digest)
 
     def _read(self) -> dict[str, Token]:
         stored = read_tokens(self._path) if self._path else ()
-        return {one.digest: one for one in (*self._more, *stored)}
+        return {token.digest: token for token in (*self._temporary, *stored)}
 
-    def _read_again(self) -> None:
+    def _reload(self) -> None:
         try:
             self._by_digest = self._read()
         except ConfigError as error:
-            _log.error("the former tokens stay in force: %s", error)
+            _log.error("reload failed, keeping the previous tokens: %s", error)
         else:
-            _log.warning("tokens: %s was read again", self._path)
+            _log.warning("reloaded tokens from %s", self._path)
 
 
 def read_tokens(path: Path) -> tuple[Token, ...]:
-    """Return the tokens of a file; none if there is no file.
+    """Read a token file. A missing file has no tokens.
 
     Raises:
-        ConfigError: It cannot be read, or is no such file.
+        ConfigError: The file is unreadable or malformed.
     """
     if not path.exists():
         return ()
     match read_settings(path):
         case {"version": int(version)} if version != FORMAT_VERSION:
             raise ConfigError(
-                f"{path}: has version {version}; this program reads {FORMAT_VERSION}"
+                f"{path}: unsupported version {version}; expected {FORMAT_VERSION}"
             )
         case {"version": int(), "tokens": [*tokens]}:
-            return tuple(_token(one, path) for one in tokens)
+            return tuple(_token(entry, path) for entry in tokens)
         case _:
-            raise ConfigError(f"{path}: is no file with tokens")
+            raise ConfigError(f"{path}: not a valid token file")
 
 
-def _token(found: object, path: Path) -> Token:
-    match found:
+def _token(entry: object, path: Path) -> Token:
+    match entry:
         case {
             "name": str(name),
             "permissions": [*permissions],
             "digest": str(digest),
             "created": str(created),
-        } if all(one in PERMISSIONS for one in permissions):
+        } if all(permission in PERMISSIONS for permission in permissions):
             return Token(
                 name=name,
                 permissions=frozenset(permissions),
@@ -169,7 +166,7 @@ def _token(found: object, path: Path) -> Token:
                 created=created,
             )
         case _:
-            # Not what is there: somebody may have written a secret into it.
+            # The entry is not quoted, because it might contain a secret.
             raise ConfigError(
-                f"{path}: an entry has not the form that `zerostate token add` writes"
+                f"{path}: malformed token entry; create tokens with `zerostate token add`"
             )

@@ -1,4 +1,4 @@
-"""Environment variables that say who may talk to a stack."""
+"""Environment variables for TLS and authentication."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,16 +10,16 @@ TLS_CLIENT_CA_VARIABLE: Final = "ZEROSTATE_TLS_CLIENT_CA"
 REQUIRE_TOKENS_VARIABLE: Final = "ZEROSTATE_REQUIRE_TOKENS"
 OPEN_OTLP_VARIABLE: Final = "ZEROSTATE_OPEN_OTLP"
 
-TOKEN_VARIABLE: Final = "ZEROSTATE_TOKEN"  # noqa: S105  # a name, no token
-"""The token that commands show to a stack when they read from it."""
+TOKEN_VARIABLE: Final = "ZEROSTATE_TOKEN"  # noqa: S105  # not a secret
+"""The token that CLI commands send when they query a stack."""
 
 
 def path_of(environ: Mapping[str, str], name: str) -> Path | None:
-    """Return the file that a variable names, if any."""
+    """Return the path in an environment variable, or None if it is unset or empty."""
     text = environ.get(name, "")
     return Path(text) if text else None
 
 
 def is_on(environ: Mapping[str, str], name: str) -> bool:
-    """Return whether a variable says yes, in the words that the command line takes."""
+    """Parse a boolean environment variable, accepting the same values as the CLI."""
     return environ.get(name, "").strip().lower() in {"1", "true", "t", "yes", "y", "on"}

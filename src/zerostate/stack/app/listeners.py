@@ -1,4 +1,4 @@
-"""Ports that are open: sockets that listen, with what they need to be served."""
+"""The stack's listeners: bound sockets with their port settings and certificates."""
 
 import logging
 import socket
@@ -32,28 +32,28 @@ _Port = TypeVar("_Port", bound=Port)
 
 @dataclass(frozen=True, slots=True)
 class Door(Generic[_Port]):
-    """One port that is taken."""
+    """A listening socket and its configuration."""
 
     port: _Port
-    """With the number that it became."""
+    """The port settings, with the number that was actually bound."""
 
     listening: socket.socket
     certificates: Certificates | None
 
     @property
     def address(self) -> str:
-        """What clients on this machine connect to, as ``host:port``."""
+        """The ``host:port`` for local clients."""
         return f"{url_host(self.port.host)}:{self.port.number}"
 
     @property
     def url(self) -> str:
-        """The base URL for clients on this machine."""
+        """The base URL for local clients."""
         return f"{'https' if self.certificates else 'http'}://{self.address}"
 
     def web_server(
         self, app: ASGIApp, drain_s: float, descriptors: Descriptors
     ) -> WebServer:
-        """Return a server of `app`; see `WebServer`."""
+        """Return a `WebServer` that serves `app` on this socket."""
         return WebServer(
             app, self.listening, drain_s, descriptors, certificates=self.certificates
         )
@@ -61,22 +61,28 @@ class Door(Generic[_Port]):
 
 @dataclass(frozen=True, slots=True)
 class Doors:
-    """All ports of a stack."""
+    """All listeners of a stack."""
 
     page: Door[Port]
     receivers: Sequence[Door[ReceiverPort]]
     sampling: Door[Port] | None
-    """Where services ask how much to sample."""
+    """The listener for remote sampling strategies."""
 
     @property
     def ports(self) -> tuple[Port, ...]:
-        """The ports, with their numbers."""
+        """The settings of all bound ports."""
         sampling = [self.sampling.port] if self.sampling else []
-        return self.page.port, *(one.port for one in self.receivers), *sampling
+        return (
+            self.page.port,
+            *(receiver.port for receiver in self.receivers),
+            *sampling,
+        )
 
     def urls(self) -> StackUrls:
-        """Return where the stack is reached, and nothing else."""
-        first = {one.port.protocol: one for one in reversed(self.receivers)}
+        """Return a `StackUrls` with only the addresses filled in."""
+        first = {
+            receiver.port.protocol: receiver for receiver in reversed(self.receivers)
+        }
         http, grpc = first.get("http"), first.get("grpc")
         return StackUrls(
             otlp_http=http.url if http else "",
@@ -89,12 +95,12 @@ class Doors:
 
 @contextmanager
 def open_doors(config: StackConfig, pipelines: Configuration) -> Iterator[Doors]:
-    """Take all ports, or none.
+    """Bind all ports, or none if one fails.
 
     Raises:
-        PortInUseError: A port is taken; names it and its option.
-        ConfigError: An address, port or certificate cannot be used, or options and file
-            contradict each other.
+        PortInUseError: A port is in use; reports the port and its option.
+        ConfigError: An address, port or certificate is invalid, or the options conflict
+            with the configuration file.
     """
     receivers = receiver_ports(config, pipelines)
     page = page_port(config, receivers)
@@ -102,7 +108,7 @@ def open_doors(config: StackConfig, pipelines: Configuration) -> Iterator[Doors]
     sampling = sampling_port(config, pipelines, page)
     others = [page] if sampling is None else [page, sampling]
     certificates = {
-        one: Certificates(one.tls) for one in (*others, *receivers) if one.tls
+        port: Certificates(port.tls) for port in (*others, *receivers) if port.tls
     }
     with ExitStack() as opened:
         try:
@@ -110,24 +116,24 @@ def open_doors(config: StackConfig, pipelines: Configuration) -> Iterator[Doors]
         except PortInUseError as error:
             if not (pid := user_of(config.data_dir)):
                 raise
-            # It may have outlived its terminal, so that nobody sees it.
+            # The other stack may be running unnoticed, after its terminal was closed.
             raise PortInUseError(
-                f"{error}. A stack with the same data runs as process {pid}: "
-                f"kill {pid} ends it"
+                f"{error}. A stack with the same data directory is running as process "
+                f"{pid}; stop it with: kill {pid}"
             ) from error
-        for each in sockets:
-            opened.enter_context(each)
+        for sock in sockets:
+            opened.enter_context(sock)
         socket_of = dict(zip((*others, *receivers), sockets, strict=True))
 
-        def door(port: _Port) -> Door[_Port]:
+        def listener(port: _Port) -> Door[_Port]:
             listening = socket_of[port]
-            taken = replace(port, number=port_of(listening))
-            return Door(taken, listening, certificates.get(port))
+            bound = replace(port, number=port_of(listening))
+            return Door(bound, listening, certificates.get(port))
 
         yield Doors(
-            door(page),
-            [door(one) for one in receivers],
-            door(sampling) if sampling else None,
+            listener(page),
+            [listener(port) for port in receivers],
+            listener(sampling) if sampling else None,
         )
 
 
@@ -135,11 +141,11 @@ def _warn_of_other_hosts(
     config: StackConfig, receivers: Sequence[ReceiverPort]
 ) -> None:
     others = [
-        f"{one.option}: {one.host}" for one in receivers if one.host != config.host
+        f"{port.option}: {port.host}" for port in receivers if port.host != config.host
     ]
     if others and config.is_chosen("host"):
         _log.warning(
-            "--host %s is not for receivers that have addresses of their own in %s (%s)",
+            "--host %s does not apply to receivers with an explicit endpoint in %s (%s)",
             config.host,
             config.pipelines,
             ", ".join(others),

@@ -1,4 +1,4 @@
-"""Which ports a stack opens, as its options and the file with pipelines say."""
+"""Resolution of port settings from command-line options and the pipeline configuration."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -33,30 +33,29 @@ _PURPOSES: Final[Mapping[Protocol, str]] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReceiverPort(Port):
-    """A port that takes spans."""
+    """The settings of an OTLP receiver port."""
 
     protocol: Protocol
 
     receiver: str = "otlp"
-    """The receiver's name in the file with pipelines."""
+    """The receiver's name in the pipeline configuration."""
 
     max_bytes: int | None = None
-    """Longest request, in bytes; None for the receiver's own bounds."""
+    """Maximum request size; None for the receiver's default."""
 
     cors: CorsSettings = field(default_factory=CorsSettings)
-    """Which web pages may send."""
 
     authenticator: BearerTokenSettings | None = None
-    """The extension that decides who may send."""
+    """The settings of the authenticator extension, if any."""
 
 
 def page_port(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -> Port:
-    """Return the port of page and query API.
+    """Return the port of the web UI and query API.
 
-    When any port is encrypted, this one is, too: with its own certificate, or with theirs.
+    If any port uses TLS, so does this one, with a receiver's certificate if necessary.
     """
     needs_token = config.requires_tokens or not is_loopback(config.host)
-    tls = config.tls or next((one.tls for one in receivers if one.tls), None)
+    tls = config.tls or next((port.tls for port in receivers if port.tls), None)
     return Port(
         purpose="Page and APIs",
         option=PORT_OPTIONS["ui_port"],
@@ -70,44 +69,41 @@ def page_port(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -> Port:
 def receiver_ports(
     config: StackConfig, file: Configuration
 ) -> tuple[ReceiverPort, ...]:
-    """Return the ports that take spans.
+    """Return the ports of all OTLP receivers.
 
     Raises:
-        ConfigError: Options and file contradict each other, or two receivers have one port.
+        ConfigError: The options conflict with the file, or two receivers share a port.
     """
     receivers = {
-        one.id: one.settings
+        component.id: component.settings
         for pipeline in file.all_pipelines
-        for one in pipeline.receivers
-        if isinstance(one.settings, OtlpSettings)
+        for component in pipeline.receivers
+        if isinstance(component.settings, OtlpSettings)
     }
-    extensions = {one.id: one for one in file.extensions}
+    extensions = {component.id: component for component in file.extensions}
     ports = [
         port
         for name, settings in receivers.items()
         for port in _ports(config, name, settings, extensions)
     ]
-    # With one port encrypted, none is left that is not.
-    shared = next((one.tls for one in ports if one.tls), None)
+    # If one port uses TLS, all of them do.
+    shared = next((port.tls for port in ports if port.tls), None)
     if shared is not None:
         shared = replace(shared, client_ca_file=None, min_version="1.2")
-        ports = [replace(one, tls=one.tls or shared) for one in ports]
-    _check_shared(ports)
+        ports = [replace(port, tls=port.tls or shared) for port in ports]
+    _check_duplicates(ports)
     return tuple(ports)
 
 
 def sampling_port(config: StackConfig, file: Configuration, page: Port) -> Port | None:
-    """Return the port where services ask how much to sample, if the file has it.
-
-    It is encrypted if the `page` is.
-    """
-    for one in file.extensions:
-        if isinstance(one.settings, RemoteSamplingSettings):
-            host, number = one.settings.http.address
+    """Return the remote sampling port, if configured. It uses TLS if `page` does."""
+    for extension in file.extensions:
+        if isinstance(extension.settings, RemoteSamplingSettings):
+            host, number = extension.settings.http.address
             host = host or every_address()
             return Port(
                 purpose="Sampling strategies",
-                option=f"extensions.{one.id}.http.endpoint",
+                option=f"extensions.{extension.id}.http.endpoint",
                 host=host,
                 number=number,
                 tls=page.tls,
@@ -127,12 +123,12 @@ def _ports(
         "http": protocols.http,
         "grpc": protocols.grpc,
     }
-    for protocol, given in served.items():
-        if given is None:
+    for protocol, server in served.items():
+        if server is None:
             continue
-        port = _port(config, name, protocol, given, extensions)
+        port = _port(config, name, protocol, server, extensions)
         if settings.protocols is not None:
-            port = replace(port, max_bytes=given.max_bytes)
+            port = replace(port, max_bytes=server.max_bytes)
         yield port
 
 
@@ -140,32 +136,32 @@ def _port(
     config: StackConfig,
     name: str,
     protocol: Protocol,
-    given: HttpSettings | GrpcSettings,
+    server: HttpSettings | GrpcSettings,
     extensions: Mapping[str, Component],
 ) -> ReceiverPort:
     setting = f"otlp_{protocol}_port"
     option = PORT_OPTIONS[setting]
-    place = f"receivers.{name}.protocols.{protocol}"
+    key = f"receivers.{name}.protocols.{protocol}"
     host, number = config.host, getattr(config, setting)
-    if given.address is not None:
-        host, own = given.address
-        if own != number and config.is_chosen(setting):
+    if server.address is not None:
+        host, endpoint_port = server.address
+        if endpoint_port != number and config.is_chosen(setting):
             raise ConfigError(
-                f"{option} says port {number}, and {place}.endpoint in {config.pipelines} "
-                f"says {given.endpoint}; leave one of them out"
+                f"{option} {number} conflicts with {key}.endpoint ({server.endpoint}) "
+                f"in {config.pipelines}; remove one of them"
             )
-        host, number, option = host or every_address(), own, f"{place}.endpoint"
-    cors = given.cors if isinstance(given, HttpSettings) else None
+        host, number, option = host or every_address(), endpoint_port, f"{key}.endpoint"
+    cors = server.cors if isinstance(server, HttpSettings) else None
     if cors and config.cors_origins:
         raise ConfigError(
-            f"--cors-origin and {place}.cors in {config.pipelines} both say which web pages "
-            "may send; leave one of them out"
+            f"--cors-origin conflicts with {key}.cors in {config.pipelines}; "
+            "remove one of them"
         )
     cors = cors or CorsSettings(config.cors_origins, ("*",), PREFLIGHT_MAX_AGE_S)
-    tls = given.tls.files() if given.tls else config.tls
+    tls = server.tls.files() if server.tls else config.tls
     authenticator = None
-    if given.auth:
-        authenticator = _authenticator(given.auth.authenticator, place, extensions)
+    if server.auth:
+        authenticator = _authenticator(server.auth.authenticator, key, extensions)
     return ReceiverPort(
         purpose=_PURPOSES[protocol],
         option=option,
@@ -191,23 +187,23 @@ def _protection(config: StackConfig, host: str, tls: TlsFiles | None) -> Protect
 
 
 def _authenticator(
-    name: str, place: str, extensions: Mapping[str, Component]
+    name: str, key: str, extensions: Mapping[str, Component]
 ) -> BearerTokenSettings:
     extension = extensions.get(name)
     if extension is None or not isinstance(extension.settings, BearerTokenSettings):
         raise ConfigError(
-            f"{place}.auth: {name} is no authenticator among service.extensions; there may "
-            "be bearertokenauth"
+            f"{key}.auth: {name} is not an authenticator in service.extensions; "
+            "supported: bearertokenauth"
         )
     return extension.settings
 
 
-def _check_shared(ports: list[ReceiverPort]) -> None:
+def _check_duplicates(ports: list[ReceiverPort]) -> None:
     option_of: dict[int, str] = {}
     for port in ports:
         if port.number and port.number in option_of:
             raise ConfigError(
-                f"port {port.number} is given to {option_of[port.number]} and {port.option}; "
+                f"port {port.number} is assigned to both {option_of[port.number]} and {port.option}; "
                 "change one of them"
             )
         option_of[port.number] = port.option

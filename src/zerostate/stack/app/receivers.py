@@ -1,4 +1,4 @@
-"""The servers of all ports that take spans."""
+"""The OTLP/HTTP and OTLP/gRPC receivers of a stack."""
 
 import asyncio
 from collections.abc import Callable
@@ -25,7 +25,7 @@ from zerostate.stack.store import Writer
 
 @final
 class Receivers:
-    """Takes spans over HTTP and gRPC, at each port by its own rules."""
+    """The OTLP receivers, each with the limits and authentication of its port."""
 
     def __init__(
         self,
@@ -37,15 +37,15 @@ class Receivers:
         problem: Callable[[], str],
         max_connections: int | None = None,
     ) -> None:
-        """Prepare.
+        """Set up the state that all receivers share.
 
         Args:
-            ingest: The path into the pipelines.
-            entry: Returns where the receiver of a name writes.
-            tokens: Those of the stack.
-            pipelines: Where log records go.
-            problem: Tells why spans cannot be stored; nothing if they can.
-            max_connections: Connections to each port for gRPC; None for no limit.
+            ingest: The ingestion path into the pipelines.
+            entry: Returns the pipeline input for a receiver name.
+            tokens: The stack's access tokens.
+            pipelines: The pipelines, which provide the inputs for log records.
+            problem: Returns the reason why spans cannot be stored, or "".
+            max_connections: Connection limit per gRPC port; None for no limit.
         """
         self._ingest = ingest
         self._entry = entry
@@ -55,17 +55,17 @@ class Receivers:
         self._tokens = tokens
         self._problem = problem
         self._max_connections = max_connections
-        self._calls: Final[list[GrpcReceiver]] = []
+        self._grpc_receivers: Final[list[GrpcReceiver]] = []
 
     def http_app(self, port: ReceiverPort) -> ASGIApp:
-        """Return the application for a port for HTTP.
+        """Return the ASGI application for an OTLP/HTTP port.
 
         Raises:
-            ConfigError: A file with tokens cannot be read.
+            ConfigError: A token file cannot be read.
         """
         bounds = BodyBounds(port.max_bytes, port.max_bytes) if port.max_bytes else None
         return otlp_http_app(
-            self._path(port),
+            self._ingest_for(port),
             cors_origins=port.cors.allowed_origins,
             cors_headers=port.cors.allowed_headers,
             cors_max_age_s=port.cors.max_age,
@@ -75,30 +75,32 @@ class Receivers:
             bounds=bounds or BodyBounds(),
         )
 
-    async def take_calls(
+    async def start_grpc(
         self, port: ReceiverPort, certificates: Certificates | None
     ) -> None:
-        """Serve a port for gRPC until `aclose`.
+        """Start an OTLP/gRPC server, which runs until `aclose`.
 
         Raises:
-            ConfigError: A file with tokens cannot be read.
-            PortInUseError: The port cannot be listened on.
+            ConfigError: A token file cannot be read.
+            PortInUseError: The port cannot be bound.
         """
         receiver = GrpcReceiver(
-            self._path(port),
+            self._ingest_for(port),
             others=self._other_signals(port),
             max_connections=self._max_connections,
             max_message_bytes=port.max_bytes or MAX_MESSAGE_BYTES,
             gate=self._gate(port),
         )
-        self._calls.append(receiver)
+        self._grpc_receivers.append(receiver)
         await receiver.start(port.host, port.number, certificates)
 
     async def aclose(self, grace_s: float) -> None:
-        """Take no more calls and give those under way `grace_s` to end."""
-        await asyncio.gather(*(one.aclose(grace_s) for one in self._calls))
+        """Stop the gRPC servers, giving in-flight calls `grace_s` to finish."""
+        await asyncio.gather(
+            *(receiver.aclose(grace_s) for receiver in self._grpc_receivers)
+        )
 
-    def _path(self, port: ReceiverPort) -> Ingest:
+    def _ingest_for(self, port: ReceiverPort) -> Ingest:
         return self._ingest.leading_to(self._entry(port.receiver), port.receiver)
 
     def _other_signals(self, port: ReceiverPort) -> OtherSignals:

@@ -1,4 +1,4 @@
-"""The retention options of a data directory, which outlive the process that set them."""
+"""Retention options that are saved in the data directory and persist across restarts."""
 
 import json
 import logging
@@ -26,20 +26,20 @@ _MB: Final = 10**6
 _DAY_S: Final = 86_400
 
 _SLACK_NS: Final = 300 * NS_PER_S
-"""How long a limit may be exceeded by a store that enforces it: a few rounds of expiry."""
+"""How long an enforced limit may be exceeded: a few maintenance rounds."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 def with_saved_retention(config: StackConfig) -> StackConfig:
-    """Return `config` with the saved options for those that it does not give."""
-    data_dir, given = config.data_dir, config.retention
-    if given is None or config.store:
+    """Return `config` with unset retention options filled in from the saved ones."""
+    data_dir, explicit = config.data_dir, config.retention
+    if explicit is None or config.store:
         return config
     saved = _read(data_dir / RETENTION_FILE)
     if saved is None:
-        saved = {} if config.read_only else _inferred(data_dir, given)
-    options = {name: text for name, text in {**saved, **given}.items() if text}
+        saved = {} if config.read_only else _inferred(data_dir, explicit)
+    options = {name: text for name, text in {**saved, **explicit}.items() if text}
     # The default depends on the disk, and a backup may be opened on a smaller one.
     default_mb = max(1, store_bounds(data_dir).max_bytes // _MB)
     options.setdefault("max_disk", f"{default_mb}MB")
@@ -72,7 +72,7 @@ def save_retention(config: StackConfig) -> None:
         write_over(path, f"{json.dumps(document)}\n".encode())
     except OSError as error:
         _log.warning(
-            "%s cannot be written: %s; repeat the retention options at the next start",
+            "cannot write %s: %s; repeat the retention options at the next start",
             path,
             error.strerror,
         )
@@ -96,11 +96,11 @@ def _checksum(options: object) -> int:
     return zlib.crc32(json.dumps(options, sort_keys=True).encode())
 
 
-def _inferred(data_dir: Path, given: Mapping[str, str]) -> dict[str, str]:
-    """Return wider limits where the stored data shows that the default did not apply."""
-    bounds = store_bounds(data_dir, **given)
+def _inferred(data_dir: Path, explicit: Mapping[str, str]) -> dict[str, str]:
+    """Infer higher limits where the stored data exceeds the defaults."""
+    bounds = store_bounds(data_dir, **explicit)
     options = {
-        name: text for name, text in _exceeded(data_dir, bounds) if name not in given
+        name: text for name, text in _exceeded(data_dir, bounds) if name not in explicit
     }
     for name, text in options.items():
         option = _option(name)
@@ -120,11 +120,13 @@ def _exceeded(data_dir: Path, bounds: StoreBounds) -> Iterator[tuple[str, str]]:
         ("max_log_disk", data_dir / LOGS, bounds.max_log_bytes),
     ):
         segments, now_ns = _stored(directory)
-        checked = [one for one in segments if one.stored_ns < now_ns - _SLACK_NS]
-        if sum(one.file_bytes for one in checked) > max_bytes:
+        checked = [
+            segment for segment in segments if segment.stored_ns < now_ns - _SLACK_NS
+        ]
+        if sum(segment.file_bytes for segment in checked) > max_bytes:
             yield (
                 name,
-                f"{2 * math.ceil(sum(one.file_bytes for one in segments) / _MB)}MB",
+                f"{2 * math.ceil(sum(segment.file_bytes for segment in segments) / _MB)}MB",
             )
         for segment in checked:
             age_s = (now_ns - _SLACK_NS - segment.stored_ns) / NS_PER_S
@@ -140,5 +142,5 @@ def _stored(directory: Path) -> tuple[list[Segment], int]:
             moment = catalog.moment()
             return catalog.segments(), moment.store_ns if moment else 0
     except (StoreError, OSError):
-        # Opening the store reports it, and nothing is saved then.
+        # Opening the store will report the error, and no options are saved.
         return [], 0

@@ -1,4 +1,4 @@
-"""The stack as one process: receivers, store, query API and page, wired."""
+"""The stack process, which wires together the receivers, store, query API and web UI."""
 
 import asyncio
 import gc
@@ -68,14 +68,16 @@ from zerostate.stack.store.segments.write.segment_store import READ_ONLY
 from zerostate.stack.ui import AccessGuard, ui_routes
 
 DRAIN_DEADLINE_S: Final = 10.0
-"""From the first signal to the end of the process, whatever is still going on."""
+"""Maximum time from the first stop signal to process exit."""
 
 _REQUESTS_DRAIN_S: Final = 5.0
-"""Part of the deadline that requests under way may take."""
+"""The part of that deadline that in-flight requests may use."""
 
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
-"""Decoded spans live long and hold no cycles; Python's own thresholds (700, 10, 10) would
-look through them for garbage with each batch."""
+"""Decoded spans are long-lived and have no cycles.
+
+With the default thresholds (700, 10, 10), the collector would scan them on every batch.
+"""
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
@@ -83,25 +85,24 @@ _log: Final = logging.getLogger(__name__)
 
 
 def run(config: StackConfig, *, on_ready: Callable[[StackUrls], None]) -> None:
-    """Run a stack until SIGTERM or SIGINT; to be called on the main thread.
+    """Run a stack until SIGTERM or SIGINT. Must be called on the main thread.
 
-    SIGHUP does nothing: a stack outlives the terminal that it was started from.
-
-    The first signal drains: no new requests, those under way are finished, the log is
-    closed, within `DRAIN_DEADLINE_S`. A second one ends the process at once. Neither
-    loses a span that was acknowledged.
+    The first signal starts a graceful shutdown, which stops accepting requests, drains
+    those in flight and closes the store within `DRAIN_DEADLINE_S`. A second signal
+    exits immediately. Neither loses acknowledged spans. SIGHUP is ignored, so that the
+    stack survives its terminal.
 
     Args:
-        config: What to run.
-        on_ready: Called once every port answers.
+        config: The stack's settings.
+        on_ready: Called once all ports accept connections.
 
     Raises:
-        PortInUseError: A port is taken; names it and its option.
-        ConfigError: The address or a port cannot be listened on.
-        StoreLockedError: Another process uses the data directory.
-        StoreCorruptError: The data directory holds files of another version.
-        StoreUnavailableError: The data directory cannot be used, or the server that
-            traces are kept on cannot be reached.
+        PortInUseError: A port is in use; reports the port and its option.
+        ConfigError: The address or a port cannot be bound.
+        StoreLockedError: Another process has locked the data directory.
+        StoreCorruptError: The data directory is corrupt or has an unsupported format.
+        StoreUnavailableError: The data directory is inaccessible, or the database
+            server is unreachable.
     """
     take_short_turns()
     asyncio.run(_Stack(config, on_ready).run())
@@ -115,17 +116,17 @@ class _Stack:
         self._config = config
         self._on_ready = on_ready
         self._stopping = asyncio.Event()
-        self._supervisor = Supervisor()
+        self._notifier = Supervisor()
 
     async def run(self) -> None:
         config = self._config
         rules = WatchedRules(config.alerts) if config.alerts else None
         file = config.pipelines
         configuration = read_configuration(file) if file else DEFAULT_CONFIGURATION
-        for one in configuration.left_out:
-            _log.warning("%s: %s", config.pipelines, one)
+        for warning in configuration.left_out:
+            _log.warning("%s: %s", config.pipelines, warning)
         async with AsyncExitStack() as resources:
-            doors = resources.enter_context(open_doors(config, configuration))
+            listeners = resources.enter_context(open_doors(config, configuration))
             self._handle_signals(resources)
             gc.set_threshold(*_GC_THRESHOLDS)
             config = self._config = with_saved_retention(config)
@@ -136,19 +137,19 @@ class _Stack:
             )
             resources.push_async_callback(store.aclose)
             save_retention(config)
-            await self._serve(store, rules, configuration, doors)
+            await self._serve(store, rules, configuration, listeners)
 
     async def _serve(
         self,
         store: Store,
         rules: WatchedRules | None,
         configuration: Configuration,
-        doors: Doors,
+        listeners: Doors,
     ) -> None:
         tokens = Tokens(self._config.data_dir / TOKENS_FILE)
-        needs_token = any(one.protection == "token" for one in doors.ports)
+        needs_token = any(port.protection == "token" for port in listeners.ports)
         urls = replace(
-            doors.urls(),
+            listeners.urls(),
             has_lasting_tokens=len(tokens) > 0,
             token=tokens.add_temporary() if needs_token else None,
             oldest_ns=store.counters.oldest_ns,
@@ -159,7 +160,9 @@ class _Stack:
         is_read_only = self._config.read_only
         problem = (lambda: "") if is_read_only else writer.problem
         ingest_problem = (lambda: READ_ONLY) if is_read_only else writer.problem
-        refuse_loops(configuration.all_pipelines, [one.number for one in doors.ports])
+        refuse_loops(
+            configuration.all_pipelines, [port.number for port in listeners.ports]
+        )
         pipelines = Pipelines(
             configuration.pipelines,
             writer,
@@ -182,21 +185,21 @@ class _Stack:
             page_url=urls.ui,
         )
         metrics = FlowMetrics(ingest.ledger, pipelines)
-        own_routes = [
+        stack_routes = [
             about_route(self._config, urls, problem),
             ImportApi(ingest, None if is_read_only else self._config.data_dir).route(),
             *flow_routes(ingest.ledger, pipelines, store),
             *PrometheusApi(
-                store.reader, own_lines=partial(_own_lines, metrics, store)
+                store.reader, own_lines=partial(_self_metric_lines, metrics, store)
             ).routes(),
         ]
         page = RequestLimit(
-            LeftClients(_page_app(store, problem, alerting, own_routes))
+            LeftClients(_ui_app(store, problem, alerting, stack_routes))
         )
         guard = AccessGuard(
             page,
-            host=doors.page.port.host,
-            tokens=tokens if doors.page.port.protection == "token" else None,
+            host=listeners.page.port.host,
+            tokens=tokens if listeners.page.port.protection == "token" else None,
         )
         descriptors = Descriptors.of_process()
         asyncio.get_running_loop().set_exception_handler(descriptors.handle_loop_error)
@@ -208,32 +211,32 @@ class _Stack:
             problem=ingest_problem,
             max_connections=descriptors.for_connections,
         )
-        servers = [doors.page.web_server(guard, _REQUESTS_DRAIN_S, descriptors)]
-        if sampling and doors.sampling:
-            app = sampling.app(doors.sampling.port, tokens)
+        servers = [listeners.page.web_server(guard, _REQUESTS_DRAIN_S, descriptors)]
+        if sampling and listeners.sampling:
+            app = sampling.app(listeners.sampling.port, tokens)
             servers.append(
-                doors.sampling.web_server(app, _REQUESTS_DRAIN_S, descriptors)
+                listeners.sampling.web_server(app, _REQUESTS_DRAIN_S, descriptors)
             )
-        for door in doors.receivers:
-            if door.port.protocol == "http":
-                app = receivers.http_app(door.port)
-                servers.append(door.web_server(app, _REQUESTS_DRAIN_S, descriptors))
+        for listener in listeners.receivers:
+            if listener.port.protocol == "http":
+                app = receivers.http_app(listener.port)
+                servers.append(listener.web_server(app, _REQUESTS_DRAIN_S, descriptors))
         try:
-            for door in doors.receivers:
-                if door.port.protocol == "grpc":
-                    # grpcio binds by itself; ours held the port until now.
-                    door.listening.close()
-                    await receivers.take_calls(door.port, door.certificates)
+            for listener in listeners.receivers:
+                if listener.port.protocol == "grpc":
+                    # grpcio binds its own socket; this one only reserved the port.
+                    listener.listening.close()
+                    await receivers.start_grpc(listener.port, listener.certificates)
             async with asyncio.TaskGroup() as tasks:
-                working = [
+                background = [
                     tasks.create_task(pipelines.run()),
-                    tasks.create_task(self._supervisor.tell_alive()),
+                    tasks.create_task(self._notifier.tell_alive()),
                 ]
                 if alerting:
-                    working.append(tasks.create_task(alerting.run()))
+                    background.append(tasks.create_task(alerting.run()))
                 await self._serve_until_stopped(servers, receivers, store, urls)
-                for one in working:
-                    one.cancel()
+                for task in background:
+                    task.cancel()
         finally:
             await receivers.aclose(0)
             if alerting:
@@ -247,53 +250,55 @@ class _Stack:
         urls: StackUrls,
     ) -> None:
         async with asyncio.TaskGroup() as tasks:
-            tending = tasks.create_task(store.tend())
+            maintenance = tasks.create_task(store.tend())
             for server in servers:
                 tasks.create_task(server.run_until_stopped())
             for server in servers:
                 await server.ready.wait()
             self._on_ready(urls)
-            self._supervisor.tell("READY=1")
+            self._notifier.tell("READY=1")
             await self._stopping.wait()
-            self._supervisor.tell("STOPPING=1")
-            tending.cancel()
+            self._notifier.tell("STOPPING=1")
+            maintenance.cancel()
             for server in servers:
                 server.stop()
-            # All at the same time, or the deadline would pass before the last has begun.
+            # Drain concurrently, or the deadline could pass before the last one starts.
             tasks.create_task(receivers.aclose(_REQUESTS_DRAIN_S))
 
     def _handle_signals(self, resources: AsyncExitStack) -> None:
         loop = asyncio.get_running_loop()
-        deadline = threading.Timer(DRAIN_DEADLINE_S, _end_late)
+        deadline = threading.Timer(DRAIN_DEADLINE_S, _force_exit)
         deadline.daemon = True
         for number in _SIGNALS:
             loop.add_signal_handler(number, self._stop, number, deadline)
             resources.callback(loop.remove_signal_handler, number)
-        # Sent when a terminal closes, and by operators who want settings read again.
-        loop.add_signal_handler(signal.SIGHUP, _log.info, "SIGHUP: nothing to do")
+        # Sent when the terminal closes, and by operators who expect a reload.
+        loop.add_signal_handler(signal.SIGHUP, _log.info, "ignoring SIGHUP")
         resources.callback(loop.remove_signal_handler, signal.SIGHUP)
         resources.callback(deadline.cancel)
 
     def _stop(self, number: signal.Signals, deadline: threading.Timer) -> None:
         if self._stopping.is_set():
-            # Every acknowledged span is on disk, so that nothing needs us any more.
+            # Every acknowledged span is on disk, so exiting immediately is safe.
             os._exit(128 + number)
         self._stopping.set()
         deadline.start()
 
 
-def _end_late() -> None:
-    # A thread of its own, for the event loop may be what is stuck.
-    _log.error("not everything ended within %.0f s; ending anyway", DRAIN_DEADLINE_S)
+def _force_exit() -> None:
+    # Runs in a separate thread, because the event loop may be stuck.
+    _log.error("shutdown timed out after %.0f s; forcing exit", DRAIN_DEADLINE_S)
     os._exit(1)
 
 
 def _free_bytes(config: StackConfig) -> int:
-    # A server looks after its own disk.
+    # A database server manages its own disk space.
     return sys.maxsize if config.store else shutil.disk_usage(config.data_dir).free
 
 
-def _own_lines(metrics: FlowMetrics, store: Store, *, is_open: bool) -> Iterator[str]:
+def _self_metric_lines(
+    metrics: FlowMetrics, store: Store, *, is_open: bool
+) -> Iterator[str]:
     yield from metrics.lines(is_open=is_open)
     yield from unsuffixed(
         "gauge",
@@ -304,18 +309,18 @@ def _own_lines(metrics: FlowMetrics, store: Store, *, is_open: bool) -> Iterator
     )
 
 
-def _page_app(
+def _ui_app(
     store: Store,
     problem: Callable[[], str],
     alerting: Alerting | None,
-    own_routes: list[BaseRoute],
+    stack_routes: list[BaseRoute],
 ) -> ASGIApp:
     def warnings() -> dict[str, str]:
         return damage_warnings(damaged_files(store))
 
     app = Starlette(
         routes=[
-            *own_routes,
+            *stack_routes,
             health_route(
                 problem, alerting.firing_count if alerting else None, warnings
             ),
@@ -328,14 +333,14 @@ def _page_app(
             *tempo_routes(store.reader),
             *ui_routes(),
         ],
-        exception_handlers={404: _say_what_is_here},
+        exception_handlers={404: _not_found},
     )
     return PartialResults(app, warnings)
 
 
-async def _say_what_is_here(request: Request, _error: Exception) -> Response:
+async def _not_found(request: Request, _error: Exception) -> Response:
     return PlainTextResponse(
-        f"Nothing is at {request.url.path}. Traces are at /search. Spans go to the port "
-        "for OTLP, which is 4318 unless --otlp-http says otherwise.\n",
+        f"Not found: {request.url.path}. Search traces at /search. Send spans to the "
+        "OTLP port (4318 by default; see --otlp-http).\n",
         404,
     )

@@ -1,34 +1,36 @@
-"""How much a store may hold. Apart from the store, so that options load fast."""
+"""Storage limits. Separate from the store, so that option parsing imports little."""
 
 from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreBounds:
-    """How much a store holds before it lets the oldest go, a segment at a time."""
+    """Retention limits. When one is exceeded, the oldest segments are deleted."""
 
     keep_s: float = 7 * 24 * 3600
-    """Seconds for which spans are kept, if the other bounds allow it."""
+    """The retention period in seconds, subject to the size limits."""
 
     max_spans: int = 10**12
-    """Spans held."""
+    """Maximum number of stored spans."""
 
     max_bytes: int = 20 * 10**9
-    """Bytes of segments on disk."""
+    """Maximum total size of the span segments on disk."""
 
     max_log_bytes: int = 20 * 10**9
-    """Bytes of segments with log records, which come on top."""
+    """Maximum total size of the log segments, in addition to `max_bytes`."""
 
     generation_spans: int = 65_536
-    """Spans after which a segment is written. At most half of `max_spans`."""
+    """Span count at which a memtable is sealed. At most half of `max_spans`."""
 
     generation_bytes: int = 64 * 1024 * 1024
-    """Bytes of requests after which a segment is written. At most half of `max_bytes`.
-    Until then they are in memory, decoded, and so are up to three times as many that wait
-    for the disk."""
+    """Request bytes at which a memtable is sealed.
+
+    At most half of `max_bytes`. The active memtable and up to three full ones are held
+    in memory, decoded.
+    """
 
     def of_logs(self) -> "StoreBounds":
-        """Return the bounds for log records."""
+        """Return the limits for the log store."""
         return replace(
             self,
             max_bytes=self.max_log_bytes,
@@ -38,18 +40,18 @@ class StoreBounds:
         )
 
     def problems(self) -> tuple[str, ...]:
-        """Return what is wrong with these bounds, as ``field: what``."""
-        found = [
+        """Return the validation errors, each as ``field: message``."""
+        errors = [
             f"{name}: must be at least 1, is {getattr(self, name)}"
             for name in self.__slots__
             if getattr(self, name) < 1
         ]
-        for what in ("spans", "bytes"):
-            generation = getattr(self, f"generation_{what}")
-            most = getattr(self, f"max_{what}")
-            if generation * 2 > most:
-                found.append(
-                    f"generation_{what}: must be at most half of max_{what} ({most}), "
+        for unit in ("spans", "bytes"):
+            generation = getattr(self, f"generation_{unit}")
+            limit = getattr(self, f"max_{unit}")
+            if generation * 2 > limit:
+                errors.append(
+                    f"generation_{unit}: must be at most half of max_{unit} ({limit}), "
                     f"is {generation}"
                 )
-        return tuple(found)
+        return tuple(errors)

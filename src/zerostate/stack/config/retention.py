@@ -1,4 +1,4 @@
-"""Parses the retention options, such as ``7d`` and ``20GB``."""
+"""Parsing of the retention options, such as ``7d`` and ``20GB``."""
 
 import shutil
 from collections.abc import Callable
@@ -14,7 +14,6 @@ KEEP_VARIABLE: Final = "ZEROSTATE_KEEP"
 MAX_DISK_VARIABLE: Final = "ZEROSTATE_MAX_DISK"
 MAX_LOG_DISK_VARIABLE: Final = "ZEROSTATE_MAX_LOG_DISK"
 MAX_SPANS_VARIABLE: Final = "ZEROSTATE_MAX_SPANS"
-"""The environment variables of the options."""
 
 _KEEP_UNITS: Final = OPTION_UNITS | dict.fromkeys(
     ("M", "month", "months"), 30 * OPTION_UNITS["d"]
@@ -37,11 +36,11 @@ _BYTES: Final = {
 }
 _COUNTS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
 
-_LEAST_DISK_BYTES: Final = 10**6
-"""A smaller size lacks its unit: 50 for 50GB would delete all that is stored."""
+_MIN_DISK_BYTES: Final = 10**6
+"""Smaller sizes probably lack a unit: 50 instead of 50GB would delete all data."""
 
 _DISK_SHARE: Final = 4
-"""Unless told otherwise, the store takes at most this part of the disk: a quarter."""
+"""By default, the store uses at most a quarter of the disk."""
 
 
 def store_bounds(
@@ -52,10 +51,10 @@ def store_bounds(
     max_log_disk: str = "",
     max_spans: str = "",
 ) -> StoreBounds:
-    """Return the bounds that the options ask for; an empty one takes its default.
+    """Parse the retention options. Empty ones take their defaults.
 
     Raises:
-        ConfigError: An option cannot be understood; names every such one.
+        ConfigError: An option is invalid; lists every error.
     """
     defaults = StoreBounds()
     problems: list[str] = []
@@ -65,18 +64,18 @@ def store_bounds(
         text: str,
         parse: Callable[[str], float],
         example: str,
-        least: int = 1,
+        minimum: int = 1,
     ) -> float:
         try:
             quantity = parse(text)
         except ValueError as error:
             problems.append(f"{option}: {error} (for example {example})")
-            return least
-        if quantity < least:
+            return minimum
+        if quantity < minimum:
             problems.append(
-                f"{option}: must be at least {least:,}, is {text}; write {example}"
+                f"{option}: must be at least {minimum:,}, is {text}; write {example}"
             )
-            return least
+            return minimum
         return quantity
 
     def read_size(option: str, text: str, default: int) -> int:
@@ -86,15 +85,15 @@ def store_bounds(
             text,
             partial(parse_quantity, units=_BYTES),
             example,
-            _LEAST_DISK_BYTES,
+            _MIN_DISK_BYTES,
         )
         return int(size or default)
 
     keep_s = (
         read("--keep", keep, _parse_keep_s, "7d or 12h") if keep else defaults.keep_s
     )
-    usual_bytes = _default_max_bytes(data_dir, defaults.max_bytes)
-    max_bytes = read_size("--max-disk", max_disk, usual_bytes)
+    default_bytes = _default_max_bytes(data_dir, defaults.max_bytes)
+    max_bytes = read_size("--max-disk", max_disk, default_bytes)
     max_log_bytes = read_size("--max-log-disk", max_log_disk, max_bytes)
     spans = (
         int(
@@ -115,7 +114,8 @@ def store_bounds(
         max_bytes=max_bytes,
         max_log_bytes=max_log_bytes,
         max_spans=spans,
-        # Segments small enough for little to be lost when one goes.
+        # Keep segments small relative to the limits, so that one eviction deletes
+        # little.
         generation_spans=max(1, min(defaults.generation_spans, spans // 2)),
         generation_bytes=max(1, min(defaults.generation_bytes, max_bytes // 2)),
     )
@@ -125,7 +125,7 @@ def _parse_keep_s(text: str) -> float:
     return parse_duration(text, _KEEP_UNITS, strict=False) / NS_PER_S
 
 
-def _default_max_bytes(data_dir: Path, most: int) -> int:
-    present = next(one for one in (data_dir, *data_dir.parents) if one.exists())
-    # Some network file systems do not tell their size and say 0.
-    return min(most, shutil.disk_usage(present).total // _DISK_SHARE or most)
+def _default_max_bytes(data_dir: Path, limit: int) -> int:
+    existing = next(path for path in (data_dir, *data_dir.parents) if path.exists())
+    # Some network file systems report a size of 0.
+    return min(limit, shutil.disk_usage(existing).total // _DISK_SHARE or limit)

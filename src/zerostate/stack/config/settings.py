@@ -1,4 +1,4 @@
-"""What an operator says about a stack, and what they get."""
+"""The settings of a stack, and the addresses that it reports once it is running."""
 
 import os
 from collections.abc import Mapping
@@ -14,54 +14,56 @@ from zerostate.stack.server.cors import origin_problems
 from zerostate.stack.server.port_info import Port
 
 ALERTS_VARIABLE: Final = "ZEROSTATE_ALERTS"
-"""The environment variable for the file with alerting rules."""
+"""The environment variable for the alerting rules file."""
 
 CONFIG_VARIABLE: Final = "ZEROSTATE_CONFIG"
-"""The environment variable for the file with pipelines."""
+"""The environment variable for the pipeline configuration file."""
 
 MAX_PORT: Final = 65_535
 """Highest TCP port."""
 
 DEFAULT_HOST: Final = "127.0.0.1"
-"""Loopback: nobody else can connect unless the operator says so."""
+"""Loopback, so that remote access is opt-in."""
 
 PORT_OPTIONS: Final = {
     "otlp_http_port": "--otlp-http",
     "otlp_grpc_port": "--otlp-grpc",
     "ui_port": "--ui",
 }
-"""The command line's name of each port, for messages."""
+"""The command-line option for each port, for error messages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StackConfig:
-    """How a stack is run.
+    """The settings of a stack.
 
     Raises:
-        ConfigError: Something in it cannot work; carries every problem.
+        ConfigError: The settings are invalid; lists every error.
     """
 
     data_dir: Path
-    """Where spans are kept. Created when missing; used by one process at a time."""
+    """The data directory. Created if missing; used by one process at a time."""
 
     host: str = DEFAULT_HOST
-    """Address that all ports listen on. Those that other machines can reach need a token."""
+    """The bind address of all ports. Ports on a non-loopback address require a token."""
 
     otlp_http_port: int = 4318
-    """Port for OTLP/HTTP; 0 for any that is free."""
+    """Port for OTLP/HTTP; 0 picks a free port."""
 
     otlp_grpc_port: int = 4317
-    """Port for OTLP/gRPC; 0 for any that is free."""
+    """Port for OTLP/gRPC; 0 picks a free port."""
 
     ui_port: int = 16686
-    """Port for the page and the query API; 0 for any that is free."""
+    """Port for the web UI and the query API; 0 picks a free port."""
 
     cors_origins: tuple[str, ...] = ()
-    """Origins of web pages that may send spans over OTLP/HTTP, such as
-    ``http://localhost:3000``; ``*`` stands for any characters. None by default."""
+    """Origins allowed to send spans over OTLP/HTTP, such as ``http://localhost:3000``.
+
+    ``*`` is a wildcard. Empty by default.
+    """
 
     bounds: StoreBounds = field(default_factory=StoreBounds)
-    """How much the store holds."""
+    """The retention limits."""
 
     retention: Mapping[str, str] | None = None
     """The retention options given, as arguments of `store_bounds`. Unless None, they
@@ -71,41 +73,40 @@ class StackConfig:
     """Serve queries only, and change no file in `data_dir`."""
 
     store: StoreAddress | None = None
-    """The server that keeps the spans instead of `data_dir`. `bounds` are up to it."""
+    """A database server that stores spans instead of `data_dir`, with its own limits."""
 
     alerts: Path | None = None
-    """The file with alerting rules; None for no alerts."""
+    """The alerting rules file; None disables alerting."""
 
     pipelines: Path | None = None
-    """What happens to spans: a configuration file of the OpenTelemetry Collector; None for
-    storing them as they are."""
+    """An OpenTelemetry Collector configuration file; None stores spans unprocessed."""
 
     tls: TlsFiles | None = None
-    """How all ports are encrypted; None for not at all. Only receivers ask for the client's
-    certificate."""
+    """TLS settings for all ports; None disables TLS. Only receivers request client certificates."""
 
     requires_tokens: bool = False
-    """Ask for tokens on loopback, too: behind a proxy, or if others use the machine."""
+    """Require tokens on loopback too, for example behind a proxy or on a shared host."""
 
     open_otlp: bool = False
-    """Take spans without a token even from other machines."""
+    """Accept spans from remote hosts without a token."""
 
     chosen: frozenset[str] = frozenset()
-    """Fields that the operator gave, although they may have their defaults. The file of
-    `pipelines` must not say otherwise."""
+    """Fields that were set explicitly, even if to their defaults.
+
+    The `pipelines` file must not contradict them.
+    """
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work, every problem at once."""
-        problems = [f"bounds.{one}" for one in self.bounds.problems()]
+        problems = [f"bounds.{problem}" for problem in self.bounds.problems()]
         if not self.host.strip():
-            problems.append("host: is empty; give an address such as 127.0.0.1")
+            problems.append("host: is empty; specify an address such as 127.0.0.1")
         for name, option in PORT_OPTIONS.items():
             port = getattr(self, name)
             if not 0 <= port <= MAX_PORT:
                 problems.append(
                     f"{name}: must be 0 to {MAX_PORT}, is {port}; change {option}"
                 )
-        problems += self._shared_ports()
+        problems += self._duplicate_port_problems()
         if self.requires_tokens and self.open_otlp:
             problems.append("open_otlp: --open-otlp contradicts --require-tokens")
         if self.read_only and (self.store or self.alerts or self.pipelines):
@@ -114,66 +115,67 @@ class StackConfig:
                 "--config, which write; remove them and their variables"
             )
         problems += [
-            f"cors_origins: {one}" for one in origin_problems(self.cors_origins)
+            f"cors_origins: {problem}" for problem in origin_problems(self.cors_origins)
         ]
         if problems:
             raise ConfigError(*problems)
 
     def is_chosen(self, name: str) -> bool:
-        """Return whether the operator gave the field `name`, as far as can be told."""
+        """Return whether the field `name` was set explicitly or differs from its default."""
         return name in self.chosen or getattr(self, name) != _DEFAULTS[name]
 
-    def _shared_ports(self) -> list[str]:
+    def _duplicate_port_problems(self) -> list[str]:
         option_of: dict[int, str] = {}
         problems = []
         for name, option in PORT_OPTIONS.items():
             port = getattr(self, name)
             if port and port in option_of:
                 problems.append(
-                    f"{name}: port {port} is given to {option_of[port]} and {option}; "
+                    f"{name}: port {port} is assigned to both {option_of[port]} and {option}; "
                     "change one of them"
                 )
             option_of[port] = option
         return problems
 
 
-_DEFAULTS: Final = {one.name: one.default for one in fields(StackConfig)}
+_DEFAULTS: Final = {setting.name: setting.default for setting in fields(StackConfig)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StackUrls:
-    """Where a running stack is reached, and how far back it goes."""
+    """The addresses and startup status of a running stack."""
 
     otlp_http: str
-    """Base URL for OTLP/HTTP exporters, without ``/v1/traces``; empty if none is served."""
+    """Base URL for OTLP/HTTP exporters, without ``/v1/traces``; empty if disabled."""
 
     otlp_grpc: str
-    """``host:port`` for OTLP/gRPC exporters, after ``https://`` if it is encrypted; empty if
-    none is served."""
+    """``host:port`` for OTLP/gRPC exporters, prefixed with ``https://`` if TLS is
+    enabled; empty if disabled.
+    """
 
     ui: str
-    """Base URL of page and query API, without the token."""
+    """Base URL of the web UI and query API, without the token."""
 
     token: str | None
-    """A token for everything, which ends with the stack; None if none is needed."""
+    """A temporary token with all permissions; None if no token is required."""
 
     oldest_ns: int = 0
-    """The earliest start of a span that was stored before; 0 if there is none."""
+    """The earliest start time of a span stored before startup; 0 if there is none."""
 
     retention: str = ""
     """The retention options in effect, as on the command line; empty if unknown."""
 
     has_lasting_tokens: bool = False
-    """Whether there are tokens that outlive the stack."""
+    """Whether the data directory has persistent tokens."""
 
     ports: tuple[Port, ...] = ()
-    """All ports, with their numbers."""
+    """All bound ports."""
 
     @property
     def page(self) -> str:
-        """The URL that signs a browser in, by `token`.
+        """The web UI's URL, including `token` to sign the browser in.
 
-        It stays in the browser's history; `ui` and the token apart do not.
+        Unlike a token that is entered separately, it is saved in the browser's history.
         """
         return self.ui if self.token is None else f"{self.ui}/?token={self.token}"
 
@@ -191,18 +193,18 @@ def given_retention(**options: str) -> dict[str, str]:
 
 
 def default_data_dir(environ: Mapping[str, str] = os.environ) -> Path:
-    """Return where traces are kept unless told otherwise.
+    """Return the default data directory.
 
     ``$XDG_DATA_HOME/zerostate``; a relative XDG_DATA_HOME is ignored (XDG Base
     Directory Specification 0.8, "Basics").
 
     Raises:
-        ConfigError: The user has no home directory to find it in.
+        ConfigError: Neither XDG_DATA_HOME nor HOME is an absolute path.
     """
     configured = environ.get("XDG_DATA_HOME", "")
     if configured and Path(configured).is_absolute():
         return Path(configured) / "zerostate"
     home = environ.get("HOME", "")
     if not Path(home).is_absolute():
-        raise ConfigError("--data: HOME is not set; name a directory with --data")
+        raise ConfigError("--data: HOME is not set; specify a directory with --data")
     return Path(home) / ".local" / "share" / "zerostate"

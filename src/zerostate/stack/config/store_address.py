@@ -1,4 +1,4 @@
-"""Where a ClickHouse is, as people write it. Apart from the store, to load fast."""
+"""Parsing of ClickHouse URLs. Separate from the store, so that it imports little."""
 
 from dataclasses import dataclass, field
 from typing import Final
@@ -9,21 +9,18 @@ from typing_extensions import override
 from zerostate.errors import ConfigError
 
 STORE_VARIABLE: Final = "ZEROSTATE_STORE"
-"""Environment variable for the address, which keeps it out of the list of processes."""
+"""The environment variable for the URL, which keeps it out of the process list."""
 
 _SCHEME: Final = "clickhouse"
 _DEFAULT_DATABASE: Final = "default"
-"""Where the Collector's exporter writes unless told otherwise."""
+"""The default database of the Collector's ClickHouse exporter."""
 
 _OPTIONS: Final = {"secure", "ca_cert"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreAddress:
-    """A database of a ClickHouse server, and who asks for it.
-
-    As text it has no credentials.
-    """
+    """The address and credentials of a ClickHouse database. `str` omits the credentials."""
 
     host: str
     port: int | None = None
@@ -35,30 +32,30 @@ class StoreAddress:
 
     @classmethod
     def parse(cls, url: str) -> "StoreAddress":
-        """Return what `url` says: ``clickhouse://user:password@host:port/database``.
+        """Parse ``clickhouse://user:password@host:port/database``.
 
-        All but the host may be missing. The port is that of HTTP: 8123, or 8443 with
-        ``?secure=true``.
+        Only the host is required. The port is the HTTP port: 8123 by default, or 8443
+        with ``?secure=true``.
 
         Raises:
-            ConfigError: It is no such address. The message shows nothing of it, for a
-                password may be in it.
+            ConfigError: The URL is invalid. The message does not quote it, because it
+                may contain a password.
         """
         try:
             parts = urlsplit(url)
             port = parts.port
             options = dict(parse_qsl(parts.query, strict_parsing=bool(parts.query)))
         except ValueError:
-            # It may quote a part of the password.
+            # The cause may quote part of the password.
             raise ConfigError(f"--store: {_HINT}") from None
-        # These are of a password that was not written as it has to be.
-        is_torn = bool(parts.fragment) or "@" in parts.path
-        if parts.scheme != _SCHEME or not parts.hostname or is_torn:
+        # Signs of a password that was not percent-encoded.
+        is_misencoded = bool(parts.fragment) or "@" in parts.path
+        if parts.scheme != _SCHEME or not parts.hostname or is_misencoded:
             raise ConfigError(f"--store: {_HINT}")
         if unknown := options.keys() - _OPTIONS:
             raise ConfigError(
-                f"--store: has no option {', '.join(sorted(unknown))}; "
-                f"there are {', '.join(sorted(_OPTIONS))}"
+                f"--store: unknown option {', '.join(sorted(unknown))}; "
+                f"supported: {', '.join(sorted(_OPTIONS))}"
             )
         return cls(
             host=parts.hostname,

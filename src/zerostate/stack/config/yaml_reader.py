@@ -1,4 +1,4 @@
-"""YAML as people write it: nodes that know their lines, and messages that help."""
+"""A YAML reader that reports errors with line numbers and hints."""
 
 import re
 import unicodedata
@@ -18,7 +18,7 @@ from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ConfigError
 
 _UNQUOTED: Final = re.compile(r"^[\s-]*([\w.]+):\s*\{(?!\s*[\w.]+:\s)")
-"""A text that begins with a brace, which YAML takes for names with values."""
+"""An unquoted string that starts with a brace, which YAML parses as a mapping."""
 
 _TAB: Final = re.compile(r"^ *\t")
 _SYNTAX_SPACE: Final = re.compile(r"(?:^|^-|^[\w.]+:)[^\0-\x7f]|[^\0-\x7f](?:#|$)")
@@ -32,25 +32,25 @@ _NULL: Final = "tag:yaml.org,2002:null"
 
 @final
 class YamlText:
-    """The nodes of one file, and errors that name their places in it."""
+    """The node tree of a YAML file, with accessors that raise located errors."""
 
     def __init__(self, text: str, path: Path) -> None:
-        """Read `text`, which may have any line ends.
+        """Parse `text`, which may use any line endings.
 
         Raises:
-            ConfigError: It is not YAML; names `path`, the line and the cause.
+            ConfigError: The YAML is invalid; reports the path, line and cause.
         """
         self._path = path
         self._lines = re.split(r"\r\n|\r|\n", text)
         # PyYAML's line numbers also count U+0085, U+2028 and U+2029; editors do not.
         self._line_starts = [end.end() for end in re.finditer(r"\r\n|\r|\n", text)]
         try:
-            # The slower one of two parsers: the other has no limit of nesting.
+            # The pure-Python loader is slower, but the C loader has no recursion limit.
             self.root: Final = yaml.compose(text, Loader=yaml.SafeLoader)
         except yaml.MarkedYAMLError as error:
-            raise self._not_yaml(error, text) from error
+            raise self._syntax_error(error, text) from error
         except yaml.reader.ReaderError as error:
-            raise self._invisible(error.position, text[error.position]) from error
+            raise self._invisible_error(error.position, text[error.position]) from error
         except RecursionError as error:
             raise ConfigError(f"{path}: nested too deeply") from error
         if not text.isascii():
@@ -63,8 +63,10 @@ class YamlText:
         return ConfigError(self.place(node) + problem)
 
     def place(self, node: yaml.Node | None) -> str:
-        """Return the beginning of a message about `node`: its file, and its line if any."""
-        return f"{self._path}: " if node is None else self._place(node.start_mark.index)
+        """Return the message prefix for `node`: the path and, if known, the line."""
+        return (
+            f"{self._path}: " if node is None else self._location(node.start_mark.index)
+        )
 
     def line(self, node: yaml.Node) -> int:
         """Return the number of the line on which `node` starts, from 1."""
@@ -77,52 +79,48 @@ class YamlText:
     def entries(
         self, node: yaml.Node | None, known: Sequence[str], what: str
     ) -> dict[str, yaml.Node]:
-        """Return the values of a mapping by their keys; those without a value are left out.
+        """Return a mapping's values by key, omitting null values.
 
         Args:
             node: The mapping.
-            known: The keys that it may have; none for any.
-            what: How messages call it.
+            known: The allowed keys; empty to allow any.
+            what: The mapping's name in error messages.
 
         Raises:
-            ConfigError: It is something else, or has a key twice or one not `known`.
+            ConfigError: `node` is not a mapping, or has a duplicate or unknown key.
         """
         expected = (
-            f"{what}: expected {', '.join(f'{one}:' for one in known) or 'names'}"
+            f"{what}: expected {', '.join(f'{key}:' for key in known) or 'names'}"
         )
         if node is None:
             raise ConfigError(f"{self._path}: is empty; {expected}")
         if not isinstance(node, yaml.MappingNode):
-            raise self.error(node, f"{expected}, found {_described(node)}")
-        found: dict[str, yaml.Node] = {}
+            raise self.error(node, f"{expected}, found {_describe(node)}")
+        values: dict[str, yaml.Node] = {}
         for key, value in node.value:
             name = key.value if isinstance(key, yaml.ScalarNode) else None
             if name is None or (known and name not in known):
                 hint = did_you_mean(name or "", known)
-                raise self.error(key, f"{expected}, found {_described(key)}{hint}")
-            if name in found:
+                raise self.error(key, f"{expected}, found {_describe(key)}{hint}")
+            if name in values:
                 raise self.error(key, f"{what}: {name} is given twice")
-            found[name] = value
-        return {name: value for name, value in found.items() if value.tag != _NULL}
+            values[name] = value
+        return {name: value for name, value in values.items() if value.tag != _NULL}
 
     def optional_entries(
         self, node: yaml.Node, what: str
     ) -> dict[str, yaml.Node | None]:
-        """Return all values of a mapping by their keys, None for those without a value.
-
-        Raises:
-            ConfigError: As for `entries`.
-        """
+        """Like `entries`, but allow any key and return null values as None."""
         if self.is_null(node):
             return {}
-        given = self.entries(node, (), what)
-        return {key.value: given.get(key.value) for key, _ in node.value}
+        values = self.entries(node, (), what)
+        return {key.value: values.get(key.value) for key, _ in node.value}
 
     def items(self, node: yaml.Node, what: str) -> Iterable[yaml.Node]:
         """Return the items of a list.
 
         Raises:
-            ConfigError: It is something else.
+            ConfigError: `node` is not a list.
         """
         if not isinstance(node, yaml.SequenceNode):
             raise self.error(
@@ -131,15 +129,15 @@ class YamlText:
         return list(node.value)
 
     def text(self, node: yaml.Node, what: str) -> str:
-        """Return a text, number or truth value as it is written.
+        """Return the source text of a string, number or boolean.
 
         Raises:
-            ConfigError: It is something else.
+            ConfigError: `node` is not a scalar.
         """
         if not isinstance(node, yaml.ScalarNode):
-            found = _described(node)
+            actual = _describe(node)
             hint = "; put it in quotes" if isinstance(node, yaml.MappingNode) else ""
-            raise self.error(node, f"{what}: expected text, found {found}{hint}")
+            raise self.error(node, f"{what}: expected text, found {actual}{hint}")
         return str(node.value)
 
     def _check_unquoted(self, text: str) -> None:
@@ -156,35 +154,33 @@ class YamlText:
                 continue
             for offset, char in enumerate(written):
                 if not char.isascii() and unicodedata.category(char) != "Zs":
-                    raise self._invisible(start + offset, char)
+                    raise self._invisible_error(start + offset, char)
             if space := _SYNTAX_SPACE.search(written):
-                raise self._invisible(start + space.end() - 1, space[0])
+                raise self._invisible_error(start + space.end() - 1, space[0])
 
-    def _invisible(self, index: int, text: str) -> ConfigError:
+    def _invisible_error(self, index: int, text: str) -> ConfigError:
         return ConfigError(
-            f"{self._place(index)}{describe_invisible(text)}; delete it, or replace it"
+            f"{self._location(index)}{describe_invisible(text)}; delete it, or replace it"
             " with an ordinary space"
         )
 
-    def _not_yaml(self, error: yaml.MarkedYAMLError, text: str) -> ConfigError:
+    def _syntax_error(self, error: yaml.MarkedYAMLError, text: str) -> ConfigError:
         mark = error.problem_mark or error.context_mark
         index = mark.index if mark else 0
         line = self._lines[bisect_right(self._line_starts, index)]
         if (culprit := _invisible_cause(text)) is not None:
-            return self._invisible(culprit, text[culprit])
+            return self._invisible_error(culprit, text[culprit])
         if _TAB.match(line):
-            cause = "indented with a tab; YAML is indented with blanks"
+            cause = "indented with a tab; YAML must be indented with spaces"
         elif unquoted := _UNQUOTED.match(line):
-            cause = (
-                f"put the text after {unquoted[1]}: in quotes, for it begins with “{{”"
-            )
+            cause = f"put the text after {unquoted[1]}: in quotes, because it starts with “{{”"
         else:
             cause = f"not YAML: {error.problem or error.context}"
             if "mapping values" in cause:
-                cause += "; text with a colon and a blank in it needs quotes"
-        return ConfigError(self._place(index) + cause)
+                cause += "; text with a colon and a space in it needs quotes"
+        return ConfigError(self._location(index) + cause)
 
-    def _place(self, index: int) -> str:
+    def _location(self, index: int) -> str:
         return f"{self._path}: line {bisect_right(self._line_starts, index) + 1}: "
 
 
@@ -217,11 +213,11 @@ def _invisible_cause(text: str) -> int | None:
     ]
 
 
-def _described(node: yaml.Node) -> str:
+def _describe(node: yaml.Node) -> str:
     match node:
         case yaml.ScalarNode(value=value):
             return f"“{str(value)[:80]}”"
         case yaml.SequenceNode():
             return "a list"
         case _:
-            return "names with values"
+            return "a mapping"

@@ -1,64 +1,64 @@
-"""Answers that nobody waits for any more: an ASGI middleware."""
+"""ASGI middleware that cancels queries when the client disconnects."""
 
 import asyncio
 from typing import Final, final
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-_QUESTIONS: Final = ("/api/", "/tempo/")
-"""How the paths begin whose answers may take long."""
+_QUERY_PREFIXES: Final = ("/api/", "/tempo/")
+"""Path prefixes of potentially slow queries."""
 
 
 @final
 class LeftClients:
-    """Cancels the work on a question when its client has gone.
+    """Middleware that cancels the handler of a GET query when its client disconnects.
 
-    A reader who chooses something else leaves questions behind, and those about millions of
-    spans take all processors for seconds.
+    Navigating in the web UI abandons queries, and one over millions of spans occupies
+    all cores for seconds.
     """
 
     def __init__(self, app: ASGIApp) -> None:
-        """Stand before `app`."""
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Let the app answer for as long as somebody waits."""
         if (
             scope["type"] != "http"
             or scope["method"] != "GET"
-            or not scope["path"].startswith(_QUESTIONS)
+            or not scope["path"].startswith(_QUERY_PREFIXES)
         ):
             await self._app(scope, receive, send)
             return
-        is_answered = False
+        is_complete = False
 
-        async def send_on(message: Message) -> None:
-            nonlocal is_answered
-            is_answered = message["type"] == "http.response.body" and not message.get(
+        async def tracking_send(message: Message) -> None:
+            nonlocal is_complete
+            is_complete = message["type"] == "http.response.body" and not message.get(
                 "more_body", False
             )
             await send(message)
 
-        leaving = asyncio.create_task(_left(receive))
-        app = self._app(scope, _nothing_more(leaving), send_on)
-        working = asyncio.ensure_future(app)
+        disconnect = asyncio.create_task(_wait_for_disconnect(receive))
+        app = self._app(scope, _empty_body_receiver(disconnect), tracking_send)
+        handler = asyncio.ensure_future(app)
         try:
-            await asyncio.wait((leaving, working), return_when=asyncio.FIRST_COMPLETED)
-            # Servers call a client gone that has its answer, too.
-            if is_answered or working.done():
-                await working
+            await asyncio.wait(
+                (disconnect, handler), return_when=asyncio.FIRST_COMPLETED
+            )
+            # ASGI servers also report a disconnect once the response is complete.
+            if is_complete or handler.done():
+                await handler
         finally:
-            leaving.cancel()
-            working.cancel()
+            disconnect.cancel()
+            handler.cancel()
 
 
-async def _left(receive: Receive) -> None:
+async def _wait_for_disconnect(receive: Receive) -> None:
     while (await receive())["type"] != "http.disconnect":
         pass
 
 
-def _nothing_more(leaving: asyncio.Task[None]) -> Receive:
-    """Return what tells the app that its request has no body, and when the client left."""
+def _empty_body_receiver(disconnect: asyncio.Task[None]) -> Receive:
+    """Return a `receive` callable that yields an empty body and then the disconnect."""
     messages: list[Message] = [
         {"type": "http.request", "body": b"", "more_body": False}
     ]
@@ -66,7 +66,7 @@ def _nothing_more(leaving: asyncio.Task[None]) -> Receive:
     async def receive() -> Message:
         if messages:
             return messages.pop()
-        await asyncio.wait((leaving,))
+        await asyncio.wait((disconnect,))
         return {"type": "http.disconnect"}
 
     return receive

@@ -1,4 +1,4 @@
-"""Clients' HTTP connections: which may stay open, and for how long."""
+"""Timeouts and idle eviction for HTTP connections."""
 
 import asyncio
 import heapq
@@ -13,77 +13,75 @@ from uvicorn.server import ServerState
 from zerostate.stack.server.descriptors import Descriptors
 
 HEAD_TIMEOUT_S: Final = 30.0
-"""Longest wait for a request's head, in seconds, from the start of the connection or the
-head's first byte. Browsers connect ahead of need, and wait some 10 s."""
+"""Timeout for the request headers, from the connection or their first byte.
+
+Browsers preconnect, and wait about 10 s.
+"""
 
 TLS_END_S: Final = 1.0
-"""How long a client may take to agree that an encrypted connection ends, in seconds. Idle ones
-do not look, and would keep their descriptors."""
+"""Timeout for the TLS shutdown handshake.
+
+Idle clients never complete it, and would hold their file descriptors.
+"""
 
 MIN_IDLE_S: Final = 1.0
-"""How long a connection is left alone in any case, in seconds: a request may be coming."""
+"""Minimum idle time before a connection is evicted, since a request may be in transit."""
 
 
 @final
 class Clients(ServerState):
-    """uvicorn's state of one server, which keeps its connections within bounds.
+    """A uvicorn server state that evicts idle connections.
 
-    There may be as many as there are file descriptors. When these run out, connections
-    idle for longest give way to new ones; their clients connect again when they have
-    something to send.
+    Connections are limited only by file descriptors. When those run low, the longest
+    idle connections are closed; their clients reconnect on demand.
     """
 
     def __init__(self, descriptors: Descriptors) -> None:
-        """Keep within `descriptors`, which other servers may use too."""
+        """`descriptors` may be shared with other servers."""
         super().__init__()
         self._descriptors = descriptors
 
-    def make_room(self, now_s: float) -> None:
+    def evict_idle(self, now_s: float) -> None:
         """Close idle connections if too many descriptors are in use.
 
-        To be called several times a second.
-
-        Args:
-            now_s: The event loop's time.
+        Call this several times per second, with the event loop's time.
         """
         excess = self._descriptors.count_excess()
         if not excess:
             return
         idle = [
-            one
-            for one in self.connections
-            if isinstance(one, Connection)
-            and one.idle
-            and one.idle_since_s <= now_s - MIN_IDLE_S
+            connection
+            for connection in self.connections
+            if isinstance(connection, Connection)
+            and connection.idle
+            and connection.idle_since_s <= now_s - MIN_IDLE_S
         ]
         for connection in heapq.nsmallest(excess, idle, attrgetter("idle_since_s")):
             connection.timeout_keep_alive_handler()
 
-    def cut_off(self) -> None:
-        """Close all connections at once; requests end as if their clients had gone."""
+    def abort_all(self) -> None:
+        """Abort all connections; handlers see a client disconnect."""
         for connection in tuple(self.connections):
             connection.transport.abort()
 
 
 @final
 class Connection(H11Protocol):
-    """uvicorn's protocol for one connection, for servers that have many.
+    """uvicorn's HTTP/1.1 protocol, with a header timeout and half-close support.
 
-    A client that says nothing is cut off in the end; one that has closed its side after
-    a request still gets the answer, unless it is a browser: these close a connection when
-    their reader has left.
+    A client that half-closes after its request still receives the response, unless it
+    is a browser: browsers close the connection when the user navigates away.
     """
 
-    def __init__(self, *arguments: Any, **named: Any) -> None:  # noqa: ANN401 - uvicorn's
-        """Begin a connection; the arguments are uvicorn's."""
-        super().__init__(*arguments, **named)
+    def __init__(self, *arguments: Any, **keywords: Any) -> None:  # noqa: ANN401 - uvicorn's
+        super().__init__(*arguments, **keywords)
         self.idle_since_s = self.loop.time()
         self._head_due_s: float | None = None
         self._client_finished = False
 
     @property
     def idle(self) -> bool:
-        """Whether no request is under way, nor the beginning of one."""
+        """Whether no request is in flight or partially received."""
         return self._between_requests and self._head_due_s is None
 
     @property
@@ -102,7 +100,7 @@ class Connection(H11Protocol):
         if self._between_requests and not self.transport.is_closing():
             if self._head_due_s is None:
                 self._head_due_s = self.loop.time() + HEAD_TIMEOUT_S
-            # uvicorn's own timer ends with the first byte.
+            # uvicorn cancels its keep-alive timer on the first byte.
             self._close_at(self._head_due_s)
 
     @override
@@ -118,14 +116,14 @@ class Connection(H11Protocol):
     @override
     def timeout_keep_alive_handler(self) -> None:
         super().timeout_keep_alive_handler()
-        self._end_soon()
+        self._schedule_tls_abort()
 
     @override
     def shutdown(self) -> None:
         super().shutdown()
-        self._end_soon()
+        self._schedule_tls_abort()
 
-    def _end_soon(self) -> None:
+    def _schedule_tls_abort(self) -> None:
         if self.transport.is_closing() and self.transport.get_extra_info("sslcontext"):
             self.loop.call_later(TLS_END_S, self.transport.abort)
 
@@ -139,7 +137,7 @@ class Connection(H11Protocol):
 
     @override
     def _should_upgrade(self) -> bool:
-        # Java's client offers HTTP/2 on each connection: nothing to warn of.
+        # Java's client offers an HTTP/2 upgrade on every connection; do not warn.
         return False
 
     def _close_at(self, due_s: float) -> None:

@@ -1,18 +1,18 @@
-"""Which web pages may send spans: origins as an operator writes them."""
+"""Parsing and validation of allowed CORS origins."""
 
 import re
 from collections.abc import Iterable
 from typing import Final
 
 ORIGINS_VARIABLE: Final = "ZEROSTATE_CORS_ORIGINS"
-"""Environment variable with the allowed origins, for when no option names any."""
+"""The environment variable for the allowed origins, used if no option sets them."""
 
 _ORIGIN: Final = re.compile(r"\*|null|[a-z][a-z0-9+.-]*://[^\s/?#@,]+")
-"""RFC 6454, section 6.2, with ``*`` for any characters."""
+"""An origin as in RFC 6454, section 6.2, with ``*`` as a wildcard."""
 
 
 def split_origins(texts: Iterable[str]) -> tuple[str, ...]:
-    """Return the origins in `texts`, separated there by commas or white space."""
+    """Split comma- or whitespace-separated origins, and convert them to lower case."""
     return tuple(
         origin.lower()
         for text in texts
@@ -22,15 +22,15 @@ def split_origins(texts: Iterable[str]) -> tuple[str, ...]:
 
 
 def origin_problems(origins: Iterable[str]) -> list[str]:
-    """Return what is wrong with `origins`."""
+    """Return an error message for each invalid origin."""
     return [
-        f"{origin!r} is no origin; write scheme, host and port as in "
-        "http://localhost:3000, with no slash at the end"
+        f"{origin!r} is not a valid origin; expected scheme, host and port without a "
+        "trailing slash, such as http://localhost:3000"
         for origin in origins
         if not _ORIGIN.fullmatch(origin)
     ]
 
 
 def origins_pattern(origins: Iterable[str]) -> str:
-    """Return a regular expression for the whole of an allowed ``Origin`` header."""
+    """Return a regular expression that fully matches the allowed ``Origin`` values."""
     return "|".join(re.escape(origin).replace(r"\*", ".*") for origin in origins)

@@ -1,7 +1,7 @@
-"""Keeps threads that compute for long from holding up whoever answers senders.
+"""Limits on CPU-bound threads, so that they do not starve the event loop.
 
-Python runs one thread at a time. Threads that compute are not done any sooner side by
-side, but the event loop waits for each of them whenever it has something to do.
+Because of the GIL, such threads gain nothing from running concurrently, but each one
+adds latency to the event loop.
 """
 
 import sys
@@ -9,13 +9,16 @@ from threading import Semaphore
 from typing import Final
 
 LONG_WORK: Final = Semaphore(2)
-"""Held by threads while they compute for long: two at a time, so that a small answer need
-not wait for a large one. Never to be asked for on an event loop."""
+"""Held during CPU-bound work.
 
-_TURN_S: Final = 0.0005
-"""How long a thread may go on while others wait; Python's own choice is ten times that."""
+There are two slots, so that a small query need not wait for a large one. Never acquire
+it on an event loop.
+"""
+
+_SWITCH_INTERVAL_S: Final = 0.0005
+"""The GIL switch interval; a tenth of Python's default."""
 
 
 def take_short_turns() -> None:
-    """Let threads of this process wait for each other for as short as is reasonable."""
-    sys.setswitchinterval(_TURN_S)
+    """Reduce the GIL switch interval of this process."""
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)

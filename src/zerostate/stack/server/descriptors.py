@@ -1,4 +1,4 @@
-"""File descriptors: how many there are, and what happens when they run out."""
+"""The file descriptor budget, and handling of descriptor exhaustion."""
 
 import asyncio
 import errno
@@ -8,12 +8,12 @@ import resource
 from typing import Final, final
 
 MAX_OPEN: Final = 32_768
-"""Most descriptors used, whatever the system allows: an idle connection takes some
-8 KiB of memory."""
+"""Upper limit regardless of the rlimit, since an idle connection uses about 8 KiB."""
 
-SPARE: Final = 512
-"""Descriptors that connections leave to the store's files, and to those that come before
-others can be closed."""
+RESERVED: Final = 512
+"""Descriptors reserved for the store's files, and for connections that arrive before
+idle ones are evicted.
+"""
 
 _OUT_OF_DESCRIPTORS: Final = (errno.EMFILE, errno.ENFILE)
 
@@ -22,33 +22,31 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Descriptors:
-    """The process's file descriptors.
+    """The file descriptor budget of the process.
 
-    The system always gives the lowest number that is free, so that a high one tells that
-    few are left.
+    The kernel always allocates the lowest free descriptor, so its number indicates usage.
     """
 
     def __init__(self, limit: int) -> None:
-        """Reckon with `limit` descriptors."""
         limit = min(limit, MAX_OPEN)
-        self.for_connections: Final = limit - min(SPARE, limit // 2)
-        """How many descriptors connections may use."""
+        self.for_connections: Final = limit - min(RESERVED, limit // 2)
+        """The number of descriptors available to connections."""
         self._limit = limit
-        self._told = False
+        self._has_warned = False
 
     @classmethod
     def of_process(cls) -> "Descriptors":
-        """Raise the process's soft limit as far as it may go, and reckon with that."""
+        """Raise the soft limit to the hard limit, and return the resulting budget."""
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         except (OSError, ValueError) as error:
-            _log.warning("cannot raise the limit of open files: %s", error)
+            _log.warning("cannot raise the open file limit: %s", error)
             return cls(soft)
         return cls(hard)
 
     def count_excess(self) -> int:
-        """Return how many more are in use than connections may have, and 0 if none."""
+        """Return by how many descriptors the connection budget is exceeded, or 0."""
         try:
             lowest_free = os.open(os.devnull, os.O_RDONLY)
         except OSError as error:
@@ -59,30 +57,29 @@ class Descriptors:
             os.close(lowest_free)
         excess = lowest_free - self.for_connections
         if excess > 0:
-            self._tell_low()
+            self._warn_once()
         return max(0, excess)
 
-    def _tell_low(self) -> None:
-        # Once, for it would happen all the time.
-        if not self._told:
-            self._told = True
+    def _warn_once(self) -> None:
+        # Warn only once, because the condition persists.
+        if not self._has_warned:
+            self._has_warned = True
             _log.warning(
-                "%d open files and connections are allowed, and nearly all in use: "
-                "connections idle for longest are closed for new ones; raise the hard "
-                "limit (ulimit -Hn) to keep them",
+                "nearly all of the %d allowed file descriptors are in use, so idle "
+                "connections are being closed; raise the hard limit (ulimit -Hn)",
                 self._limit,
             )
 
     def handle_loop_error(
         self, loop: asyncio.AbstractEventLoop, context: dict[str, object]
     ) -> None:
-        """Handle what an event loop reports, for `loop.set_exception_handler`.
+        """Handle an event loop error; for use with `loop.set_exception_handler`.
 
-        asyncio reports each connection that it cannot accept, hundreds at a time, and
-        tries again after a second.
+        Descriptor exhaustion is logged only once. asyncio reports each failed accept,
+        hundreds at a time, and retries after a second.
         """
         error = context.get("exception")
         if isinstance(error, OSError) and error.errno in _OUT_OF_DESCRIPTORS:
-            self._tell_low()
+            self._warn_once()
         else:
             loop.default_exception_handler(context)

@@ -1,4 +1,4 @@
-"""uvicorn, run as a part of a program rather than as the program."""
+"""An embeddable uvicorn server."""
 
 import asyncio
 import socket
@@ -16,21 +16,23 @@ from zerostate.stack.server.descriptors import Descriptors
 from zerostate.stack.server.drain_body import UnreadBodies
 from zerostate.stack.server.sockets import BACKLOG
 
-ACCEPTED_AT_ONCE: Final = 64
-"""Connections accepted before the event loop does something else."""
+ACCEPT_BATCH: Final = 64
+"""Maximum number of connections accepted per event loop iteration."""
 
 HANDSHAKE_TIMEOUT_S: Final = 10.0
-"""Longest wait for a client to begin an encrypted connection, in seconds. Until then it cannot
-give way to others."""
+"""TLS handshake timeout. A connection cannot be evicted during its handshake."""
 
 KEEP_ALIVE_S: Final = 75
-"""How long an idle connection is kept: longer than exporters wait between batches,
-so that they do not write into a connection that is just being closed."""
+"""Keep-alive timeout.
+
+It exceeds exporters' batch intervals, so that they do not write to a connection that is
+being closed.
+"""
 
 
 @final
 class WebServer(uvicorn.Server):
-    """Serves one ASGI application on a socket that is already listening."""
+    """A server for one ASGI application on a socket that is already listening."""
 
     def __init__(
         self,
@@ -40,14 +42,14 @@ class WebServer(uvicorn.Server):
         descriptors: Descriptors | None = None,
         certificates: Certificates | None = None,
     ) -> None:
-        """Prepare to serve.
+        """Configure the server.
 
         Args:
-            app: The application; gets no lifespan events.
-            listening: The socket; closed when serving ends.
-            drain_s: How long requests under way may take after `stop`, in seconds.
-            descriptors: What connections may use; None takes what the process has.
-            certificates: Those to encrypt with; None for no encryption.
+            app: The application. It receives no lifespan events.
+            listening: The socket, which is closed on shutdown.
+            drain_s: The grace period for in-flight requests after `stop`.
+            descriptors: The descriptor budget; by default, that of the process.
+            certificates: The TLS certificates; None disables TLS.
         """
         super().__init__(
             uvicorn.Config(
@@ -56,15 +58,16 @@ class WebServer(uvicorn.Server):
                 ws="none",
                 lifespan="off",
                 interface="asgi3",
-                # Logging is the program's business.
+                # The application configures logging.
                 log_config=None,
                 access_log=False,
-                # Nobody stands before us whose headers we would believe.
+                # There is no trusted proxy.
                 proxy_headers=False,
                 server_header=False,
-                backlog=ACCEPTED_AT_ONCE,
+                backlog=ACCEPT_BATCH,
                 timeout_keep_alive=KEEP_ALIVE_S,
-                # Only for what goes on without a client, which is worth an error.
+                # Only reached by handlers that outlive their client, which merits an
+                # error.
                 timeout_graceful_shutdown=int(drain_s) + 1,
                 ssl_context_factory=certificates
                 and (lambda _config, _default: certificates.server_context()),
@@ -81,32 +84,28 @@ class WebServer(uvicorn.Server):
         await self.serve(sockets=[self._listening])
 
     def stop(self) -> None:
-        """Take no more connections and let requests under way end.
-
-        Clients that are still sending when the time is over are cut off.
-        """
+        """Stop accepting connections, and abort those still open after the grace period."""
         self.should_exit = True
-        asyncio.get_running_loop().call_later(self._drain_s, self._clients.cut_off)
+        asyncio.get_running_loop().call_later(self._drain_s, self._clients.abort_all)
 
     @override
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Leave signals alone: the program has several servers and one handler."""
+        """Install no signal handlers; the process has one for all of its servers."""
         yield
 
     @override
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         if self.config.is_ssl:
-            await self._listen_encrypted()
+            await self._listen_tls()
         else:
             await super().startup(sockets=sockets)
-        # asyncio takes one number for both: how many it accepts at once, and how many
-        # may wait for that.
+        # asyncio uses one value for both the accept batch and the listen backlog.
         self._listening.listen(BACKLOG)
         self.ready.set()
 
-    async def _listen_encrypted(self) -> None:
-        """Do as uvicorn does, which lets a client begin its encryption for a minute."""
+    async def _listen_tls(self) -> None:
+        """Listen like uvicorn, but with a shorter handshake timeout than its 60 s."""
 
         def connection() -> Connection:
             return Connection(
@@ -118,12 +117,12 @@ class WebServer(uvicorn.Server):
             sock=self._listening,
             ssl=self.config.ssl,
             ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S,
-            backlog=ACCEPTED_AT_ONCE,
+            backlog=ACCEPT_BATCH,
         )
         self.servers = [server]
         self.started = True
 
     @override
     async def on_tick(self, counter: int) -> bool:
-        self._clients.make_room(asyncio.get_running_loop().time())
+        self._clients.evict_idle(asyncio.get_running_loop().time())
         return await super().on_tick(counter)

@@ -1,4 +1,4 @@
-"""The memory of this process."""
+"""Memory usage and limits of the current process."""
 
 import ctypes
 import gc
@@ -13,22 +13,22 @@ _CGROUP_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
 
 
 def used_bytes() -> int:
-    """Return how much memory the process has."""
+    """Return the resident set size."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * _PAGE_BYTES
 
 
 def total_bytes() -> int:
-    """Return how much there is for the process: the machine's, or its container's."""
+    """Return the physical memory of the host, or the cgroup limit if that is lower."""
     machine = os.sysconf("SC_PHYS_PAGES") * _PAGE_BYTES
     try:
         return min(machine, int(_CGROUP_LIMIT.read_text()))
     except (OSError, ValueError):
-        # There is no container, or it has no limit, which is "max".
+        # There is no cgroup, or its limit is "max".
         return machine
 
 
 def release_unused() -> None:
-    """Give back to the system what is not in use. May take some tenths of a second."""
+    """Return unused memory to the operating system. May take a few hundred milliseconds."""
     gc.collect()
     pa.default_memory_pool().release_unused()
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)

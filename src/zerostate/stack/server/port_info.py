@@ -1,4 +1,4 @@
-"""A stack's ports as an operator sees them: who can reach each, and what it asks for."""
+"""The address, TLS and authentication settings of a port."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -7,33 +7,33 @@ from zerostate._base.loopback import is_loopback
 from zerostate.stack.access.tls_files import TlsFiles
 
 Protection = Literal["none", "token", "certificate", "bearertokenauth"]
-"""What a client must show: nothing, a token of the stack's, a certificate, or a token of the
-extension of this name."""
+"""The required credential: none, a stack token, a client certificate, or a token of the
+``bearertokenauth`` extension.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Port:
-    """One port."""
+    """The settings of one listening port."""
 
     purpose: str
-    """What it is for, in words."""
+    """A human-readable description."""
 
     option: str
-    """What changes its number: an option of the command line, or a key of a file."""
+    """The command-line option or configuration key that sets the port number."""
 
     host: str
-    """The address that it listens on."""
+    """The bind address."""
 
     number: int
-    """0 for any that is free."""
+    """The port number; 0 picks a free port."""
 
     tls: TlsFiles | None = None
-    """How it is encrypted; None for not at all."""
+    """The TLS settings; None disables TLS."""
 
     protection: Protection = "none"
-    """What clients must show."""
 
     @property
     def is_exposed(self) -> bool:
-        """Whether other machines can reach it."""
+        """Whether the port is reachable from other hosts."""
         return not is_loopback(self.host)

@@ -1,4 +1,4 @@
-"""How many requests are worked on at once: an ASGI middleware."""
+"""ASGI middleware that limits concurrent requests."""
 
 from typing import Final, final
 
@@ -6,31 +6,29 @@ from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 MAX_REQUESTS: Final = 256
-"""Requests under way at most: an answer of the query API can take some MB."""
+"""Maximum number of in-flight requests. A query response can take several megabytes."""
 
 
 @final
 class RequestLimit:
-    """Answers 503 to requests beyond a number, however many connections there are.
+    """Middleware that responds with 503 when too many requests are in flight.
 
-    For applications whose requests have no body to wait for: a slow one would count.
+    Only suitable for requests without a body, because a slow upload would occupy a slot.
     """
 
     def __init__(self, app: ASGIApp, max_requests: int = MAX_REQUESTS) -> None:
-        """Let `app` work on `max_requests` at once."""
         self._app = app
         self._max_requests = max_requests
-        self._under_way = 0
+        self._in_flight = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Let the request through to the app, or refuse it."""
-        if self._under_way >= self._max_requests:
-            message = "Too many requests at once; try again later.\n"
+        if self._in_flight >= self._max_requests:
+            message = "Too many concurrent requests; try again later.\n"
             busy = PlainTextResponse(message, 503, headers={"Retry-After": "1"})
             await busy(scope, receive, send)
             return
-        self._under_way += 1
+        self._in_flight += 1
         try:
             await self._app(scope, receive, send)
         finally:
-            self._under_way -= 1
+            self._in_flight -= 1

@@ -1,4 +1,4 @@
-"""Tells systemd that the stack is ready, alive or ending, as sd_notify(3) does."""
+"""Readiness and watchdog notifications for systemd; see sd_notify(3)."""
 
 import asyncio
 import logging
@@ -14,31 +14,31 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Supervisor:
-    """Whoever started this process and wants to know how it is; often nobody."""
+    """A client of the service manager's ``NOTIFY_SOCKET``, if there is one."""
 
     def __init__(self, environ: Mapping[str, str] = os.environ) -> None:
         address = environ.get("NOTIFY_SOCKET", "")
-        # "@" stands for the zero byte of a name that is no file's.
+        # A leading "@" denotes an abstract socket.
         self._address = f"\0{address[1:]}" if address.startswith("@") else address
         watched = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
-        limit_us = environ.get("WATCHDOG_USEC", "") if watched else ""
-        self._limit_s = (
-            int(limit_us) * NS_PER_US / NS_PER_S if limit_us.isdecimal() else 0.0
+        watchdog_us = environ.get("WATCHDOG_USEC", "") if watched else ""
+        self._watchdog_s = (
+            int(watchdog_us) * NS_PER_US / NS_PER_S if watchdog_us.isdecimal() else 0.0
         )
 
     def tell(self, state: str) -> None:
-        """Send a state such as ``READY=1``. Nothing happens if nobody listens."""
+        """Send a state such as ``READY=1``. Does nothing without a ``NOTIFY_SOCKET``."""
         if not self._address:
             return
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sending:
-                sending.setblocking(False)
-                sending.sendto(state.encode(), self._address)
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+                sock.setblocking(False)
+                sock.sendto(state.encode(), self._address)
         except OSError as error:
-            _log.warning("NOTIFY_SOCKET: cannot say %s: %s", state, error.strerror)
+            _log.warning("NOTIFY_SOCKET: cannot send %s: %s", state, error.strerror)
 
     async def tell_alive(self) -> None:
-        """Say again and again that the event loop turns, if somebody counts on it."""
-        while self._limit_s:
+        """Send watchdog pings from the event loop, if the watchdog is enabled."""
+        while self._watchdog_s:
             self.tell("WATCHDOG=1")
-            await asyncio.sleep(self._limit_s / 2)
+            await asyncio.sleep(self._watchdog_s / 2)

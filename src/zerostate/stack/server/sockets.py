@@ -1,4 +1,4 @@
-"""Sockets taken before anything is started, so that a taken port is told plainly."""
+"""Listening sockets, bound before startup so that port conflicts are reported clearly."""
 
 import errno
 import ipaddress
@@ -11,56 +11,52 @@ from zerostate.errors import ConfigError, PortInUseError
 from zerostate.stack.server.port_info import Port
 
 BACKLOG: Final = 4096
-"""Connections that may wait to be accepted: all services that start together. The system
-may allow fewer (``net.core.somaxconn``)."""
+"""The listen backlog, sized for many services starting together.
+
+The kernel caps it at ``net.core.somaxconn``.
+"""
 
 UNREAD_TIMEOUT_MS: Final = 30_000
-"""How long a client may take nothing of what it is sent, in milliseconds."""
+"""Timeout for a client that has stopped reading its response."""
 
 IPV4: Final = 4
-"""`ipaddress`'s number of IPv4."""
 
 
 def listen_on_all(host: str, ports: Mapping[str, int]) -> list[socket.socket]:
-    """Return a socket that listens on each port of `host`, or none at all.
+    """Listen on all `ports` of `host`, or on none if one fails.
 
     Args:
         host: An IP address or ``localhost``.
-        ports: The ports by their names on the command line; 0 for any that is free.
+        ports: Port numbers by command-line option; 0 picks a free port.
 
     Raises:
-        PortInUseError: Other processes have ports; names all of these at once.
-        ConfigError: The address is none of this machine's, or a port is reserved.
+        PortInUseError: Ports are in use; reports all of them.
+        ConfigError: The address is not local, or a port is privileged.
     """
-    taken: dict[str, int] = {}
+    in_use: dict[str, int] = {}
     with ExitStack() as opened:
         sockets = []
         for option, port in ports.items():
             try:
                 sockets.append(opened.enter_context(listen(host, port, option)))
             except PortInUseError:
-                taken[option] = port
-        if taken:
-            raise _in_use(host, taken)
+                in_use[option] = port
+        if in_use:
+            raise _in_use(host, in_use)
         opened.pop_all()
     return sockets
 
 
 def listen_on_ports(ports: Sequence[Port]) -> list[socket.socket]:
-    """Return a socket that listens on each port, or none at all.
-
-    Raises:
-        PortInUseError: As for `listen_on_all`, of the ports of one address.
-        ConfigError: As for `listen_on_all`.
-    """
-    wanted: dict[str, dict[str, int]] = {}
+    """Like `listen_on_all`, but for ports that may be on different hosts."""
+    ports_by_host: dict[str, dict[str, int]] = {}
     for port in ports:
-        wanted.setdefault(port.host, {})[port.option] = port.number
+        ports_by_host.setdefault(port.host, {})[port.option] = port.number
     with ExitStack() as opened:
         socket_of = {}
-        for host, numbers in wanted.items():
-            found = listen_on_all(host, numbers)
-            for option, listening in zip(numbers, found, strict=True):
+        for host, numbers in ports_by_host.items():
+            sockets = listen_on_all(host, numbers)
+            for option, listening in zip(numbers, sockets, strict=True):
                 socket_of[option] = opened.enter_context(listening)
         opened.pop_all()
     return [socket_of[port.option] for port in ports]
@@ -71,12 +67,12 @@ def listen(host: str, port: int, option: str) -> socket.socket:
 
     Args:
         host: An IP address or ``localhost``.
-        port: The port, 0 for any that is free.
-        option: The command line's name of the port, for the error.
+        port: The port number; 0 picks a free port.
+        option: The port's command-line option, for error messages.
 
     Raises:
-        PortInUseError: Another process has the port.
-        ConfigError: The address is none of this machine's, or the port is reserved.
+        PortInUseError: The port is in use.
+        ConfigError: The address is not local, or the port is privileged.
     """
     try:
         family, _, _, _, address = socket.getaddrinfo(
@@ -84,14 +80,13 @@ def listen(host: str, port: int, option: str) -> socket.socket:
         )[0]
     except OSError as error:
         raise ConfigError(
-            f"host: {host!r} is no address of this machine ({error.strerror}); "
-            "change --host"
+            f"cannot resolve host {host!r} ({error.strerror}); change --host"
         ) from error
     listening = socket.socket(family, socket.SOCK_STREAM)
     try:
-        # Without it a restart has to wait for the old connections to time out.
+        # Otherwise a restart must wait for old connections to leave TIME_WAIT.
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        # Connections inherit it. Without it, who stops reading holds an answer forever.
+        # Inherited by connections, so that a stalled client cannot pin a response.
         listening.setsockopt(
             socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNREAD_TIMEOUT_MS
         )
@@ -102,35 +97,34 @@ def listen(host: str, port: int, option: str) -> socket.socket:
         if error.errno == errno.EADDRINUSE:
             raise _in_use(host, {option: port}) from error
         raise ConfigError(
-            f"port {port} of {host} cannot be listened on ({error.strerror}); "
+            f"cannot listen on port {port} of {host} ({error.strerror}); "
             f"change --host or {option}"
         ) from error
     listening.setblocking(False)
     return listening
 
 
-def _in_use(host: str, taken: Mapping[str, int]) -> PortInUseError:
-    ports = " and ".join(f"port {port}" for port in taken.values())
+def _in_use(host: str, in_use: Mapping[str, int]) -> PortInUseError:
+    ports = " and ".join(f"port {port}" for port in in_use.values())
     return PortInUseError(
-        f"{ports} of {host} {'is' if len(taken) == 1 else 'are'} in use, perhaps by "
-        f"another stack; stop that one, or change {' and '.join(taken)} (0 picks a free "
+        f"{ports} of {host} {'is' if len(in_use) == 1 else 'are'} in use, perhaps by "
+        f"another stack; stop it, or change {' and '.join(in_use)} (0 picks a free "
         "port)"
     )
 
 
 def port_of(listening: socket.socket) -> int:
-    """Return the port that a socket listens on."""
     port: int = listening.getsockname()[1]
     return port
 
 
 def every_address() -> str:
-    """Return what to listen on for all addresses of this machine."""
-    return "::" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104  # as asked for
+    """Return the wildcard bind address, dual-stack if supported."""
+    return "::" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104  # intended
 
 
 def url_host(host: str) -> str:
-    """Return how a client on this machine writes `host` in a URL."""
+    """Return the URL host with which a local client reaches the bind address `host`."""
     try:
         address = ipaddress.ip_address(host)
     except ValueError:

@@ -1,4 +1,4 @@
-"""The data directory on disk: who may use it."""
+"""Creation and locking of the data directory."""
 
 import errno
 import fcntl
@@ -18,7 +18,7 @@ _PRIVATE_FILE: Final = 0o600
 
 
 def user_of(path: Path) -> str:
-    """Return the id of the process that uses a data directory; nothing if none does."""
+    """Return the pid of the process that has locked a data directory, or ""."""
     try:
         lock = os.open(path / _LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
@@ -38,19 +38,19 @@ def _holder(lock: int) -> str:
 
 @final
 class DataDirectory:
-    """A data directory that this process alone uses, until `close`.
+    """An exclusive lock on a data directory, held until `close`.
 
-    Only its owner may read what is in it: traces tell about people.
+    The directory is readable only by its owner, because traces contain personal data.
     """
 
     def __init__(self, path: Path, *, read_only: bool = False) -> None:
-        """Create the directory where needed, and take its lock.
+        """Create the directory if necessary, and lock it.
 
-        With `read_only`, nothing is created, and the lock is shared with other readers.
+        With `read_only`, nothing is created and the lock is shared with other readers.
 
         Raises:
-            StoreLockedError: Another process holds it.
-            StoreUnavailableError: It cannot be created or written to.
+            StoreLockedError: Another process holds the lock.
+            StoreUnavailableError: The directory cannot be created or written to.
         """
         self.path = path
         try:
@@ -62,12 +62,12 @@ class DataDirectory:
             user = f"process {holder}" if holder else "another process"
             raise StoreLockedError(
                 f"data directory {path} is in use by {user}; "
-                "stop that one, or choose another directory with --data"
+                "stop that process, or choose another directory with --data"
             ) from error
         except OSError as error:
             remedy = "use --read-only, or " if error.errno == errno.EROFS else ""
             raise StoreUnavailableError(
-                f"data directory {path} cannot be used: {error.strerror}; "
+                f"cannot open data directory {path}: {error.strerror}; "
                 f"{remedy}choose another with --data"
             ) from error
 
@@ -93,11 +93,11 @@ class DataDirectory:
                 lock(self.path / _LOCK_NAME, os.O_RDONLY)
             return
         descriptor = lock(self.path / _LOCK_NAME, os.O_RDWR | os.O_CREAT)
-        # The id only serves messages, and must not prevent a start on a full disk.
+        # The pid is only used in error messages, and must not prevent startup on a full
+        # disk.
         with suppress(OSError):
             os.ftruncate(descriptor, 0)
             os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
 
     def close(self) -> None:
-        """Give the lock back."""
         self._opened.close()

@@ -1,4 +1,4 @@
-"""The store that an operator asked for."""
+"""The `Store` protocol, and selection of the storage backend."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -13,29 +13,29 @@ from zerostate.stack.store.segments.write.counters import StoreCounters
 
 
 class Store(ProtobufWriter, Protocol):
-    """A store as a stack runs it, on one event loop."""
+    """A storage backend. Must be used from a single event loop."""
 
     @property
     def reader(self) -> Reader:
-        """Answers questions about what is stored."""
+        """The trace query interface."""
 
     @property
     def counters(self) -> StoreCounters:
-        """What is held, as far as this process knows, and what happened."""
+        """Storage statistics, as known to this process."""
 
     @property
     def logs(self) -> LogReader:
-        """Finds log records."""
+        """The log query interface."""
 
     @property
     def log_writer(self) -> LogWriter:
-        """Keeps log records."""
+        """The log ingestion interface."""
 
     async def tend(self) -> None:
-        """Do what has to be done now and then, until cancelled or closed."""
+        """Run periodic maintenance until cancelled or closed."""
 
     async def aclose(self) -> None:
-        """Finish the writes under way, and end."""
+        """Finish in-flight writes and close the store."""
 
 
 def damaged_files(store: Store) -> Mapping[str, int]:
@@ -56,19 +56,19 @@ def open_store(
     *,
     read_only: bool = False,
 ) -> Store:
-    """Return the store at `address`, by default the one in the directory `path`.
+    """Open the store at `address`, or the embedded store in `path` if it is None.
 
-    Blocks; needs no event loop.
+    Blocking; does not need an event loop.
 
     Raises:
-        ModuleNotFoundError: The client for `address` is not installed.
-        StoreLockedError: Another process uses the directory.
-        StoreCorruptError: It is damaged, or was written by a newer version.
-        StoreUnavailableError: The directory cannot be used, or the server not reached.
+        ModuleNotFoundError: The client library for `address` is not installed.
+        StoreLockedError: Another process has locked the directory.
+        StoreCorruptError: The store is corrupt, or was written by a newer version.
+        StoreUnavailableError: The directory is inaccessible or the server unreachable.
     """
     if address is None:
         return DurableStore.open(path, bounds, read_only=read_only)
-    # Not everybody has installed its client.
+    # The ClickHouse client is an optional dependency.
     from zerostate.stack.store.clickhouse.store import (  # noqa: PLC0415  # see above
         ClickHouseStore,
     )

@@ -1,4 +1,4 @@
-"""Failures that go on: told to the log when they begin and when they end."""
+"""Logging of persistent failures, once at onset and once on recovery."""
 
 import logging
 from typing import Final, final
@@ -10,23 +10,22 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Trouble:
-    """Something that may fail again and again, until somebody makes room on the disk."""
+    """The failure state of an operation that can fail repeatedly, as on a full disk."""
 
-    def __init__(self, what: str) -> None:
-        """Name what may fail, as the beginning of a message."""
+    def __init__(self, operation: str) -> None:
         self.error: StoreError | None = None
-        """The last failure; None while all is well."""
+        """The most recent error, or None if the last attempt succeeded."""
 
-        self._what = what
+        self._operation = operation
 
     def met(self, error: StoreError) -> None:
-        """Remember a failure; warn if it is the first."""
+        """Record a failure, and log it unless the previous attempt also failed."""
         if self.error is None:
-            _log.warning("%s fails: %s; trying again", self._what, error)
+            _log.warning("%s failed: %s; retrying", self._operation, error)
         self.error = error
 
     def over(self) -> None:
-        """Remember a success; say so if it is the first."""
+        """Record a success, and log it if the previous attempt failed."""
         if self.error is not None:
-            _log.warning("%s works again", self._what)
+            _log.warning("%s has recovered", self._operation)
         self.error = None

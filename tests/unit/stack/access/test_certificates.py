@@ -1,4 +1,4 @@
-"""Certificates: checked at the start, and renewed while a stack runs."""
+"""Validation and reloading of TLS certificates."""
 
 import shutil
 
@@ -12,49 +12,52 @@ from zerostate.testing import FakeClock
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory):
+def bundle(tmp_path_factory):
     return make_certificates(tmp_path_factory.mktemp("certificates"))
 
 
-def test_a_renewed_certificate_is_taken_once_both_files_are_there(
-    made, tmp_path, caplog
-):
+def test_certificate_is_reloaded_once_key_matches(bundle, tmp_path, caplog):
     files = TlsFiles(cert_file=tmp_path / "c.pem", key_file=tmp_path / "k.pem")
-    shutil.copy(made.server, files.cert_file)
-    shutil.copy(made.server_key, files.key_file)
+    shutil.copy(bundle.server, files.cert_file)
+    shutil.copy(bundle.server_key, files.key_file)
     clock = FakeClock()
     certificates = Certificates(files, clock)
-    shutil.copy(made.client, files.cert_file)
+    shutil.copy(bundle.client, files.cert_file)
 
     assert not certificates.renew()
     clock.advance(files.look_every_s)
     assert not certificates.renew()
-    assert "former certificate stays in use" in caplog.records[-1].message
-    shutil.copy(made.client_key, files.key_file)
+    assert "keeping the previous certificate" in caplog.records[-1].message
+    shutil.copy(bundle.client_key, files.key_file)
     clock.advance(files.look_every_s)
     assert certificates.renew()
 
 
-def test_files_that_do_not_work_are_named(made, tmp_path):
+def test_invalid_files_are_named_in_error(bundle, tmp_path):
     empty = tmp_path / "empty.pem"
     empty.write_text("")
-    for cert, key, authority, problem in (
-        (tmp_path / "none", made.server_key, None, "none: cannot be read"),
-        (made.server, made.client_key, None, "are no certificate with its key"),
-        (empty, made.server_key, None, "are no certificate with its key"),
-        (made.server, made.server_key, empty, "empty.pem: has no certificate"),
+    for cert, key, client_ca, problem in (
+        (tmp_path / "none", bundle.server_key, None, "none: cannot be read"),
+        (bundle.server, bundle.client_key, None, "expected a PEM certificate and its"),
+        (empty, bundle.server_key, None, "expected a PEM certificate and its"),
+        (
+            bundle.server,
+            bundle.server_key,
+            empty,
+            "empty.pem: contains no PEM certificate",
+        ),
     ):
-        files = TlsFiles(cert_file=cert, key_file=key, client_ca_file=authority)
+        files = TlsFiles(cert_file=cert, key_file=key, client_ca_file=client_ca)
         with pytest.raises(ConfigError, match=problem):
             Certificates(files)
 
 
-def test_a_certificate_without_its_key_is_refused(made):
+def test_incomplete_tls_options_are_rejected(bundle):
     assert tls_files(None, None, None) is None
-    for given in (
-        (made.server, None, None),
-        (None, made.server_key, None),
-        (None, None, made.ca),
+    for options in (
+        (bundle.server, None, None),
+        (None, bundle.server_key, None),
+        (None, None, bundle.ca),
     ):
         with pytest.raises(ConfigError, match="--tls-cert and --tls-key"):
-            tls_files(*given)
+            tls_files(*options)

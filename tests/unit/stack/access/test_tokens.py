@@ -1,4 +1,4 @@
-"""Tokens: kept as hashes, known and forgotten by a running stack."""
+"""Token storage, reloading, revocation and permission checks."""
 
 import json
 import logging
@@ -20,23 +20,23 @@ from zerostate.stack.access.tokens import (
 from zerostate.testing import FakeClock
 
 
-def test_a_token_is_known_again_and_what_is_stored_does_not_tell_it(tmp_path):
+def test_token_is_verified_without_storing_its_secret(tmp_path):
     secret = add_token(tmp_path, "shop", ["write"])
 
     tokens = Tokens(tmp_path / TOKENS_FILE)
-    found = tokens.find(secret)
-    assert (found.name, found.permissions) == ("shop", {"write"})
-    assert tokens.find_session(session_of(secret)) == found
+    token = tokens.find(secret)
+    assert (token.name, token.permissions) == ("shop", {"write"})
+    assert tokens.find_session(session_of(secret)) == token
     stored = (tmp_path / TOKENS_FILE).read_text()
     assert secret not in stored
     assert session_of(secret) not in stored
-    # Neither the cookie nor what is stored is a token, and what is stored is no cookie.
+    # Secret, cookie and digest are not interchangeable.
     assert tokens.find(session_of(secret)) is None
-    assert tokens.find(found.digest) is None
-    assert tokens.find_session(found.digest) is None
+    assert tokens.find(token.digest) is None
+    assert tokens.find_session(token.digest) is None
 
 
-def test_a_stack_without_tokens_can_have_one_for_now(tmp_path):
+def test_temporary_token_has_all_permissions_and_is_not_stored(tmp_path):
     tokens = Tokens(tmp_path / TOKENS_FILE)
     assert not tokens
 
@@ -47,14 +47,14 @@ def test_a_stack_without_tokens_can_have_one_for_now(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_only_its_owner_may_read_the_file(tmp_path):
+def test_token_file_is_private(tmp_path):
     add_token(tmp_path / "new", "shop", ["write"])
 
     for path in (tmp_path / "new", tmp_path / "new" / TOKENS_FILE):
         assert stat.S_IMODE(path.stat().st_mode) & 0o077 == 0
 
 
-def test_a_running_stack_takes_new_tokens_and_refuses_revoked_ones(tmp_path):
+def test_reload_picks_up_added_and_revoked_tokens(tmp_path):
     clock = FakeClock()
     first = add_token(tmp_path, "first", ["read"])
     tokens = Tokens(tmp_path / TOKENS_FILE, clock=clock)
@@ -67,7 +67,7 @@ def test_a_running_stack_takes_new_tokens_and_refuses_revoked_ones(tmp_path):
     assert tokens.find(second).name == "second"
 
 
-def test_without_its_file_no_token_holds(tmp_path):
+def test_deleting_token_file_revokes_all_tokens(tmp_path):
     clock = FakeClock()
     secret = add_token(tmp_path, "shop", ["write"])
     tokens = Tokens(tmp_path / TOKENS_FILE, clock=clock)
@@ -78,7 +78,7 @@ def test_without_its_file_no_token_holds(tmp_path):
     assert tokens.find(secret) is None
 
 
-def test_a_file_that_cannot_be_read_leaves_the_former_tokens_in_force(tmp_path, caplog):
+def test_malformed_file_on_reload_keeps_previous_tokens(tmp_path, caplog):
     clock = FakeClock()
     secret = add_token(tmp_path, "shop", ["write"])
     tokens = Tokens(tmp_path / TOKENS_FILE, clock=clock)
@@ -89,18 +89,21 @@ def test_a_file_that_cannot_be_read_leaves_the_former_tokens_in_force(tmp_path, 
     assert tokens.find(secret).name == "shop"
     [record] = caplog.records
     assert record.levelno == logging.ERROR
-    assert "former tokens stay in force" in record.message
+    assert "keeping the previous tokens" in record.message
 
 
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ('{"version": 2, "tokens": []}', "has version 2"),
-        ('{"version": 1}', "no file with tokens"),
-        ('{"version": 1, "tokens": [{"name": "a", "secret": "zs_mine"}]}', "an entry"),
+        ('{"version": 2, "tokens": []}', "unsupported version 2"),
+        ('{"version": 1}', "not a valid token file"),
+        (
+            '{"version": 1, "tokens": [{"name": "a", "secret": "zs_mine"}]}',
+            "malformed token entry",
+        ),
     ],
 )
-def test_another_file_is_refused_without_telling_what_is_in_it(tmp_path, text, problem):
+def test_invalid_file_is_rejected_without_quoting_it(tmp_path, text, problem):
     (tmp_path / TOKENS_FILE).write_text(text)
 
     with pytest.raises(ConfigError, match=problem) as caught:
@@ -110,29 +113,29 @@ def test_another_file_is_refused_without_telling_what_is_in_it(tmp_path, text, p
 
 
 @pytest.mark.parametrize("name", ["", "two words", "x" * 65, "a\nb", "../x"])
-def test_a_name_is_a_short_word(tmp_path, name):
-    with pytest.raises(ConfigError, match="is no name for a token"):
+def test_invalid_token_name_is_rejected(tmp_path, name):
+    with pytest.raises(ConfigError, match="invalid token name"):
         add_token(tmp_path, name, ["read"])
 
 
-def test_a_name_is_given_once_and_revoked_once(tmp_path):
+def test_duplicate_name_and_unknown_revocation_are_rejected(tmp_path):
     add_token(tmp_path, "shop", ["read"])
 
-    with pytest.raises(ConfigError, match="there is a token shop already"):
+    with pytest.raises(ConfigError, match="token shop already exists"):
         add_token(tmp_path, "shop", ["write"])
-    with pytest.raises(ConfigError, match="has no token ship; there are: shop"):
+    with pytest.raises(ConfigError, match="unknown token ship; existing tokens: shop"):
         revoke_token(tmp_path, "ship")
     revoke_token(tmp_path, "shop")
     assert read_tokens(tmp_path / TOKENS_FILE) == ()
 
 
-def test_there_is_a_most(tmp_path):
+def test_token_count_is_limited(tmp_path):
     entry = {"permissions": [], "digest": "", "created": ""}
     tokens = [entry | {"name": f"t{number}"} for number in range(MAX_TOKENS)]
     document = {"version": 1, "tokens": tokens}
     (tmp_path / TOKENS_FILE).write_text(json.dumps(document))
 
-    with pytest.raises(ConfigError, match="5000 tokens, which is the most"):
+    with pytest.raises(ConfigError, match="limit of 5000 tokens reached"):
         add_token(tmp_path, "one-more", ["read"])
 
 
@@ -148,10 +151,12 @@ def test_there_is_a_most(tmp_path):
         ("", (401, 16)),
     ],
 )
-def test_who_may_write_is_let_in(tmp_path, authorization, codes):
+def test_gate_requires_bearer_token_with_write_permission(
+    tmp_path, authorization, codes
+):
     known = [
-        Token(name=name, permissions=frozenset([may]), digest=digest_of(name))
-        for name, may in (("writer", "write"), ("reader", "read"))
+        Token(name=name, permissions=frozenset([permission]), digest=digest_of(name))
+        for name, permission in (("writer", "write"), ("reader", "read"))
     ]
     gate = TokenGate(Tokens(tmp_path / "none", known))
 

@@ -1,4 +1,4 @@
-"""Which ports there are, who reaches them, and what they ask for. No port is opened."""
+"""Resolution of port addresses, TLS and authentication. No port is bound."""
 
 from pathlib import Path
 
@@ -31,29 +31,29 @@ service:
 """
 
 
-def config(**more) -> StackConfig:
-    return StackConfig(data_dir=Path("x"), pipelines=Path("c.yaml"), **more)
+def config(**options) -> StackConfig:
+    return StackConfig(data_dir=Path("x"), pipelines=Path("c.yaml"), **options)
 
 
-def ports_of(given: StackConfig, http: str | None = None, grpc: str = ""):
-    """Return the ports by what they are for; `http` and `grpc` are settings in the file."""
+def ports_of(stack_config: StackConfig, http: str | None = None, grpc: str = ""):
+    """Return the ports by role. `http` and `grpc` are YAML for the receiver's protocols."""
     file = (
         DEFAULT
         if http is None
         else parse_configuration(FILE % (http, grpc), Path("c.yaml"), {})
     )
-    receivers = receiver_ports(given, file)
-    return {"page": page_port(given, receivers)} | {
-        one.protocol: one for one in receivers
+    receivers = receiver_ports(stack_config, file)
+    return {"page": page_port(stack_config, receivers)} | {
+        port.protocol: port for port in receivers
     }
 
 
-def protections(given: StackConfig, *settings: str) -> list[str]:
-    return [one.protection for one in ports_of(given, *settings).values()]
+def protections(stack_config: StackConfig, *settings: str) -> list[str]:
+    return [port.protection for port in ports_of(stack_config, *settings).values()]
 
 
 @pytest.mark.parametrize(
-    ("more", "expected"),
+    ("options", "expected"),
     [
         ({}, ["none", "none", "none"]),
         ({"host": "::1"}, ["none", "none", "none"]),
@@ -66,82 +66,82 @@ def protections(given: StackConfig, *settings: str) -> list[str]:
         ({"host": "0.0.0.0", "tls": MUTUAL}, ["token", "certificate", "certificate"]),
     ],
 )
-def test_a_port_that_others_can_reach_asks_who_comes(more, expected):
-    assert protections(config(**more)) == expected
+def test_exposed_ports_require_authentication(options, expected):
+    assert protections(config(**options)) == expected
 
 
-def test_each_port_of_a_file_is_judged_by_its_own_address():
-    found = ports_of(config(), "{endpoint: ':5318'}", "{endpoint: 'localhost:5317'}")
+def test_protection_depends_on_each_endpoint_address():
+    ports = ports_of(config(), "{endpoint: ':5318'}", "{endpoint: 'localhost:5317'}")
 
-    assert [one.is_exposed for one in found.values()] == [False, True, False]
-    assert [one.protection for one in found.values()] == ["none", "token", "none"]
-    assert (found["http"].number, found["grpc"].number) == (5318, 5317)
-    assert not is_loopback(found["http"].host)
-    assert found["http"].option == "receivers.otlp.protocols.http.endpoint"
+    assert [port.is_exposed for port in ports.values()] == [False, True, False]
+    assert [port.protection for port in ports.values()] == ["none", "token", "none"]
+    assert (ports["http"].number, ports["grpc"].number) == (5318, 5317)
+    assert not is_loopback(ports["http"].host)
+    assert ports["http"].option == "receivers.otlp.protocols.http.endpoint"
 
 
-def test_an_extension_decides_wherever_the_file_says_so():
+def test_authenticator_extension_applies_to_its_protocol_only():
     auth = "{auth: {authenticator: bearertokenauth}}"
 
     assert protections(config(), auth, "") == ["none", "bearertokenauth", "none"]
 
 
-def test_with_one_port_encrypted_none_is_left_that_is_not():
+def test_tls_on_one_port_applies_to_all():
     tls = "{tls: {cert_file: s, key_file: k, client_ca_file: a, min_version: '1.3'}}"
-    found = ports_of(config(), tls, "")
+    ports = ports_of(config(), tls, "")
 
-    assert all(one.tls and one.tls.cert_file == Path("s") for one in found.values())
-    assert found["http"].tls.client_ca_file == Path("a")
-    assert found["page"].tls.client_ca_file is None
-    assert found["grpc"].tls.client_ca_file is None
-    assert found["grpc"].protection == "none"
-    own = ports_of(config(tls=MUTUAL))
-    assert own["page"].tls == TLS
-    assert own["http"].tls == own["grpc"].tls == MUTUAL
+    assert all(port.tls and port.tls.cert_file == Path("s") for port in ports.values())
+    assert ports["http"].tls.client_ca_file == Path("a")
+    assert ports["page"].tls.client_ca_file is None
+    assert ports["grpc"].tls.client_ca_file is None
+    assert ports["grpc"].protection == "none"
+    with_mutual_tls = ports_of(config(tls=MUTUAL))
+    assert with_mutual_tls["page"].tls == TLS
+    assert with_mutual_tls["http"].tls == with_mutual_tls["grpc"].tls == MUTUAL
 
 
 @pytest.mark.parametrize(
-    ("more", "http", "problem"),
+    ("options", "http", "problem"),
     [
         (
             {"otlp_http_port": 5000},
             "{endpoint: 'localhost:4318'}",
-            "--otlp-http says port 5000, and receivers.otlp.protocols.http.endpoint",
+            "--otlp-http 5000 conflicts with receivers.otlp.protocols.http.endpoint",
         ),
         (
             {"chosen": frozenset({"otlp_http_port"})},
             "{endpoint: 'localhost:5000'}",
-            "--otlp-http says port 4318",
+            "--otlp-http 4318 conflicts with",
         ),
-        ({}, "{endpoint: 'localhost:4317'}", "port 4317 is given to"),
-        ({}, "{auth: {authenticator: oidc}}", "oidc is no authenticator among"),
+        ({}, "{endpoint: 'localhost:4317'}", "port 4317 is assigned to both"),
+        ({}, "{auth: {authenticator: oidc}}", "oidc is not an authenticator in"),
         (
             {"cors_origins": ("http://a",)},
             "{cors: {allowed_origins: ['http://b']}}",
-            "--cors-origin and receivers",
+            "--cors-origin conflicts with receivers",
         ),
     ],
 )
-def test_options_and_file_do_not_contradict_each_other(more, http, problem):
+def test_conflicting_port_settings_are_rejected(options, http, problem):
     with pytest.raises(ConfigError, match=problem.replace("(", r"\(")):
-        ports_of(config(**more), http, "")
+        ports_of(config(**options), http, "")
 
 
-def test_options_that_agree_with_the_file_or_fill_it_in_are_fine():
-    given = config(otlp_http_port=5000, otlp_grpc_port=5001)
-    found = ports_of(given, "{endpoint: 'localhost:5000'}", "")
+def test_options_may_repeat_or_complete_the_file():
+    stack_config = config(otlp_http_port=5000, otlp_grpc_port=5001)
+    ports = ports_of(stack_config, "{endpoint: 'localhost:5000'}", "")
 
-    assert (found["http"].number, found["grpc"].number) == (5000, 5001)
+    assert (ports["http"].number, ports["grpc"].number) == (5000, 5001)
 
 
-def test_only_the_protocols_that_a_file_names_are_served():
+def test_only_configured_protocols_are_served():
     only_grpc = FILE.replace("      http: %s\n", "") % ""
     file = parse_configuration(only_grpc, Path("c.yaml"), {})
 
-    assert [one.protocol for one in receiver_ports(config(), file)] == ["grpc"]
+    assert [port.protocol for port in receiver_ports(config(), file)] == ["grpc"]
 
 
-def test_each_receiver_has_ports_of_its_own():
+def test_each_receiver_has_separate_ports():
     text = """
       receivers:
         otlp: {protocols: {grpc: }}
@@ -152,16 +152,16 @@ def test_each_receiver_has_ports_of_its_own():
           traces: {receivers: [otlp, otlp/others], exporters: [zerostate]}
     """
     file = parse_configuration(text, Path("c.yaml"), {})
-    found = [
-        (one.receiver, one.number, one.protection)
-        for one in receiver_ports(config(), file)
+    ports = [
+        (port.receiver, port.number, port.protection)
+        for port in receiver_ports(config(), file)
     ]
 
-    assert found == [("otlp", 4317, "none"), ("otlp/others", 5317, "token")]
+    assert ports == [("otlp", 4317, "none"), ("otlp/others", 5317, "token")]
 
 
 @pytest.mark.parametrize(
-    ("endpoint", "more", "expected"),
+    ("endpoint", "options", "expected"),
     [
         ("", {}, ("none", None)),
         ("0.0.0.0:5778", {}, ("token", None)),
@@ -169,7 +169,7 @@ def test_each_receiver_has_ports_of_its_own():
         ("", {"requires_tokens": True, "tls": TLS}, ("token", TLS)),
     ],
 )
-def test_the_port_for_sampling_is_no_exception(endpoint, more, expected):
+def test_sampling_port_follows_token_and_tls_settings(endpoint, options, expected):
     text = f"""
       receivers: {{otlp: }}
       exporters: {{zerostate: }}
@@ -179,13 +179,15 @@ def test_the_port_for_sampling_is_no_exception(endpoint, more, expected):
         pipelines: {{traces: {{receivers: [otlp], exporters: [zerostate]}}}}
     """
     file = parse_configuration(text, Path("c.yaml"), {})
-    given = config(**more)
-    port = sampling_port(given, file, page_port(given, receiver_ports(given, file)))
+    stack_config = config(**options)
+    port = sampling_port(
+        stack_config, file, page_port(stack_config, receiver_ports(stack_config, file))
+    )
 
     assert port.number == 5778
     assert (port.protection, port.tls) == expected
 
 
-def test_open_and_closed_at_once_is_refused():
+def test_open_otlp_with_required_tokens_is_rejected():
     with pytest.raises(ConfigError, match="--open-otlp contradicts --require-tokens"):
         config(open_otlp=True, requires_tokens=True)

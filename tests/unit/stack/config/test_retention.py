@@ -1,4 +1,4 @@
-"""How people say how long traces are kept, and what becomes of it."""
+"""Parsing and defaults of the retention options."""
 
 from pathlib import Path
 
@@ -26,7 +26,7 @@ DAY_S = 86_400
         ("1 year", 365 * DAY_S),
     ],
 )
-def test_a_time_may_be_written_in_several_ways(tmp_path, text, keep_s):
+def test_keep_accepts_common_duration_formats(tmp_path, text, keep_s):
     assert store_bounds(tmp_path, keep=text).keep_s == keep_s
 
 
@@ -42,11 +42,11 @@ def test_a_time_may_be_written_in_several_ways(tmp_path, text, keep_s):
         ("2g", 2 * 10**9),
     ],
 )
-def test_a_size_may_be_written_in_several_ways(tmp_path, text, size):
+def test_max_disk_accepts_common_size_formats(tmp_path, text, size):
     assert store_bounds(tmp_path, max_disk=text).max_bytes == size
 
 
-def test_logs_have_as_much_room_as_traces_unless_told_otherwise(tmp_path):
+def test_log_disk_limit_defaults_to_max_disk(tmp_path):
     assert store_bounds(tmp_path, max_disk="3GB").of_logs().max_bytes == 3 * 10**9
     bounds = store_bounds(tmp_path, max_disk="3GB", max_log_disk="1MB")
     assert bounds.max_bytes == 3 * 10**9
@@ -54,25 +54,25 @@ def test_logs_have_as_much_room_as_traces_unless_told_otherwise(tmp_path):
     assert bounds.of_logs().problems() == ()
 
 
-def test_spans_may_be_counted_in_millions(tmp_path):
+def test_max_spans_accepts_suffix(tmp_path):
     assert store_bounds(tmp_path, max_spans="5M").max_spans == 5_000_000
 
 
-def test_small_bounds_have_small_segments(tmp_path):
+def test_small_limits_reduce_segment_size(tmp_path):
     bounds = store_bounds(tmp_path, max_spans="100", max_disk="1MB")
 
     assert (bounds.generation_spans, bounds.generation_bytes) == (50, 500_000)
     assert bounds.problems() == ()
 
 
-def test_without_options_the_defaults_hold_where_no_directory_is_yet(tmp_path):
+def test_defaults_apply_when_data_directory_is_missing(tmp_path):
     bounds = store_bounds(tmp_path / "not" / "there")
 
     assert bounds.keep_s == StoreBounds().keep_s
     assert 0 < bounds.max_bytes <= StoreBounds().max_bytes
 
 
-def test_all_that_cannot_be_read_is_named(tmp_path):
+def test_all_invalid_options_are_reported(tmp_path):
     with pytest.raises(ConfigError) as caught:
         store_bounds(tmp_path, keep="7 moons", max_disk="lots", max_spans="0")
 
@@ -82,12 +82,12 @@ def test_all_that_cannot_be_read_is_named(tmp_path):
     assert "--max-spans: must be at least 1, is 0" in message
 
 
-def test_a_size_that_lacks_its_unit_deletes_nothing(tmp_path):
+def test_small_size_without_unit_is_rejected(tmp_path):
     with pytest.raises(ConfigError, match="at least 1,000,000, is 50; write 20GB or"):
         store_bounds(tmp_path, max_disk="50")
 
 
-def test_a_disk_that_does_not_tell_its_size_has_the_default():
+def test_default_applies_when_disk_reports_no_size():
     assert store_bounds(Path("/proc/self")).max_bytes == StoreBounds().max_bytes
 
 

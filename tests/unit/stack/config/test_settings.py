@@ -8,14 +8,14 @@ from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.server.sockets import url_host
 
 
-def test_the_defaults_are_the_well_known_ports_on_loopback():
+def test_defaults_are_well_known_ports_on_loopback():
     config = StackConfig(data_dir=Path("x"))
 
     assert (config.host, config.otlp_http_port) == ("127.0.0.1", 4318)
     assert (config.otlp_grpc_port, config.ui_port) == (4317, 16686)
 
 
-def test_every_problem_is_told_at_once():
+def test_all_invalid_settings_are_reported():
     with pytest.raises(ConfigError) as caught:
         StackConfig(
             data_dir=Path("x"),
@@ -26,8 +26,8 @@ def test_every_problem_is_told_at_once():
             bounds=StoreBounds(max_spans=0, max_bytes=10, generation_bytes=6),
         )
 
-    words = [one.partition(":")[0] for one in caught.value.problems]
-    assert words == [
+    fields = [problem.partition(":")[0] for problem in caught.value.problems]
+    assert fields == [
         "bounds.max_spans",
         "bounds.generation_spans",
         "bounds.generation_bytes",
@@ -38,15 +38,15 @@ def test_every_problem_is_told_at_once():
     assert "--otlp-grpc and --ui" in caught.value.problems[-1]
 
 
-def test_any_number_of_ports_may_be_any_that_is_free():
+def test_port_zero_may_be_repeated():
     StackConfig(data_dir=Path("x"), otlp_http_port=0, otlp_grpc_port=0, ui_port=0)
 
 
-def test_the_page_has_the_token_where_one_is_needed():
-    there = {"otlp_http": "a", "otlp_grpc": "b", "ui": "http://h:1"}
+def test_page_url_includes_token_if_required():
+    addresses = {"otlp_http": "a", "otlp_grpc": "b", "ui": "http://h:1"}
 
-    assert StackUrls(**there, token=None).page == "http://h:1"
-    assert StackUrls(**there, token="t").page == "http://h:1/?token=t"
+    assert StackUrls(**addresses, token=None).page == "http://h:1"
+    assert StackUrls(**addresses, token="t").page == "http://h:1/?token=t"
 
 
 @pytest.mark.parametrize(
@@ -59,11 +59,11 @@ def test_the_page_has_the_token_where_one_is_needed():
         ("localhost", "localhost"),
     ],
 )
-def test_urls_are_reachable_from_this_machine(host, written):
+def test_url_host_maps_bind_address_to_local_address(host, written):
     assert url_host(host) == written
 
 
-def test_data_lives_in_xdg_data_home():
+def test_default_data_dir_uses_xdg_data_home():
     environ = {"XDG_DATA_HOME": "/data", "HOME": "/home/u"}
 
     assert default_data_dir(environ) == Path("/data/zerostate")
@@ -72,12 +72,12 @@ def test_data_lives_in_xdg_data_home():
 @pytest.mark.parametrize(
     "xdg", [{}, {"XDG_DATA_HOME": ""}, {"XDG_DATA_HOME": "relative"}]
 )
-def test_data_lives_in_the_home_directory_otherwise(xdg):
+def test_default_data_dir_falls_back_to_home(xdg):
     assert default_data_dir({"HOME": "/home/u", **xdg}) == Path(
         "/home/u/.local/share/zerostate"
     )
 
 
-def test_no_home_is_a_clear_error():
+def test_default_data_dir_without_home_suggests_option():
     with pytest.raises(ConfigError, match="--data"):
         default_data_dir({})

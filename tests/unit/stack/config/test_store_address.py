@@ -6,7 +6,7 @@ from zerostate.stack.config.store_address import StoreAddress
 PASSWORD = "p%40ss"
 
 
-def test_an_address_may_say_all_there_is_to_say():
+def test_parse_reads_all_components():
     address = StoreAddress.parse(
         f"clickhouse://me:{PASSWORD}@db.test:9440/traces?secure=true&ca_cert=/ca.pem"
     )
@@ -22,7 +22,7 @@ def test_an_address_may_say_all_there_is_to_say():
     )
 
 
-def test_a_host_is_enough():
+def test_parse_requires_only_host():
     assert StoreAddress.parse("clickhouse://db.test") == StoreAddress(host="db.test")
 
 
@@ -33,7 +33,7 @@ def test_a_host_is_enough():
         (f"clickhouse://me:{PASSWORD}@[::1]:8123", "[::1]:8123/default"),
     ],
 )
-def test_an_address_is_shown_without_its_credentials(url, shown):
+def test_str_and_repr_omit_password(url, shown):
     address = StoreAddress.parse(url)
 
     assert str(address) == shown
@@ -54,7 +54,7 @@ def test_an_address_is_shown_without_its_credentials(url, shown):
         "clickhouse://me:p%40ss@db.test?sslmode=on",
     ],
 )
-def test_what_is_no_address_is_refused_without_showing_a_password(url):
+def test_invalid_url_is_rejected_without_leaking_password(url):
     with pytest.raises(ConfigError) as caught:
         StoreAddress.parse(url)
 

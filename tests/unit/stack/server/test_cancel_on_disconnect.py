@@ -13,36 +13,36 @@ from zerostate.stack.store.segments.query_timeout import TimeLimits
 _SCOPE = {"type": "http", "method": "GET", "path": "/api/zs/compare"}
 
 
-def test_work_ends_when_its_client_has_left():
+def test_handler_is_cancelled_on_disconnect():
     async def run():
-        begun, left, ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        started, disconnected, ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
         async def slow(scope, receive, send):
             assert (await receive())["type"] == "http.request"
-            begun.set()
+            started.set()
             try:
                 await asyncio.Event().wait()
             finally:
                 ended.set()
 
         async def receive():
-            await left.wait()
+            await disconnected.wait()
             return {"type": "http.disconnect"}
 
         request = asyncio.create_task(LeftClients(slow)(_SCOPE, receive, None))
-        await begun.wait()
-        left.set()
+        await started.wait()
+        disconnected.set()
         await request
         await ended.wait()
 
     asyncio.run(run())
 
 
-def test_what_follows_an_answer_is_still_done():
-    """Servers say that a client has left as soon as it has its answer."""
+def test_handler_is_not_cancelled_after_complete_response():
+    """ASGI servers report a disconnect as soon as the response is complete."""
 
     async def run():
-        answered, done = asyncio.Event(), []
+        responded, done = asyncio.Event(), []
 
         async def app(scope, receive, send):
             await send({"type": "http.response.body"})
@@ -50,11 +50,11 @@ def test_what_follows_an_answer_is_still_done():
             done.append("cleaned up")
 
         async def receive():
-            await answered.wait()
+            await responded.wait()
             return {"type": "http.disconnect"}
 
         async def send(_message):
-            answered.set()
+            responded.set()
             await asyncio.sleep(0)
 
         await LeftClients(app)(_SCOPE, receive, send)
@@ -63,28 +63,28 @@ def test_what_follows_an_answer_is_still_done():
     assert asyncio.run(run()) == ["cleaned up"]
 
 
-def test_a_question_is_interrupted_when_nobody_waits_for_the_answer():
+def test_cancelling_caller_interrupts_query_thread():
     limits = TimeLimits()
-    begun, interrupted, refused = Event(), Event(), Event()
+    started, interrupted, rejected = Event(), Event(), Event()
 
-    def question():
+    def query():
         with limits.limited(interrupted.set, inf):
-            begun.set()
+            started.set()
             interrupted.wait()
         try:
             with limits.limited(interrupted.set, inf):
                 pass
         except QueryDeadlineError:
-            refused.set()
+            rejected.set()
 
     async def run(threads):
-        asking = asyncio.create_task(ask_aside(threads, question))
-        await asyncio.to_thread(begun.wait)
-        asking.cancel()
+        caller = asyncio.create_task(ask_aside(threads, query))
+        await asyncio.to_thread(started.wait)
+        caller.cancel()
         with pytest.raises(asyncio.CancelledError):
-            await asking
+            await caller
 
     with ThreadPoolExecutor(1) as threads:
         asyncio.run(run(threads))
-    assert refused.is_set()
+    assert rejected.is_set()
     limits.end()

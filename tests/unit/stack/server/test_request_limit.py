@@ -6,13 +6,13 @@ from starlette.responses import PlainTextResponse
 from zerostate.stack.server.request_limit import RequestLimit
 
 
-def test_requests_beyond_the_limit_are_asked_to_come_back():
+def test_request_over_limit_gets_503_with_retry_after():
     async def run():
-        reached, go_on = asyncio.Event(), asyncio.Event()
+        reached, release = asyncio.Event(), asyncio.Event()
 
         async def slow(scope, receive, send):
             reached.set()
-            await go_on.wait()
+            await release.wait()
             await PlainTextResponse("done")(scope, receive, send)
 
         transport = httpx.ASGITransport(app=RequestLimit(slow, 1))
@@ -21,12 +21,12 @@ def test_requests_beyond_the_limit_are_asked_to_come_back():
         ) as client:
             first = asyncio.create_task(client.get("/"))
             await reached.wait()
-            refused = await client.get("/")
-            go_on.set()
-            return await first, refused, await client.get("/")
+            rejected = await client.get("/")
+            release.set()
+            return await first, rejected, await client.get("/")
 
-    first, refused, later = asyncio.run(run())
+    first, rejected, later = asyncio.run(run())
 
     assert (first.text, later.text) == ("done", "done")
-    assert refused.status_code == 503
-    assert refused.headers["retry-after"] == "1"
+    assert rejected.status_code == 503
+    assert rejected.headers["retry-after"] == "1"

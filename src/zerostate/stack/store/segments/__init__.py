@@ -1,1 +1,1 @@
-"""The durable store: a log, and segments of columns that DuckDB searches."""
+"""The embedded store: a write-ahead log, and Parquet segments queried with DuckDB."""

@@ -1,4 +1,4 @@
-"""DuckDB over segments. The only module that knows it."""
+"""The query engine, which runs SQL over segments. No other module imports DuckDB."""
 
 import math
 import time
@@ -40,7 +40,7 @@ _TYPES: Final = {
     "d": "DOUBLE",
     "b": "BOOLEAN",
 }
-"""Of attributes' columns, by their last letter."""
+"""SQL types of attribute columns, by type suffix."""
 
 _ATTRIBUTES: Final = 'VARCHAR, "dropped_attributes" UINTEGER'
 _FIXED_TYPES: Final = dict.fromkeys((*FIXED.names, *FIXED_OF_LOGS.names), "VARCHAR") | {
@@ -63,24 +63,23 @@ _FIXED_TYPES: Final = dict.fromkeys((*FIXED.names, *FIXED_OF_LOGS.names), "VARCH
     "severity": "INTEGER",
     "body_is_json": "BOOLEAN",
 }
-"""Of the other columns that spans or log records have."""
+"""SQL types of the fixed columns of spans and log records."""
 
-_NOTHING: Final[Mapping[str, exp.Expr]] = MappingProxyType({})
+_NO_COLUMNS: Final[Mapping[str, exp.Expr]] = MappingProxyType({})
 
-_MEMORY: Final = "200MB"
-"""What queries may take before they use the disk."""
+_MEMORY_LIMIT: Final = "200MB"
+"""DuckDB's memory limit, above which queries spill to disk."""
 
 
-_COMMON: Final = 0.2
-"""Part of the spans that meet a condition which hardly any trace lacks."""
+_FULL_SCAN_SELECTIVITY: Final = 0.2
+"""Fraction of matching spans above which nearly every trace is assumed to match."""
 
-_ROWS_A_TURN: Final = 128
-"""Rows that are made into objects at once: no other thread runs meanwhile, and each takes
-some 20 us."""
+_FETCH_BATCH_ROWS: Final = 128
+"""Rows per fetch. Converting a row holds the GIL for about 20 us."""
 
 
 class UnreadableError(StoreUnavailableError):
-    """A query failed; some of the segments that it read may be damaged."""
+    """A query failed, possibly because one of `segments` is corrupt."""
 
     def __init__(self, message: str, segments: Sequence[Segment]) -> None:
         super().__init__(message)
@@ -89,88 +88,87 @@ class UnreadableError(StoreUnavailableError):
 
 @final
 class Engine:
-    """Answers queries over segments. Safe for threads."""
+    """An in-process DuckDB database that queries segments. Thread-safe."""
 
     def __init__(
         self, files: SegmentFiles, *, threads: int = 2, spill: bool = True
     ) -> None:
-        """Start the engine over the segments in `files`; with `spill` it may write there."""
+        """Start DuckDB. With `spill`, it may write temporary files next to the segments."""
         self._files = files
         self._database = duckdb.connect(
             config={
                 "threads": threads,
-                "memory_limit": _MEMORY,
+                "memory_limit": _MEMORY_LIMIT,
                 "temp_directory": str(files.temporary) if spill else "",
                 "autoinstall_known_extensions": False,
             }
         )
-        # As settings of connect() these fail.
+        # These settings fail when passed to connect().
         self._database.execute("SET parquet_metadata_cache=true")
-        # Segments are the only files that a query may name.
+        # Restrict file access to the segment directory.
         self._database.execute(
             f"SET allowed_directories=[{_literal(str(files.directory))}]"
         )
         self._database.execute("SET enable_external_access=false")
-        self._limits = TimeLimits()
+        self._watchdog = TimeLimits()
 
     def rows(
         self,
         segments: Sequence[Segment],
         condition: exp.Expr | None,
-        question: exp.Query,
+        query: exp.Query,
         deadline_s: float = math.inf,
-        computed: Mapping[str, exp.Expr] = _NOTHING,
+        computed: Mapping[str, exp.Expr] = _NO_COLUMNS,
         *,
         others: Sequence[Segment] = (),
     ) -> list[tuple[Any, ...]]:
-        """Return the answer to a question about the spans, or log records, of `segments`.
+        """Run `query` over the spans or log records of `segments`.
 
         Args:
-            segments: Where to look, at least one.
-            condition: What spans must meet to be in `SPANS`; None for all.
-            question: A query of the columns `FIXED`, or `FIXED_OF_LOGS`, and `computed` of
-                `SPANS`.
-            deadline_s: When it must be done, on the monotonic clock.
-            computed: More columns of `SPANS`, by name.
-            others: Where `CLIENTS` may be, besides `segments`.
+            segments: The segments to scan; at least one.
+            condition: The filter that defines the table `SPANS`; None for all rows.
+            question: A query of `SPANS`, which has the fixed and `computed` columns.
+            deadline_s: The deadline, on the monotonic clock.
+            computed: Additional columns of `SPANS`, by name.
+            others: Additional segments to scan for the table `CLIENTS`.
 
         Raises:
-            QueryDeadlineError: It was not done by then.
+            QueryDeadlineError: The deadline was exceeded.
             UnreadableError: A segment cannot be read.
-            StoreUnavailableError: It needs too much memory, or the engine has ended.
+            StoreUnavailableError: The query ran out of memory, or the engine is closed.
         """
-        with self._asked(
-            segments, condition, question, deadline_s, computed, others
+        with self._prepare(
+            segments, condition, query, deadline_s, computed, others
         ) as (cursor, text):
-            return _fetched(cursor.execute(text))
+            return _fetch_all(cursor.execute(text))
 
     def table(
         self,
         segments: Sequence[Segment],
         condition: exp.Expr | None,
-        question: exp.Query,
+        query: exp.Query,
         deadline_s: float,
         computed: Mapping[str, exp.Expr],
     ) -> pa.Table:
-        """Return what `rows` does, by column."""
-        with self._asked(segments, condition, question, deadline_s, computed, ()) as (
+        """Like `rows`, but return an Arrow table."""
+        with self._prepare(segments, condition, query, deadline_s, computed, ()) as (
             cursor,
             text,
         ):
             return cursor.sql(text).to_arrow_table()
 
     @contextmanager
-    def _asked(  # noqa: PLR0917  # those of `rows`
+    def _prepare(  # noqa: PLR0917  # mirrors `rows`
         self,
         segments: Sequence[Segment],
         condition: exp.Expr | None,
-        question: exp.Query,
+        query: exp.Query,
         deadline_s: float,
         computed: Mapping[str, exp.Expr],
         others: Sequence[Segment],
     ) -> Iterator[tuple[duckdb.DuckDBPyConnection, str]]:
-        """Yield a cursor and what to ask it."""
-        columns = _columns_of(question) & _FIXED_TYPES.keys()
+        """Yield a cursor and the SQL statement to execute on it."""
+        columns = _columns_of(query) & _FIXED_TYPES.keys()
         where = ""
         if condition is not None:
             columns |= _columns_of(condition)
@@ -178,12 +176,12 @@ class Engine:
         columns = columns.union(*map(_columns_of, computed.values()))
         with self._cursor(segments, deadline_s) as cursor:
             relation = self._relation(cursor, segments, sorted(columns))
-            spans = f"SELECT *{_computed(computed)} FROM ({relation}){where}"
+            spans = f"SELECT *{_select_list(computed)} FROM ({relation}){where}"
             tables = self._clients(
                 cursor, (*segments, *others), [condition, *computed.values()]
             )
             tables[SPANS] = spans
-            yield cursor, sql_over(tables, question.sql("duckdb"))
+            yield cursor, sql_over(tables, query.sql("duckdb"))
 
     def whole_traces(
         self,
@@ -193,58 +191,64 @@ class Engine:
         deadline_s: float,
         computed: Mapping[str, exp.Expr],
     ) -> pa.Table:
-        """Return the columns `LINKING` and `computed` of whole traces.
+        """Return the `LINKING` and `computed` columns of all spans of matching traces.
+
+        The result may also include traces without a matching span. Raises the same
+        exceptions as `rows`.
 
         Args:
-            segments: Where spans meet `condition`. Traces of which none does may be in the
-                answer too.
-            others: Where more spans of these traces may be.
-            condition: It is in the column `MATCHED`, which is false in `others`.
-            deadline_s: When it must be done, on the monotonic clock.
-            computed: More columns, by name.
-
-        Raises what `rows` does.
+            segments: The segments in which `condition` is evaluated.
+            others: Segments that may contain further spans of the matching traces.
+            condition: Returned as the column `MATCHED`, which is false for `others`.
+            deadline_s: The deadline, on the monotonic clock.
+            computed: Additional columns, by name.
         """
-        own = _columns_of(condition).union(*map(_columns_of, computed.values()))
-        columns = sorted(own.union(LINKING))
-        every = (*segments, *others)
-        is_large = sum(one.span_count for one in every) > MOST_OF_TRACES
-        found = []
-        with self._cursor(every, deadline_s) as cursor:
+        referenced = _columns_of(condition).union(*map(_columns_of, computed.values()))
+        columns = sorted(referenced.union(LINKING))
+        all_segments = (*segments, *others)
+        is_large = sum(segment.span_count for segment in all_segments) > MOST_OF_TRACES
+        results = []
+        with self._cursor(all_segments, deadline_s) as cursor:
             relation = self._relation(cursor, segments, columns)
             matched = condition.sql("duckdb")
-            among = (
+            trace_filter = (
                 f"WHERE trace_id IN (SELECT trace_id FROM ({relation}) WHERE {matched})"
             )
             parts = []
-            tables = self._clients(cursor, every, [condition, *computed.values()])
-            # To look for each trace among nearly all takes longer than to read them.
-            if not self._is_common(cursor, segments[0], columns, matched):
+            tables = self._clients(
+                cursor, all_segments, [condition, *computed.values()]
+            )
+            # If nearly all traces match, a full scan is faster than a semi-join.
+            if not self._is_unselective(cursor, segments[0], columns, matched):
                 parts.append(
-                    f"SELECT *, {matched} AS {MATCHED} FROM ({relation}) {among}"
+                    f"SELECT *, {matched} AS {MATCHED} FROM ({relation}) {trace_filter}"
                 )
             elif is_large or tables:
                 parts.append(f"SELECT *, {matched} AS {MATCHED} FROM ({relation})")
             else:
-                found.append(
-                    self._all(cursor, segments, sorted(own), matched, computed)
+                results.append(
+                    self._full_scan(
+                        cursor, segments, sorted(referenced), matched, computed
+                    )
                 )
             if others:
-                more = self._relation(cursor, others, columns)
-                parts.append(f"SELECT *, false AS {MATCHED} FROM ({more}) {among}")
+                other_relation = self._relation(cursor, others, columns)
+                parts.append(
+                    f"SELECT *, false AS {MATCHED} FROM ({other_relation}) {trace_filter}"
+                )
             if parts:
                 spans = (
-                    f"SELECT {','.join(LINKING)}, {MATCHED}{_computed(computed)} "
+                    f"SELECT {','.join(LINKING)}, {MATCHED}{_select_list(computed)} "
                     f"FROM ({' UNION ALL '.join(parts)})"
                 )
                 if is_large:
-                    # Only then: to count rows, DuckDB has one thread read them all.
+                    # Only when necessary: LIMIT makes DuckDB scan on a single thread.
                     spans += f" LIMIT {MOST_OF_TRACES + 1}"
                 rest = cursor.sql(sql_over(tables, spans)).to_arrow_table()
-                found.append(rest.cast(found[0].schema) if found else rest)
-        return check_size(pa.concat_tables(found))
+                results.append(rest.cast(results[0].schema) if results else rest)
+        return check_size(pa.concat_tables(results))
 
-    def _all(
+    def _full_scan(
         self,
         cursor: duckdb.DuckDBPyConnection,
         segments: Sequence[Segment],
@@ -252,75 +256,73 @@ class Engine:
         matched: str,
         computed: Mapping[str, exp.Expr],
     ) -> pa.Table:
-        """Return all spans of some segments, as `whole_traces` does.
+        """Return all spans of `segments`, with the same columns as `whole_traces`.
 
-        Arrow reads ids in a fraction of the time. DuckDB keeps the order of rows.
+        Ids are read with Arrow, which is much faster. The two halves line up because
+        DuckDB preserves row order.
         """
         relation = self._relation(cursor, segments, columns or ["kind"])
         values = cursor.sql(
-            f"SELECT {matched} AS {MATCHED}{_computed(computed)} FROM ({relation})"
+            f"SELECT {matched} AS {MATCHED}{_select_list(computed)} FROM ({relation})"
         ).to_arrow_table()
         try:
             linking = pa.concat_tables(
-                read_columns(self._files.path(one.number), LINKING)
-                if one.table is None
-                else one.table.select(LINKING)
-                for one in _in_order(segments)
+                read_columns(self._files.path(segment.number), LINKING)
+                if segment.table is None
+                else segment.table.select(LINKING)
+                for segment in _in_scan_order(segments)
             )
         except (OSError, pa.ArrowException) as error:
             raise UnreadableError(
-                f"stored traces cannot be read: {error}", segments
+                f"cannot read stored traces: {error}", segments
             ) from error
         for name in values.column_names:
             linking = linking.append_column(name, values[name])
         return linking
 
-    def _is_common(
+    def _is_unselective(
         self,
         cursor: duckdb.DuckDBPyConnection,
         segment: Segment,
         columns: list[str],
         condition: str,
     ) -> bool:
-        """Return whether so many spans meet a condition that most traces have one."""
+        """Return whether `condition` matches so many spans that most traces match."""
         if CLIENTS in condition:
             return False
         spans = self._relation(cursor, [segment], columns)
         share = f"SELECT avg(CAST({condition} AS INTEGER)) FROM ({spans})"
-        return bool(cursor.execute(share).fetchall()[0][0] > _COMMON)
+        return bool(cursor.execute(share).fetchall()[0][0] > _FULL_SCAN_SELECTIVITY)
 
     def whole(
         self,
         segment: Segment,
         condition: exp.Expr,
         deadline_s: float = math.inf,
-        computed: Mapping[str, exp.Expr] = _NOTHING,
+        computed: Mapping[str, exp.Expr] = _NO_COLUMNS,
         *,
         first: str = "",
     ) -> tuple[list[str], list[tuple[Any, ...]]]:
-        """Return all columns of one segment's rows that meet `condition`, and their names.
+        """Return the column names and complete rows of `segment` that match `condition`.
 
-        Behind them are those that are `computed`. `first` may say which rows are wanted, as
-        SQL: ``ORDER BY … LIMIT …``.
-
-        Raises what `rows` does.
+        The `computed` columns come last. `first` is an optional ``ORDER BY … LIMIT …``
+        clause. Raises the same exceptions as `rows`.
         """
         with self._cursor([segment], deadline_s) as cursor:
             source = self._source(cursor, segment)
             cursor.execute(
-                f"SELECT *{_computed(computed)} FROM {source} "
+                f"SELECT *{_select_list(computed)} FROM {source} "
                 f"WHERE {condition.sql('duckdb')} {first}"
             )
             names = [column[0] for column in cursor.description or ()]
-            return names, _fetched(cursor)
+            return names, _fetch_all(cursor)
 
     def interrupt(self) -> None:
-        """Let queries under way and later ones fail."""
-        self._limits.end()
+        """Cancel running queries and reject new ones."""
+        self._watchdog.end()
 
     def close(self) -> None:
-        """End the engine."""
-        self._limits.end()
+        self._watchdog.end()
         self._database.close()
 
     @contextmanager
@@ -330,20 +332,19 @@ class Engine:
         self._verify(segments, deadline_s)
         cursor = self._database.cursor()
         try:
-            with self._limits.limited(cursor.interrupt, deadline_s):
+            with self._watchdog.limited(cursor.interrupt, deadline_s):
                 yield cursor
         except duckdb.InterruptException as error:
-            if self._limits.has_ended:
+            if self._watchdog.has_ended:
                 raise StoreUnavailableError("the store is closed") from error
-            raise QueryDeadlineError("the query took too long") from error
+            raise QueryDeadlineError("query timed out") from error
         except duckdb.OutOfMemoryException as error:
             raise StoreUnavailableError(
-                f"this question is about too many spans for {_MEMORY} of memory: ask for "
-                "a shorter time"
+                f"query exceeded the memory limit of {_MEMORY_LIMIT}; narrow the time range"
             ) from error
         except duckdb.Error as error:
             raise UnreadableError(
-                f"stored traces cannot be read: {error}", segments
+                f"cannot read stored traces: {error}", segments
             ) from error
         finally:
             cursor.close()
@@ -352,10 +353,10 @@ class Engine:
         """Verify the checksums of files that are read for the first time."""
         for segment in segments:
             if segment.table is None and self._files.unverified_ns(segment) == math.inf:
-                if self._limits.has_ended:
+                if self._watchdog.has_ended:
                     raise StoreUnavailableError("the store is closed")
                 if time.monotonic() > deadline_s:
-                    raise QueryDeadlineError("the query took too long")
+                    raise QueryDeadlineError("query timed out")
                 try:
                     self._files.read(segment)
                 except StoreCorruptError as error:
@@ -367,7 +368,7 @@ class Engine:
         segments: Sequence[Segment],
         parts: Iterable[exp.Expr | None],
     ) -> dict[str, str]:
-        """Return `CLIENTS`, by its name, if parts of a query are about it."""
+        """Return the definition of the table `CLIENTS`, if any of `parts` references it."""
         if not ask_clients(filter(None, parts)):
             return {}
         spans = self._relation(cursor, segments, ["kind", "span_id", "trace_id"])
@@ -382,9 +383,9 @@ class Engine:
     ) -> str:
         types = {name: _FIXED_TYPES.get(name) or _TYPES[name[-1]] for name in columns}
         parts = []
-        if files := [one for one in segments if one.table is None]:
+        if files := [segment for segment in segments if segment.table is None]:
             paths = ",".join(
-                _literal(str(self._files.path(one.number))) for one in files
+                _literal(str(self._files.path(segment.number))) for segment in files
             )
             # A column that a segment lacks is NULL there.
             schema = ",".join(
@@ -397,16 +398,16 @@ class Engine:
                 f"SELECT {names} FROM read_parquet([{paths}],"
                 f"hive_partitioning=false,schema=map{{{schema}}})"
             )
-        for one in segments:
-            if one.table is not None:
-                present = set(one.table.column_names)
+        for segment in segments:
+            if segment.table is not None:
+                present = set(segment.table.column_names)
                 names = ",".join(
                     _quoted(name)
                     if name in present
                     else f"NULL::{kind} AS {_quoted(name)}"
                     for name, kind in types.items()
                 )
-                parts.append(f"SELECT {names} FROM {self._source(cursor, one)}")
+                parts.append(f"SELECT {names} FROM {self._source(cursor, segment)}")
         return " UNION ALL ".join(parts)
 
     def _source(self, cursor: duckdb.DuckDBPyConnection, segment: Segment) -> str:
@@ -419,21 +420,21 @@ class Engine:
         return name
 
 
-def _in_order(segments: Sequence[Segment]) -> list[Segment]:
-    """Return segments in the order in which DuckDB has their rows: those on disk first."""
-    return sorted(segments, key=lambda one: one.table is not None)
+def _in_scan_order(segments: Sequence[Segment]) -> list[Segment]:
+    """Sort segments into DuckDB's scan order: on-disk segments first."""
+    return sorted(segments, key=lambda segment: segment.table is not None)
 
 
-def _computed(columns: Mapping[str, exp.Expr]) -> str:
+def _select_list(columns: Mapping[str, exp.Expr]) -> str:
     return "".join(
         f", {value.sql('duckdb')} AS {_quoted(name)}" for name, value in columns.items()
     )
 
 
-def _fetched(cursor: duckdb.DuckDBPyConnection) -> list[tuple[Any, ...]]:
+def _fetch_all(cursor: duckdb.DuckDBPyConnection) -> list[tuple[Any, ...]]:
     rows: list[tuple[Any, ...]] = []
-    while some := cursor.fetchmany(_ROWS_A_TURN):
-        rows += some
+    while batch := cursor.fetchmany(_FETCH_BATCH_ROWS):
+        rows += batch
     return rows
 
 

@@ -1,4 +1,4 @@
-"""Ends work that takes too long, from a thread of its own."""
+"""A watchdog thread that interrupts timed-out and cancelled queries."""
 
 import math
 from collections.abc import Callable, Iterator
@@ -10,17 +10,17 @@ from typing import Final, final
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.store.cancellation import Asker, present_asker
 
-_AGAIN_S: Final = 0.05
-"""Pause before work is interrupted again: it may not have begun the first time."""
+_INTERRUPT_INTERVAL_S: Final = 0.05
+"""Interval between interrupts. The first is lost if the query has not started yet."""
 
 
 @final
 class TimeLimits:
-    """Interrupts what runs beyond its deadline, beyond `end`, or for nobody."""
+    """A watchdog that interrupts queries on timeout, cancellation or shutdown."""
 
     def __init__(self) -> None:
         self._deadlines_s: dict[Callable[[], None], float] = {}
-        self._askers: dict[Callable[[], None], Asker] = {}
+        self._cancel_tokens: dict[Callable[[], None], Asker] = {}
         self._changed = Condition()
         self.has_ended = False
         self._thread = Thread(target=self._watch, name="zerostate-limits", daemon=True)
@@ -30,31 +30,31 @@ class TimeLimits:
     def limited(
         self, interrupt: Callable[[], None], deadline_s: float
     ) -> Iterator[None]:
-        """Call `interrupt` until the block ends, from `deadline_s` on the monotonic clock.
+        """Call `interrupt` repeatedly if the block runs past the monotonic `deadline_s`.
 
         Raises:
-            QueryDeadlineError: It was over before the block, or the asker had left.
-            StoreUnavailableError: `end` was called before.
+            QueryDeadlineError: The deadline has passed, or the query was cancelled.
+            StoreUnavailableError: `end` has been called.
         """
-        asker = present_asker()
-        asker.on_leaving = self._wake
+        token = present_asker()
+        token.on_leaving = self._wake
         with self._changed:
             if self.has_ended:
                 raise StoreUnavailableError("the store is closed")
-            if asker.has_left or deadline_s <= monotonic():
-                raise QueryDeadlineError("the query took too long")
+            if token.has_left or deadline_s <= monotonic():
+                raise QueryDeadlineError("query timed out")
             self._deadlines_s[interrupt] = deadline_s
-            self._askers[interrupt] = asker
+            self._cancel_tokens[interrupt] = token
             if deadline_s < math.inf:
                 self._changed.notify()
         try:
             yield
         finally:
             with self._changed:
-                del self._deadlines_s[interrupt], self._askers[interrupt]
+                del self._deadlines_s[interrupt], self._cancel_tokens[interrupt]
 
     def end(self) -> None:
-        """Interrupt all that runs, and refuse what comes."""
+        """Interrupt all running queries and reject new ones."""
         with self._changed:
             self.has_ended = True
             self._changed.notify()
@@ -67,17 +67,17 @@ class TimeLimits:
         with self._changed:
             while self._deadlines_s or not self.has_ended:
                 now_s = monotonic()
-                late = [
+                overdue = [
                     interrupt
                     for interrupt, deadline_s in self._deadlines_s.items()
                     if self.has_ended
                     or deadline_s <= now_s
-                    or self._askers[interrupt].has_left
+                    or self._cancel_tokens[interrupt].has_left
                 ]
-                for interrupt in late:
+                for interrupt in overdue:
                     interrupt()
                 next_s = min(self._deadlines_s.values(), default=math.inf) - now_s
-                if late:
-                    self._changed.wait(_AGAIN_S)
+                if overdue:
+                    self._changed.wait(_INTERRUPT_INTERVAL_S)
                 else:
                     self._changed.wait(None if next_s == math.inf else next_s)

@@ -1,4 +1,4 @@
-"""The store that keeps what it acknowledged: a log, and segments that are searched."""
+"""The embedded store, which combines a span store and a log record store."""
 
 import asyncio
 import logging
@@ -29,19 +29,21 @@ from zerostate.stack.store.segments.write.recovery import open_catalog
 from zerostate.stack.store.segments.write.segment_store import SegmentStore
 from zerostate.stack.store.segments.write.signal import SPANS
 
-_ROUND_S: Final = 60.0
-"""Pause between rounds of expiry and merging; a tenth of the retention time if that is
-less, but at least a second."""
+_MAINTENANCE_INTERVAL_S: Final = 60.0
+"""Interval between maintenance rounds.
+
+Reduced to a tenth of the retention period if that is shorter, but at least one second.
+"""
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class DurableStore:
-    """A `Writer`, and the `Reader` of what it wrote. Log records are in `logs`.
+    """The embedded `Store`. Log records are stored in `logs`.
 
-    For one event loop, after `open`. What a request has gone through when it is
-    acknowledged, `SegmentStore` says.
+    After `open`, it must be used from a single event loop. See `SegmentStore` for the
+    durability guarantee.
     """
 
     def __init__(
@@ -53,9 +55,9 @@ class DurableStore:
         log_bounds: StoreBounds | None = None,
         clock: Clock | None = None,
     ) -> None:
-        """Wire a store and read back what it holds; use `open`."""
+        """Recover the store's state. Use `open` instead of calling this directly."""
         self._directory = directory
-        self._round_s = min(_ROUND_S, max(1.0, bounds.keep_s / 10))
+        self._interval_s = min(_MAINTENANCE_INTERVAL_S, max(1.0, bounds.keep_s / 10))
         self._spans = SegmentStore(directory.path, log, SPANS, bounds, clock)
         import_logs(directory.path, log, self._spans.upkeep)
         self.logs = LogStore(
@@ -66,21 +68,28 @@ class DurableStore:
         )
         self.log_writer = self.logs
         self._spans.start()
-        held = self._spans.holdings
+        segment_set = self._spans.holdings
         self._rollups = Rollups(log, self._spans.files)
         self.reader = StoredReader(
             SegmentRespondent(
-                held,
+                segment_set,
                 self._spans.files,
                 self._spans.closing,
                 partial(
-                    Snapshot, self._spans.engine, self._rollups, large=LargeTraces()
+                    Snapshot,
+                    self._spans.engine,
+                    self._rollups,
+                    summary_cache=LargeTraces(),
                 ),
             )
         )
         if not log.read_only and (numbers := frozenset(log.without_rollup())):
-            older = [one for one in held.now.segments if one.number in numbers]
-            self._spans.submit(partial(self._add_rollups, older))
+            older = [
+                segment
+                for segment in segment_set.now.segments
+                if segment.number in numbers
+            ]
+            self._spans.submit(partial(self._backfill_rollups, older))
 
     @classmethod
     def open(
@@ -92,27 +101,27 @@ class DurableStore:
         clock: Clock | None = None,
         read_only: bool = False,
     ) -> "DurableStore":
-        """Take the data directory at `path` and read back what it holds.
+        """Lock the data directory at `path` and recover the store in it.
 
-        Blocks; needs no event loop.
+        Blocking; does not need an event loop.
 
         Args:
-            path: The directory.
-            bounds: How many spans it holds.
-            log_bounds: How many log records it holds; as `bounds` say unless given.
-            clock: The time; None for the machine's.
-            read_only: Change no file, and reject writes.
+            path: The data directory.
+            bounds: Retention limits for spans.
+            log_bounds: Retention limits for log records; derived from `bounds` by default.
+            clock: The time source; the system clock by default.
+            read_only: Reject writes and modify no files.
 
         Raises:
-            StoreLockedError: Another process uses the directory.
-            StoreCorruptError: It is damaged, or was written by a newer version.
-            StoreUnavailableError: The directory cannot be used.
+            StoreLockedError: Another process has locked the directory.
+            StoreCorruptError: The store is corrupt, or was written by a newer version.
+            StoreUnavailableError: The directory is inaccessible.
         """
-        with ExitStack() as undoing:
+        with ExitStack() as cleanup:
             directory = DataDirectory(path, read_only=read_only)
-            undoing.callback(directory.close)
+            cleanup.callback(directory.close)
             catalog = open_catalog(path, SPANS, clock, read_only=read_only)
-            undoing.callback(catalog.close)
+            cleanup.callback(catalog.close)
             store = cls(
                 directory,
                 catalog,
@@ -120,12 +129,12 @@ class DurableStore:
                 log_bounds=log_bounds,
                 clock=clock,
             )
-            undoing.pop_all()
+            cleanup.pop_all()
         return store
 
     @property
     def counters(self) -> StoreCounters:
-        """What is held, and what happened."""
+        """Storage statistics for spans."""
         return self._spans.counters
 
     async def write(self, batch: TraceBatch) -> None:
@@ -138,11 +147,11 @@ class DurableStore:
         return await self._spans.write(body)
 
     async def tend(self) -> None:
-        """Verify, expire and merge segments for as long as the store is open."""
+        """Run scrubbing, retention and compaction until the store is closed."""
         # Independently: on a full disk, one store may wait for the other to free space.
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._repeat(self._spans.tidy, self._round_s))
-            tasks.create_task(self._repeat(self.logs.tidy, self._round_s))
+            tasks.create_task(self._repeat(self._spans.tidy, self._interval_s))
+            tasks.create_task(self._repeat(self.logs.tidy, self._interval_s))
             tasks.create_task(self._repeat(self._scrub, 0))
 
     async def _repeat(
@@ -150,14 +159,14 @@ class DurableStore:
     ) -> None:
         while not self._spans.closing.is_set():
             await asyncio.sleep(delay_s)
-            delay_s = self._round_s
+            delay_s = self._interval_s
             try:
                 await work()
-            except Exception:  # noqa: BLE001 - a task's top: the next round may do better
-                _log.exception("cannot tend the segments")
+            except Exception:  # noqa: BLE001 - the next round may succeed
+                _log.exception("segment maintenance failed")
 
     async def tidy(self) -> None:
-        """Do what `tend` does each minute, and return when it is done."""
+        """Run one round of retention, compaction and scrubbing."""
         await self._spans.tidy()
         await self.logs.tidy()
         await self._scrub()
@@ -167,9 +176,9 @@ class DurableStore:
         await self.logs.scrub()
 
     async def aclose(self) -> None:
-        """Finish the writes under way, close the files and give the directory back.
+        """Finish in-flight writes, close the files and unlock the directory.
 
-        May be called again. Later writes are refused, and so are later questions.
+        Idempotent. Later writes and queries are rejected.
         """
         if self._spans.closing.is_set():
             return
@@ -179,8 +188,8 @@ class DurableStore:
         finally:
             self._directory.close()
 
-    def _add_rollups(self, segments: list[Segment]) -> None:
-        """Add up the spans that an earlier version stored, the newest first."""
+    def _backfill_rollups(self, segments: list[Segment]) -> None:
+        """Backfill rollups for segments written by an earlier version, newest first."""
         if not segments or self._spans.closing.is_set():
             return
         newest = segments.pop()
@@ -189,7 +198,7 @@ class DurableStore:
         except StoreCorruptError as error:
             self._spans.holdings.set_aside(newest, error)
         except StoreUnavailableError as error:
-            # Whoever asks for it will try again.
+            # The next query that needs this rollup retries.
             _log.warning("%s", error)
-        # One at a time: senders may wait for a segment to be written.
-        self._spans.submit(partial(self._add_rollups, segments))
+        # One segment per job, because ingestion may be waiting for a seal.
+        self._spans.submit(partial(self._backfill_rollups, segments))

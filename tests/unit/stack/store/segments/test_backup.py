@@ -1,4 +1,4 @@
-"""A copy of a data directory, taken while its store is open."""
+"""Online backup of a data directory."""
 
 import asyncio
 import json
@@ -16,7 +16,7 @@ from zerostate.testing import FakeClock
 SEGMENTS = "*.parquet"
 
 
-def test_a_copy_of_an_open_store_holds_its_segments_and_its_log(tmp_path, capsys):
+def test_backup_of_open_store_includes_segments_and_wal(tmp_path, capsys):
     data, copy = tmp_path / "data", tmp_path / "copies" / "monday"
 
     async def copy_while_open(store):
@@ -27,9 +27,9 @@ def test_a_copy_of_an_open_store_holds_its_segments_and_its_log(tmp_path, capsys
         return await write(11)(store)
 
     assert with_store(data, copy_while_open, FOUR_A_SEGMENT) == list(range(1, 12))
-    told = json.loads(capsys.readouterr().out)
-    assert told["damaged"] == []
-    assert told["bytes"] == sum(
+    output = json.loads(capsys.readouterr().out)
+    assert output["damaged"] == []
+    assert output["bytes"] == sum(
         path.stat().st_size for path in copy.rglob("*") if path.is_file()
     )
     assert list(copy.glob(SEGMENTS))
@@ -39,7 +39,7 @@ def test_a_copy_of_an_open_store_holds_its_segments_and_its_log(tmp_path, capsys
     assert with_store(copy, numbers, FOUR_A_SEGMENT) == list(range(1, 11))
 
 
-def test_what_expires_meanwhile_is_in_no_copy_and_what_came_meanwhile_may_be(tmp_path):
+def test_backup_is_consistent_under_concurrent_expiry_and_writes(tmp_path):
     data, copy, clock = tmp_path / "data", tmp_path / "copy", FakeClock()
 
     async def work(store):
@@ -57,26 +57,26 @@ def test_what_expires_meanwhile_is_in_no_copy_and_what_came_meanwhile_may_be(tmp
             if next(changes, False):
                 asyncio.run_coroutine_threadsafe(expire(), loop).result()
 
-        made = await asyncio.to_thread(back_up, data, copy, on_copied=change_once)
-        assert made.damaged == ()
+        backup = await asyncio.to_thread(back_up, data, copy, on_copied=change_once)
+        assert backup.damaged == ()
         return await numbers(store)
 
-    left = with_store(data, work, FOUR_A_SEGMENT, clock)
-    assert left[-1] == 13
-    assert left[0] > 1
-    assert with_store(copy, numbers, FOUR_A_SEGMENT, clock) == left
+    remaining = with_store(data, work, FOUR_A_SEGMENT, clock)
+    assert remaining[-1] == 13
+    assert remaining[0] > 1
+    assert with_store(copy, numbers, FOUR_A_SEGMENT, clock) == remaining
 
 
-def test_logs_are_copied_and_what_is_damaged_is_named(tmp_path, capsys):
+def test_backup_copies_logs_and_reports_damaged_segments(tmp_path, capsys):
     data, copy = tmp_path / "data", tmp_path / "copy"
 
     async def write_logs(store):
         await write(*range(1, 9))(store)
         await store.logs.write_protobuf(log_request(said("hello", 1)))
 
-    async def said_in(store):
+    async def log_bodies(store):
         page = await store.logs.find(LogQuery())
-        return [found.record.body for found in page.logs]
+        return [log.record.body for log in page.logs]
 
     with_store(data, write_logs, FOUR_A_SEGMENT)
     damaged = next(data.glob(SEGMENTS))
@@ -84,15 +84,15 @@ def test_logs_are_copied_and_what_is_damaged_is_named(tmp_path, capsys):
 
     assert main(["backup", str(copy), "--data", str(data)]) == 0
     assert f"{damaged} is damaged and was left out" in capsys.readouterr().err
-    assert with_store(copy, said_in) == ["hello"]
+    assert with_store(copy, log_bodies) == ["hello"]
 
 
-def test_a_copy_goes_into_no_directory_with_files_and_comes_from_one_with_traces(
+def test_backup_rejects_empty_source_and_non_empty_destination(
     tmp_path,
 ):
     (tmp_path / "used").mkdir()
     (tmp_path / "used" / "file").touch()
-    with pytest.raises(StoreUnavailableError, match="--data names"):
+    with pytest.raises(StoreUnavailableError, match="data directory with --data"):
         back_up(tmp_path / "nothing", tmp_path / "copy")
     with_store(tmp_path / "data", write(1))
     with pytest.raises(StoreUnavailableError, match="choose a new directory"):

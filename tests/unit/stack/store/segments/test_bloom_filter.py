@@ -3,7 +3,7 @@ import pyarrow as pa
 from zerostate.stack.store.segments.format.bloom_filter import ValueFilter, value_hash
 
 
-def test_it_holds_every_text_and_integer():
+def test_filter_has_no_false_negatives():
     texts = [f"é{number}" for number in range(100)]
     table = pa.table(
         {
@@ -17,18 +17,20 @@ def test_it_holds_every_text_and_integer():
         }
     )
 
-    held = ValueFilter.of(table)
+    bloom = ValueFilter.of(table)
 
-    assert all(held.may_hold(value_hash("k:s", text)) for text in texts)
-    assert all(held.may_hold(value_hash("k:i", one)) for one in (-(2**63), 0, 97))
+    assert all(bloom.may_hold(value_hash("k:s", text)) for text in texts)
+    assert all(bloom.may_hold(value_hash("k:i", value)) for value in (-(2**63), 0, 97))
 
 
-def test_it_tells_most_other_values_apart_until_it_is_full():
-    for count, most in ((0, 0), (1, 10), (3_000, 200), (60_000, 200), (300_000, 800)):
-        held = ValueFilter.of(pa.table({"k:i": range(count)}))
+def test_false_positive_rate_and_size_are_bounded():
+    for count, limit in ((0, 0), (1, 10), (3_000, 200), (60_000, 200), (300_000, 800)):
+        bloom = ValueFilter.of(pa.table({"k:i": range(count)}))
         others = range(10**6, 10**6 + 1_000)
 
-        found = sum(held.may_hold(value_hash("k:i", one)) for one in others)
+        false_positives = sum(
+            bloom.may_hold(value_hash("k:i", value)) for value in others
+        )
 
-        assert found <= most
-        assert len(held.bits) <= 65_536
+        assert false_positives <= limit
+        assert len(bloom.bits) <= 65_536

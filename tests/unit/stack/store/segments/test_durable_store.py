@@ -25,13 +25,13 @@ from zerostate.stack.store import DurableStore
 from zerostate.stack.store.group_commit import MAX_WAITING_BYTES
 
 
-def test_a_store_opened_again_holds_what_was_acknowledged(tmp_path):
+def test_acknowledged_spans_survive_reopen(tmp_path):
     with_store(tmp_path, write(1, 2))
     assert with_store(tmp_path, write(3)) == [1, 2, 3]
     assert with_store(tmp_path, numbers) == [1, 2, 3]
 
 
-def test_narrower_bounds_leave_the_newest_segment(tmp_path):
+def test_lower_limits_retain_newest_segment(tmp_path):
     async def fill(store):
         await write(*range(1, 13))(store)
         await store.tidy()
@@ -45,7 +45,7 @@ def test_narrower_bounds_leave_the_newest_segment(tmp_path):
     assert with_store(tmp_path, tidy, narrow) == [9, 10, 11, 12]
 
 
-def test_many_waiting_writers_share_their_transactions(tmp_path):
+def test_concurrent_writes_are_all_stored(tmp_path):
     async def work(store):
         await asyncio.gather(*(store.write(one(n)) for n in range(1, 101)))
         return await numbers(store)
@@ -54,14 +54,14 @@ def test_many_waiting_writers_share_their_transactions(tmp_path):
     assert with_store(tmp_path, numbers) == list(range(1, 101))
 
 
-def test_full_tables_become_segments_and_leave_the_log(tmp_path):
+def test_full_memtables_are_sealed_and_removed_from_wal(tmp_path):
     async def work(store):
         await write(*range(1, 11))(store)
         await store.tidy()
         return store.counters
 
-    counted = with_store(tmp_path, work, FOUR_A_SEGMENT)
-    assert (counted.segments, counted.spans) == (2, 10)
+    counters = with_store(tmp_path, work, FOUR_A_SEGMENT)
+    assert (counters.segments, counters.spans) == (2, 10)
 
     async def again(store):
         assert store.counters.replayed_spans == 2
@@ -70,19 +70,19 @@ def test_full_tables_become_segments_and_leave_the_log(tmp_path):
     assert with_store(tmp_path, again, FOUR_A_SEGMENT) == list(range(1, 11))
 
 
-def test_a_request_sent_again_is_stored_once_also_after_a_restart(tmp_path):
+def test_retried_request_is_deduplicated_across_restarts(tmp_path):
     async def work(store):
         await store.write(one(1))
         await store.write(one(1))
         return store.counters
 
     for _ in range(2):
-        counted = with_store(tmp_path, work)
-        assert counted.spans == 1
-    assert counted.repeated_requests == 2
+        counters = with_store(tmp_path, work)
+        assert counters.spans == 1
+    assert counters.repeated_requests == 2
 
 
-def test_a_trace_over_segments_and_memory_is_whole(tmp_path):
+def test_trace_spanning_segments_and_memtable_is_complete(tmp_path):
     async def work(store):
         for number in range(1, 7):
             await store.write(batch(of_service("a", span(1, number))))
@@ -92,7 +92,7 @@ def test_a_trace_over_segments_and_memory_is_whole(tmp_path):
     assert len(with_store(tmp_path, work, FOUR_A_SEGMENT).spans) == 6
 
 
-def test_a_second_store_on_the_same_directory_is_refused_with_advice(tmp_path):
+def test_locked_directory_error_reports_pid_and_remedy(tmp_path):
     async def work(_store):
         with pytest.raises(StoreLockedError) as caught:
             DurableStore.open(tmp_path)
@@ -104,7 +104,7 @@ def test_a_second_store_on_the_same_directory_is_refused_with_advice(tmp_path):
     assert "--data" in message
 
 
-def test_a_closed_store_refuses_writes_and_questions_and_closes_again(tmp_path):
+def test_closed_store_rejects_writes_and_queries(tmp_path):
     async def work(store):
         await store.write(one(1))
         await store.aclose()
@@ -118,7 +118,7 @@ def test_a_closed_store_refuses_writes_and_questions_and_closes_again(tmp_path):
     assert with_store(tmp_path, numbers) == [1]
 
 
-def test_a_write_under_way_is_finished_before_the_store_closes(tmp_path):
+def test_close_waits_for_in_flight_writes(tmp_path):
     async def work(store):
         writes = [asyncio.create_task(store.write(one(n))) for n in (1, 2)]
         await asyncio.sleep(0)
@@ -130,12 +130,12 @@ def test_a_write_under_way_is_finished_before_the_store_closes(tmp_path):
     assert with_store(tmp_path, numbers) == [1, 2]
 
 
-def test_when_the_disk_is_full_nothing_is_acknowledged_and_later_writes_work(tmp_path):
+def test_writes_fail_on_full_disk_and_then_recover(tmp_path):
     async def work(store):
         await store.write(one(1))
         with files_at_most(1):
             for _ in range(2):
-                with pytest.raises(StoreUnavailableError, match="cannot be written to"):
+                with pytest.raises(StoreUnavailableError, match="cannot write to"):
                     await store.write(one(2))
             assert await numbers(store) == [1]
         assert store.counters.failed_writes == 2
@@ -151,13 +151,13 @@ def test_new_store_opens_empty_on_a_full_disk(tmp_path):
     assert with_store(tmp_path, write(1)) == [1]
 
 
-def test_a_directory_that_cannot_be_made_is_refused_with_advice(tmp_path):
+def test_uncreatable_directory_error_includes_remedy(tmp_path):
     (tmp_path / "file").write_text("in the way")
     with pytest.raises(StoreUnavailableError, match="choose another with --data"):
         DurableStore.open(tmp_path / "file" / "data")
 
 
-def test_segments_without_their_catalog_are_refused_until_it_is_back(tmp_path):
+def test_open_fails_until_missing_catalog_is_restored(tmp_path):
     data, catalog = tmp_path / "data", tmp_path / "data" / "catalog.db"
 
     async def work(store):
@@ -167,14 +167,14 @@ def test_segments_without_their_catalog_are_refused_until_it_is_back(tmp_path):
     with_store(data, work, FOUR_A_SEGMENT)
     catalog.rename(tmp_path / "elsewhere")
     for _ in range(3):
-        with pytest.raises(StoreCorruptError, match="put it back"):
+        with pytest.raises(StoreCorruptError, match="restore it"):
             DurableStore.open(data)
     (tmp_path / "elsewhere").replace(catalog)
 
     assert with_store(data, numbers, FOUR_A_SEGMENT) == [1, 2, 3, 4, 5]
 
 
-def test_a_directory_removed_under_the_store_is_told_to_the_log(tmp_path, caplog):
+def test_removal_of_data_directory_is_logged(tmp_path, caplog):
     data = tmp_path / "data"
 
     async def work(store):
@@ -185,23 +185,23 @@ def test_a_directory_removed_under_the_store_is_told_to_the_log(tmp_path, caplog
     assert f"{data} was removed" in caplog.text
 
 
-def test_what_is_dropped_early_is_told_with_the_limits_that_were_set(tmp_path, caplog):
+def test_size_eviction_warning_reports_limits(tmp_path, caplog):
     async def work(store):
         await write(*range(1, 14))(store)
         await store.tidy()
         await store.tidy()
 
     with_store(tmp_path, work, replace(FOUR_A_SEGMENT, max_spans=8))
-    assert "the store holds at most 8 spans and 20,000 MB" in caplog.text
+    assert "limit: 8 spans and 20,000 MB" in caplog.text
 
 
-def test_writes_beyond_what_may_wait_are_refused(tmp_path):
+def test_write_is_rejected_when_queue_is_full(tmp_path):
     big = TraceBatch((), bytes(MAX_WAITING_BYTES // 2 + 1), 1)
 
     async def work(store):
         first = asyncio.create_task(store.write(big))
         await asyncio.sleep(0)
-        with pytest.raises(StoreUnavailableError, match="does not keep up"):
+        with pytest.raises(StoreUnavailableError, match="write queue is full"):
             await store.write(replace(big, payload=big.payload + b"more"))
         await asyncio.wait([first])
         assert first.exception() is not None
@@ -210,7 +210,7 @@ def test_writes_beyond_what_may_wait_are_refused(tmp_path):
     with_store(tmp_path, work)
 
 
-def test_a_cancelled_writer_harms_no_other(tmp_path):
+def test_cancelled_write_does_not_affect_others(tmp_path):
     async def work(store):
         tasks = [asyncio.create_task(store.write(one(n))) for n in (1, 2)]
         await asyncio.sleep(0)
@@ -222,7 +222,7 @@ def test_a_cancelled_writer_harms_no_other(tmp_path):
     assert 2 in with_store(tmp_path, work)
 
 
-def test_only_the_owner_may_read_the_data(tmp_path):
+def test_data_files_are_private(tmp_path):
     data = tmp_path / "data"
 
     async def work(store):
@@ -237,7 +237,7 @@ def test_only_the_owner_may_read_the_data(tmp_path):
         assert stat.S_IMODE(mode) == (0o700 if stat.S_ISDIR(mode) else 0o600)
 
 
-def test_a_directory_with_signs_of_queries_and_patterns_in_its_name_works(tmp_path):
+def test_directory_name_may_contain_sql_and_glob_characters(tmp_path):
     async def work(store):
         await write(*range(1, 6))(store)
         await store.tidy()
@@ -246,5 +246,5 @@ def test_a_directory_with_signs_of_queries_and_patterns_in_its_name_works(tmp_pa
         assert trace.spans[0].span == one(1).resource_spans[0].scope_spans[0].spans[0]
         return await numbers(store)
 
-    found = with_store(tmp_path / "a=b [1]*'?", work, FOUR_A_SEGMENT)
-    assert found == [1, 2, 3, 4, 5]
+    stored = with_store(tmp_path / "a=b [1]*'?", work, FOUR_A_SEGMENT)
+    assert stored == [1, 2, 3, 4, 5]

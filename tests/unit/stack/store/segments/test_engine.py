@@ -8,10 +8,10 @@ from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.memtable import Recent
 
 
-def test_a_question_that_needs_too_much_memory_is_refused_with_advice(tmp_path):
-    recent, body = Recent(), one(1).payload
-    recent.decode([body])
-    recent.publish([body], range(1, 2))
+def test_out_of_memory_query_suggests_narrower_time_range(tmp_path):
+    memtable, body = Recent(), one(1).payload
+    memtable.decode([body])
+    memtable.publish([body], range(1, 2))
     large = parse_one(
         "SELECT count(DISTINCT repeat('x', 3000000) || number) "
         "FROM (SELECT kind, unnest(range(100)) AS number FROM spans)",
@@ -19,7 +19,7 @@ def test_a_question_that_needs_too_much_memory_is_refused_with_advice(tmp_path):
     )
     engine = Engine(SegmentFiles(tmp_path))
 
-    with pytest.raises(StoreUnavailableError, match="a shorter time"):
-        engine.rows(recent.segments(), None, large)
+    with pytest.raises(StoreUnavailableError, match="narrow the time range"):
+        engine.rows(memtable.segments(), None, large)
 
     engine.close()

@@ -11,46 +11,46 @@ TRACE, SPAN = b"t" * 16, b"s" * 8
 
 
 async def texts(store, **query) -> list[object]:
-    """Return the bodies that a query finds, page by page."""
-    found, after = [], None
+    """Return the bodies of all matching records, following pagination."""
+    bodies, after = [], None
     while True:
         page = await store.logs.find(LogQuery(**query, after=after))
-        found += [one.record.body for one in page.logs]
+        bodies += [log.record.body for log in page.logs]
         after = page.after
         if after is None:
-            return found
+            return bodies
 
 
 async def write(store, *requests: bytes) -> None:
-    for one in requests:
-        await store.logs.write_protobuf(one)
+    for request in requests:
+        await store.logs.write_protobuf(request)
 
 
-def test_records_come_back_newest_first_or_oldest_first_in_pages_of_any_size(tmp_path):
+def test_pagination_is_complete_and_ordered_in_both_directions(tmp_path):
     async def work(store, limit):
-        # Three of each time, spread over segments and memory.
+        # Three records per timestamp, spread over segments and the memtable.
         for number in range(18):
-            if number not in known:
+            if number not in written:
                 await write(store, log_request(said(f"{number}", 5 + number % 6)))
-                known.add(number)
+                written.add(number)
         await store.tidy()
         newest = await texts(store, limit=limit)
         oldest = await texts(store, limit=limit, oldest_first=True)
         return newest, oldest
 
-    known = set()
+    written = set()
     for limit in (4, 18):
         newest, oldest = with_store(
             tmp_path, partial(work, limit=limit), FOUR_A_SEGMENT
         )
         assert sorted(newest, key=int) == sorted(oldest, key=int)
         assert len(set(newest)) == 18
-        times = [int(one) % 6 for one in newest]
+        times = [int(body) % 6 for body in newest]
         assert times == sorted(times, reverse=True)
-        assert [int(one) % 6 for one in oldest] == times[::-1]
+        assert [int(body) % 6 for body in oldest] == times[::-1]
 
 
-def test_each_condition_finds_its_records_in_segments_and_in_memory(tmp_path):
+def test_filters_match_in_segments_and_memtable(tmp_path):
     records = [
         said("Paid 5.00 (EUR)", 1, severity_number=9, trace_id=TRACE, span_id=SPAN),
         said("cannot pay", 2, severity_number=17, trace_id=TRACE, span_id=b"o" * 8),
@@ -62,7 +62,7 @@ def test_each_condition_finds_its_records_in_segments_and_in_memory(tmp_path):
 
     async def work(store):
         if not await texts(store):
-            await write(store, *(log_request(one) for one in records))
+            await write(store, *(log_request(record) for record in records))
             await write(store, log_request(said("elsewhere", 9), service="bank"))
         await store.tidy()
         return [
@@ -102,12 +102,12 @@ def test_each_condition_finds_its_records_in_segments_and_in_memory(tmp_path):
         ["Grüße", "cannot pay"],
     ]
     assert with_store(tmp_path, work, FOUR_A_SEGMENT) == expected
-    # Once more, read back from the disk.
+    # Again, after recovery from disk.
     assert with_store(tmp_path, work, FOUR_A_SEGMENT) == expected
 
 
-def test_a_value_that_only_looks_like_the_one_sought_takes_no_place_on_a_page(tmp_path):
-    # In the text of all rare attributes, where a nested member looks like an attribute.
+def test_attribute_false_positives_do_not_fill_page(tmp_path):
+    # In the overflow column's JSON, a nested member looks like a top-level attribute.
     records = [said(f"{number}", number + 1) for number in range(6)]
     for number, record in enumerate(records):
         for key in range(33):
@@ -126,15 +126,15 @@ def test_a_value_that_only_looks_like_the_one_sought_takes_no_place_on_a_page(tm
     assert with_store(tmp_path, work) == ["5", "3", "1"]
 
 
-def test_old_records_go_and_small_segments_become_one(tmp_path):
+def test_log_records_are_sealed_and_evicted(tmp_path):
     async def work(store):
         for number in range(1, 13):
             await write(store, log_request(said(f"{number}", number)))
         await store.tidy()
         return store.logs.counters
 
-    counted = with_store(tmp_path, work, FOUR_A_SEGMENT)
-    assert (counted.segments, counted.spans) == (2, 12)
+    counters = with_store(tmp_path, work, FOUR_A_SEGMENT)
+    assert (counters.segments, counters.spans) == (2, 12)
 
     async def narrow(store):
         await store.tidy()
@@ -146,7 +146,7 @@ def test_old_records_go_and_small_segments_become_one(tmp_path):
     assert with_store(tmp_path, narrow, bounds) == ["12", "11", "10", "9"]
 
 
-def test_a_closed_store_answers_no_more(tmp_path):
+def test_closed_log_store_rejects_queries_and_writes(tmp_path):
     async def work(store):
         await store.aclose()
         with pytest.raises(StoreUnavailableError):

@@ -19,23 +19,23 @@ from zerostate.testing import FakeClock
 ALL = list(range(1, 14))
 
 
-def fill(path, *given):
+def fill(path, *ids):
     async def work(store):
-        await write(*given)(store)
+        await write(*ids)(store)
         await store.tidy()
 
     with_store(path, work, FOUR_A_SEGMENT)
 
 
 async def state(store):
-    held = await numbers(store)
-    assert store.counters.spans == len(held)
-    return held, store.counters.damaged_files
+    stored = await numbers(store)
+    assert store.counters.spans == len(stored)
+    return stored, store.counters.damaged_files
 
 
 @pytest.fixture
 def data(tmp_path):
-    """Segments of 1 to 12 and 13 in the log; the backup has a segment, and 5 and 6."""
+    """Spans 1-12 in segments and 13 in the WAL; the backup has 1-4 sealed, 5-6 unsealed."""
     fill(tmp_path / "data", *ALL[:6])
     back_up(tmp_path / "data", tmp_path / "backup")
     fill(tmp_path / "data", *ALL[6:])
@@ -140,7 +140,7 @@ def test_repair_rejects_a_directory_in_use_and_one_without_data(data):
             repair(data)
 
     with_store(data, work)
-    with pytest.raises(StoreUnavailableError, match="--data names"):
+    with pytest.raises(StoreUnavailableError, match="data directory with --data"):
         repair(data / "typo")
 
 

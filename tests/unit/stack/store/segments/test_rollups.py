@@ -1,4 +1,4 @@
-"""What spans add up to is kept with their segments, whatever becomes of these."""
+"""Rollups stay correct through sealing, compaction, retention and migration."""
 
 import sqlite3
 
@@ -19,14 +19,14 @@ from zerostate.stack.store.span_metrics import (
 from zerostate.testing import FakeClock
 
 
-async def added_up(store):
-    """Return how many spans there are, as the catalog has it and as answers have it."""
+async def span_total(store):
+    """Return the total span count according to the rollups."""
     metrics = await store.reader.operation_metrics(MetricsQuery())
-    return sum(one.durations.span_count for one in metrics)
+    return sum(row.durations.span_count for row in metrics)
 
 
-def kept(path):
-    """Return the numbers of the segments with a rollup."""
+def segments_with_rollup(path):
+    """Return the numbers of the segments that have a rollup."""
     with sqlite3.connect(path / "catalog.db") as catalog:
         return [number for (number,) in catalog.execute("select segment from rollup")]
 
@@ -35,17 +35,17 @@ def test_rollups_are_merged_and_expire_with_their_segments(tmp_path):
     async def work(store):
         await write(*range(1, 10))(store)
         await store.tidy()
-        return await added_up(store)
+        return await span_total(store)
 
     assert with_store(tmp_path, work, FOUR_A_SEGMENT) == 9
-    assert len(kept(tmp_path)) == 2
+    assert len(segments_with_rollup(tmp_path)) == 2
 
     async def merge(store):
         await store.tidy()
-        return await added_up(store)
+        return await span_total(store)
 
     assert with_store(tmp_path, merge) == 9
-    [merged] = kept(tmp_path)
+    [merged] = segments_with_rollup(tmp_path)
 
     one_segment = StoreBounds(generation_spans=4, max_spans=1)
 
@@ -54,38 +54,38 @@ def test_rollups_are_merged_and_expire_with_their_segments(tmp_path):
         await store.tidy()
 
     with_store(tmp_path, fill, one_segment)
-    assert merged not in kept(tmp_path)
+    assert merged not in segments_with_rollup(tmp_path)
 
 
-def test_segments_of_the_format_before_are_added_up(tmp_path):
+def test_rollups_are_backfilled_for_format_2_segments(tmp_path):
     with_store(tmp_path, write(*range(1, 10)), FOUR_A_SEGMENT)
-    before = kept(tmp_path)
+    before = segments_with_rollup(tmp_path)
     with sqlite3.connect(tmp_path / "catalog.db") as catalog:
         catalog.executescript(
             "drop table rollup; drop table calls; pragma user_version=2"
         )
 
-    assert with_store(tmp_path, added_up) == 9
-    assert sorted(kept(tmp_path)) == sorted(before)
+    assert with_store(tmp_path, span_total) == 9
+    assert sorted(segments_with_rollup(tmp_path)) == sorted(before)
 
 
-def test_names_that_hardly_recur_are_added_up_together():
-    recent = Recent()
+def test_rare_operations_are_collapsed_above_cardinality_limit():
+    memtable = Recent()
     names = [f"order {number}" for number in range(1100)] + ["order"] * 20
     spans = [span(1, number, name) for number, name in enumerate(names, start=1)]
-    recent.decode([encode_protobuf([of_service("a", *spans)])])
-    recent.publish([b""], range(1))
+    memtable.decode([encode_protobuf([of_service("a", *spans)])])
+    memtable.publish([b""], range(1))
 
-    found = Rollup.of_spans(recent.whole().table).metrics()
+    rows = Rollup.of_spans(memtable.to_segment().table).metrics()
 
-    assert {one.operation: one.durations.span_count for one in found} == {
+    assert {row.operation: row.durations.span_count for row in rows} == {
         "order": 20,
         OTHER_OPERATIONS: 1100,
     }
 
 
 @pytest.mark.parametrize(
-    ("names", "added_up"),
+    ("names", "collapsed"),
     [
         ({"a": 2, "b": 1100}, {"b"}),
         ({"a": 700, "b": 600, "c": 1}, {"a"}),
@@ -93,49 +93,49 @@ def test_names_that_hardly_recur_are_added_up_together():
         ({"a": 500, "b": 500}, set()),
     ],
 )
-def test_services_with_many_names_leave_those_of_the_others_alone(names, added_up):
-    recent = Recent()
+def test_cardinality_limit_affects_only_largest_services(names, collapsed):
+    memtable = Recent()
     services = [
         of_service(service, *(span(trace, n, f"name {n}") for n in range(1, count + 1)))
         for trace, (service, count) in enumerate(names.items(), start=1)
     ]
-    recent.decode([encode_protobuf(services)])
-    recent.publish([b""], range(1))
+    memtable.decode([encode_protobuf(services)])
+    memtable.publish([b""], range(1))
 
-    found = list(Rollup.of_spans(recent.whole().table).metrics())
+    rows = list(Rollup.of_spans(memtable.to_segment().table).metrics())
 
-    others = [one for one in found if one.operation == OTHER_OPERATIONS]
-    assert {one.service for one in others} == added_up
-    assert sum(one.durations.span_count for one in found) == sum(names.values())
+    others = [row for row in rows if row.operation == OTHER_OPERATIONS]
+    assert {row.service for row in others} == collapsed
+    assert sum(row.durations.span_count for row in rows) == sum(names.values())
 
 
 @pytest.mark.parametrize("duration_ns", [1, 2, 3, 999, 10**6, 2**40 - 1, 2**53 - 1])
-def test_the_middle_of_a_bucket_is_within_1_percent(duration_ns):
+def test_bucket_midpoint_is_within_1_percent(duration_ns):
     bucket = bucket_of(duration_ns)
 
     assert bucket_begin_ns(bucket) <= duration_ns < bucket_begin_ns(bucket + 1)
     assert bucket_begin_ns(bucket + 0.5) == pytest.approx(duration_ns, rel=0.01)
 
 
-def test_ends_of_calls_are_put_together_for_good_and_dropped(tmp_path):
-    """Each call has its ends in different segments, some of which are merged later."""
+def test_cross_segment_call_ends_are_finalised_and_deleted(tmp_path):
+    """The two ends of each call are in different segments, which are later compacted."""
     clock = FakeClock()
     client, server = {"kind": SpanKind.CLIENT}, {"kind": SpanKind.SERVER}
-    alone = (("peer.service", "bank"),)
+    peer = (("peer.service", "bank"),)
     batches = [
         of_service("web", *(span(n, 1, **client) for n in range(1, 4)), span(9, 1)),
         of_service("shop", *(span(n, 2, parent=1, **server) for n in (1, 2, 5, 9))),
-        of_service("web", span(4, 1, attributes=alone, **client), span(5, 1, **client)),
+        of_service("web", span(4, 1, attributes=peer, **client), span(5, 1, **client)),
         of_service("shop", span(3, 2, parent=1, **server), span(6, 1)),
     ]
 
     async def calls(store):
-        found = await store.reader.call_metrics(MetricsQuery())
-        return [(one.server, one.client_durations.span_count) for one in found]
+        rows = await store.reader.call_metrics(MetricsQuery())
+        return [(edge.server, edge.client_durations.span_count) for edge in rows]
 
     async def work(store):
-        for one in batches:
-            await store.write(batch(one))
+        for resource_spans in batches:
+            await store.write(batch(resource_spans))
             await store.tidy()
         assert await calls(store) == [("bank", 1), ("shop", 4)]
         for _ in range(12):

@@ -1,4 +1,4 @@
-"""Searches over many segments, and those that list large traces."""
+"""Trace search across many segments, and the summary cache."""
 
 from kit.stack.spans import batch, of_service, span
 from kit.stack.stores import FOUR_A_SEGMENT, with_store
@@ -9,7 +9,7 @@ from zerostate.stack.traceql import parse
 TRACES = range(1, 41)
 
 
-def test_each_page_has_the_newest_traces_that_fit(tmp_path):
+def test_search_returns_newest_matches_up_to_limit(tmp_path):
     async def pages(store):
         for number in TRACES:
             root = span(number, 1, "root", start_ms=number)
@@ -18,19 +18,19 @@ def test_each_page_has_the_newest_traces_that_fit(tmp_path):
             )
             await store.write(batch(of_service("a", root, child)))
         traceql = parse('{ name = "root" } > { status = error }').root
-        found = {}
+        results = {}
         for limit in (1, 3, 8, 100):
             query = TraceQuery(traceql=traceql, limit=limit, timeout_s=3600.0)
             page = await store.reader.find_traces(query)
-            found[limit] = [int.from_bytes(one.trace_id, "big") for one in page]
-        return found
+            results[limit] = [int.from_bytes(trace.trace_id, "big") for trace in page]
+        return results
 
-    fitting = [number for number in reversed(TRACES) if number % 3 == 0]
-    for limit, found in with_store(tmp_path, pages, FOUR_A_SEGMENT).items():
-        assert found == fitting[:limit]
+    matching = [number for number in reversed(TRACES) if number % 3 == 0]
+    for limit, results in with_store(tmp_path, pages, FOUR_A_SEGMENT).items():
+        assert results == matching[:limit]
 
 
-def test_the_summary_of_a_large_trace_is_remembered_until_it_grows(tmp_path):
+def test_large_trace_summary_is_cached_until_trace_grows(tmp_path):
     async def listed(store):
         [trace] = await store.reader.find_traces(
             TraceQuery(summarised=True, timeout_s=3600.0)

@@ -1,4 +1,4 @@
-"""Columns of ids and of texts that repeat, as Arrow has them."""
+"""Builders for Arrow arrays of ids and dictionary-encoded strings."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -11,49 +11,50 @@ from zerostate.stack.otlp.fields import Numbers
 
 
 def ids_array(
-    columns: Requests, places: Numbers, width: int, valid: Numbers | None = None
+    columns: Requests, offsets: Numbers, width: int, valid: Numbers | None = None
 ) -> pa.Array:
-    """Return the ids at some places, null where not `valid`."""
+    """Return the ids at `offsets` as a binary array, null where `valid` is false."""
     bits = None
     if valid is not None:
         bits = pa.py_buffer(np.packbits(valid, bitorder="little"))
-    ids = columns.values(places, f"V{width}")
+    ids = columns.values(offsets, f"V{width}")
     return pa.Array.from_buffers(
         pa.binary(width), len(ids), [bits, pa.py_buffer(ids.view(np.uint8))]
     )
 
 
 def texts_array(
-    numbers: Sequence[int] | Numbers, values: Sequence[str | None]
+    indices: Sequence[int] | Numbers, values: Sequence[str | None]
 ) -> pa.Array:
-    """Return the value that each number stands for; equal ones share an entry."""
-    places: dict[str | None, int] = {}
+    """Return `values[i]` for each `i` in `indices` as a deduplicated dictionary array."""
+    code_of: dict[str | None, int] = {}
     for value in values:
-        places.setdefault(value, len(places))
-    codes = np.array([places[value] for value in values], np.int32)[
-        np.asarray(numbers, np.int32)
+        code_of.setdefault(value, len(code_of))
+    codes = np.array([code_of[value] for value in values], np.int32)[
+        np.asarray(indices, np.int32)
     ]
-    absent = places.get(None)
-    mask = None if absent is None else codes == absent
-    # Parquet takes no null in a dictionary; the mask says where they are.
-    texts = [one or "" for one in places]
+    null_code = code_of.get(None)
+    mask = None if null_code is None else codes == null_code
+    # Parquet does not allow nulls in a dictionary, so they are masked instead.
+    texts = [value or "" for value in code_of]
     return pa.DictionaryArray.from_arrays(
         pa.array(codes, mask=mask), pa.array(texts, pa.string())
     )
 
 
 def texts_or_none(texts: pa.DictionaryArray) -> pa.DictionaryArray:
-    """Return `texts` with null for what is empty."""
+    """Replace empty strings with null."""
     return texts_array(
-        texts.indices.to_numpy(), [one or None for one in texts.dictionary.to_pylist()]
+        texts.indices.to_numpy(),
+        [text or None for text in texts.dictionary.to_pylist()],
     )
 
 
 def table_of(
     schema: pa.Schema, fixed: Mapping[str, Any], attributes: Mapping[str, pa.Array]
 ) -> pa.Table:
-    """Return the columns of `schema`, and behind them those of attributes."""
-    arrays = [pa.array(fixed[one.name], one.type) for one in schema]
+    """Build a table from the columns of `schema`, followed by the attribute columns."""
+    arrays = [pa.array(fixed[field.name], field.type) for field in schema]
     for name, values in attributes.items():
         schema = schema.append(pa.field(name, values.type))
         arrays.append(values)

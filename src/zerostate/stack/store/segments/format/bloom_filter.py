@@ -1,4 +1,4 @@
-"""Which values the attributes of a segment may have, in a few kilobytes."""
+"""A per-segment Bloom filter of attribute values."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -11,16 +11,18 @@ import pyarrow.compute as pc
 
 from zerostate.stack.otlp.fields import Numbers
 
-_BITS_A_VALUE: Final = 4
-"""At least; up to twice as many, for sizes are powers of two. Of values that do not occur,
-one in seven to one in thirty seems to."""
+_BITS_PER_VALUE: Final = 4
+"""Minimum bits per value; up to twice as many, since sizes are powers of two.
+
+The false positive rate is between 1/7 and 1/30.
+"""
 
 _MIN_BITS: Final = 6
 _MAX_BITS: Final = 19
-"""Powers of two. A filter has 64 KiB at most: a store may have ten thousand, in memory."""
+"""Size limits as log2 of bits. At most 64 KiB, since 10,000 filters may be in memory."""
 
 _FACTORS: Final = (0x9E3779B1, 0x85EBCA77, 0xC2B2AE3D)
-"""Large odd numbers: the upper bits of a product depend on all bits of the other factor."""
+"""Odd multipliers for multiply-shift hashing."""
 
 _HASH_BITS: Final = 32
 
@@ -31,44 +33,44 @@ _UINT64: Final = (1 << 64) - 1
 
 @dataclass(frozen=True, slots=True)
 class ValueFilter:
-    """A Bloom filter of texts and integers: it may find too much, never too little."""
+    """A Bloom filter of strings and integers."""
 
     bits: bytes
 
     @classmethod
     def of(cls, table: pa.Table) -> "ValueFilter":
-        """Return the filter of the columns that hold texts or integers of attributes."""
-        found = [
+        """Build a filter from the string and integer attribute columns of `table`."""
+        chunks = [
             hashes
             for name in table.column_names
             if name.endswith((":s", ":i"))
             for hashes in _hashes_of(name, table[name])
         ]
-        hashes = np.concatenate([np.empty(0, np.uint32), *found])
-        wanted = (len(hashes) * _BITS_A_VALUE).bit_length()
-        power = min(max(wanted, _MIN_BITS), _MAX_BITS)
+        hashes = np.concatenate([np.empty(0, np.uint32), *chunks])
+        ideal_power = (len(hashes) * _BITS_PER_VALUE).bit_length()
+        power = min(max(ideal_power, _MIN_BITS), _MAX_BITS)
         is_set = np.zeros(1 << power, bool)
         for factor in _FACTORS:
             is_set[hashes * np.uint32(factor) >> np.uint32(_HASH_BITS - power)] = True
         return cls(np.packbits(is_set, bitorder="little").tobytes())
 
     def may_hold(self, hashed: int) -> bool:
-        """Return whether the value with this `value_hash` may occur."""
+        """Return whether the value with this `value_hash` may be present."""
         bits = self.bits
         shift = _HASH_BITS + 1 - (len(bits) * 8).bit_length()
         for factor in _FACTORS:
-            place = (hashed * factor & 0xFFFFFFFF) >> shift
-            if not bits[place >> 3] >> (place & 7) & 1:
+            bit = (hashed * factor & 0xFFFFFFFF) >> shift
+            if not bits[bit >> 3] >> (bit & 7) & 1:
                 return False
         return True
 
 
 ANY_VALUE: Final = ValueFilter(b"\xff")
-"""The filter that lets everything through."""
+"""A filter that matches every value."""
 
 
 def value_hash(column: str, value: str | int) -> int:
-    """Return what `ValueFilter.may_hold` knows a value of a column by."""
+    """Return the filter key of `value` in `column`."""
     if isinstance(value, str):
         data = value.encode(errors="surrogatepass")
     else:
@@ -78,18 +80,18 @@ def value_hash(column: str, value: str | int) -> int:
 
 
 def _hashes_of(column: str, values: pa.ChunkedArray) -> Iterator[Numbers]:
-    """Yield the hashes of all values that a column has."""
+    """Yield the hashes of the distinct values of a column."""
     if pa.types.is_dictionary(values.type):
         for chunk in values.chunks:
             texts = chunk.dictionary
             _, offsets, data = texts.buffers()
             if len(texts):
-                places = np.frombuffer(offsets, np.int32)[texts.offset :]
+                bounds = np.frombuffer(offsets, np.int32)[texts.offset :]
                 yield _hashes(
                     column,
                     np.frombuffer(data or b"", np.uint8),
-                    places[: len(texts)],
-                    places[1 : len(texts) + 1],
+                    bounds[: len(texts)],
+                    bounds[1 : len(texts) + 1],
                 )
     else:
         distinct = pc.unique(values.drop_null()).to_numpy(zero_copy_only=False)
@@ -97,16 +99,16 @@ def _hashes_of(column: str, values: pa.ChunkedArray) -> Iterator[Numbers]:
         yield _hashes(column, distinct.astype("<i8").view(np.uint8), ends - 8, ends)
 
 
-def _hashes(column: str, data: Numbers, begins: Numbers, ends: Numbers) -> Numbers:
-    """Return a hash of the bytes between some places, all at once.
+def _hashes(column: str, data: Numbers, starts: Numbers, ends: Numbers) -> Numbers:
+    """Hash the slices `data[starts:ends]` in one vectorised pass.
 
-    It is a polynomial of these bytes, modulo 2**32: the difference of two sums over all
-    that comes before a place, divided by the power at which it begins.
+    This is a polynomial hash modulo 2**32: the difference of two prefix sums, divided
+    by the power of the base at the start offset.
     """
     sums = np.zeros(len(data) + 1, np.uint32)
     np.cumsum(data * _powers(_BASE, len(data)), dtype=np.uint32, out=sums[1:])
-    shares = sums[ends] - sums[begins]
-    return shares * _powers(_INVERSE, len(data) + 1)[begins] + np.uint32(
+    slice_sums = sums[ends] - sums[starts]
+    return slice_sums * _powers(_INVERSE, len(data) + 1)[starts] + np.uint32(
         crc32(column.encode(errors="surrogatepass"))
     )
 

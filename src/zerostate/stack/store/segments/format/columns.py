@@ -1,4 +1,4 @@
-"""The columns of a segment: how they are named, typed and filled."""
+"""The segment schema: column names and types."""
 
 import re
 from typing import Final
@@ -8,10 +8,10 @@ import pyarrow as pa
 from zerostate.stack.otlp import AnyValue
 
 MAX_ATTRIBUTE_COLUMNS: Final = 32
-"""Attribute keys that have a column of their own; those of the others share one."""
+"""Maximum number of dedicated attribute columns in a newly sealed segment."""
 
 REST: Final = "attributes"
-"""The column of attributes without one of their own: a JSON object."""
+"""The overflow column: a JSON object of the attributes without a dedicated column."""
 
 SHAPES: Final = {
     "s": pa.string(),
@@ -20,8 +20,7 @@ SHAPES: Final = {
     "b": pa.bool_(),
     "j": pa.string(),
 }
-"""The types that an attribute's column may have, by the letter behind its name: text,
-integer, double, truth value, and JSON for whatever else."""
+"""Attribute column types by suffix: string, integer, double, boolean and JSON."""
 
 _EVENTS: Final = pa.list_(
     pa.struct(
@@ -46,7 +45,7 @@ _LINKS: Final = pa.list_(
     )
 )
 TEXTS: Final = pa.dictionary(pa.int32(), pa.string())
-"""Texts of which many are the same."""
+"""The type of dictionary-encoded string columns."""
 
 FIXED: Final = pa.schema(
     [
@@ -72,7 +71,7 @@ FIXED: Final = pa.schema(
         (REST, pa.string()),
     ]
 )
-"""The columns that every segment of spans has."""
+"""The columns common to all span segments."""
 
 FIXED_OF_LOGS: Final = pa.schema(
     [
@@ -93,37 +92,37 @@ FIXED_OF_LOGS: Final = pa.schema(
         (REST, pa.string()),
     ]
 )
-"""The columns that every segment of log records has."""
+"""The columns common to all log segments."""
 
 
 _CAPITAL: Final = re.compile(r"[A-Z^]")
-_MARKED: Final = re.compile(r"\^(.)", re.DOTALL)
+_ESCAPED: Final = re.compile(r"\^(.)", re.DOTALL)
 
 
 def column_name(key: str, shape: str) -> str:
-    """Return the column of an attribute.
+    """Return the column name for an attribute key and type suffix.
 
-    DuckDB compares names without regard to case, so capitals are marked: ``User.Id`` is
-    in ``^user.^id:s``.
+    DuckDB identifiers are case-insensitive, so capitals are escaped: ``User.Id``
+    becomes ``^user.^id:s``.
     """
-    return f"{_CAPITAL.sub(_mark, key)}:{shape}"
+    return f"{_CAPITAL.sub(_escape, key)}:{shape}"
 
 
 def attribute_key(column: str) -> str:
-    """Return the key of an attribute's column."""
-    return _MARKED.sub(_unmark, column[:-2])
+    """Return the attribute key encoded in a column name."""
+    return _ESCAPED.sub(_unescape, column[:-2])
 
 
-def _mark(capital: re.Match[str]) -> str:
+def _escape(capital: re.Match[str]) -> str:
     return "^" + capital[0].lower()
 
 
-def _unmark(marked: re.Match[str]) -> str:
-    return marked[1].upper()
+def _unescape(escaped: re.Match[str]) -> str:
+    return escaped[1].upper()
 
 
 def shape_of(value: AnyValue) -> str:
-    """Return the letter of the type that holds `value`."""
+    """Return the column type suffix for `value`."""
     match value:
         case str():
             return "s"

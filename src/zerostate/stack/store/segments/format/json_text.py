@@ -1,8 +1,8 @@
-"""Attributes as JSON text that gives back exactly what went in.
+"""Lossless JSON encoding of attributes.
 
-A plain object, so that any tool can read it. What JSON has no type for is an object of
-its own: ``{"$bytes": "AP8="}``, ``{"$double": "NaN"}``. A key of the sender's that begins
-with ``$`` gets a second one.
+Attributes are encoded as a plain object, so that any tool can read them. Values that
+JSON cannot represent are tagged: ``{"$bytes": "AP8="}``, ``{"$double": "NaN"}``. A
+leading ``$`` in a user's key is escaped by doubling it.
 """
 
 import base64
@@ -26,27 +26,27 @@ _DOUBLE: Final = "$double"
 
 
 def attributes_text(attributes: Attributes) -> str:
-    """Return `attributes` as an object, in their order, duplicates included."""
+    """Encode `attributes` as a JSON object, preserving order and duplicate keys."""
     return object_text([member_text(key, value) for key, value in attributes])
 
 
 def object_text(members: list[str]) -> str:
-    """Return the object of some `member_text`."""
+    """Join encoded members into a JSON object."""
     return "{" + ",".join(members) + "}"
 
 
 def member_text(key: str, value: AnyValue) -> str:
-    """Return one attribute as a member of an object."""
+    """Encode one attribute as a JSON object member."""
     return f"{key_text(key)}:{value_text(value)}"
 
 
 def key_text(key: str) -> str:
-    """Return an attribute's key as a member's name."""
+    """Encode an attribute key as a JSON string."""
     return encode_basestring("$" + key if key.startswith("$") else key)
 
 
-def value_text(value: AnyValue) -> str:  # noqa: PLR0911  # one a type
-    """Return an attribute's value as JSON."""
+def value_text(value: AnyValue) -> str:  # noqa: PLR0911  # one per type
+    """Encode an attribute value as JSON."""
     match value:
         case str():
             return encode_basestring(value)
@@ -65,13 +65,13 @@ def value_text(value: AnyValue) -> str:  # noqa: PLR0911  # one a type
 
 
 def attributes_from_text(text: str) -> Attributes:
-    """Return what `attributes_text` was given."""
+    """Decode the output of `attributes_text`."""
     value = json.loads(text, object_pairs_hook=_from_pairs)
     return value.entries if isinstance(value, ValueMap) else ()
 
 
 def value_from_text(text: str) -> AnyValue:
-    """Return what `value_text` was given."""
+    """Decode the output of `value_text`."""
     return _from_json(json.loads(text, object_pairs_hook=_from_pairs))
 
 
@@ -90,13 +90,13 @@ def _from_pairs(pairs: list[tuple[str, object]]) -> AnyValue:
 def _from_json(value: object) -> AnyValue:
     if isinstance(value, list):
         return tuple(map(_from_json, value))
-    return value  # type: ignore[return-value]  # JSON's other types are AnyValue's
+    return value  # type: ignore[return-value]  # the other JSON types are AnyValue
 
 
 def resource_text(resource_spans: ResourceSpans) -> str:
-    """Return a resource and its schema."""
+    """Encode a resource and its schema URL."""
     resource = resource_spans.resource
-    return _described(
+    return _encode_origin(
         resource.attributes,
         resource.dropped_attributes_count,
         resource_spans.schema_url,
@@ -104,9 +104,9 @@ def resource_text(resource_spans: ResourceSpans) -> str:
 
 
 def scope_text(scope_spans: ScopeSpans) -> str:
-    """Return a scope and its schema."""
+    """Encode an instrumentation scope and its schema URL."""
     scope = scope_spans.scope
-    return _described(
+    return _encode_origin(
         scope.attributes,
         scope.dropped_attributes_count,
         scope_spans.schema_url,
@@ -115,7 +115,7 @@ def scope_text(scope_spans: ScopeSpans) -> str:
     )
 
 
-def _described(
+def _encode_origin(
     attributes: Attributes, dropped: int, schema_url: str, **texts: str
 ) -> str:
     members = [member_text(key, text) for key, text in texts.items() if text]
@@ -129,29 +129,29 @@ def _described(
 
 
 def resource_from_text(text: str) -> tuple[Resource, str]:
-    """Return the resource and the address of its schema."""
-    known = dict(attributes_from_text(text))
-    resource = Resource(_attributes(known), _dropped(known))
-    return resource, str(known.get("schema_url", ""))
+    """Decode a resource and its schema URL."""
+    fields = dict(attributes_from_text(text))
+    resource = Resource(_attributes(fields), _dropped(fields))
+    return resource, str(fields.get("schema_url", ""))
 
 
 def scope_from_text(text: str) -> tuple[Scope, str]:
-    """Return the scope and the address of its schema."""
-    known = dict(attributes_from_text(text))
+    """Decode an instrumentation scope and its schema URL."""
+    fields = dict(attributes_from_text(text))
     scope = Scope(
-        str(known.get("name", "")),
-        str(known.get("version", "")),
-        _attributes(known),
-        _dropped(known),
+        str(fields.get("name", "")),
+        str(fields.get("version", "")),
+        _attributes(fields),
+        _dropped(fields),
     )
-    return scope, str(known.get("schema_url", ""))
+    return scope, str(fields.get("schema_url", ""))
 
 
-def _attributes(known: dict[str, AnyValue]) -> Attributes:
-    attributes = known.get("attributes")
+def _attributes(fields: dict[str, AnyValue]) -> Attributes:
+    attributes = fields.get("attributes")
     return attributes.entries if isinstance(attributes, ValueMap) else ()
 
 
-def _dropped(known: dict[str, AnyValue]) -> int:
-    dropped = known.get("dropped_attributes", 0)
+def _dropped(fields: dict[str, AnyValue]) -> int:
+    dropped = fields.get("dropped_attributes", 0)
     return dropped if isinstance(dropped, int) else 0

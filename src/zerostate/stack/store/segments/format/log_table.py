@@ -1,4 +1,4 @@
-"""Decoded log records to a segment."""
+"""Conversion of decoded log records to a segment."""
 
 import numpy as np
 import pyarrow as pa
@@ -30,20 +30,20 @@ from zerostate.stack.store.segments.format.segment_metadata import (
     texts_listing,
 )
 
-_NONE: Listing[str] = Listing(frozenset())
+_EMPTY_LISTING: Listing[str] = Listing(frozenset())
 
 
 def log_segment(columns: LogColumns) -> Segment:
-    """Return log records as a segment in memory.
+    """Build an in-memory segment from log records.
 
-    Its operations are the severities that occur, as kinds, by service.
+    The segment's operation listing holds each service's severities, stored as span kinds.
     """
     records = Records(*columns.records)
     attributes, rest, rest_keys = attribute_columns(
         columns.data, records.attributes, columns.attributes
     )
     resources, scopes = columns.resource_spans(), columns.scope_spans()
-    # Two numbers each: an id of zeros is none.
+    # Two 64-bit words per id; an all-zero id means no trace.
     trace_ids = columns.values(records.trace_id, "V16").view("<u8").reshape(-1, 2)
     has_trace: Numbers = np.asarray(trace_ids.any(axis=1))
     bodies, are_json = _bodies(columns)
@@ -58,7 +58,7 @@ def log_segment(columns: LogColumns) -> Segment:
             columns, records.span_id, 8, columns.values(records.span_id, "<u8") != 0
         ),
         "service": texts_array(
-            records.resource, [service_name(one.resource) for one in resources]
+            records.resource, [service_name(group.resource) for group in resources]
         ),
         "severity": records.severity.astype(np.uint32).view(np.int32),
         "severity_text": texts_or_none(
@@ -79,7 +79,7 @@ def log_segment(columns: LogColumns) -> Segment:
 
 
 def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
-    """Return a table of log records as a segment; `rest_keys` are those in `REST`."""
+    """Wrap a table of log records in a segment. `rest_keys` are the keys in `REST`."""
     times = pc.min_max(table["time_ns"]).as_py()
     return Segment(
         span_count=len(table),
@@ -90,8 +90,8 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
         labels=Labels(
             columns=Listing(frozenset(table.column_names) - set(FIXED_OF_LOGS.names)),
             rest_keys=texts_listing(rest_keys),
-            event_keys=_NONE,
-            link_keys=_NONE,
+            event_keys=_EMPTY_LISTING,
+            link_keys=_EMPTY_LISTING,
             resources=texts_listing(pc.unique(table["resource"]).to_pylist()),
             scopes=texts_listing(pc.unique(table["scope"]).to_pylist()),
             operations=operations_listing(_severities(table)),
@@ -101,9 +101,9 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
 
 
 def _bodies(columns: LogColumns) -> tuple[pa.Array, Numbers]:
-    """Return the text of each body, and which are JSON because they are none."""
-    begins, ends, others = columns.text_bodies()
-    texts = valid_texts(byte_strings(columns.data, begins, ends))
+    """Return the bodies as strings, and a mask of the JSON-encoded non-string bodies."""
+    starts, ends, others = columns.text_bodies()
+    texts = valid_texts(byte_strings(columns.data, starts, ends))
     are_json = np.zeros(len(columns), bool)
     are_json[others] = True
     if others:
@@ -114,9 +114,9 @@ def _bodies(columns: LogColumns) -> tuple[pa.Array, Numbers]:
 
 
 def _severities(table: pa.Table) -> dict[tuple[str, Operation], int]:
-    by = ["service", "severity"]
-    found = table.select(by).group_by(by).aggregate([([], "count_all")])
+    keys = ["service", "severity"]
+    counts = table.select(keys).group_by(keys).aggregate([([], "count_all")])
     return {
-        (one["service"], Operation("", one["severity"])): one["count_all"]
-        for one in found.to_pylist()
+        (row["service"], Operation("", row["severity"])): row["count_all"]
+        for row in counts.to_pylist()
     }

@@ -1,4 +1,4 @@
-"""Segment metadata, computed from the table of a segment file."""
+"""Reconstruction of segment metadata from a segment's table."""
 
 import json
 
@@ -12,7 +12,7 @@ from zerostate.stack.store.segments.format.table import Part
 
 
 def reindex_spans(table: pa.Table) -> Segment:
-    """Return a table of spans as a segment in memory."""
+    """Rebuild an in-memory segment from a table of spans."""
     event_keys, link_keys = (
         _keys(pc.struct_field(pc.list_flatten(table[name]), "attributes"))
         for name in ("events", "links")
@@ -21,7 +21,7 @@ def reindex_spans(table: pa.Table) -> Segment:
 
 
 def reindex_logs(table: pa.Table) -> Segment:
-    """Return a table of log records as a segment in memory."""
+    """Rebuild an in-memory segment from a table of log records."""
     return log_segment_of(table, _keys(table[REST]))
 
 

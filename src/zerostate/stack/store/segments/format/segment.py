@@ -1,4 +1,4 @@
-"""One segment: some ten thousand spans, and what tells whether to look into it."""
+"""Segments: immutable batches of spans or log records, with metadata for pruning."""
 
 import zlib
 from collections.abc import Iterable, Sequence
@@ -21,28 +21,28 @@ from zerostate.stack.store.segments.format.segment_metadata import (
 from zerostate.stack.store.segments.format.table import Part
 
 TraceNumbers = npt.NDArray[np.uint32]
-"""A number for each trace, sorted: the last four bytes of its id, which are random. Two
-traces that share it cost a look in vain."""
+"""Sorted trace fingerprints: the last four bytes of each id, which are random.
+
+A collision only costs an unnecessary scan.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False, weakref_slot=True)
 class Segment:
-    """What is known of a segment without reading it.
+    """The metadata of a segment, and its table while it is in memory.
 
     Attributes:
-        number: The name of its file; 0 while it is in memory only.
-        table: Its spans, as long as they are in memory.
-        stored_ns: When it was stored, by `StoreTime`.
-        file_bytes: The size of its file.
-        checksum: The CRC-32 of its file.
-        request_bytes: Bytes of the requests that its spans came in.
-        span_count: Spans in it.
-        first_start_ns: The earliest start of a span.
-        last_start_ns: The latest.
-        traces: The traces that have spans in it.
+        number: The file number; 0 for an in-memory segment.
+        table: The rows of an in-memory segment; None for an on-disk one.
+        stored_ns: The `StoreTime` at which it was written.
+        checksum: The CRC-32 of the file.
+        request_bytes: The total size of the export requests that it was built from.
+        first_start_ns: The earliest span start time.
+        last_start_ns: The latest span start time.
+        traces: The traces that have spans in this segment.
         linked: The traces that its spans link to.
-        labels: What occurs in it.
-        values: The values of its attributes, as soon as it is on disk.
+        labels: Its attribute keys, resources, scopes and operations.
+        values: A Bloom filter of attribute values; built when it is written to disk.
     """
 
     span_count: int
@@ -61,11 +61,11 @@ class Segment:
 
     @classmethod
     def of(cls, part: Part, request_bytes: int = 0) -> "Segment":
-        """Return what there is to know about some spans in memory."""
+        """Build an in-memory segment from a span table."""
         table = part.table
         starts = pc.min_max(table["start_ns"]).as_py()
-        done = ("service", "operation", "kind")
-        spans = table.select(done).group_by(done).aggregate([([], "count_all")])
+        keys = ("service", "operation", "kind")
+        counts = table.select(keys).group_by(keys).aggregate([([], "count_all")])
         return cls(
             span_count=table.num_rows,
             first_start_ns=starts["min"],
@@ -81,10 +81,10 @@ class Segment:
                 scopes=texts_listing(pc.unique(table["scope"]).to_pylist()),
                 operations=operations_listing(
                     {
-                        (one["service"], Operation(one["operation"], one["kind"])): (
-                            one["count_all"]
+                        (row["service"], Operation(row["operation"], row["kind"])): (
+                            row["count_all"]
                         )
-                        for one in spans.to_pylist()
+                        for row in counts.to_pylist()
                     }
                 ),
             ),
@@ -94,21 +94,21 @@ class Segment:
 
     @classmethod
     def merged(cls, segments: Sequence["Segment"], table: pa.Table) -> "Segment":
-        """Return what there is to know about segments whose spans are in `table` now."""
+        """Combine the metadata of `segments`, whose concatenated rows are `table`."""
         return cls(
-            stored_ns=max(one.stored_ns for one in segments),
-            request_bytes=sum(one.request_bytes for one in segments),
-            span_count=sum(one.span_count for one in segments),
-            first_start_ns=min(one.first_start_ns for one in segments),
-            last_start_ns=max(one.last_start_ns for one in segments),
-            traces=np.unique(np.concatenate([one.traces for one in segments])),
-            linked=np.unique(np.concatenate([one.linked for one in segments])),
-            labels=Labels.union(one.labels for one in segments),
+            stored_ns=max(segment.stored_ns for segment in segments),
+            request_bytes=sum(segment.request_bytes for segment in segments),
+            span_count=sum(segment.span_count for segment in segments),
+            first_start_ns=min(segment.first_start_ns for segment in segments),
+            last_start_ns=max(segment.last_start_ns for segment in segments),
+            traces=np.unique(np.concatenate([segment.traces for segment in segments])),
+            linked=np.unique(np.concatenate([segment.linked for segment in segments])),
+            labels=Labels.union(segment.labels for segment in segments),
             table=table,
         )
 
     def on_disk(self, number: int, stored_ns: int, contents: pa.Buffer) -> "Segment":
-        """Return this segment, now in memory, as the file with these contents."""
+        """Return the on-disk version of this segment, given its file contents."""
         return replace(
             self,
             values=ValueFilter.of(self.table),
@@ -120,21 +120,21 @@ class Segment:
         )
 
     def holds(self, numbers: TraceNumbers) -> npt.NDArray[np.bool_]:
-        """Return for each trace whether it may have spans here."""
-        return _among(numbers, self.traces)
+        """Return a mask of the traces that may have spans in this segment."""
+        return _isin_sorted(numbers, self.traces)
 
     def shares(self, numbers: TraceNumbers) -> bool:
-        """Return whether any of the traces may have spans here."""
+        """Return whether any of the traces may have spans in this segment."""
         few, many = sorted((numbers, self.traces), key=len)
-        return bool(_among(few, many).any())
+        return bool(_isin_sorted(few, many).any())
 
     def links_to(self, numbers: TraceNumbers) -> npt.NDArray[np.bool_]:
-        """Return for each trace whether a span here may link to it."""
-        return _among(numbers, self.linked)
+        """Return a mask of the traces that spans in this segment may link to."""
+        return _isin_sorted(numbers, self.linked)
 
 
 def trace_numbers(ids: pa.ChunkedArray | Iterable[bytes]) -> TraceNumbers:
-    """Return the number of each distinct trace id, sorted."""
+    """Return the sorted, distinct fingerprints of trace ids."""
     if isinstance(ids, pa.ChunkedArray):
         data = b"".join(
             chunk.buffers()[1][chunk.offset * 16 : (chunk.offset + len(chunk)) * 16]
@@ -145,11 +145,13 @@ def trace_numbers(ids: pa.ChunkedArray | Iterable[bytes]) -> TraceNumbers:
     return np.unique(np.frombuffer(data, ">u4")[3::4].astype(np.uint32))
 
 
-def _among(numbers: TraceNumbers, known: TraceNumbers) -> npt.NDArray[np.bool_]:
-    if not len(known):
+def _isin_sorted(
+    numbers: TraceNumbers, haystack: TraceNumbers
+) -> npt.NDArray[np.bool_]:
+    if not len(haystack):
         return np.zeros(len(numbers), bool)
-    at = np.searchsorted(known, numbers)
-    return np.equal(known[np.minimum(at, len(known) - 1)], numbers)
+    indices = np.searchsorted(haystack, numbers)
+    return np.equal(haystack[np.minimum(indices, len(haystack) - 1)], numbers)
 
 
 def _linked(table: pa.Table) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""The files of segments: written durably, and told from damaged ones."""
+"""Durable writes and checksum-verified reads of segment files."""
 
 import errno
 import math
@@ -24,7 +24,7 @@ _PRIVATE_FILE: Final = 0o600
 
 @final
 class SegmentFiles:
-    """The segments' files in a data directory."""
+    """The segment files in one directory."""
 
     def __init__(
         self, directory: Path, clock_ns: Callable[[], int] = time.monotonic_ns
@@ -33,29 +33,28 @@ class SegmentFiles:
         self._verified_ns: WeakKeyDictionary[Segment, int] = WeakKeyDictionary()
         self.directory: Final = directory
         self.temporary: Final = directory / "tmp"
-        """Where queries may put what does not fit into memory."""
+        """The spill directory for queries that exceed the memory limit."""
 
     def path(self, number: int) -> Path:
-        """Return the file of a segment."""
         return self.directory / f"{number:012d}.parquet"
 
     def numbers(self) -> set[int]:
-        """Return the numbers of the files that are there.
+        """Return the numbers of the segment files on disk.
 
         Raises:
-            StoreUnavailableError: The directory cannot be read.
+            StoreUnavailableError: The directory cannot be listed.
         """
         try:
-            names = [_NAME.fullmatch(one.name) for one in self.directory.iterdir()]
+            names = [_NAME.fullmatch(path.name) for path in self.directory.iterdir()]
         except OSError as error:
-            raise _refused(self.directory, "listed", error) from error
+            raise _io_error(self.directory, "list", error) from error
         return {int(name[1]) for name in names if name}
 
     def write(self, segment: Segment, contents: pa.Buffer | bytes) -> None:
-        """Write a segment's file; when this returns, it outlives a power cut.
+        """Write a segment file, and fsync it and its directory.
 
         Raises:
-            StoreUnavailableError: The disk refused; no file is left.
+            StoreUnavailableError: The write failed; the partial file is removed.
         """
         path = self.path(segment.number)
         try:
@@ -64,37 +63,37 @@ class SegmentFiles:
                 file.write(contents)
                 file.flush()
                 os.fsync(file.fileno())
-            self._sync_names()
+            self._sync_directory()
         except OSError as error:
             with suppress(OSError):
                 path.unlink()
-            raise _refused(path, "written", error) from error
+            raise _io_error(path, "write", error) from error
 
     def read(self, segment: Segment) -> bytes:
-        """Return what was written.
+        """Read a segment file and verify its checksum.
 
         Raises:
-            StoreCorruptError: The file is gone, or holds something else.
-            StoreUnavailableError: It cannot be read now.
+            StoreCorruptError: The file is missing or corrupt.
+            StoreUnavailableError: A transient I/O error occurred.
         """
         path = self.path(segment.number)
         contents = self.read_unverified(path)
         if zlib.crc32(contents) != segment.checksum:
-            raise StoreCorruptError(f"{path} is damaged")
+            raise StoreCorruptError(f"{path} is corrupt (checksum mismatch)")
         self._verified_ns[segment] = self._clock_ns()
         return contents
 
     def read_unverified(self, path: Path) -> bytes:
-        """Return a file's contents; raises what `read` does."""
+        """Like `read`, but without checksum verification."""
         try:
             return path.read_bytes()
         except OSError as error:
             if error.errno in (errno.ENOENT, errno.EIO):
                 raise StoreCorruptError(f"{path}: {error.strerror}") from error
-            raise _refused(path, "read", error) from error
+            raise _io_error(path, "read", error) from error
 
     def unverified_ns(self, segment: Segment) -> float:
-        """Return the time since `read` last verified a segment; infinite if it never did."""
+        """Return the time since `read` last verified `segment`, or infinity."""
         return self._clock_ns() - self._verified_ns.get(segment, -math.inf)
 
     def mark_disposable(self, number: int) -> None:
@@ -105,13 +104,13 @@ class SegmentFiles:
         with suppress(OSError):
             self._marker(number).touch(_PRIVATE_FILE)
 
-    def keep(self, number: int) -> None:
+    def unmark_disposable(self, number: int) -> None:
         """Undo `mark_disposable`."""
         with suppress(OSError):
             self._marker(number).unlink()
 
     def disposable(self) -> set[int]:
-        """Return the numbers given to `mark_disposable`."""
+        """Return the numbers of the segments that are marked as disposable."""
         markers = self.directory.glob("[0-9]" * 12 + _MARKER_SUFFIX)
         return {int(marker.stem) for marker in markers}
 
@@ -119,39 +118,39 @@ class SegmentFiles:
         return self.path(number).with_suffix(_MARKER_SUFFIX)
 
     def require_directory(self) -> None:
-        """Make sure that the directory is there: an open log survives it, unnoticed.
+        """Check that the directory exists; writes to open files would not notice its removal.
 
         Raises:
-            StoreUnavailableError: Somebody removed it.
+            StoreUnavailableError: The directory has been deleted.
         """
         if not self.directory.is_dir():
             raise StoreUnavailableError(
-                f"{self.directory} was removed, and new traces will be lost when the "
-                "stack ends: start it again"
+                f"{self.directory} was removed, so new traces will be lost on "
+                "shutdown; restart the stack"
             )
 
     def has_size(self, segment: Segment) -> bool:
-        """Return whether the file is there and as long as it was."""
+        """Return whether the file exists and has the recorded size."""
         try:
             return self.path(segment.number).stat().st_size == segment.file_bytes
         except OSError:
             return False
 
     def remove(self, number: int) -> None:
-        """Remove a segment's file; none there is no error.
+        """Delete a segment file if it exists.
 
         Raises:
-            StoreUnavailableError: The disk refused.
+            StoreUnavailableError: The file cannot be deleted.
         """
         path = self.path(number)
         try:
             path.unlink(missing_ok=True)
         except OSError as error:
-            raise _refused(path, "removed", error) from error
-        self.keep(number)
+            raise _io_error(path, "remove", error) from error
+        self.unmark_disposable(number)
 
-    def _sync_names(self) -> None:
-        # A new name is durable only once its directory is.
+    def _sync_directory(self) -> None:
+        # A new directory entry is durable only after the directory is synced.
         descriptor = os.open(
             self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
         )
@@ -161,5 +160,5 @@ class SegmentFiles:
             os.close(descriptor)
 
 
-def _refused(path: Path, done: str, error: OSError) -> StoreUnavailableError:
-    return StoreUnavailableError(f"{path} cannot be {done}: {error.strerror}")
+def _io_error(path: Path, action: str, error: OSError) -> StoreUnavailableError:
+    return StoreUnavailableError(f"cannot {action} {path}: {error.strerror}")

@@ -1,4 +1,4 @@
-"""What occurs in a segment: enough to pass over it when nothing there can fit."""
+"""Per-segment listings of keys, resources, scopes and operations, used for pruning."""
 
 import json
 from collections.abc import Hashable, Iterable, Mapping
@@ -15,46 +15,45 @@ from zerostate.stack.store.segments.format.json_text import (
 from zerostate.stack.traceql.syntax import Attribute, Scope
 
 _MAX_CHARS: Final = 65_536
-"""Characters of the texts that are listed of one kind. A store may have ten thousand
-segments, all of whose labels are in memory."""
+"""Maximum total length of a string listing. The metadata of up to 10,000 segments is held in memory.
+"""
 
 _MAX_OPERATIONS: Final = 1_000
-"""Operations up to which all are listed. Some senders put an id into each name."""
+"""Maximum size of a complete operation listing. Some clients put ids in span names."""
 
-_RECURRING: Final = 10
-"""Spans with which an operation is listed all the same: its name has no id in it."""
+_MIN_FREQUENT_SPANS: Final = 10
+"""Span count from which an operation stays in a truncated listing."""
 
-_SHARED_VALUES: Final = 65_536
-"""Values that are remembered, so that segments with the same labels share them."""
+_INTERN_CACHE_SIZE: Final = 65_536
+"""Size of the caches that intern values across segments."""
 
 _Value = TypeVar("_Value", bound=Hashable)
-_OfService = tuple[str, Operation]
+_ServiceOperation = tuple[str, Operation]
 
 
 @dataclass(frozen=True, slots=True)
 class Listing(Generic[_Value]):
-    """What occurs of one kind, or where there is too much of it, a part."""
+    """A set of distinct values, which may be truncated if it is too large."""
 
     values: frozenset[_Value]
     is_complete: bool = True
 
     def may_hold(self, value: _Value) -> bool:
-        """Return whether `value` may occur."""
         return value in self.values or not self.is_complete
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Labels:
-    """Names and texts that occur in a segment.
+    """The distinct keys, resources, scopes and operations of a segment.
 
     Attributes:
-        columns: Columns that hold attributes.
-        rest_keys: Keys of attributes that have no column of their own.
-        event_keys: Keys of attributes of events.
-        link_keys: Keys of attributes of links.
-        resources: The resources, as in the column ``resource``.
-        scopes: The scopes, as in the column ``scope``.
-        operations: What was done, by service.
+        columns: Names of the dedicated attribute columns.
+        rest_keys: Attribute keys in the overflow column.
+        event_keys: Event attribute keys.
+        link_keys: Link attribute keys.
+        resources: Distinct values of the ``resource`` column.
+        scopes: Distinct values of the ``scope`` column.
+        operations: Distinct (service, operation) pairs.
     """
 
     columns: Listing[str]
@@ -63,113 +62,115 @@ class Labels:
     link_keys: Listing[str]
     resources: Listing[str]
     scopes: Listing[str]
-    operations: Listing[_OfService]
+    operations: Listing[_ServiceOperation]
 
     @classmethod
     def union(cls, parts: Iterable["Labels"]) -> "Labels":
-        """Return what occurs in any of `parts`."""
-        given = list(parts)
+        all_parts = list(parts)
         return cls(
             **{
-                field.name: _union([getattr(one, field.name) for one in given])
+                field.name: _union([getattr(part, field.name) for part in all_parts])
                 for field in fields(cls)
             }
         )
 
     @property
     def attributes(self) -> frozenset[Attribute]:
-        """The attributes that occur, by what they belong to."""
-        found = {(Scope.RESOURCE, "service.name")}
+        """The listed attribute names, with their scopes."""
+        keys = {(Scope.RESOURCE, "service.name")}
         for scope, names in (
             (Scope.SPAN, map(attribute_key, self.columns.values)),
             (Scope.SPAN, self.rest_keys.values),
             (Scope.EVENT, self.event_keys.values),
             (Scope.LINK, self.link_keys.values),
         ):
-            found.update((scope, name) for name in names)
+            keys.update((scope, name) for name in names)
         for text in self.resources.values:
-            found.update((Scope.RESOURCE, name) for name in _names_in_resource(text))
+            keys.update((Scope.RESOURCE, name) for name in _names_in_resource(text))
         for text in self.scopes.values:
-            found.update(
-                (Scope.INSTRUMENTATION, name) for name in _names_in_scope(text)
-            )
-        return frozenset(Attribute(scope, name) for scope, name in found)
+            keys.update((Scope.INSTRUMENTATION, name) for name in _names_in_scope(text))
+        return frozenset(Attribute(scope, name) for scope, name in keys)
 
     def may_have(self, attribute: Attribute) -> bool:
-        """Return whether an attribute may occur; only of spans' own is the contrary known."""
+        """Return whether `attribute` may occur. Only span attributes can be ruled out."""
         if attribute.scope is not Scope.SPAN or not self.columns.is_complete:
             return True
         in_columns = attribute.name in map(attribute_key, self.columns.values)
         return in_columns or self.rest_keys.may_hold(attribute.name)
 
     def to_json(self) -> str:
-        """Return the labels as the catalog keeps them."""
-        kept = {}
+        """Serialise for the catalog."""
+        document = {}
         for field in fields(self):
             listing = getattr(self, field.name)
-            kept[field.name] = [listing.is_complete, *sorted(listing.values)]
-        complete, *operations = kept["operations"]
-        flat = ((service, one.name, one.kind) for service, one in operations)
-        kept["operations"] = [complete, *flat]
-        return json.dumps(kept, ensure_ascii=False, separators=(",", ":"))
+            document[field.name] = [listing.is_complete, *sorted(listing.values)]
+        complete, *operations = document["operations"]
+        flat = (
+            (service, operation.name, operation.kind)
+            for service, operation in operations
+        )
+        document["operations"] = [complete, *flat]
+        return json.dumps(document, ensure_ascii=False, separators=(",", ":"))
 
     @classmethod
     def from_json(cls, text: str) -> "Labels":
-        """Return the labels that `to_json` wrote."""
-        kept = json.loads(text)
-        complete, *flat = kept.pop("operations")
+        document = json.loads(text)
+        complete, *flat = document.pop("operations")
         operations = ((service, Operation(name, kind)) for service, name, kind in flat)
         return cls(
             operations=_listing(operations, is_complete=complete),
             **{
                 name: _listing(values, is_complete=complete)
-                for name, (complete, *values) in kept.items()
+                for name, (complete, *values) in document.items()
             },
         )
 
 
-@lru_cache(_SHARED_VALUES)
+@lru_cache(_INTERN_CACHE_SIZE)
 def _names_in_resource(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in resource_from_text(text)[0].attributes)
 
 
-@lru_cache(_SHARED_VALUES)
+@lru_cache(_INTERN_CACHE_SIZE)
 def _names_in_scope(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in scope_from_text(text)[0].attributes)
 
 
 def texts_listing(texts: Iterable[str]) -> Listing[str]:
-    """Return all of `texts`, or none if that would be too much."""
+    """List `texts`, or return an empty, incomplete listing if they are too long."""
     values = frozenset(texts)
     if sum(map(len, values)) > _MAX_CHARS:
         return Listing(frozenset(), is_complete=False)
     return _listing(values)
 
 
-def operations_listing(spans: Mapping[_OfService, int]) -> Listing[_OfService]:
-    """Return what was done with how many spans, or where that is much, what recurs.
+def operations_listing(
+    span_counts: Mapping[_ServiceOperation, int],
+) -> Listing[_ServiceOperation]:
+    """List operations, given their span counts.
 
-    Each service is in it with one operation at least.
+    Above the size limit, only frequent operations and at least one per service are listed.
     """
-    if len(spans) <= _MAX_OPERATIONS:
-        return _listing(spans)
+    if len(span_counts) <= _MAX_OPERATIONS:
+        return _listing(span_counts)
     most_used = {
-        of_service[0]: of_service for of_service in sorted(spans, key=spans.__getitem__)
+        key[0]: key for key in sorted(span_counts, key=span_counts.__getitem__)
     }
-    recurring = (one for one, count in spans.items() if count >= _RECURRING)
+    recurring = (
+        key for key, count in span_counts.items() if count >= _MIN_FREQUENT_SPANS
+    )
     return _listing((*most_used.values(), *recurring), is_complete=False)
 
 
 def _union(parts: list[Listing[_Value]]) -> Listing[_Value]:
-    values = frozenset[_Value]().union(*(one.values for one in parts))
-    return _listing(values, is_complete=all(one.is_complete for one in parts))
+    values = frozenset[_Value]().union(*(part.values for part in parts))
+    return _listing(values, is_complete=all(part.is_complete for part in parts))
 
 
 def _listing(values: Iterable[_Value], *, is_complete: bool = True) -> Listing[_Value]:
-    return Listing(_first_equal(frozenset(map(_first_equal, values))), is_complete)
+    return Listing(_intern(frozenset(map(_intern, values))), is_complete)
 
 
-@lru_cache(_SHARED_VALUES)
-def _first_equal(value: _Value) -> _Value:
-    """Return the first value that was equal to this one."""
+@lru_cache(_INTERN_CACHE_SIZE)
+def _intern(value: _Value) -> _Value:
     return value

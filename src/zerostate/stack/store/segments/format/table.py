@@ -1,4 +1,4 @@
-"""Decoded spans to the table that a segment holds."""
+"""Conversion of decoded spans to an Arrow table."""
 
 from dataclasses import dataclass
 from itertools import pairwise
@@ -29,13 +29,13 @@ from zerostate.stack.store.segments.format.json_text import (
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Some spans as a table, and the attribute keys that are no columns of it.
+    """A table of spans, and the attribute keys that have no dedicated column.
 
     Attributes:
-        table: The columns `FIXED`, and those of attributes.
-        rest_keys: Keys in the column `REST`.
-        event_keys: Keys of attributes of events.
-        link_keys: Keys of attributes of links.
+        table: The `FIXED` columns, followed by the attribute columns.
+        rest_keys: Keys in the `REST` column.
+        event_keys: Event attribute keys.
+        link_keys: Link attribute keys.
     """
 
     table: pa.Table
@@ -45,7 +45,6 @@ class Part:
 
 
 def part_of(columns: Columns) -> Part:
-    """Return the spans of `columns`."""
     spans = Spans(*columns.spans)
     starts = columns.starts()
     parents = columns.values(spans.parent_id, "<u8") != 0
@@ -63,13 +62,13 @@ def part_of(columns: Columns) -> Part:
         "start_ns": starts,
         "duration_ns": (columns.ends() - starts).view(np.int64),
         "service": texts_array(
-            spans.resource, [service_name(one.resource) for one in resources]
+            spans.resource, [service_name(group.resource) for group in resources]
         ),
         "operation": columns.texts(spans.name, spans.name_end),
         "kind": spans.kind.astype(np.uint32).view(np.int32),
-        "status": np.array([one.code for one in statuses], np.int32)[status],
+        "status": np.array([entry.code for entry in statuses], np.int32)[status],
         "status_message": texts_array(
-            status, [one.message or None for one in statuses]
+            status, [entry.message or None for entry in statuses]
         ),
         "resource": texts_array(spans.resource, list(map(resource_text, resources))),
         "scope": texts_array(spans.scope, list(map(scope_text, scopes))),
@@ -92,24 +91,24 @@ def part_of(columns: Columns) -> Part:
     )
 
 
-def _events(columns: Columns) -> tuple[pa.Array, "_Told"]:
+def _events(columns: Columns) -> tuple[pa.Array, "_EncodedAttributes"]:
     events = Events(*columns.events)
-    told = _told(columns, columns.event_attributes, events.attributes)
+    encoded = _encode_attributes(columns, columns.event_attributes, events.attributes)
     return _list_of(
         "events",
         Spans(*columns.spans).events,
         [
             columns.values(events.time, "<u8"),
             columns.texts(events.name, events.name_end).cast(pa.string()),
-            told.attributes,
+            encoded.attributes,
             events.dropped_attributes,
         ],
-    ), told
+    ), encoded
 
 
-def _links(columns: Columns) -> tuple[pa.Array, "_Told"]:
+def _links(columns: Columns) -> tuple[pa.Array, "_EncodedAttributes"]:
     links = Links(*columns.links)
-    told = _told(columns, columns.link_attributes, links.attributes)
+    encoded = _encode_attributes(columns, columns.link_attributes, links.attributes)
     return _list_of(
         "links",
         Spans(*columns.spans).links,
@@ -117,39 +116,41 @@ def _links(columns: Columns) -> tuple[pa.Array, "_Told"]:
             ids_array(columns, links.trace_id, 16),
             ids_array(columns, links.span_id, 8),
             columns.texts(links.trace_state, links.trace_state_end).cast(pa.string()),
-            told.attributes,
+            encoded.attributes,
             links.dropped_attributes,
             columns.values(links.flags, "<u4"),
         ],
-    ), told
+    ), encoded
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
-    """The attributes of events or links as JSON, and their keys."""
+class _EncodedAttributes:
+    """JSON-encoded event or link attributes, and their distinct keys."""
 
     attributes: list[str]
     keys: frozenset[str]
 
 
-def _told(columns: Columns, extents: Numbers, counts: Numbers) -> _Told:
-    given, pairs = Pairs.distinct(columns.data, *extents)
-    distinct = [pairs.pair(one) for one in range(len(pairs))]
+def _encode_attributes(
+    columns: Columns, extents: Numbers, counts: Numbers
+) -> _EncodedAttributes:
+    pair_ids, pairs = Pairs.distinct(columns.data, *extents)
+    distinct = [pairs.pair(index) for index in range(len(pairs))]
     members = [member_text(*pair) for pair in distinct]
-    parts = [members[one] for one in given.tolist()]
+    parts = [members[index] for index in pair_ids.tolist()]
     ends = [0, *np.cumsum(counts).tolist()]
-    return _Told(
-        [object_text(parts[begin:end]) for begin, end in pairwise(ends)],
+    return _EncodedAttributes(
+        [object_text(parts[start:end]) for start, end in pairwise(ends)],
         frozenset(key for key, _ in distinct),
     )
 
 
 def _list_of(column: str, counts: Numbers, fields: list[Any]) -> pa.Array:
-    of_type = FIXED.field(column).type.value_type
+    struct_type = FIXED.field(column).type.value_type
     arrays = [
-        pa.array(values, of_type.field(number).type)
+        pa.array(values, struct_type.field(number).type)
         for number, values in enumerate(fields)
     ]
-    structs = pa.StructArray.from_arrays(arrays, fields=list(of_type))
+    structs = pa.StructArray.from_arrays(arrays, fields=list(struct_type))
     offsets = np.cumsum(np.concatenate(([0], counts)), dtype=np.int32)
     return pa.ListArray.from_arrays(pa.array(offsets), structs)

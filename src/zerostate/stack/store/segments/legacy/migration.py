@@ -1,4 +1,4 @@
-"""Takes over data directories of format 1, which held logs only."""
+"""Import of format 1 data directories, which contained only write-ahead logs."""
 
 import hashlib
 import logging
@@ -19,15 +19,15 @@ _LOG_FILE: Final = re.compile(r"[0-9]{12}\.wal")
 _log: Final = logging.getLogger(__name__)
 
 
-def import_logs(directory: Path, catalog: Catalog, upkeep: Upkeep) -> None:
-    """Make segments of what an earlier version left in `directory`.
+def import_logs(directory: Path, catalog: Catalog, compactor: Upkeep) -> None:
+    """Convert the format 1 WAL files in `directory` to segments.
 
-    The files themselves are not changed; once all are in, their folder gets another
-    name and stays as a backup. An import that was cut off goes on at the next start.
+    The files are not modified. Afterwards their directory is renamed and serves as a
+    backup. An interrupted import resumes at the next start.
 
     Raises:
-        StoreCorruptError: A file is not a log of that version.
-        StoreUnavailableError: The disk refused.
+        StoreCorruptError: A file is not a format 1 WAL.
+        StoreUnavailableError: A file cannot be read or written.
     """
     logs = directory / _LOGS
     try:
@@ -35,54 +35,57 @@ def import_logs(directory: Path, catalog: Catalog, upkeep: Upkeep) -> None:
             return
         if catalog.read_only:
             raise StoreUnavailableError(
-                f"{logs} is in the format of version 0.1.0, which must be converted: "
+                f"{logs} has the format of version 0.1.0 and must be migrated; "
                 "start once without --read-only, on a copy if you prefer"
             )
         for path in sorted(logs.iterdir()):
             if _LOG_FILE.fullmatch(path.name):
-                _import(path, catalog, upkeep)
-        backup = _free_name(directory / _BACKUP)
+                _import(path, catalog, compactor)
+        backup = _unused_path(directory / _BACKUP)
         logs.rename(backup)
     except OSError as error:
         raise StoreUnavailableError(
-            f"{logs} cannot be imported: {error.strerror}"
+            f"cannot import {logs}: {error.strerror}"
         ) from error
     _log.warning(
-        "traces of an earlier version were imported; %s is a backup that you may delete",
+        "imported traces from an earlier version; %s is a backup that you may delete",
         backup,
     )
 
 
-def _import(path: Path, catalog: Catalog, upkeep: Upkeep) -> None:
+def _import(path: Path, catalog: Catalog, compactor: Upkeep) -> None:
     contents = path.read_bytes()
     digest = hashlib.blake2b(contents, digest_size=16).digest()
     if catalog.has_imported(digest):
         return
-    found = read_log(contents, str(path))
-    if found.corrupt_regions:
+    wal = read_log(contents, str(path))
+    if wal.corrupt_regions:
         _log.warning(
-            "%s is damaged: %d stretches (%d bytes) were skipped",
+            "%s is damaged: skipped %d corrupt regions (%d bytes)",
             path,
-            found.corrupt_regions,
-            found.corrupt_bytes,
+            wal.corrupt_regions,
+            wal.corrupt_bytes,
         )
-    recent = Recent()
-    outcomes = recent.decode(found.payloads)
-    for body, outcome in zip(found.payloads, outcomes, strict=True):
+    memtable = Recent()
+    outcomes = memtable.decode(wal.payloads)
+    for body, outcome in zip(wal.payloads, outcomes, strict=True):
         if isinstance(outcome, OtlpDecodeError):
             _log.error(
-                "a request of %d bytes in %s is lost: %s", len(body), path, outcome
+                "dropped an undecodable request of %d bytes in %s: %s",
+                len(body),
+                path,
+                outcome,
             )
-    recent.publish(found.payloads, range(0))
-    if recent.span_count:
-        upkeep.adopt(recent, digest)
+    memtable.publish(wal.payloads, range(0))
+    if memtable.span_count:
+        compactor.adopt(memtable, digest)
 
 
-def _free_name(path: Path) -> Path:
-    """Return `path`, or with a number behind it if an earlier backup is there."""
+def _unused_path(path: Path) -> Path:
+    """Return `path`, with a numeric suffix if it already exists."""
     number = 1
-    free = path
-    while free.exists():
+    candidate = path
+    while candidate.exists():
         number += 1
-        free = path.with_name(f"{path.name}-{number}")
-    return free
+        candidate = path.with_name(f"{path.name}-{number}")
+    return candidate

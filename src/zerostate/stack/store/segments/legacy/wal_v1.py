@@ -1,14 +1,13 @@
-"""The log files of data directories of format 1, which are read and never written.
+"""Reader for the write-ahead log files of format 1.
 
 A file is a header (magic and version, 8 bytes; the file's marker, 8 random bytes) and
 records; a record is
 
     marker (8 bytes) | payload length (u32) | CRC-32 of length and payload (u32) | payload
 
-little-endian. The payload is an OTLP ``ExportTraceServiceRequest`` in protobuf, never
-empty. The marker lets a reader find the next record after a damaged one: losing one
-record must not lose all that follow it. It is random, so that no sender can put
-records of its own making into a payload.
+little-endian. The payload is a non-empty protobuf ``ExportTraceServiceRequest``. The
+marker lets a reader resynchronise after a corrupt record. It is random, so that a
+client cannot forge records inside a payload.
 """
 
 import struct
@@ -19,34 +18,31 @@ from typing import Final
 from zerostate.errors import StoreCorruptError
 
 MAGIC: Final = b"ZSWAL\x00\x00\x01"
-"""Name of the format (5 bytes), two zero bytes, format version 1."""
+"""Format name (5 bytes), two zero bytes, and the format version."""
 
 MARKER_BYTES: Final = 8
-"""Length of a file's marker."""
 
 HEADER_BYTES: Final = len(MAGIC) + MARKER_BYTES
-"""Length of a file's header."""
 
 MAX_PAYLOAD_BYTES: Final = 256 * 1024 * 1024
-"""Longest payload believed in a length field; senders' were far shorter."""
+"""Upper limit for a plausible length field; real payloads were far smaller."""
 
 _PREFIX: Final = struct.Struct(f"<{MARKER_BYTES}sII")
 _LENGTH: Final = struct.Struct("<I")
 
 RECORD_OVERHEAD_BYTES: Final = _PREFIX.size
-"""Bytes that a record adds to its payload."""
 
 
 @dataclass(slots=True)
 class LogContents:
-    """What was found in one log file.
+    """The result of parsing one WAL file.
 
     Attributes:
-        payloads: The intact records' payloads, in order.
-        end: Offset just after the last intact record: where writing may go on.
-        torn_bytes: Bytes after `end`: a write that never finished.
-        corrupt_regions: Damaged stretches that have an intact record after them.
-        corrupt_bytes: Bytes in these.
+        payloads: The payloads of the intact records, in order.
+        end: The offset just past the last intact record.
+        torn_bytes: Bytes after `end`, left by an incomplete write.
+        corrupt_regions: Corrupt regions that are followed by an intact record.
+        corrupt_bytes: The total size of those regions.
     """
 
     payloads: list[bytes] = field(default_factory=list)
@@ -57,29 +53,25 @@ class LogContents:
 
 
 def read_log(contents: bytes, name: str) -> LogContents:
-    """Read a whole log file.
+    """Parse a WAL file. `name` is used in error messages.
 
-    What follows the last intact record counts as torn: it is either a write cut off
-    by a crash, which was never acknowledged, or damage that cannot be told from one.
-
-    Args:
-        contents: The file's bytes.
-        name: The file's path, for the error.
+    Data after the last intact record counts as a torn write: it was either never
+    acknowledged, or is corruption that is indistinguishable from one.
 
     Raises:
-        StoreCorruptError: The file begins with something else than our header.
+        StoreCorruptError: The file does not start with the format 1 header.
     """
-    found = LogContents()
+    result = LogContents()
     if len(contents) < HEADER_BYTES and MAGIC.startswith(contents[: len(MAGIC)]):
-        found.torn_bytes = len(contents)
-        return found
+        result.torn_bytes = len(contents)
+        return result
     if not contents.startswith(MAGIC):
         raise StoreCorruptError(
-            f"{name} is not a log that an earlier version wrote; move it out of the way"
+            f"{name} is not a format 1 write-ahead log; move it elsewhere"
         )
     marker = contents[len(MAGIC) : HEADER_BYTES]
-    found.end = HEADER_BYTES
-    position = found.end
+    result.end = HEADER_BYTES
+    position = result.end
     while position < len(contents):
         payload = _payload_at(contents, position, marker)
         if payload is None:
@@ -87,22 +79,22 @@ def read_log(contents: bytes, name: str) -> LogContents:
             if position < 0:
                 break
             continue
-        if position > found.end:
-            found.corrupt_regions += 1
-            found.corrupt_bytes += position - found.end
-        found.payloads.append(payload)
+        if position > result.end:
+            result.corrupt_regions += 1
+            result.corrupt_bytes += position - result.end
+        result.payloads.append(payload)
         position += RECORD_OVERHEAD_BYTES + len(payload)
-        found.end = position
-    found.torn_bytes = len(contents) - found.end
-    return found
+        result.end = position
+    result.torn_bytes = len(contents) - result.end
+    return result
 
 
 def _payload_at(contents: bytes, position: int, marker: bytes) -> bytes | None:
     start = position + RECORD_OVERHEAD_BYTES
     if start > len(contents):
         return None
-    found, length, checksum = _PREFIX.unpack_from(contents, position)
-    if found != marker or not 0 < length <= min(
+    record_marker, length, checksum = _PREFIX.unpack_from(contents, position)
+    if record_marker != marker or not 0 < length <= min(
         MAX_PAYLOAD_BYTES, len(contents) - start
     ):
         return None

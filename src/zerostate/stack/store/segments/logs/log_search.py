@@ -1,4 +1,4 @@
-"""The search for the newest log records, or the oldest, that meet a query."""
+"""Paginated search of log records, newest or oldest first."""
 
 import heapq
 from collections.abc import Iterator, Sequence
@@ -18,14 +18,14 @@ from zerostate.stack.store.segments.logs.stored_logs import stored_logs
 from zerostate.stack.store.segments.read.tag_filter import SoughtTag
 
 _GROWTH: Final = 4
-"""How many times as many segments are asked together each time."""
+"""Factor by which each batch of segments is larger than the previous one."""
 
-_READING_S: Final = 10.0
-"""How long the records that were found may take to be read, when time was up."""
+_FETCH_GRACE_S: Final = 10.0
+"""Grace period for fetching matching records after the deadline."""
 
 _TIME: Final = exp.column("time_ns")
 _TIE: Final = "tie"
-"""The column that orders records of one time. Where they are stored does not change it."""
+"""The tie-breaker for equal timestamps. It is independent of a record's location."""
 
 _TIE_OF: Final = exp.func(
     "hash",
@@ -33,15 +33,15 @@ _TIE_OF: Final = exp.func(
     dialect="duckdb",
 )
 
-_Found: TypeAlias = tuple[tuple[int, int], StoredLog]
-"""A record behind what it is sorted by: its time, negative for the newest first, and tie."""
+_Match: TypeAlias = tuple[tuple[int, int], StoredLog]
+"""A record and its sort key: timestamp (negated for newest first) and tie-breaker."""
 
 
 @final
 class LogConditions:
-    """Those of one query, as SQL over segments.
+    """The filters of a log query, translated to SQL.
 
-    It may let through records whose attributes do not fit: `meets` has the last word.
+    The SQL may yield false positives for attributes, so rows must also pass `matches_attributes`.
     """
 
     def __init__(self, query: LogQuery) -> None:
@@ -50,43 +50,43 @@ class LogConditions:
         self._trace = trace_numbers([query.trace_id] if query.trace_id else [])
 
     def may_match(self, segment: Segment) -> bool:
-        """Return whether a record of `segment` may meet them, by what is known of it."""
+        """Return False if the metadata of `segment` rules out a match."""
         query = self._query
         return (
             segment.last_start_ns >= query.start_ns
             and segment.first_start_ns <= query.end_ns
             and bool(segment.holds(self._trace).all())
-            and self._may_say(segment)
-            and all(one.may_occur(segment) for one in self._tags)
+            and self._may_match_service_and_severity(segment)
+            and all(tag.may_occur(segment) for tag in self._tags)
         )
 
-    def _may_say(self, segment: Segment) -> bool:
+    def _may_match_service_and_severity(self, segment: Segment) -> bool:
         query, listing = self._query, segment.labels.operations
-        # Of each service there is one severity at least, not each.
+        # A truncated listing has every service, but not every severity.
         lowest = query.severity_min if listing.is_complete else 0
         return any(
-            query.service in (None, service) and (not lowest or one.kind >= lowest)
-            for service, one in listing.values
+            query.service in (None, service) and (not lowest or entry.kind >= lowest)
+            for service, entry in listing.values
         )
 
     def over(self, segments: Sequence[Segment]) -> exp.Expr:
-        """Return the condition for records of `segments` that meet them."""
+        """Return the SQL condition for the records of `segments`."""
         query = self._query
-        found: list[exp.Expr] = [
+        terms: list[exp.Expr] = [
             _TIME.copy().between(exp.convert(query.start_ns), exp.convert(query.end_ns))
         ]
         if query.service is not None:
-            found.append(exp.column("service").eq(query.service))
+            terms.append(exp.column("service").eq(query.service))
         if query.severity_min:
-            found.append(exp.column("severity") >= query.severity_min)
+            terms.append(exp.column("severity") >= query.severity_min)
         for name, value in (("trace_id", query.trace_id), ("span_id", query.span_id)):
             if value:
                 text = exp.convert(value.hex())
-                found.append(
+                terms.append(
                     exp.column(name).eq(exp.func("unhex", text, dialect="duckdb"))
                 )
-        # A third faster than to change the case of each body.
-        found += [
+        # A third faster than lower-casing each body.
+        terms += [
             exp.Anonymous(
                 this="regexp_matches",
                 expressions=[
@@ -97,22 +97,22 @@ class LogConditions:
             )
             for word in query.words
         ]
-        found += [one.condition(segments) for one in self._tags]
-        return exp.and_(*found)
+        terms += [tag.condition(segments) for tag in self._tags]
+        return exp.and_(*terms)
 
-    def meets(self, found: StoredLog) -> bool:
-        """Return whether a record has the attributes that are asked for."""
+    def matches_attributes(self, log: StoredLog) -> bool:
+        """Return whether a record matches the query's attribute filters."""
         return all(
-            one.accepts_any(found.record.attributes)
-            or one.accepts_any(found.origin.resource.attributes)
-            or one.accepts_any(found.origin.scope.attributes)
-            for one in self._query.tags
+            tag.accepts_any(log.record.attributes)
+            or tag.accepts_any(log.origin.resource.attributes)
+            or tag.accepts_any(log.origin.scope.attributes)
+            for tag in self._query.tags
         )
 
 
 @dataclass(frozen=True, slots=True)
 class LogSnapshot:
-    """Segments of log records that do not change, and what reads them."""
+    """An immutable set of log segments, and the engine that queries them."""
 
     engine: Engine
     segments: tuple[Segment, ...]
@@ -120,82 +120,84 @@ class LogSnapshot:
 
 @final
 class LogSearch:
-    """Finds the first records in the order asked for without looking at all.
+    """A top-k search that avoids scanning all segments.
 
-    At first only times are read, of as many segments as it takes; then the records of
-    these times.
+    The first phase reads only timestamps, from as few segments as possible. The second
+    fetches the records with those timestamps.
     """
 
-    def __init__(self, stored: LogSnapshot, query: LogQuery) -> None:
-        self._engine = stored.engine
+    def __init__(self, snapshot: LogSnapshot, query: LogQuery) -> None:
+        self._engine = snapshot.engine
         self._query = query
         self._deadline_s = monotonic() + query.timeout_s
         self._conditions = LogConditions(query)
         self._sign = 1 if query.oldest_first else -1
         self._segments = sorted(
-            filter(self._conditions.may_match, stored.segments), key=self._first_key
+            filter(self._conditions.may_match, snapshot.segments), key=self._first_key
         )
         self._is_partial = False
 
     def run(self) -> LogPage:
-        """Return the page."""
         after, limit = self._query.after, self._query.limit
         logs: list[StoredLog] = []
         while True:
             skip = after[1] if after else 0
-            # One more than the page holds tells whether there is another.
-            wanted = skip + limit + 1
-            found = self._records(after, wanted)
-            has_more = len(found) == wanted
-            for key, one in found[skip : wanted - has_more]:
+            # Fetch one extra record to detect whether there is a next page.
+            count = skip + limit + 1
+            matches = self._records(after, count)
+            has_more = len(matches) == count
+            for key, log in matches[skip : count - has_more]:
                 time_ns = key[0] * self._sign
                 is_same = after is not None and after[0] == time_ns
                 after = time_ns, after[1] + 1 if after and is_same else 1
-                if self._conditions.meets(one):
-                    logs.append(one)
+                if self._conditions.matches_attributes(log):
+                    logs.append(log)
                 if len(logs) == limit:
                     return LogPage(tuple(logs), after, self._is_partial)
             if not has_more:
                 return LogPage(tuple(logs), None, self._is_partial)
 
-    def _records(self, after: tuple[int, int] | None, wanted: int) -> list[_Found]:
-        """Return the first records from the time where the page before this one ended on."""
-        beyond: exp.Expr = exp.true()
+    def _records(self, after: tuple[int, int] | None, count: int) -> list[_Match]:
+        """Return the first `count` records at or beyond the timestamp of the cursor."""
+        cursor_filter: exp.Expr = exp.true()
         if after is not None:
             first = exp.convert(after[0])
-            beyond = first <= _TIME if self._sign > 0 else first >= _TIME
-        times = self._times(beyond, wanted)
+            cursor_filter = first <= _TIME if self._sign > 0 else first >= _TIME
+        times = self._times(cursor_filter, count)
         if not times:
             return []
         earliest, latest = sorted((times[0], times[-1]))
-        found: list[_Found] = []
-        for one in self._segments:
-            if any(one.first_start_ns <= at <= one.last_start_ns for at in times):
+        matches: list[_Match] = []
+        for segment in self._segments:
+            if any(
+                segment.first_start_ns <= time_ns <= segment.last_start_ns
+                for time_ns in times
+            ):
                 condition = exp.and_(
-                    self._conditions.over([one]),
-                    beyond,
+                    self._conditions.over([segment]),
+                    cursor_filter,
                     _TIME.copy().between(exp.convert(earliest), exp.convert(latest)),
                 )
-                found += self._whole(one, condition, wanted)
-        return heapq.nsmallest(wanted, found, key=_key)
+                matches += self._fetch(segment, condition, count)
+        return heapq.nsmallest(count, matches, key=_key)
 
-    def _times(self, beyond: exp.Expr, wanted: int) -> list[int]:
-        """Return the times of the first records, in their order."""
+    def _times(self, cursor_filter: exp.Expr, count: int) -> list[int]:
+        """Return the timestamps of the first `count` matching records, in sort order."""
         direction = "" if self._sign > 0 else " DESC"
-        question = (
-            select("time_ns").from_(SPANS).order_by(f"time_ns{direction}").limit(wanted)
+        query = (
+            select("time_ns").from_(SPANS).order_by(f"time_ns{direction}").limit(count)
         )
         times: list[int] = []
         try:
             for group, rest in _groups(self._segments):
-                condition = exp.and_(self._conditions.over(group), beyond)
-                rows = self._engine.rows(group, condition, question, self._deadline_s)
+                condition = exp.and_(self._conditions.over(group), cursor_filter)
+                rows = self._engine.rows(group, condition, query, self._deadline_s)
                 times = sorted(
                     [*times, *(time_ns for (time_ns,) in rows)],
                     reverse=self._sign < 0,
-                )[:wanted]
+                )[:count]
                 if (
-                    len(times) == wanted
+                    len(times) == count
                     and rest
                     and times[-1] * self._sign < self._first_key(rest[0])
                 ):
@@ -204,29 +206,29 @@ class LogSearch:
             self._is_partial = True
         return times
 
-    def _whole(
-        self, segment: Segment, condition: exp.Expr, wanted: int
-    ) -> Iterator[_Found]:
+    def _fetch(
+        self, segment: Segment, condition: exp.Expr, count: int
+    ) -> Iterator[_Match]:
         direction = "" if self._sign > 0 else " DESC"
         names, rows = self._engine.whole(
             segment,
             condition,
-            max(self._deadline_s, monotonic() + _READING_S),
+            max(self._deadline_s, monotonic() + _FETCH_GRACE_S),
             {_TIE: _TIE_OF},
-            first=f"ORDER BY time_ns{direction}, {_TIE} LIMIT {wanted}",
+            first=f"ORDER BY time_ns{direction}, {_TIE} LIMIT {count}",
         )
-        for row, one in zip(rows, stored_logs(names[:-1], rows), strict=True):
-            yield (one.record.time_ns * self._sign, row[-1]), one
+        for row, log in zip(rows, stored_logs(names[:-1], rows), strict=True):
+            yield (log.record.time_ns * self._sign, row[-1]), log
 
     def _first_key(self, segment: Segment) -> int:
-        """Return the least that a record of `segment` can be sorted by."""
+        """Return a lower bound for the sort keys of the records in `segment`."""
         return segment.first_start_ns if self._sign > 0 else -segment.last_start_ns
 
 
 def _groups(
     segments: Sequence[Segment],
 ) -> Iterator[tuple[Sequence[Segment], Sequence[Segment]]]:
-    """Yield segments in growing groups, and those that are left."""
+    """Yield batches of increasing size, each with the remaining segments."""
     size = 1
     while segments:
         group, segments = segments[:size], segments[size:]
@@ -234,5 +236,5 @@ def _groups(
         size *= _GROWTH
 
 
-def _key(found: _Found) -> tuple[Any, ...]:
-    return found[0]
+def _key(match: _Match) -> tuple[Any, ...]:
+    return match[0]

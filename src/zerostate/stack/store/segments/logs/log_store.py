@@ -1,4 +1,4 @@
-"""The store for log records: like that of spans, in a directory of its own."""
+"""The log record store: a second segment store in a subdirectory."""
 
 import asyncio
 from collections.abc import Callable
@@ -22,17 +22,17 @@ from zerostate.stack.store.segments.write.recovery import open_catalog
 from zerostate.stack.store.segments.write.segment_store import READ_ONLY, SegmentStore
 from zerostate.stack.store.segments.write.signal import LOG_RECORDS
 
-_Answer = TypeVar("_Answer")
+_Result = TypeVar("_Result")
 
 _PRIVATE_DIRECTORY: Final = 0o700
 
 _QUERY_THREADS: Final = 2
-"""Questions answered at the same time; others wait."""
+"""Maximum number of concurrent log queries."""
 
 
 @final
 class LogStore:
-    """A `LogWriter` and `LogReader`. What it needs is made when the first record comes."""
+    """A `LogWriter` and `LogReader` whose files are created on the first write."""
 
     def __init__(
         self,
@@ -42,17 +42,17 @@ class LogStore:
         *,
         read_only: bool = False,
     ) -> None:
-        """Read back what the directory holds, which this process alone must use.
+        """Recover the store in `path`, if it exists. The caller must hold the lock.
 
         Raises:
-            StoreCorruptError: It is damaged, or was written by a newer version.
-            StoreUnavailableError: The directory cannot be used.
+            StoreCorruptError: The store is corrupt, or was written by a newer version.
+            StoreUnavailableError: The directory is inaccessible.
         """
         self._path = path
         self._bounds = bounds
         self._clock = clock
         self._read_only = read_only
-        self._opening = asyncio.Lock()
+        self._open_lock = asyncio.Lock()
         self._is_closed = False
         self._threads = ThreadPoolExecutor(
             _QUERY_THREADS, thread_name_prefix="zerostate-logs"
@@ -64,49 +64,47 @@ class LogStore:
             self._path.mkdir(_PRIVATE_DIRECTORY, exist_ok=True)
         except OSError as error:
             raise StoreUnavailableError(
-                f"{self._path} cannot be made: {error.strerror}"
+                f"cannot create {self._path}: {error.strerror}"
             ) from error
-        with ExitStack() as undoing:
+        with ExitStack() as cleanup:
             catalog = open_catalog(
                 self._path, LOG_RECORDS, self._clock, read_only=self._read_only
             )
-            undoing.callback(catalog.close)
+            cleanup.callback(catalog.close)
             store = SegmentStore(
                 self._path, catalog, LOG_RECORDS, self._bounds, self._clock
             )
-            undoing.pop_all()
+            cleanup.pop_all()
         store.start()
         return store
 
     @property
     def counters(self) -> StoreCounters:
-        """What is held, and what happened; log records are counted as spans."""
+        """Storage statistics; the span counters count log records."""
         return self._store.counters if self._store else StoreCounters()
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `LogWriter.write_protobuf`."""
         if self._read_only:
             raise StoreUnavailableError(READ_ONLY)
         if self._store is None:
-            async with self._opening:
+            async with self._open_lock:
                 self._require_open()
                 if self._store is None:
                     self._store = await asyncio.to_thread(self._open)
         return await self._store.write(body)
 
     async def find(self, query: LogQuery) -> LogPage:
-        """See `LogReader.find`."""
-        return await self._ask(
-            lambda stored: LogSearch(stored, query).run(), LogPage(())
+        return await self._run_query(
+            lambda snapshot: LogSearch(snapshot, query).run(), LogPage(())
         )
 
     async def volume(self, query: LogQuery, step_ns: int) -> LogVolume:
-        """See `LogReader.volume`."""
-        return await self._ask(lambda stored: log_volume(stored, query, step_ns), {})
+        return await self._run_query(
+            lambda snapshot: log_volume(snapshot, query, step_ns), {}
+        )
 
     async def services(self) -> tuple[str, ...]:
-        """See `LogReader.services`."""
-        return await self._ask(_services, ())
+        return await self._run_query(_services, ())
 
     async def scrub(self) -> None:
         """Verify the checksums of the segments that are due."""
@@ -114,13 +112,13 @@ class LogStore:
             await self._store.scrub()
 
     async def tidy(self) -> None:
-        """Expire and merge segments, and return when it is done."""
+        """Run one round of retention and compaction."""
         if self._store is not None:
             await self._store.tidy()
 
     async def aclose(self) -> None:
-        """Finish the writes under way and close the files. May be called again."""
-        async with self._opening:
+        """Finish in-flight writes and close the files. Idempotent."""
+        async with self._open_lock:
             self._is_closed = True
             if self._store is not None:
                 await self._store.aclose(self._threads.shutdown)
@@ -130,24 +128,24 @@ class LogStore:
         if self._is_closed:
             raise StoreUnavailableError("the store is closed")
 
-    async def _ask(
-        self, question: Callable[[LogSnapshot], _Answer], nothing: _Answer
-    ) -> _Answer:
-        """Return the answer to a question; `nothing` if there never was a record."""
+    async def _run_query(
+        self, query: Callable[[LogSnapshot], _Result], default: _Result
+    ) -> _Result:
+        """Run `query` in a worker thread; return `default` if the store does not exist."""
         self._require_open()
         store = self._store
         if store is None:
-            return nothing
-        respondent = SegmentRespondent(
+            return default
+        runner = SegmentRespondent(
             store.holdings,
             store.files,
             store.closing,
             partial(LogSnapshot, store.engine),
         )
-        return await ask_aside(self._threads, lambda: respondent.answer(question))
+        return await ask_aside(self._threads, lambda: runner.answer(query))
 
 
-def _services(stored: LogSnapshot) -> tuple[str, ...]:
-    labels = (one.labels for one in stored.segments)
-    found = {service for one in labels for service, _ in one.operations.values}
-    return tuple(sorted(found))
+def _services(snapshot: LogSnapshot) -> tuple[str, ...]:
+    labels = (segment.labels for segment in snapshot.segments)
+    services = {name for entry in labels for name, _ in entry.operations.values}
+    return tuple(sorted(services))

@@ -1,4 +1,4 @@
-"""How many log records there are over time, by severity."""
+"""Histograms of log volume by time and severity."""
 
 from time import monotonic
 
@@ -9,13 +9,13 @@ from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
 
 
-def log_volume(stored: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolume:
-    """Return what `LogReader.volume` does."""
+def log_volume(snapshot: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolume:
+    """Count matching records per severity level and time step."""
     conditions = LogConditions(query)
-    segments = tuple(filter(conditions.may_match, stored.segments))
+    segments = tuple(filter(conditions.may_match, snapshot.segments))
     counts: LogVolume = {}
     if segments:
-        question = (
+        statement = (
             select(
                 f"(time_ns - {query.start_ns}) // {step_ns} AS step",
                 "(severity + 3) // 4 AS level",
@@ -25,10 +25,10 @@ def log_volume(stored: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolume:
             .from_(SPANS)
             .group_by("step", "level")
         )
-        rows = stored.engine.rows(
+        rows = snapshot.engine.rows(
             segments,
             conditions.over(segments),
-            question,
+            statement,
             monotonic() + query.timeout_s,
         )
         for step, level, count in rows:

@@ -1,4 +1,4 @@
-"""Rows of segments back to log records."""
+"""Conversion of segment rows to log records."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -13,7 +13,7 @@ from zerostate.stack.store.segments.read.stored_spans import AttributeValues, or
 def stored_logs(
     names: Sequence[str], rows: Iterable[tuple[Any, ...]]
 ) -> Iterator[StoredLog]:
-    """Yield the records of `rows`, whose first columns are `names`."""
+    """Decode `rows`, whose leading columns are `names`."""
     columns = AttributeValues(names, FIXED_OF_LOGS.names)
     for row in rows:
         fields = dict(zip(names, row, strict=False))

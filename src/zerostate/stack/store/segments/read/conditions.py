@@ -1,4 +1,4 @@
-"""A search condition as SQL over segments, and the segments that it can skip."""
+"""Translation of search conditions to SQL filters and segment pruning predicates."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -54,7 +54,7 @@ class Conditions:
 
 
 def _segment_test(expression: Expression | None) -> _SegmentTest:
-    """Return a test that passes for every segment with a span that matches."""
+    """Return a predicate that is true for every segment containing a matching span."""
     tests: list[_SegmentTest] = []
     required: dict[Expression, str] = {}
     for term in operands(expression, "&&"):

@@ -1,7 +1,8 @@
-"""Where a span's fields are in segments: see `queries.expressions.Fields`.
+"""SQL expressions for span fields in segments; implements `queries.expressions.Fields`.
 
-Most attributes are columns with a type. The others are JSON, and may be arrays; so may be
-those of events and links, of which a span can have several: they are lists of JSON here.
+Most attributes have typed columns. The others are stored as JSON and may be arrays. A
+span can also have several events and links, so these values are all treated as JSON
+lists.
 """
 
 import itertools
@@ -40,7 +41,7 @@ from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, T
 from zerostate.stack.traceql.tags import TagCondition
 
 _SHAPES: Final = {Type.STRING: "s", Type.NUMBER: "id", Type.BOOLEAN: "b"}
-"""The shapes of the columns that hold values of a type."""
+"""Column type suffixes by TraceQL type."""
 
 _JSON_TYPES: Final = {
     Type.STRING: ("VARCHAR",),
@@ -56,7 +57,7 @@ _LISTS: Final = (
     *(Intrinsic.EVENT_NAME, Intrinsic.EVENT_TIME),
     *(Intrinsic.LINK_SPAN_ID, Intrinsic.LINK_TRACE_ID),
 )
-"""Of which a span can have several."""
+"""Intrinsics that can have several values per span."""
 
 _EXACT_DURATION: Final = exp.condition(
     f"greatest((start_ns::HUGEINT + duration_ns + {2**64}) % {2**64} - start_ns, 0)",
@@ -67,30 +68,28 @@ _EXACT_DURATION: Final = exp.condition(
 
 @final
 class SegmentFields:
-    """The fields of spans in some segments."""
+    """An implementation of `Fields` that uses the metadata of specific segments."""
 
     def __init__(self, segments: Sequence[Segment]) -> None:
-        """Look for them where these segments may have them."""
         self._segments = segments
-        self._labels = [one.labels for one in segments]
+        self._labels = [segment.labels for segment in segments]
 
     @cached_property
-    def _described(self) -> dict[Scope, Described]:
+    def _lookups(self) -> dict[Scope, Described]:
         return {
             Scope.RESOURCE: Described(
                 "resource",
-                (one.resources for one in self._labels),
+                (labels.resources for labels in self._labels),
                 lambda text: resource_from_text(text)[0].attributes,
             ),
             Scope.INSTRUMENTATION: Described(
                 "scope",
-                (one.scopes for one in self._labels),
+                (labels.scopes for labels in self._labels),
                 lambda text: scope_from_text(text)[0].attributes,
             ),
         }
 
     def any(self, field: Attribute | Field, kind: Type, test: Test) -> exp.Expr:
-        """See `Fields.any`."""
         if (direct := self._column_test(field, kind, test)) is not None:
             return direct
         if isinstance(field, Field):
@@ -98,11 +97,11 @@ class SegmentFields:
                 return exp.false()
             values = self._intrinsic(field.intrinsic)
             if field.intrinsic is Intrinsic.NESTED_SET_PARENT:
-                # Spans that name a parent need not be looked for among the clients.
-                by_name = exp.or_(_names_no_parent(), test(exp.convert(1)))
+                # Skip the client span lookup for spans that have a parent id.
+                by_name = exp.or_(_has_no_parent_id(), test(exp.convert(1)))
                 return exp.and_(by_name, test(values))
             is_list = field.intrinsic in _LISTS
-            return _some(values, test) if is_list else _true(test(values))
+            return _any_element(values, test) if is_list else _or_false(test(values))
         if field.scope is Scope.ANY:
             own, shared = _scoped(field)
             return (
@@ -110,21 +109,24 @@ class SegmentFields:
                 .when(self.has(own), self.any(own, kind, test))
                 .else_(self.any(shared, kind, test))
             )
-        found = [_true(test(column)) for column in self._typed(field, kind)]
-        found += [
-            _some(values, lambda one: exp.and_(_is(one, kind), test(_value(one, kind))))
+        terms = [_or_false(test(column)) for column in self._typed(field, kind)]
+        terms += [
+            _any_element(
+                values,
+                lambda value: exp.and_(
+                    _has_json_type(value, kind), test(_value(value, kind))
+                ),
+            )
             for values in self._json(field)
         ]
-        return exp.or_(*found) if found else exp.false()
+        return exp.or_(*terms) if terms else exp.false()
 
     def has(self, field: Attribute | Field) -> exp.Expr:
-        """See `Fields.has`."""
         if isinstance(field, Field):
             return self.any(field, _kind(field), not_null)
         return exp.or_(*(self.any(field, kind, not_null) for kind in _SHAPES))
 
     def single(self, field: Attribute | Field, kind: Type) -> exp.Expr:
-        """See `Fields.single`."""
         if isinstance(field, Field):
             if kind is not _kind(field):
                 return exp.null()
@@ -137,61 +139,63 @@ class SegmentFields:
                 .when(self.has(own), self.single(own, kind))
                 .else_(self.single(shared, kind))
             )
-        firsts = (_first(_plain(values)) for values in self._json(field))
-        found = [
+        firsts = (_first(_scalars(values)) for values in self._json(field))
+        candidates = [
             *self._typed(field, kind),
-            *(exp.case().when(_is(one, kind), _value(one, kind)) for one in firsts),
+            *(
+                exp.case().when(_has_json_type(first, kind), _value(first, kind))
+                for first in firsts
+            ),
         ]
-        if len(found) > 1:
-            return exp.func("coalesce", *found)
-        return found[0] if found else exp.null()
+        if len(candidates) > 1:
+            return exp.func("coalesce", *candidates)
+        return candidates[0] if candidates else exp.null()
 
     def mentions(self, text: str) -> exp.Expr:
-        """See `Fields.mentions`."""
-        wanted = text.lower()
-        columns = sorted({name for one in self._labels for name in one.columns.values})
-        found = [
-            # A name that fits does so for every span that has the attribute.
+        needle = text.lower()
+        columns = sorted(
+            {name for labels in self._labels for name in labels.columns.values}
+        )
+        terms = [
+            # If the key matches, so does every span that has the attribute.
             not_null(exp.column(name, quoted=True))
-            if wanted in attribute_key(name).lower()
-            else _contains(exp.column(name, quoted=True), wanted)
+            if needle in attribute_key(name).lower()
+            else _contains(exp.column(name, quoted=True), needle)
             for name in columns
         ]
-        found += [
-            _contains(exp.column(n), wanted) for n in ("operation", "status_message")
+        terms += [
+            _contains(exp.column(n), needle) for n in ("operation", "status_message")
         ]
-        # As it is written within JSON.
-        written = encode_basestring(wanted)[1:-1]
-        found.append(_contains(exp.column(REST), written))
-        one = exp.to_identifier("one")
-        found.append(
-            _some(
-                _each(one, one, exp.column("events")),
+        # JSON columns contain the escaped form.
+        escaped = encode_basestring(needle)[1:-1]
+        terms.append(_contains(exp.column(REST), escaped))
+        variable = exp.to_identifier("one")
+        terms.append(
+            _any_element(
+                _comprehension(variable, variable, exp.column("events")),
                 lambda event: exp.or_(
                     _contains(
-                        _call("struct_extract", event, exp.convert("name")), wanted
+                        _call("struct_extract", event, exp.convert("name")), needle
                     ),
                     _contains(
                         _call("struct_extract", event, exp.convert("attributes")),
-                        written,
+                        escaped,
                     ),
                 ),
             )
         )
-        return _true(exp.or_(*found))
+        return _or_false(exp.or_(*terms))
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
-        """See `Fields.has_tag`."""
         return SoughtTag(tag).condition(self._segments)
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
-        """See `Fields.matches`."""
         return _call("regexp_full_match", text, exp.convert(anchored(pattern)))
 
     def _column_test(
         self, field: Attribute | Field, kind: Type, test: Test
     ) -> exp.Expr | None:
-        """Return a condition that DuckDB can push down, if the field has its own column."""
+        """Return a condition that DuckDB can push down, if the field has a dedicated column."""
         match field, kind:
             case Attribute(Scope.RESOURCE, "service.name"), Type.STRING:
                 return indexable(exp.column("service"), test)
@@ -213,18 +217,18 @@ class SegmentFields:
 
     def _intrinsic(self, intrinsic: Intrinsic) -> exp.Expr:
         if name := SCOPE_FIELDS.get(intrinsic):
-            listings = (one.scopes for one in self._labels)
-            known = Described("scope", listings, _names_of_scope)
-            if known.can_tell(name):
-                return known.values(name, Type.STRING)[0]
+            listings = (labels.scopes for labels in self._labels)
+            lookup = Described("scope", listings, _names_of_scope)
+            if lookup.can_resolve(name):
+                return lookup.values(name, Type.STRING)[0]
         return _intrinsic(intrinsic).copy()
 
     def _typed(self, field: Attribute, kind: Type) -> list[exp.Expr]:
-        """Return the columns that have a type and may hold the attribute."""
+        """Return the typed columns that may contain the attribute."""
         if field == SERVICE_NAME:
             return [exp.column("service")] if kind is Type.STRING else []
-        if described := self._described.get(field.scope):
-            return described.values(field.name, kind)
+        if lookup := self._lookups.get(field.scope):
+            return lookup.values(field.name, kind)
         if field.scope is not Scope.SPAN:
             return []
         return [
@@ -235,37 +239,37 @@ class SegmentFields:
 
     def _column(self, name: str, shape: str) -> list[exp.Expr]:
         column = column_name(name, shape)
-        is_there = any(column in one.columns.values for one in self._labels)
-        return [exp.column(column, quoted=True)] if is_there else []
+        exists = any(column in labels.columns.values for labels in self._labels)
+        return [exp.column(column, quoted=True)] if exists else []
 
     def _json(self, field: Attribute) -> list[exp.Expr]:
-        """Return lists of JSON values that the attribute may be among."""
+        """Return the JSON lists that may contain the attribute's values."""
         scope, name = field.scope, field.name
-        if described := self._described.get(scope):
-            if described.can_tell(name) or name == _SERVICE:
+        if lookup := self._lookups.get(scope):
+            if lookup.can_resolve(name) or name == _SERVICE:
                 return []
-            member = _member(exp.column(described.column), name, "attributes")
+            member = _member(exp.column(lookup.column), name, "attributes")
             return [_elements(member)]
         match scope:
-            case Scope.EVENT if self._may_hold(name, lambda one: one.event_keys):
+            case Scope.EVENT if self._may_hold(name, lambda labels: labels.event_keys):
                 return [_nested("events", name)]
-            case Scope.LINK if self._may_hold(name, lambda one: one.link_keys):
+            case Scope.LINK if self._may_hold(name, lambda labels: labels.link_keys):
                 return [_nested("links", name)]
             case Scope.SPAN:
                 return self._json_of_span(name)
         return []
 
     def _json_of_span(self, name: str) -> list[exp.Expr]:
-        found = [_elements(one) for one in self._column(name, "j")]
-        if self._may_hold(name, lambda one: one.rest_keys):
-            # Most texts lack the name, and are not parsed.
+        lists = [_elements(column) for column in self._column(name, "j")]
+        if self._may_hold(name, lambda labels: labels.rest_keys):
+            # A substring test avoids parsing the JSON of most rows.
             text, key = exp.column(REST), exp.convert(f"{key_text(name)}:")
             member = exp.case().when(_call("contains", text, key), _member(text, name))
-            found.append(_elements(member))
-        return found
+            lists.append(_elements(member))
+        return lists
 
     def _may_hold(self, name: str, keys: Callable[[Labels], Listing[str]]) -> bool:
-        return any(keys(one).may_hold(name) for one in self._labels)
+        return any(keys(labels).may_hold(name) for labels in self._labels)
 
 
 def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:
@@ -275,9 +279,9 @@ def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:
 
 
 def _contains(value: exp.Expr, text: str) -> exp.Expr:
-    """Return the condition that a value has a text in lower case in it; never null."""
-    written = exp.func("lower", exp.cast(value, "VARCHAR"))
-    return _true(_call("contains", written, exp.convert(text)))
+    """Return a non-null, case-insensitive test for the lower-case substring `text`."""
+    lowered = exp.func("lower", exp.cast(value, "VARCHAR"))
+    return _or_false(_call("contains", lowered, exp.convert(text)))
 
 
 def _names_of_scope(text: str) -> Attributes:
@@ -295,55 +299,56 @@ def _kind(field: Field) -> Type:
 
 @cache
 def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
-    """Return a value, or the list of those that a span's events or links have.
+    """Return the expression for an intrinsic; a list for event and link intrinsics.
 
-    It is the same object each time: making it takes ten times as long as to copy it.
+    The result is cached and must be copied, which is ten times faster than building it.
     """
-    column, one = exp.column, exp.to_identifier("one")
+    column, item = exp.column, exp.to_identifier("one")
     start = exp.cast(column("start_ns"), "HUGEINT")
     of_event = {
-        Intrinsic.EVENT_NAME: _part(one, "name"),
-        Intrinsic.EVENT_TIME: exp.cast(_part(one, "time_ns"), "HUGEINT") - start,
+        Intrinsic.EVENT_NAME: _struct_field(item, "name"),
+        Intrinsic.EVENT_TIME: exp.cast(_struct_field(item, "time_ns"), "HUGEINT")
+        - start,
     }
     of_link = {
-        Intrinsic.LINK_SPAN_ID: _hex(_part(one, "span_id")),
-        Intrinsic.LINK_TRACE_ID: _hex(_part(one, "trace_id")),
+        Intrinsic.LINK_SPAN_ID: _hex(_struct_field(item, "span_id")),
+        Intrinsic.LINK_TRACE_ID: _hex(_struct_field(item, "trace_id")),
     }
     for name, values in (("events", of_event), ("links", of_link)):
         if intrinsic in values:
-            return _each(values[intrinsic], one, column(name))
-    kinds, codes = (exp.convert(max(every)) for every in (SpanKind, StatusCode))
+            return _comprehension(values[intrinsic], item, column(name))
+    kinds, codes = (exp.convert(max(enum)) for enum in (SpanKind, StatusCode))
     return {
         Intrinsic.DURATION: _call("greatest", column("duration_ns"), exp.convert(0)),
         Intrinsic.ID: _hex(column("span_id")),
         Intrinsic.INSTRUMENTATION_NAME: _text_in_scope("name"),
         Intrinsic.INSTRUMENTATION_VERSION: _text_in_scope("version"),
-        Intrinsic.KIND: _known(column("kind"), kinds),
+        Intrinsic.KIND: _clamp_enum(column("kind"), kinds),
         Intrinsic.NAME: column("operation"),
         Intrinsic.NESTED_SET_PARENT: exp.case()
-        .when(exp.and_(_names_no_parent(), exp.not_(_shares_id())), exp.convert(-1))
+        .when(exp.and_(_has_no_parent_id(), exp.not_(_shares_id())), exp.convert(-1))
         .else_(exp.convert(1)),
         Intrinsic.PARENT_ID: _or_empty(_hex(column("parent_id"))),
-        Intrinsic.STATUS: _known(column("status"), codes),
+        Intrinsic.STATUS: _clamp_enum(column("status"), codes),
         Intrinsic.STATUS_MESSAGE: _or_empty(column("status_message")),
         Intrinsic.TRACE_ID: _hex(column("trace_id")),
     }[intrinsic]
 
 
-def _names_no_parent() -> exp.Expr:
+def _has_no_parent_id() -> exp.Expr:
     return exp.column("parent_id").is_(exp.null())
 
 
 def _shares_id() -> exp.Expr:
-    """Return the condition for server spans under their client's id, which is its parent."""
-    # Hashes are compared in half the time.
+    """Return a test for server spans that share their id with their parent client span."""
+    # Comparing hashes takes half the time.
     id_ = _call("hash", exp.column("trace_id"), exp.column("span_id"))
     is_server = exp.column("kind").eq(int(SpanKind.SERVER))
     return exp.and_(is_server, id_.isin(query=select(id_.copy()).from_(CLIENTS)))
 
 
-def _known(number: exp.Expr, last: exp.Expr) -> exp.Expr:
-    """Return a number of an enumeration, 0 for those that are not in it."""
+def _clamp_enum(number: exp.Expr, last: exp.Expr) -> exp.Expr:
+    """Map enumeration values outside 0..`last` to 0."""
     within = exp.Between(this=number, low=exp.convert(0), high=last)
     return exp.case().when(within, number.copy()).else_(exp.convert(0))
 
@@ -353,22 +358,22 @@ def _text_in_scope(name: str) -> exp.Expr:
     return _or_empty(text)
 
 
-def _member(text: exp.Expr, key: str, *above: str) -> exp.Expr:
-    """Return a member of a JSON object by a pointer, which can hold any key."""
+def _member(text: exp.Expr, key: str, *parents: str) -> exp.Expr:
+    """Extract an object member with a JSON Pointer, which can express any key."""
     key = "$" + key if key.startswith("$") else key
     escaped = key.replace("~", "~0").replace("/", "~1")
-    return _call("json_extract", text, exp.convert("/" + "/".join((*above, escaped))))
+    return _call("json_extract", text, exp.convert("/" + "/".join((*parents, escaped))))
 
 
 def _nested(column: str, key: str) -> exp.Expr:
-    """Return the values of an attribute of all events, or links, of a span."""
-    one = exp.to_identifier("one")
-    each = _elements(_member(_part(one, "attributes"), key))
-    return _call("flatten", _each(each, one, exp.column(column)))
+    """Return the values of an attribute across all events or links of a span."""
+    item = exp.to_identifier("one")
+    each = _elements(_member(_struct_field(item, "attributes"), key))
+    return _call("flatten", _comprehension(each, item, exp.column(column)))
 
 
 def _elements(value: exp.Expr) -> exp.Expr:
-    """Return the elements of an array, and of any other value itself."""
+    """Convert a JSON array to a list, and any other value to a single-element list."""
     is_array = _call("json_type", value).eq("ARRAY")
     return (
         exp.case()
@@ -377,7 +382,7 @@ def _elements(value: exp.Expr) -> exp.Expr:
     )
 
 
-def _is(value: exp.Expr, *kinds: Type) -> exp.Expr:
+def _has_json_type(value: exp.Expr, *kinds: Type) -> exp.Expr:
     names = itertools.chain(*(_JSON_TYPES.get(kind, ()) for kind in kinds))
     return _call("json_type", value).isin(*names)
 
@@ -385,37 +390,42 @@ def _is(value: exp.Expr, *kinds: Type) -> exp.Expr:
 def _value(value: exp.Expr, kind: Type) -> exp.Expr:
     if kind is Type.STRING:
         return _call("json_extract_string", value, exp.convert("$"))
-    # Values of other types may be converted too, though what comes of it is not used.
+    # DuckDB may also cast values of other types, although the result is unused.
     kind_name = "BOOLEAN" if kind is Type.BOOLEAN else "DOUBLE"
     return exp.TryCast(this=value.copy(), to=exp.DataType.build(kind_name))
 
 
-def _some(values: exp.Expr, test: Test) -> exp.Expr:
-    """Return the condition that an element of a list passes `test`; never null."""
-    one = exp.to_identifier("found")
-    fitting = _each(exp.convert(1), one, values, test(one))
-    return _true(_call("len", fitting) > 0)
+def _any_element(values: exp.Expr, test: Test) -> exp.Expr:
+    """Return a non-null test that any element of a list passes `test`."""
+    item = exp.to_identifier("found")
+    matching = _comprehension(exp.convert(1), item, values, test(item))
+    return _or_false(_call("len", matching) > 0)
 
 
-def _each(
-    value: exp.Expr, one: exp.Identifier, among: exp.Expr, test: exp.Expr | None = None
+def _comprehension(
+    value: exp.Expr,
+    variable: exp.Identifier,
+    iterable: exp.Expr,
+    test: exp.Expr | None = None,
 ) -> exp.Expr:
-    each = exp.Comprehension(this=value, expression=one, iterator=among, condition=test)
+    each = exp.Comprehension(
+        this=value, expression=variable, iterator=iterable, condition=test
+    )
     return exp.Array(expressions=[each])
 
 
-def _plain(values: exp.Expr) -> exp.Expr:
-    """Return a list of JSON without maps, bytes and what else no query can mean."""
-    one = exp.to_identifier("plain")
-    return _each(one, one, values, _is(one, *_JSON_TYPES))
+def _scalars(values: exp.Expr) -> exp.Expr:
+    """Filter a JSON list down to strings, numbers and booleans."""
+    item = exp.to_identifier("plain")
+    return _comprehension(item, item, values, _has_json_type(item, *_JSON_TYPES))
 
 
 def _first(values: exp.Expr) -> exp.Expr:
     return _call("list_extract", values, exp.convert(1))
 
 
-def _part(one: exp.Identifier, name: str) -> exp.Expr:
-    return exp.Dot(this=one.copy(), expression=exp.to_identifier(name))
+def _struct_field(struct: exp.Identifier, name: str) -> exp.Expr:
+    return exp.Dot(this=struct.copy(), expression=exp.to_identifier(name))
 
 
 def _hex(value: exp.Expr) -> exp.Expr:
@@ -430,10 +440,12 @@ def _or_empty(text: exp.Expr) -> exp.Expr:
     return exp.func("coalesce", text, exp.convert(""))
 
 
-def _true(found: exp.Expr) -> exp.Expr:
-    return exp.func("coalesce", found, exp.false())
+def _or_false(condition: exp.Expr) -> exp.Expr:
+    return exp.func("coalesce", condition, exp.false())
 
 
 def _call(name: str, *arguments: exp.Expr) -> exp.Expr:
-    """Return a function by its name here, which no other dialect translates."""
-    return exp.Anonymous(this=name, expressions=[one.copy() for one in arguments])
+    """Build a function call that sqlglot does not translate between dialects."""
+    return exp.Anonymous(
+        this=name, expressions=[argument.copy() for argument in arguments]
+    )

@@ -1,4 +1,4 @@
-"""Puts questions to the segments that are held when they are asked."""
+"""Execution of queries against a pinned version of the segment set."""
 
 from collections.abc import Callable, Iterable
 from threading import Event
@@ -10,15 +10,15 @@ from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.segment_set import Holdings
 
-_Answer = TypeVar("_Answer")
-_Stored = TypeVar("_Stored")
+_Result = TypeVar("_Result")
+_Snapshot = TypeVar("_Snapshot")
 
 
 @final
-class SegmentRespondent(Generic[_Stored]):
-    """Answers from all segments, on disk and in memory.
+class SegmentRespondent(Generic[_Snapshot]):
+    """A query runner over all on-disk segments and memtables.
 
-    A segment that turns out to be damaged is left out, and the question asked again.
+    If a segment turns out to be corrupt, it is excluded and the query is retried.
     """
 
     def __init__(
@@ -26,41 +26,35 @@ class SegmentRespondent(Generic[_Stored]):
         holdings: Holdings,
         files: SegmentFiles,
         closing: Event,
-        stored: Callable[[tuple[Segment, ...]], _Stored],
+        make_snapshot: Callable[[tuple[Segment, ...]], _Snapshot],
     ) -> None:
-        """Wire it.
-
-        Args:
-            holdings: What there is.
-            files: Where segments are.
-            closing: After it is set, questions are answered no more.
-            stored: Returns what questions are put to, given the segments.
-        """
+        """`make_snapshot` wraps the segments for a query; `closing` rejects new queries."""
         self._holdings = holdings
         self._files = files
         self._closing = closing
-        self._stored = stored
+        self._make_snapshot = make_snapshot
 
-    def answer(self, question: Callable[[_Stored], _Answer]) -> _Answer:
-        """See `Respondent.answer`."""
+    def answer(self, question: Callable[[_Snapshot], _Result]) -> _Result:
         if self._closing.is_set():
             raise StoreUnavailableError("the store is closed")
         while True:
             with self._holdings.look() as held:
-                young = [part for one in held.unsealed for part in one.segments()]
+                in_memory = [
+                    part for memtable in held.unsealed for part in memtable.segments()
+                ]
                 try:
-                    return question(self._stored((*held.segments, *young)))
+                    return question(self._make_snapshot((*held.segments, *in_memory)))
                 except UnreadableError as error:
                     if not self._set_aside_damaged(error.segments):
                         raise
 
     def _set_aside_damaged(self, segments: Iterable[Segment]) -> bool:
-        found = False
-        for one in segments:
-            if one.table is None:
+        any_damaged = False
+        for segment in segments:
+            if segment.table is None:
                 try:
-                    self._files.read(one)
+                    self._files.read(segment)
                 except StoreCorruptError as error:
-                    self._holdings.set_aside(one, error)
-                    found = True
-        return found
+                    self._holdings.set_aside(segment, error)
+                    any_damaged = True
+        return any_damaged

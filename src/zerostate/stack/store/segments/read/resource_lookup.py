@@ -1,6 +1,6 @@
-"""What resources and scopes have, looked up by their texts.
+"""Lookup tables for resource and scope attributes.
 
-Segments have few of them, so that parsing the text of each span's would be a waste.
+A segment has few distinct resources and scopes, so each is parsed once, not once per span.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -13,8 +13,8 @@ from zerostate.stack.otlp import AnyValue, Attributes
 from zerostate.stack.store.segments.format.segment_metadata import Listing
 from zerostate.stack.traceql.syntax import Type
 
-_MOST: Final = 256
-"""Different texts that are looked up: all of them are in the query."""
+_MAX_ENTRIES: Final = 256
+"""Maximum size of a lookup table, which is inlined in the SQL."""
 
 _PYTHON_TYPES: Final[dict[Type, tuple[type, ...]]] = {
     Type.STRING: (str,),
@@ -25,7 +25,7 @@ _PYTHON_TYPES: Final[dict[Type, tuple[type, ...]]] = {
 
 @final
 class Described:
-    """The values behind the texts of one column."""
+    """A mapping from the distinct JSON values of a column to their attributes."""
 
     def __init__(
         self,
@@ -33,36 +33,38 @@ class Described:
         listings: Iterable[Listing[str]],
         parse: Callable[[str], Attributes],
     ) -> None:
-        """Parse the texts that are listed, if all are, and there are not too many."""
-        given = list(listings)
-        texts = frozenset[str]().union(*(one.values for one in given))
-        is_known = len(texts) <= _MOST and all(one.is_complete for one in given)
+        """Parse the listed values, unless a listing is truncated or there are too many."""
+        all_listings = list(listings)
+        texts = frozenset[str]().union(*(listing.values for listing in all_listings))
+        is_known = len(texts) <= _MAX_ENTRIES and all(
+            listing.is_complete for listing in all_listings
+        )
         self.column: Final = column
-        self._known: Mapping[str, Attributes] | None = (
+        self._parsed: Mapping[str, Attributes] | None = (
             {text: parse(text) for text in sorted(texts)} if is_known else None
         )
 
-    def can_tell(self, name: str) -> bool:
-        """Return whether `values` knows an attribute: arrays, for example, it does not."""
-        return self._known is not None and not any(
-            isinstance(value := _value(one, name), tuple)
+    def can_resolve(self, name: str) -> bool:
+        """Return whether `values` supports an attribute; not so for arrays, NaN or infinity."""
+        return self._parsed is not None and not any(
+            isinstance(value := _value(attributes, name), tuple)
             or (isinstance(value, float) and not isfinite(value))
-            for one in self._known.values()
+            for attributes in self._parsed.values()
         )
 
     def values(self, name: str, kind: Type) -> list[exp.Expr]:
-        """Return what is the value of a type, if any has one."""
+        """Return a lookup expression for the attribute, or [] if no value has this type."""
         types = _PYTHON_TYPES.get(kind, ())
-        found = {
+        by_text = {
             text: value
-            for text, one in (self._known or {}).items()
-            if type(value := _value(one, name)) in types
+            for text, attributes in (self._parsed or {}).items()
+            if type(value := _value(attributes, name)) in types
         }
-        if not found or not self.can_tell(name):
+        if not by_text or not self.can_resolve(name):
             return []
         keys, values = (
-            exp.Array(expressions=list(map(exp.convert, one)))
-            for one in (found, found.values())
+            exp.Array(expressions=list(map(exp.convert, items)))
+            for items in (by_text, by_text.values())
         )
         lookup = exp.Anonymous(this="map", expressions=[keys, values])
         return [

@@ -1,4 +1,4 @@
-"""What the spans of segments add up to: kept in the catalog, and computed where it is not."""
+"""Per-segment rollups, loaded from the catalog or computed on demand."""
 
 from collections.abc import Callable, Iterator, Sequence
 from threading import Lock
@@ -19,113 +19,122 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
     rollup_from,
 )
 from zerostate.stack.store.segments.rollups.service_graph import Calls
-from zerostate.stack.store.segments.write.catalog import Catalog, TimeSpan
+from zerostate.stack.store.segments.write.catalog import Catalog, Resolution
 from zerostate.stack.store.span_metrics import MetricsQuery
 
-_Sums = TypeVar("_Sums")
+_Aggregate = TypeVar("_Aggregate")
 
 
 @final
 class Rollups:
-    """Adds up segments for a query. Safe for threads.
+    """The source of rollups for metrics queries. Thread-safe.
 
-    More may be in its answers than a query asks for. All of a segment is one point in time
-    only if it is one for the query too. Its methods raise UnreadableError if a segment of
-    an earlier version is damaged, and StoreUnavailableError if something cannot be read now.
+    Results may cover more than the query selects. A whole-segment rollup is used only
+    if the segment falls within one step of the query. Methods raise `UnreadableError`
+    if a segment without stored rollups is corrupt, and `StoreUnavailableError` on I/O
+    errors.
     """
 
     def __init__(self, catalog: Catalog, files: SegmentFiles) -> None:
         self._catalog: Final = catalog
         self._files: Final = files
-        self._adding = Lock()
-        self._young_spans: WeakKeyDictionary[Segment, Rollup] = WeakKeyDictionary()
-        self._young_calls: WeakKeyDictionary[Segment, Calls] = WeakKeyDictionary()
+        self._backfill_lock = Lock()
+        self._memtable_spans: WeakKeyDictionary[Segment, Rollup] = WeakKeyDictionary()
+        self._memtable_calls: WeakKeyDictionary[Segment, Calls] = WeakKeyDictionary()
 
     def spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
-        """Return what the spans of the query's service add up to."""
+        """Return the span rollups for the query's service."""
         service = query.service
-        having = [one for one in segments if service in {None, *_services(one)}]
-        stored = {one.number for one in having if one.table is None}
-        found = []
-        for column, numbers in _columns(having, query):
+        relevant = [
+            segment for segment in segments if service in {None, *_services(segment)}
+        ]
+        stored = {segment.number for segment in relevant if segment.table is None}
+        rollups = []
+        for column, numbers in _columns(relevant, query):
             for number, data in self._catalog.rollups(column, numbers, service):
-                found.append(rollup_from(data))
+                rollups.append(rollup_from(data))
                 stored.discard(number)
 
         def read(number: int) -> list[Rollup]:
-            kept = self._catalog.rollups("minutes", [number], service)
-            return [rollup_from(data) for _, data in kept]
+            rows = self._catalog.rollups("minutes", [number], service)
+            return [rollup_from(data) for _, data in rows]
 
-        found += self._others(having, stored, self._young_spans, Rollup.of_spans, read)
-        return found
+        rollups += self._compute_missing(
+            relevant, stored, self._memtable_spans, Rollup.of_spans, read
+        )
+        return rollups
 
     def calls(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Calls]:
-        """Return what calls between services add up to."""
-        stored = {one.number for one in segments if one.table is None}
-        found = []
+        """Return the service graph rollups of `segments`."""
+        stored = {segment.number for segment in segments if segment.table is None}
+        rollups = []
         for column, numbers in _columns(segments, query):
             for number, data, ends in self._catalog.calls(column, numbers):
-                found.append(calls_from(data, ends))
+                rollups.append(calls_from(data, ends))
                 stored.discard(number)
 
         def read(number: int) -> list[Calls]:
-            kept = self._catalog.calls("minutes", [number])
-            return [calls_from(data, ends) for _, data, ends in kept]
+            rows = self._catalog.calls("minutes", [number])
+            return [calls_from(data, ends) for _, data, ends in rows]
 
-        found += self._others(segments, stored, self._young_calls, Calls.of_spans, read)
-        return found
+        rollups += self._compute_missing(
+            segments, stored, self._memtable_calls, Calls.of_spans, read
+        )
+        return rollups
 
     def add(self, segment: Segment) -> pa.Table | None:
-        """Keep what the spans of a segment of an earlier version add up to.
+        """Backfill the rollups of a segment that was written by an earlier version.
 
         Returns:
-            The spans; None if their sums are kept already.
+            The segment's table, or None if its rollups already exist.
 
         Raises:
-            StoreCorruptError: The segment is damaged.
-            StoreUnavailableError: The disk refused.
+            StoreCorruptError: The segment is corrupt.
+            StoreUnavailableError: An I/O error occurred.
         """
-        # Whoever else needs the same would work as long.
-        with self._adding:
+        # Serialised, so that concurrent queries do not repeat the work.
+        with self._backfill_lock:
             if self._catalog.has_sums(segment.number):
                 return None
             table = from_parquet(self._files.read(segment))
             self._catalog.add_sums(segment.number, KeptSums.of_spans(table))
             return table
 
-    def _others(
+    def _compute_missing(
         self,
         segments: Sequence[Segment],
         missing: set[int],
-        known: WeakKeyDictionary[Segment, _Sums],
-        compute: Callable[[pa.Table], _Sums],
-        read: Callable[[int], list[_Sums]],
-    ) -> Iterator[_Sums]:
-        """Yield the sums of segments that the catalog had none of."""
-        for one in segments:
-            if one.table is not None:
-                sums = known.get(one)
+        cache: WeakKeyDictionary[Segment, _Aggregate],
+        compute: Callable[[pa.Table], _Aggregate],
+        read: Callable[[int], list[_Aggregate]],
+    ) -> Iterator[_Aggregate]:
+        """Yield the rollups of the segments that have none in the catalog."""
+        for segment in segments:
+            if segment.table is not None:
+                sums = cache.get(segment)
                 if sums is None:
-                    sums = known[one] = compute(one.table)
+                    sums = cache[segment] = compute(segment.table)
                 yield sums
-            elif one.number in missing:
+            elif segment.number in missing:
                 try:
-                    table = self.add(one)
+                    table = self.add(segment)
                 except StoreCorruptError as error:
-                    raise UnreadableError(str(error), [one]) from error
-                yield from read(one.number) if table is None else [compute(table)]
+                    raise UnreadableError(str(error), [segment]) from error
+                yield from read(segment.number) if table is None else [compute(table)]
 
 
 def _columns(
     segments: Sequence[Segment], query: MetricsQuery
-) -> Iterator[tuple[TimeSpan, list[int]]]:
-    """Yield what to read of which segments on disk."""
-    numbers: dict[TimeSpan, list[int]] = {"whole": [], "minutes": []}
-    for one in segments:
-        if one.table is None:
-            point = query.point_of(one.first_start_ns)
-            is_one = point is not None and point == query.point_of(one.last_start_ns)
-            numbers["whole" if is_one else "minutes"].append(one.number)
+) -> Iterator[tuple[Resolution, list[int]]]:
+    """Group on-disk segments by the rollup resolution that `query` needs."""
+    numbers: dict[Resolution, list[int]] = {"whole": [], "minutes": []}
+    for segment in segments:
+        if segment.table is None:
+            point = query.point_of(segment.first_start_ns)
+            is_single_step = point is not None and point == query.point_of(
+                segment.last_start_ns
+            )
+            numbers["whole" if is_single_step else "minutes"].append(segment.number)
     yield from numbers.items()
 
 

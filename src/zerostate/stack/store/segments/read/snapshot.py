@@ -1,4 +1,4 @@
-"""What is stored at one moment, and the questions that take one look at it."""
+"""The query backend of the embedded store: an immutable snapshot of its segments."""
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -42,33 +42,33 @@ from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery, Operatio
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 
 _GROWTH: Final = 4
-"""How many times as many segments each further selection takes in."""
+"""Factor by which each batch of segments is larger than the previous one."""
 
-_IN_MEMORY: Final = 16
-"""Segments whose spans fit into memory together: about a million spans."""
+_MAX_IN_MEMORY_SEGMENTS: Final = 16
+"""Maximum batch of segments to load into memory: about a million spans."""
 
-_MOST_JOINED: Final = 2_000_000
-"""Spans whose parents are looked for one by one: some seconds of work."""
+_MAX_JOINED_SPANS: Final = 2_000_000
+"""Maximum number of spans in a parent-child join, which takes a few seconds."""
 
 _OUTLINES: Final = select(*OUTLINE).from_(SPANS)
 
 _FEW_ATTRIBUTES: Final = 20
-"""Up to so many are looked for one by one."""
+"""Up to this many attributes are queried individually, without a prefilter."""
 
 _REST_KEYS: Final = (
     select(f"unnest(json_keys({REST}))", dialect="duckdb").distinct().from_(SPANS)
 )
 
 _Part: TypeAlias = tuple[Sequence[Segment], Sequence[str], list[tuple[Any, ...]]]
-"""Rows of some segments, and the names of their columns."""
+"""A group of segments, the column names, and the rows read from them."""
 
-_ROWS_A_TURN: Final = 256
-"""Rows that are made into spans before other questions have their turn: about 10 ms."""
+_DECODE_BATCH_ROWS: Final = 256
+"""Rows to convert to spans before yielding to other queries: about 10 ms."""
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentSpans:
-    """The spans of some segments that meet a condition, all if there is none."""
+    """A `Selection` of the spans in `segments` that match an optional condition."""
 
     stored: "Snapshot"
     segments: tuple[Segment, ...]
@@ -76,13 +76,11 @@ class SegmentSpans:
 
     @property
     def last_start_ns(self) -> int:
-        """See `Selection.last_start_ns`."""
-        return max(one.last_start_ns for one in self.segments)
+        return max(segment.last_start_ns for segment in self.segments)
 
     def rows(
         self, question: exp.Query, columns: Columns = NONE
     ) -> list[tuple[Any, ...]]:
-        """See `Selection.rows`."""
         if not self.segments:
             return []
         computed = _computed(used(columns, question), self.segments)
@@ -98,32 +96,44 @@ class SegmentSpans:
         )
 
     def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
-        """See `Selection.having`. One look at all is far less work than one for each."""
-        given = list(attributes)
-        if len(given) <= _FEW_ATTRIBUTES or not self.segments:
-            return given
+        """Drop span attributes that no selected span has, using one scan for all of them."""
+        candidates = list(attributes)
+        if len(candidates) <= _FEW_ATTRIBUTES or not self.segments:
+            return candidates
         names = sorted(
-            {name for one in self.segments for name in one.labels.columns.values}
+            {
+                name
+                for segment in self.segments
+                for name in segment.labels.columns.values
+            }
         )
         columns = {
-            f"a{at}": exp.column(name, quoted=True) for at, name in enumerate(names)
+            f"a{index}": exp.column(name, quoted=True)
+            for index, name in enumerate(names)
         }
         counts = (exp.Count(this=exp.column(name)) for name in columns)
-        [found] = self._asked(select("count(*)", *counts).from_(SPANS), columns)
-        held = {
+        [row] = self._execute(select("count(*)", *counts).from_(SPANS), columns)
+        present = {
             attribute_key(name)
-            for name, count in zip(names, found[1:], strict=True)
+            for name, count in zip(names, row[1:], strict=True)
             if count
         }
-        held.update(key.removeprefix("$") for (key,) in self._asked(_REST_KEYS, {}))
-        return [one for one in given if one.scope is not Scope.SPAN or one.name in held]
+        present.update(
+            key.removeprefix("$") for (key,) in self._execute(_REST_KEYS, {})
+        )
+        return [
+            attribute
+            for attribute in candidates
+            if attribute.scope is not Scope.SPAN or attribute.name in present
+        ]
 
     def narrowed(self, attribute: Attribute) -> Self:
-        """See `Selection.narrowed`."""
-        having = (one for one in self.segments if one.labels.may_have(attribute))
+        having = (
+            segment for segment in self.segments if segment.labels.may_have(attribute)
+        )
         return replace(self, segments=tuple(having))
 
-    def _asked(
+    def _execute(
         self, question: exp.Query, columns: Mapping[str, exp.Expr]
     ) -> list[tuple[Any, ...]]:
         return self.stored.engine.rows(
@@ -133,7 +143,6 @@ class SegmentSpans:
     def table(
         self, question: exp.Query, columns: Columns, schema: pa.Schema
     ) -> pa.Table:
-        """See `SelectionOfStored.table`."""
         if not self.segments:
             return schema.empty_table()
         computed = _computed(columns, self.segments)
@@ -142,7 +151,6 @@ class SegmentSpans:
         ).cast(schema)
 
     def whole_traces(self, columns: Columns) -> pa.Table:
-        """See `SelectionOfStored.whole_traces`."""
         if not self.segments:
             return no_spans(columns)
         others = self.stored.sharing_traces(self.segments)
@@ -162,36 +170,33 @@ def _computed(columns: Columns, segments: tuple[Segment, ...]) -> dict[str, exp.
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """Segments that do not change, and what reads them: see `Stored`."""
+    """An immutable set of segments, and the engine that queries them."""
 
     engine: Engine
     rollups: Rollups
     segments: tuple[Segment, ...]
     deadline_s: float = math.inf
-    large: LargeTraces = field(default_factory=LargeTraces)
+    summary_cache: LargeTraces = field(default_factory=LargeTraces)
 
     def until(self, deadline_s: float) -> Self:
-        """See `Stored.until`."""
         return replace(self, deadline_s=deadline_s)
 
     def operations(self) -> frozenset[tuple[str, Operation]]:
-        """See `Stored.operations`."""
         return frozenset().union(
-            *(one.labels.operations.values for one in self.segments)
+            *(segment.labels.operations.values for segment in self.segments)
         )
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
-        """See `Stored.operation_metrics`."""
         return metrics_of(self.rollups.spans(self._within(query), query), query)
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
-        """See `Stored.call_metrics`."""
         near = self._within(query, query.apart_minutes)
         return call_metrics_of(self.rollups.calls(near, query), query)
 
     def attributes(self) -> frozenset[Attribute]:
-        """See `Stored.attributes`."""
-        return frozenset().union(*(one.labels.attributes for one in self.segments))
+        return frozenset().union(
+            *(segment.labels.attributes for segment in self.segments)
+        )
 
     def traces(
         self,
@@ -200,50 +205,56 @@ class Snapshot:
         *,
         outlined: bool = False,
     ) -> dict[bytes, Trace]:
-        """See `Stored.traces`."""
-        rows: dict[bytes, list[StoredSpan]] = {}
-        holding = self._holding(trace_ids)
-        condition = _among(trace_ids)
+        spans_by_trace: dict[bytes, list[StoredSpan]] = {}
+        containing = self._segments_containing(trace_ids)
+        condition = _trace_id_in(trace_ids)
         if span_id is not None:
             condition = exp.and_(condition, exp.column("span_id").eq(_id(span_id)))
         if outlined:
-            # The same columns of all segments at once take half as long.
-            found = self._spans(holding, condition).rows(_OUTLINES)
-            parts: Iterator[_Part] = iter([(holding, OUTLINE, found)])
+            # Reading only these columns, from all segments in one query, is twice as
+            # fast.
+            rows = self._spans(containing, condition).rows(_OUTLINES)
+            parts: Iterator[_Part] = iter([(containing, OUTLINE, rows)])
         else:
             parts = (
-                ((one,), *self.engine.whole(one, condition, self.deadline_s))
-                for one in holding
+                ((segment,), *self.engine.whole(segment, condition, self.deadline_s))
+                for segment in containing
             )
-        for segments, columns, found in parts:
+        for segments, columns, rows in parts:
             try:
-                for at in range(0, len(found), _ROWS_A_TURN):
+                for offset in range(0, len(rows), _DECODE_BATCH_ROWS):
                     with LONG_WORK:
-                        some = stored_spans(columns, found[at : at + _ROWS_A_TURN])
-                        for row in some:
-                            rows.setdefault(row.span.trace_id, []).append(row)
+                        batch = stored_spans(
+                            columns, rows[offset : offset + _DECODE_BATCH_ROWS]
+                        )
+                        for row in batch:
+                            spans_by_trace.setdefault(row.span.trace_id, []).append(row)
             except ValueError as error:
-                raise UnreadableError(f"odd values: {error}", segments) from error
-        return {key: Trace(key, tuple(collapse(found))) for key, found in rows.items()}
+                raise UnreadableError(
+                    f"invalid value in segment: {error}", segments
+                ) from error
+        return {
+            key: Trace(key, tuple(collapse(rows)))
+            for key, rows in spans_by_trace.items()
+        }
 
     def summaries(
         self, trace_ids: Sequence[bytes], summarise: Summarise
     ) -> dict[bytes, Trace]:
-        """See `Stored.summaries`."""
-        return self.large.summaries(trace_ids, self._holding, summarise)
+        return self.summary_cache.summaries(
+            trace_ids, self._segments_containing, summarise
+        )
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
-        """See `Stored.trace_ids`."""
         first, last = (_id(bytes.fromhex(prefix.ljust(32, digit))) for digit in "0f")
-        question = (
+        query = (
             select("trace_id").distinct().from_(SPANS).order_by("trace_id").limit(limit)
         )
-        among = exp.column("trace_id").between(first, last)
-        found = self._spans(self.segments, among).rows(question)
-        return tuple(one for (one,) in found)
+        in_range = exp.column("trace_id").between(first, last)
+        rows = self._spans(self.segments, in_range).rows(query)
+        return tuple(trace_id for (trace_id,) in rows)
 
     def adapted(self, query: TraceQuery) -> TraceQuery:
-        """See `Stored.adapted`."""
         return query
 
     def matching(
@@ -253,71 +264,71 @@ class Snapshot:
         *,
         in_memory: bool = False,
     ) -> Iterator[SegmentSpans]:
-        """See `Stored.matching`."""
         conditions = Conditions(query, condition)
-        fitting = sorted(
+        candidates = sorted(
             filter(conditions.may_match, self.segments),
-            key=lambda one: -one.last_start_ns,
+            key=lambda segment: -segment.last_start_ns,
         )
         size = 1
-        while fitting:
-            group, fitting = tuple(fitting[:size]), fitting[size:]
+        while candidates:
+            group, candidates = tuple(candidates[:size]), candidates[size:]
             yield self._spans(group, conditions.over(group))
-            if not in_memory or size * _GROWTH <= _IN_MEMORY:
+            if not in_memory or size * _GROWTH <= _MAX_IN_MEMORY_SEGMENTS:
                 size *= _GROWTH
 
     def started(
         self, first_ns: int, last_ns: int, condition: Expression | None
     ) -> SegmentSpans:
-        """See `Stored.started`."""
         query = TraceQuery(start_min_ns=first_ns, start_max_ns=last_ns)
         conditions = Conditions(query, condition)
-        fitting = tuple(filter(conditions.may_match, self.segments))
-        return self._spans(fitting, conditions.over(fitting))
+        candidates = tuple(filter(conditions.may_match, self.segments))
+        return self._spans(candidates, conditions.over(candidates))
 
     def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]:
-        """Return other segments, of about the same time, with spans of the same traces."""
-        traces = np.unique(np.concatenate([one.traces for one in segments]))
-        first_ns = min(one.first_start_ns for one in segments) - CALLER_WITHIN_NS
-        last_ns = max(one.last_start_ns for one in segments) + CALLER_WITHIN_NS
+        """Return other segments, close in time, that may share traces with `segments`."""
+        traces = np.unique(np.concatenate([segment.traces for segment in segments]))
+        first_ns = (
+            min(segment.first_start_ns for segment in segments) - CALLER_WITHIN_NS
+        )
+        last_ns = max(segment.last_start_ns for segment in segments) + CALLER_WITHIN_NS
         return tuple(
-            one
-            for one in self.segments
-            if one not in segments
-            and one.first_start_ns <= last_ns
-            and one.last_start_ns >= first_ns
-            and one.shares(traces)
+            segment
+            for segment in self.segments
+            if segment not in segments
+            and segment.first_start_ns <= last_ns
+            and segment.last_start_ns >= first_ns
+            and segment.shares(traces)
         )
 
     def of_traces(self, trace_ids: Iterable[bytes]) -> SegmentSpans:
-        """See `Stored.of_traces`."""
         ids = tuple(trace_ids)
-        return self._spans(self._holding(ids), _among(ids))
+        return self._spans(self._segments_containing(ids), _trace_id_in(ids))
 
     def linking_to(self, trace_id: bytes) -> SegmentSpans:
-        """See `Stored.linking_to`."""
         number = trace_numbers([trace_id])
-        linking = tuple(one for one in self.segments if one.links_to(number)[0])
+        linking = tuple(
+            segment for segment in self.segments if segment.links_to(number)[0]
+        )
         return self._spans(linking)
 
     def started_between(self, first_ns: int, last_ns: int) -> SegmentSpans:
-        """See `Stored.started_between`."""
         overlapping = tuple(
-            one
-            for one in self.segments
-            if one.first_start_ns <= last_ns + CALLER_WITHIN_NS
-            and one.last_start_ns >= first_ns - CALLER_WITHIN_NS
+            segment
+            for segment in self.segments
+            if segment.first_start_ns <= last_ns + CALLER_WITHIN_NS
+            and segment.last_start_ns >= first_ns - CALLER_WITHIN_NS
         )
-        if sum(one.span_count for one in overlapping) > _MOST_JOINED:
-            raise TooManySpansError(f"more than {_MOST_JOINED:,} spans")
+        if sum(segment.span_count for segment in overlapping) > _MAX_JOINED_SPANS:
+            raise TooManySpansError(f"more than {_MAX_JOINED_SPANS:,} spans")
         return self._spans(overlapping)
 
-    def _within(self, query: MetricsQuery, more_minutes: int = 0) -> list[Segment]:
+    def _within(self, query: MetricsQuery, margin_minutes: int = 0) -> list[Segment]:
         return [
-            one
-            for one in self.segments
-            if one.first_start_ns // MINUTE_NS <= query.last_minute + more_minutes
-            and one.last_start_ns // MINUTE_NS >= query.first_minute - more_minutes
+            segment
+            for segment in self.segments
+            if segment.first_start_ns // MINUTE_NS <= query.last_minute + margin_minutes
+            and segment.last_start_ns // MINUTE_NS
+            >= query.first_minute - margin_minutes
         ]
 
     def _spans(
@@ -325,17 +336,20 @@ class Snapshot:
     ) -> SegmentSpans:
         return SegmentSpans(self, segments, condition)
 
-    def _holding(self, trace_ids: Iterable[bytes]) -> tuple[Segment, ...]:
+    def _segments_containing(self, trace_ids: Iterable[bytes]) -> tuple[Segment, ...]:
         numbers = trace_numbers(trace_ids)
-        return tuple(one for one in self.segments if one.holds(numbers).any())
+        return tuple(
+            segment for segment in self.segments if segment.holds(numbers).any()
+        )
 
 
-def _among(trace_ids: Iterable[bytes]) -> exp.Expr:
+def _trace_id_in(trace_ids: Iterable[bytes]) -> exp.Expr:
     ids = tuple(trace_ids)
     if len(ids) == 1:
         return exp.column("trace_id").eq(_id(ids[0]))
-    # A join reads the other columns only of rows that fit; a list of values all.
-    listed = exp.convert(",".join(one.hex() for one in ids))
+    # With a join, DuckDB reads the other columns only for matching rows; with a value
+    # list, for all rows.
+    listed = exp.convert(",".join(trace_id.hex() for trace_id in ids))
     texts = exp.func("string_split", listed, exp.convert(","))
     each = exp.func("unhex", exp.func("unnest", texts), dialect="duckdb")
     return exp.column("trace_id").isin(query=select(each))

@@ -1,4 +1,4 @@
-"""Rows of segments back to spans."""
+"""Conversion of segment rows to spans."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
@@ -23,17 +23,17 @@ from zerostate.stack.store.segments.format.json_text import (
 )
 
 _TIME_RANGE_NS: Final = 2**64
-_ORIGINS: Final = 4_096
-"""Pairs of a resource and a scope that are remembered, so that their spans share them."""
+_ORIGIN_CACHE_SIZE: Final = 4_096
+"""Cache size for (resource, scope) pairs, which are shared between spans."""
 
 
 OUTLINE: Final = (
     *("trace_id", "span_id", "parent_id", "operation", "kind", "start_ns"),
     *("duration_ns", "status", "resource", "scope"),
 )
-"""The columns of outlined spans, see `TraceQuery.outlined`."""
+"""The columns read for `TraceQuery.outlined`."""
 
-_ABSENT: Final[dict[str, Any]] = {
+_OUTLINE_DEFAULTS: Final[dict[str, Any]] = {
     "attributes": None,
     "trace_state": None,
     "status_message": None,
@@ -44,41 +44,41 @@ _ABSENT: Final[dict[str, Any]] = {
     "events": (),
     "links": (),
 }
-"""What outlined spans have instead of the other columns."""
+"""Defaults for the columns that an outline omits."""
 
 
 def stored_spans(
     names: Sequence[str], rows: Iterable[tuple[Any, ...]]
 ) -> Iterator[StoredSpan]:
-    """Yield the spans of `rows`, whose columns are `names`."""
+    """Decode `rows`, whose columns are `names`."""
     columns = AttributeValues(names, FIXED.names)
     for row in rows:
-        fields = _ABSENT | dict(zip(names, row, strict=True))
+        fields = _OUTLINE_DEFAULTS | dict(zip(names, row, strict=True))
         yield _stored_span(fields, columns.of(row, fields["attributes"]))
 
 
 @final
 class AttributeValues:
-    """Puts the attributes of rows together again, in the order of their keys."""
+    """A decoder that reassembles a row's attributes, sorted by key."""
 
     def __init__(self, names: Sequence[str], fixed: Sequence[str]) -> None:
-        """Look for them in all columns of `names` that are not `fixed`."""
+        """Treat all columns in `names` that are not in `fixed` as attribute columns."""
         self._columns = [
-            (at, attribute_key(name), name.endswith(":j"))
-            for at, name in enumerate(names)
+            (index, attribute_key(name), name.endswith(":j"))
+            for index, name in enumerate(names)
             if name not in fixed
         ]
 
     def of(self, row: tuple[Any, ...], rest: str | None) -> Attributes:
-        """Return the attributes of a row; `rest` are those without a column."""
-        found: list[tuple[str, AnyValue]] = [
+        """Return the attributes of a row. `rest` is its overflow column."""
+        attributes: list[tuple[str, AnyValue]] = [
             (key, value_from_text(value) if is_json else value)
-            for at, key, is_json in self._columns
-            if (value := row[at]) is not None
+            for index, key, is_json in self._columns
+            if (value := row[index]) is not None
         ]
         if rest is not None:
-            found += attributes_from_text(rest)
-        return tuple(sorted(found, key=_by_key))
+            attributes += attributes_from_text(rest)
+        return tuple(sorted(attributes, key=_by_key))
 
 
 def _stored_span(fields: dict[str, Any], attributes: Attributes) -> StoredSpan:
@@ -110,9 +110,9 @@ def _by_key(attribute: tuple[str, AnyValue]) -> str:
     return attribute[0]
 
 
-@lru_cache(maxsize=_ORIGINS)
+@lru_cache(maxsize=_ORIGIN_CACHE_SIZE)
 def origin_of(resource_text: str, scope_text: str) -> SpanOrigin:
-    """Return what the texts of a resource and a scope stand for."""
+    """Decode the JSON of a resource and a scope."""
     resource, resource_schema_url = resource_from_text(resource_text)
     scope, scope_schema_url = scope_from_text(scope_text)
     return SpanOrigin(

@@ -1,4 +1,4 @@
-"""The summaries of large traces, which each search that lists one would compute again."""
+"""A cache of the summaries of large traces, which are expensive to recompute."""
 
 from collections.abc import Callable, Iterable, Sequence
 from threading import Lock
@@ -10,46 +10,46 @@ from zerostate.stack.store.records import Trace
 from zerostate.stack.store.segments.format.segment import Segment
 
 LARGE_SPANS: Final = 2_000
-"""From so many spans on, a summary takes milliseconds."""
+"""Minimum span count for caching; such a summary takes milliseconds to compute."""
 
-_MAX_REMEMBERED: Final = 1_000
+_MAX_ENTRIES: Final = 1_000
 
 _Version: TypeAlias = tuple[ref[Segment], ...]
-"""The segments that a summary was made of; they do not change."""
+"""The immutable segments that a summary was computed from."""
 
 
 @final
 class LargeTraces:
-    """Remembers a summary as long as the same segments hold its trace. Safe for threads."""
+    """A summary cache, invalidated when a trace's set of segments changes. Thread-safe."""
 
     def __init__(self) -> None:
-        self._known: dict[bytes, tuple[_Version, Trace]] = {}
-        self._changing = Lock()
+        self._entries: dict[bytes, tuple[_Version, Trace]] = {}
+        self._lock = Lock()
 
     def summaries(
         self,
         trace_ids: Sequence[bytes],
-        holding: Callable[[Iterable[bytes]], Sequence[Segment]],
+        segments_containing: Callable[[Iterable[bytes]], Sequence[Segment]],
         summarise: Summarise,
     ) -> dict[bytes, Trace]:
-        """Return what `summarise` does, given the segments that hold some traces."""
+        """Return cached summaries, and call `summarise` for the remaining traces."""
 
         def version(trace_id: bytes) -> _Version:
-            return tuple(map(ref, holding([trace_id])))
+            return tuple(map(ref, segments_containing([trace_id])))
 
-        found = {
-            one: known[1]
-            for one in trace_ids
-            if (known := self._known.get(one)) and known[0] == version(one)
+        hits = {
+            trace_id: entry[1]
+            for trace_id in trace_ids
+            if (entry := self._entries.get(trace_id)) and entry[0] == version(trace_id)
         }
-        new = summarise([one for one in trace_ids if one not in found])
+        new = summarise([trace_id for trace_id in trace_ids if trace_id not in hits])
         large = {
-            one: (version(one), trace)
-            for one, trace in new.items()
+            trace_id: (version(trace_id), trace)
+            for trace_id, trace in new.items()
             if trace.summary and trace.summary.span_count >= LARGE_SPANS
         }
-        with self._changing:
-            self._known |= large
-            while len(self._known) > _MAX_REMEMBERED:
-                del self._known[next(iter(self._known))]
-        return found | new
+        with self._lock:
+            self._entries |= large
+            while len(self._entries) > _MAX_ENTRIES:
+                del self._entries[next(iter(self._entries))]
+        return hits | new

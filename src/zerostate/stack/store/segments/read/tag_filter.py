@@ -1,4 +1,4 @@
-"""A search's condition on one tag: where to look for it, and as what SQL."""
+"""Segment pruning and SQL generation for a tag filter."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -30,18 +30,18 @@ parse_scope = lru_cache(4096)(scope_from_text)
 
 @final
 class SoughtTag:
-    """Tells segments without a tag apart, and gives the condition for the others."""
+    """A tag condition, compiled to a pruning predicate and an SQL condition."""
 
     def __init__(self, tag: TagCondition) -> None:
         self._tag = tag
         self._columns = dict(_columns(tag))
-        """The condition for each column that may hold the tag."""
+        """The SQL condition for each column that may contain the tag."""
         self._hashes = dict(_hashes(tag))
-        """By column, for those that `ValueFilter` knows."""
+        """Bloom filter keys, by column."""
         self._values = _json_values(tag)
 
     def may_occur(self, segment: Segment) -> bool:
-        """Return whether a span of `segment` may have the tag, by what is known of it."""
+        """Return False if the metadata of `segment` rules out the tag."""
         key, labels = self._tag.key, segment.labels
         return (
             labels.rest_keys.may_hold(key)
@@ -51,47 +51,51 @@ class SoughtTag:
                 name in labels.columns.values and self._may_hold(segment, name)
                 for name in self._columns
             )
-            or any(self._described([labels]))
+            or any(self._origin_conditions([labels]))
         )
 
     def condition(self, segments: Sequence[Segment]) -> exp.Expr:
-        """Return the condition for spans of `segments` with the tag; never null."""
+        """Return a non-null SQL condition for the spans of `segments` that have the tag."""
         key = self._tag.key
-        labels = [one.labels for one in segments]
-        found = list(self._described(labels))
+        labels = [segment.labels for segment in segments]
+        terms = list(self._origin_conditions(labels))
         for name, condition in self._columns.items():
-            if any(name in one.columns.values for one in labels):
-                found.append(
+            if any(name in metadata.columns.values for metadata in labels):
+                terms.append(
                     exp.and_(condition, not_null(exp.column(name, quoted=True)))
                 )
-        if any(one.rest_keys.may_hold(key) for one in labels):
-            found.append(self._is_member_in(exp.column(REST)))
+        if any(metadata.rest_keys.may_hold(key) for metadata in labels):
+            terms.append(self._is_member_in(exp.column(REST)))
         for column, keys in (
-            ("events", [one.event_keys for one in labels]),
-            ("links", [one.link_keys for one in labels]),
+            ("events", [metadata.event_keys for metadata in labels]),
+            ("links", [metadata.link_keys for metadata in labels]),
         ):
-            if any(one.may_hold(key) for one in keys):
-                found.append(self._is_member_in(_nested_attributes(column)))
-        return exp.or_(*found) if found else exp.false()
+            if any(listing.may_hold(key) for listing in keys):
+                terms.append(self._is_member_in(_nested_attributes(column)))
+        return exp.or_(*terms) if terms else exp.false()
 
     def _may_hold(self, segment: Segment, column: str) -> bool:
         hashed = self._hashes.get(column)
         return hashed is None or segment.values.may_hold(hashed)
 
-    def _described(self, labels: Sequence[Labels]) -> Iterator[exp.Expr]:
-        """Yield conditions for resources and scopes, of which segments have few."""
+    def _origin_conditions(self, labels: Sequence[Labels]) -> Iterator[exp.Expr]:
+        """Yield conditions that match the tag against the distinct resources and scopes."""
         for column, accepts, listings in (
-            ("resource", _accepts_resource, [one.resources for one in labels]),
-            ("scope", _accepts_scope, [one.scopes for one in labels]),
+            (
+                "resource",
+                _accepts_resource,
+                [metadata.resources for metadata in labels],
+            ),
+            ("scope", _accepts_scope, [metadata.scopes for metadata in labels]),
         ):
-            listed = frozenset[str]().union(*(one.values for one in listings))
-            if fitting := sorted(text for text in listed if accepts(self._tag, text)):
-                yield exp.column(column).isin(*map(exp.convert, fitting))
-            if not all(one.is_complete for one in listings):
+            listed = frozenset[str]().union(*(listing.values for listing in listings))
+            if matching := sorted(text for text in listed if accepts(self._tag, text)):
+                yield exp.column(column).isin(*map(exp.convert, matching))
+            if not all(listing.is_complete for listing in listings):
                 yield self._is_member_in(exp.column(column))
 
     def _is_member_in(self, text: exp.Expr) -> exp.Expr:
-        """Return the condition for the tag in the text of some JSON objects."""
+        """Return a substring test for the tag in serialised JSON objects."""
         name = key_text(self._tag.key)
         has_value = [
             exp.func("contains", text, exp.convert(f"{name}:{value}"))
@@ -99,7 +103,7 @@ class SoughtTag:
         ]
         member = exp.or_(*has_value)
         if len(has_value) > 1:
-            # Most texts lack the name, and are not searched for each value.
+            # Test for the key first: most rows lack it.
             member = exp.and_(
                 exp.func("contains", text, exp.convert(f"{name}:")), member
             )
@@ -126,8 +130,8 @@ def _columns(tag: TagCondition) -> Iterator[tuple[str, exp.Expr]]:
             name, texts = column("s")
             yield name, texts.eq(exp.convert(value))
         elif kind is bool:
-            name, truths = column("b")
-            yield name, truths.eq(exp.convert(value))
+            name, booleans = column("b")
+            yield name, booleans.eq(exp.convert(value))
         else:
             if (integer := _integer(kind, value)) is not None:
                 name, integers = column("i")
@@ -145,28 +149,28 @@ def _columns(tag: TagCondition) -> Iterator[tuple[str, exp.Expr]]:
 
 
 def _integer(kind: type, value: str | bool | float) -> int | None:  # noqa: FBT001  # data
-    """Return the integer that equals a value of `TagCondition.typed`, if any does."""
+    """Return the integer equal to a value of `TagCondition.typed`, or None."""
     if kind is not float or not float(value).is_integer():
         return None
     return int(value) if abs(int(value)) <= _INTEGER_LIMIT else None
 
 
 def _json_values(tag: TagCondition) -> frozenset[str]:
-    """Return how `json_text.value_text` begins for values that meet the condition."""
-    found = set()
+    """Return the prefixes of the JSON encodings of all values that match `tag`."""
+    prefixes = set()
     for kind, value in tag.typed:
-        found.add(value_text(value))
+        prefixes.add(value_text(value))
         if kind is float:
-            found.add(value_text(float(value)))
+            prefixes.add(value_text(float(value)))
         if (integer := _integer(kind, value)) is not None:
-            found.add(value_text(integer))
-    # Other values are met by their text.
+            prefixes.add(value_text(integer))
+    # Values of other types are matched by their string form.
     if tag.text is not None:
         if tag.text == "null" or tag.text.startswith(("[", "{")):
-            found.add(tag.text[:1])
+            prefixes.add(tag.text[:1])
         elif _BASE64.fullmatch(tag.text):
-            found.add(f'{{"$bytes":{value_text(tag.text)}')
-    return frozenset(found)
+            prefixes.add(f'{{"$bytes":{value_text(tag.text)}')
+    return frozenset(prefixes)
 
 
 def _accepts_resource(tag: TagCondition, text: str) -> bool:
@@ -178,11 +182,11 @@ def _accepts_scope(tag: TagCondition, text: str) -> bool:
 
 
 def _nested_attributes(column: str) -> exp.Expr:
-    """Return the attributes of all events, or links, of a span as one text."""
-    one = exp.to_identifier("one")
-    attributes = exp.Dot(this=one, expression=exp.to_identifier("attributes"))
+    """Concatenate the attributes of all events or links of a span into one string."""
+    item = exp.to_identifier("one")
+    attributes = exp.Dot(this=item, expression=exp.to_identifier("attributes"))
     each = exp.Comprehension(
-        this=attributes, expression=one.copy(), iterator=exp.column(column)
+        this=attributes, expression=item.copy(), iterator=exp.column(column)
     )
     return exp.ArrayToString(
         this=exp.Array(expressions=[each]), expression=exp.Literal.string("")

@@ -1,4 +1,4 @@
-"""What the spans of a segment add up to, as columns of numbers."""
+"""Rollups: per-minute span counts and duration histograms in columnar form."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -27,36 +27,36 @@ Series: TypeAlias = tuple[str, str, int, int]
 
 _MANTISSA_BITS: Final = 52
 _EXPONENT_OF_ONE: Final = 1023
-_PLACE_BITS: Final = BUCKETS_AN_OCTAVE.bit_length() - 1
+_SUB_BUCKET_BITS: Final = BUCKETS_AN_OCTAVE.bit_length() - 1
 SLOWEST: Final = "V24"
-"""How `Rollup.slowest` names a span: the id of its trace, and its own."""
+"""The dtype of `Rollup.slowest`: a trace id followed by a span id."""
 
 _IDS: Final = {"trace_id": 16, "span_id": 8}
 
 _MAX_SERIES: Final = 1_000
-"""Series up to which each has rows of its own. Some senders put an id into each name."""
+"""Cardinality limit per segment. Some clients put ids in span names."""
 
 _DENSE: Final = 8
-"""Up to so many possible keys for each given one, counting is faster than sorting."""
+"""Maximum ratio of key range to key count at which counting is faster than sorting."""
 
-_RECURRING: Final = 10
-"""Spans with which a series has rows all the same."""
+_MIN_FREQUENT_SPANS: Final = 10
+"""Span count from which a series is exempt from the cardinality limit."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rollup:
-    """A row for each minute and series, sorted by both, with a histogram each.
+    """A table with one row and histogram per series and minute, sorted in that order.
 
     Attributes:
-        series: What the rows are about.
-        of: The number of each row's series.
-        minutes: The minute in which its spans started.
-        totals_ns: How long they took together.
-        slowest_ns: How long the slowest took.
-        slowest: Which one that was.
-        sizes: How many buckets of its histogram are not empty.
-        buckets: The buckets, one row's after the other's.
-        counts: How many spans are in each bucket.
+        series: The distinct series.
+        of: Each row's index into `series`.
+        minutes: The minute in which the row's spans started.
+        totals_ns: The sum of their durations.
+        slowest_ns: The maximum duration.
+        slowest: The ids of the slowest span.
+        sizes: The number of non-empty buckets in the row's histogram.
+        buckets: The bucket indices of all rows, concatenated.
+        counts: The span count of each bucket.
     """
 
     series: tuple[Series, ...]
@@ -71,14 +71,14 @@ class Rollup:
 
     @classmethod
     def of_spans(cls, table: pa.Table) -> "Rollup":
-        """Return what the spans of a segment's table add up to."""
+        """Aggregate the spans of a segment table."""
         of, series = _series_of_spans(table)
         ids = [_bytes(table[name], width) for name, width in _IDS.items()]
         return cls.of_durations(
             series,
             of,
             (table["start_ns"].to_numpy() // MINUTE_NS).astype(np.int64),
-            # Where clocks disagree, a span may end before it begins.
+            # Clock skew can make a duration negative.
             np.clip(table["duration_ns"].to_numpy(), 0, MAX_DURATION_NS),
             np.concatenate(ids, axis=1).view(SLOWEST)[:, 0],
         )
@@ -92,9 +92,9 @@ class Rollup:
         durations_ns: Numbers,
         ids: Numbers | None = None,
     ) -> "Rollup":
-        """Return what some durations add up to, given the series and minute of each."""
-        one = np.ones(len(of), np.int64)
-        return _added_up(
+        """Aggregate durations, given the series index and minute of each."""
+        ones = np.ones(len(of), np.int64)
+        return _aggregate(
             cls(
                 series=series,
                 of=of,
@@ -102,41 +102,43 @@ class Rollup:
                 totals_ns=durations_ns,
                 slowest_ns=durations_ns,
                 slowest=np.zeros(len(of), SLOWEST) if ids is None else ids,
-                sizes=one,
+                sizes=ones,
                 buckets=_buckets_of(durations_ns),
-                counts=one,
+                counts=ones,
             )
         )
 
     @classmethod
     def union(cls, parts: Sequence["Rollup"]) -> "Rollup":
-        """Return what the spans of all `parts` add up to."""
-        numbers: dict[Series, int] = {}
+        """Merge rollups, combining rows with the same series and minute."""
+        index_of: dict[Series, int] = {}
         of = [
-            np.array([numbers.setdefault(s, len(numbers)) for s in one.series], int)[
-                one.of
+            np.array([index_of.setdefault(s, len(index_of)) for s in part.series], int)[
+                part.of
             ]
-            for one in parts
+            for part in parts
         ]
         joined = (
-            np.concatenate([getattr(one, name) for one in parts])
+            np.concatenate([getattr(part, name) for part in parts])
             for name in _COLUMNS[1:]
         )
-        return _added_up(cls(tuple(numbers), np.concatenate(of), *joined))
+        return _aggregate(cls(tuple(index_of), np.concatenate(of), *joined))
 
     def selected(self, query: MetricsQuery) -> "Rollup":
-        """Return the rows that `query` asks for, each at its point in time."""
-        among = np.array([query.service in (None, s[0]) for s in self.series], bool)
-        fitting = (
+        """Return the rows that match `query`, with minutes aligned to its steps."""
+        series_mask = np.array(
+            [query.service in (None, s[0]) for s in self.series], bool
+        )
+        mask = (
             (self.minutes >= query.first_minute)
             & (self.minutes <= query.last_minute)
-            & among[self.of]
+            & series_mask[self.of]
         )
-        # Mostly it is all of them, which need no copy.
+        # Usually all rows match, and a slice avoids the copy.
         rows: Numbers | slice = slice(None)
         cells: Numbers | slice = slice(None)
-        if not fitting.all():
-            rows, cells = fitting, np.repeat(fitting, self.sizes)
+        if not mask.all():
+            rows, cells = mask, np.repeat(mask, self.sizes)
         step, points = query.step_minutes, self.minutes[rows]
         if step is None:
             points = np.full(len(points), query.first_minute)
@@ -151,10 +153,9 @@ class Rollup:
         )
 
     def metrics(self) -> Iterator[OperationMetrics]:
-        """Yield the rows as others see them."""
         ends = np.cumsum(self.sizes).tolist()
         buckets, counts = self.buckets.tolist(), self.counts.tolist()
-        begin = 0
+        start = 0
         for row, (of, minute, total_ns, slowest_ns, end) in enumerate(
             zip(
                 self.of.tolist(),
@@ -174,11 +175,11 @@ class Rollup:
                 kind=kind,
                 status=status,
                 durations=Durations(
-                    total_ns, tuple(buckets[begin:end]), tuple(counts[begin:end])
+                    total_ns, tuple(buckets[start:end]), tuple(counts[start:end])
                 ),
                 slowest=Exemplar(slowest_ns, ids[:16], ids[16:]),
             )
-            begin = end
+            start = end
 
 
 _COLUMNS: Final = (
@@ -193,63 +194,63 @@ _COLUMNS: Final = (
 )
 
 
-def _added_up(given: Rollup) -> Rollup:
-    """Return `given` with one row for each minute and series."""
-    if not len(given.of):
-        return given
-    minutes, minute_of = np.unique(given.minutes, return_inverse=True)
-    keys = given.of.astype(np.int64) * len(minutes) + minute_of
+def _aggregate(rollup: Rollup) -> Rollup:
+    """Combine the rows of `rollup` that have the same series and minute."""
+    if not len(rollup.of):
+        return rollup
+    minutes, minute_of = np.unique(rollup.minutes, return_inverse=True)
+    keys = rollup.of.astype(np.int64) * len(minutes) + minute_of
     order = np.argsort(keys, kind="stable")
-    begins = np.flatnonzero(np.diff(keys[order], prepend=-1))
+    starts = np.flatnonzero(np.diff(keys[order], prepend=-1))
     row_of = np.empty(len(keys), np.int64)
-    row_of[order] = np.repeat(np.arange(len(begins)), np.diff(begins, append=len(keys)))
-    found = keys[order][begins]
+    row_of[order] = np.repeat(np.arange(len(starts)), np.diff(starts, append=len(keys)))
+    row_keys = keys[order][starts]
 
-    slowest_ns = np.maximum.reduceat(given.slowest_ns[order], begins)
-    slowest_at = np.empty(len(begins), np.int64)
-    candidates = np.flatnonzero(given.slowest_ns == slowest_ns[row_of])
+    slowest_ns = np.maximum.reduceat(rollup.slowest_ns[order], starts)
+    slowest_at = np.empty(len(starts), np.int64)
+    candidates = np.flatnonzero(rollup.slowest_ns == slowest_ns[row_of])
     slowest_at[row_of[candidates]] = candidates
 
-    # Few of all buckets are in use, and a narrow table of them stays in the cache.
-    lowest = int(given.buckets.min())
-    width = int(given.buckets.max()) - lowest + 1
-    cells = np.repeat(row_of * width - lowest, given.sizes)
-    cells += given.buckets
-    cell_keys, counts = _sums(cells, given.counts, len(begins) * width)
-    cell_rows, places = np.divmod(cell_keys, width)
+    # Few buckets are in use, and a narrow table stays in the CPU cache.
+    lowest = int(rollup.buckets.min())
+    width = int(rollup.buckets.max()) - lowest + 1
+    cells = np.repeat(row_of * width - lowest, rollup.sizes)
+    cells += rollup.buckets
+    cell_keys, counts = _sum_by_key(cells, rollup.counts, len(starts) * width)
+    cell_rows, bucket_offsets = np.divmod(cell_keys, width)
     return Rollup(
-        series=given.series,
-        of=found // len(minutes),
-        minutes=minutes[found % len(minutes)],
-        totals_ns=np.add.reduceat(given.totals_ns[order], begins),
+        series=rollup.series,
+        of=row_keys // len(minutes),
+        minutes=minutes[row_keys % len(minutes)],
+        totals_ns=np.add.reduceat(rollup.totals_ns[order], starts),
         slowest_ns=slowest_ns,
-        slowest=given.slowest[slowest_at],
-        sizes=np.bincount(cell_rows, minlength=len(begins)),
-        buckets=places + lowest,
+        slowest=rollup.slowest[slowest_at],
+        sizes=np.bincount(cell_rows, minlength=len(starts)),
+        buckets=bucket_offsets + lowest,
         counts=counts,
     )
 
 
-def _sums(keys: Numbers, counts: Numbers, end: int) -> tuple[Numbers, Numbers]:
-    """Return the different keys below `end`, sorted, and the sum of each one's counts."""
+def _sum_by_key(keys: Numbers, counts: Numbers, end: int) -> tuple[Numbers, Numbers]:
+    """Return the sorted distinct keys, all below `end`, and the total count of each."""
     if end <= _DENSE * len(keys):
         sums = np.bincount(keys, counts)
-        found = np.flatnonzero(sums)
-        return found, sums[found].astype(np.int64)
+        distinct = np.flatnonzero(sums)
+        return distinct, sums[distinct].astype(np.int64)
     order = np.argsort(keys)
-    begins = np.flatnonzero(np.diff(keys[order], prepend=-1))
-    return keys[order][begins], np.add.reduceat(counts[order], begins)
+    starts = np.flatnonzero(np.diff(keys[order], prepend=-1))
+    return keys[order][starts], np.add.reduceat(counts[order], starts)
 
 
 def _buckets_of(durations_ns: Numbers) -> Numbers:
-    """Return what `span_metrics.bucket_of` does, read off the numbers as floats."""
+    """Vectorised `span_metrics.bucket_of`, computed from the floats' bit patterns."""
     floats = np.maximum(durations_ns, 1).astype(np.float64)
-    places = floats.view(np.int64) >> (_MANTISSA_BITS - _PLACE_BITS)
-    return places - _EXPONENT_OF_ONE * BUCKETS_AN_OCTAVE
+    high_bits = floats.view(np.int64) >> (_MANTISSA_BITS - _SUB_BUCKET_BITS)
+    return high_bits - _EXPONENT_OF_ONE * BUCKETS_AN_OCTAVE
 
 
 def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:
-    """Return the number of each span's series, and the series."""
+    """Return the series index of each span, and the distinct series."""
     parts = []
     for name in ("service", "operation", "kind", "status"):
         values = table[name].unify_dictionaries().combine_chunks()
@@ -259,36 +260,39 @@ def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:
     keys = np.zeros(len(table), np.int64)
     for numbers, values in parts:
         keys = keys * len(values) + numbers
-    found, of = np.unique(keys, return_inverse=True)
+    distinct, of = np.unique(keys, return_inverse=True)
     columns: list[list[Any]] = []
     for _, values in reversed(parts):
-        columns.append([values[one] for one in (found % len(values)).tolist()])
-        found //= len(values)
+        columns.append([values[code] for code in (distinct % len(values)).tolist()])
+        distinct //= len(values)
     series = list(zip(*reversed(columns), strict=True))
     if len(series) > _MAX_SERIES:
-        for rare in _to_add_up(series, np.bincount(of)):
+        for rare in _series_to_collapse(series, np.bincount(of)):
             service, _, *rest = series[rare]
             series[rare] = (service, OTHER_OPERATIONS, *rest)
-        numbers = {one: number for number, one in enumerate(dict.fromkeys(series))}
-        of = np.array([numbers[one] for one in series])[of]
+        numbers = {key: number for number, key in enumerate(dict.fromkeys(series))}
+        of = np.array([numbers[key] for key in series])[of]
         series = list(numbers)
     return of, tuple(series)
 
 
-def _to_add_up(series: Sequence[Series], span_counts: Numbers) -> Iterator[int]:
-    """Yield the numbers of rare series, of as few services as leave `_MAX_SERIES`.
+def _series_to_collapse(
+    series: Sequence[Series], span_counts: Numbers
+) -> Iterator[int]:
+    """Yield the indices of rare series to collapse in order to reach `_MAX_SERIES`.
 
-    One service that puts ids into names must not hide the rare operations of the others.
+    As few services as possible are affected, so that one service with ids in its span
+    names does not hide the rare operations of the others.
     """
     rare: defaultdict[str, list[int]] = defaultdict(list)
-    for number in np.flatnonzero(span_counts < _RECURRING).tolist():
+    for number in np.flatnonzero(span_counts < _MIN_FREQUENT_SPANS).tolist():
         rare[series[number][0]].append(number)
-    left = len(series)
+    remaining = len(series)
     for numbers in sorted(rare.values(), key=len, reverse=True):
-        if left <= _MAX_SERIES:
+        if remaining <= _MAX_SERIES:
             return
         yield from numbers
-        left -= len(numbers)
+        remaining -= len(numbers)
 
 
 def _bytes(ids: pa.ChunkedArray, width: int) -> Numbers:
@@ -302,9 +306,9 @@ def _bytes(ids: pa.ChunkedArray, width: int) -> Numbers:
 def metrics_of(
     rollups: Iterable[Rollup], query: MetricsQuery
 ) -> tuple[OperationMetrics, ...]:
-    """Return the answer to `query` over `rollups`."""
-    parts = [one.selected(query) for one in rollups]
+    """Evaluate `query` over `rollups`."""
+    parts = [rollup.selected(query) for rollup in rollups]
     if not parts:
         return ()
-    found = Rollup.union(parts).metrics()
-    return tuple(sorted(found, key=lambda one: one.key))
+    rows = Rollup.union(parts).metrics()
+    return tuple(sorted(rows, key=lambda row: row.key))

@@ -1,4 +1,4 @@
-"""What the spans of a segment add up to, as the catalog keeps it."""
+"""Binary encoding of rollups for the catalog."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -13,7 +13,7 @@ from zerostate.stack.store.segments.rollups.service_graph import END_COLUMNS, Ca
 from zerostate.stack.store.span_metrics import MetricsQuery
 
 _SIZES: Final = np.dtype("<u4")
-"""Before all else: bytes without compression, of the JSON, and rows of each table."""
+"""Header fields: uncompressed size, JSON size, and the row count of each table."""
 
 _ROWS: Final = {
     "of": "<u4",
@@ -27,17 +27,16 @@ _CELLS: Final = {"buckets": "<i2", "counts": "<u4"}
 
 
 KeptCalls: TypeAlias = tuple[bytes, bytes, bytes]
-"""What calls between services add up to, the same for each minute, and the ends of calls
-whose other end is not in the segment."""
+"""An encoded service graph: whole-segment rollup, per-minute rollup, unpaired spans."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptSums:
-    """What is kept of a segment.
+    """The encoded rollups of one segment.
 
     Attributes:
-        services: Each service, what its spans add up to, and the same for each minute.
-        calls: The calls between them.
+        services: Each service's name, whole-segment rollup and per-minute rollup.
+        calls: The service graph.
     """
 
     services: tuple[tuple[str, bytes, bytes], ...]
@@ -45,47 +44,44 @@ class KeptSums:
 
     @classmethod
     def of_spans(cls, table: pa.Table, calls: Calls | None = None) -> "KeptSums":
-        """Return what to keep of the spans in a segment's table.
-
-        Args:
-            table: The spans.
-            calls: Their calls, if these are known.
-        """
+        """Compute and encode the rollups of `table`, reusing `calls` if it is given."""
         spans = Rollup.of_spans(table)
         first = int(spans.minutes.min())
         services = []
-        for service in sorted({one[0] for one in spans.series}):
+        for service in sorted({series[0] for series in spans.series}):
             part = spans.selected(MetricsQuery(service=service, step_minutes=1))
-            services.append((service, _together(part, first), rollup_bytes(part)))
+            services.append(
+                (service, _collapsed_bytes(part, first), rollup_bytes(part))
+            )
         return cls(tuple(services), calls_bytes(calls or Calls.of_spans(table)))
 
 
 def calls_bytes(calls: Calls) -> KeptCalls:
-    """Return `calls` as `KeptSums` has them."""
+    """Encode a service graph for the catalog."""
     minutes = calls.rollup.minutes
     first = int(minutes.min()) if len(minutes) else 0
     ends = b""
     if len(calls.ends["id"]):
         ends = _to_bytes(calls.names, [(calls.ends, END_COLUMNS)])
-    return _together(calls.rollup, first), rollup_bytes(calls.rollup), ends
+    return _collapsed_bytes(calls.rollup, first), rollup_bytes(calls.rollup), ends
 
 
 def rollup_bytes(rollup: Rollup) -> bytes:
-    """Return `rollup` as `rollup_from` reads it."""
+    """Encode a rollup for `rollup_from`."""
     present, of = np.unique(rollup.of, return_inverse=True)
     rows = {name: getattr(rollup, name) for name in _ROWS} | {"of": of}
-    # Neighbours differ by little, which takes less space.
+    # Delta encoding compresses better.
     buckets = np.diff(rollup.buckets.astype(np.int64), prepend=0)
     cells = {"buckets": buckets, "counts": rollup.counts}
-    series = [rollup.series[one] for one in present.tolist()]
+    series = [rollup.series[index] for index in present.tolist()]
     return _to_bytes(series, [(rows, _ROWS), (cells, _CELLS)])
 
 
 def rollup_from(data: bytes) -> Rollup:
-    """Return what `rollup_bytes` was given.
+    """Decode the output of `rollup_bytes`.
 
     Raises:
-        ValueError: It did not write `data`.
+        ValueError: `data` is malformed.
     """
     series, columns = _from_bytes(data, [_ROWS, _CELLS])
     columns["buckets"] = np.cumsum(columns["buckets"], dtype=np.int16)
@@ -93,20 +89,20 @@ def rollup_from(data: bytes) -> Rollup:
 
 
 def calls_from(rollup: bytes, ends: bytes) -> Calls:
-    """Return calls, given the first or the second part of what is kept, and the last.
+    """Decode a service graph from one of its rollups and its unpaired spans.
 
     Raises:
-        ValueError: It is something else.
+        ValueError: The data is malformed.
     """
     if not ends:
-        nothing = {name: np.zeros(0, kind) for name, kind in END_COLUMNS.items()}
-        return Calls(rollup_from(rollup), (), nothing)
+        empty = {name: np.zeros(0, kind) for name, kind in END_COLUMNS.items()}
+        return Calls(rollup_from(rollup), (), empty)
     names, columns = _from_bytes(ends, [END_COLUMNS])
     return Calls(rollup_from(rollup), tuple(names), columns)
 
 
-def _together(rollup: Rollup, minute: int) -> bytes:
-    """Return a rollup as if all of it had been in one minute."""
+def _collapsed_bytes(rollup: Rollup, minute: int) -> bytes:
+    """Encode `rollup` with all rows collapsed into `minute`."""
     return rollup_bytes(
         Rollup.union([rollup.selected(MetricsQuery(first_minute=minute))])
     )
@@ -116,9 +112,11 @@ _Columns = Mapping[str, Any]
 
 
 def _to_bytes(
-    about: Iterable[object], tables: list[tuple[_Columns, _Columns]]
+    metadata: Iterable[object], tables: list[tuple[_Columns, _Columns]]
 ) -> bytes:
-    head = json.dumps(list(about), ensure_ascii=False, separators=(",", ":")).encode()
+    head = json.dumps(
+        list(metadata), ensure_ascii=False, separators=(",", ":")
+    ).encode()
     columns = [
         values[name].astype(kind).tobytes()
         for values, kinds in tables
@@ -133,13 +131,13 @@ def _to_bytes(
 def _from_bytes(
     data: bytes, tables: list[_Columns]
 ) -> tuple[list[Any], dict[str, Numbers]]:
-    size, at, *counts = np.frombuffer(data, _SIZES, 2 + len(tables)).tolist()
+    size, offset, *counts = np.frombuffer(data, _SIZES, 2 + len(tables)).tolist()
     rest = memoryview(data)[(2 + len(tables)) * _SIZES.itemsize :]
     raw = pa.decompress(rest, size, codec="zstd", asbytes=True)
-    about = json.loads(raw[:at])
+    metadata = json.loads(raw[:offset])
     columns = {}
     for kinds, count in zip(tables, counts, strict=True):
         for name, kind in kinds.items():
-            columns[name] = np.frombuffer(raw, kind, count, at)
-            at += columns[name].nbytes
-    return about, columns
+            columns[name] = np.frombuffer(raw, kind, count, offset)
+            offset += columns[name].nbytes
+    return metadata, columns

@@ -1,4 +1,4 @@
-"""Calls between services, as columns of numbers: put together from their two ends."""
+"""Service graph construction: vectorised pairing of caller and receiver spans."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -31,7 +31,7 @@ from zerostate.stack.store.span_metrics import (
 )
 
 Ends: TypeAlias = dict[str, Numbers]
-"""Ends of calls: columns by name."""
+"""A column table of call ends: client, server, producer and consumer spans."""
 
 END_COLUMNS: Final = {
     "id": "<u8",
@@ -44,14 +44,16 @@ END_COLUMNS: Final = {
     "connection": "u1",
     "failed": "?",
 }
-"""The columns of `Ends`, and their types. ``id`` and ``parent`` are hashes of a span's id
-and its trace's; ``peer`` is the name of whom a client says that it called, which may be
-none."""
+"""The dtypes of `Ends`.
+
+``id`` and ``parent`` hash a span id with its trace id. ``peer`` is the callee named by
+a client span's attributes, or 0.
+"""
 
 _PEERS: Final = (*DATABASE_KEYS, EXTERNAL_KEY)
-"""Attributes that name whom a client called, the best first."""
+"""Attributes that name a client span's callee, in order of precedence."""
 
-_NEEDED: Final = {
+_INPUT_COLUMNS: Final = {
     *("trace_id", "parent_id", "start_ns", "duration_ns", "service", "status", REST),
     *(column_name(key, "s") for key in (*_PEERS, *TOPIC_KEYS)),
 }
@@ -59,23 +61,24 @@ _NEEDED: Final = {
 _FACTORS: Final = np.array(
     [0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0xD6E8FEB86659FD93], np.uint64
 )
-"""Odd numbers without a pattern."""
+"""Odd multipliers for hashing."""
 
-_AT_SERVER: Final = 1
+_SERVER_SIDE: Final = 1
 _FAILED: Final = 2
-_ENDINGS: Final = 4
-"""What the last number of a series says of a call: which end's duration it is, and
-whether it failed."""
+_FLAG_COMBINATIONS: Final = 4
+"""Flags in a series' status field: whether it holds server-side durations, and whether
+the calls failed.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Calls:
-    """What calls add up to, and ends of calls whose other end is elsewhere.
+    """Aggregated service graph edges, and the call ends that are not yet paired.
 
     Attributes:
-        rollup: The calls. Its series have client, server, connection, and what they are of.
-        names: Services, and peers.
-        ends: Those that may belong to an end in another segment.
+        rollup: The edges. Each series is (client, server, connection, flags).
+        names: The service and peer names that `ends` refers to.
+        ends: Ends whose counterpart may be in another segment.
     """
 
     rollup: Rollup
@@ -84,10 +87,10 @@ class Calls:
 
     @classmethod
     def of_spans(cls, table: pa.Table) -> "Calls":
-        """Return the calls of a segment's table."""
+        """Build the service graph of a segment table."""
         kinds = table["kind"].to_numpy()
-        rows = np.flatnonzero(_are(kinds, CALLERS) | _are(kinds, RECEIVERS))
-        needed = [name for name in table.column_names if name in _NEEDED]
+        rows = np.flatnonzero(_is_either(kinds, CALLERS) | _is_either(kinds, RECEIVERS))
+        needed = [name for name in table.column_names if name in _INPUT_COLUMNS]
         spans = table.select(needed).take(pa.array(rows))
         names: dict[str, int] = {"": 0}
         ids = _hashes(table, "span_id")
@@ -96,91 +99,91 @@ class Calls:
             "parent": _hashes(spans, "parent_id"),
             "minute": (spans["start_ns"].to_numpy() // MINUTE_NS).astype(np.int64),
             "length_ns": np.clip(spans["duration_ns"].to_numpy(), 0, MAX_DURATION_NS),
-            "service": _numbered(spans["service"], names),
+            "service": _intern_names(spans["service"], names),
             "kind": kinds[rows],
             "failed": spans["status"].to_numpy() == StatusCode.ERROR,
             **_peers(spans, kinds[rows] == SpanKind.CLIENT, names),
         }
         topics = _first_of(spans, TOPIC_KEYS, names)[0]
-        calls = _joined(tuple(names), ends, may_come=True)
-        through_topics = _through_topics(tuple(names), ends, topics)
-        # A parent that is here and did not call is no end of a call.
+        calls = _join(tuple(names), ends, may_continue=True)
+        topic_edges = _topic_edges(tuple(names), ends, topics)
+        # A receiver cannot be paired later if its parent is in this segment.
         parents = calls.ends["parent"]
-        is_elsewhere = (parents != 0) & (_places(np.sort(ids), parents) < 0)
-        is_open = _are(calls.ends["kind"], CALLERS) | is_elsewhere
-        rollup = Rollup.union([calls.rollup, through_topics])
-        return cls(rollup, calls.names, _taken(calls.ends, is_open))
+        is_elsewhere = (parents != 0) & (_search_sorted(np.sort(ids), parents) < 0)
+        is_open = _is_either(calls.ends["kind"], CALLERS) | is_elsewhere
+        rollup = Rollup.union([calls.rollup, topic_edges])
+        return cls(rollup, calls.names, _take(calls.ends, is_open))
 
 
 def merged(parts: Sequence[Calls]) -> Calls:
-    """Return the calls of segments that become one."""
-    joined = _joined(*_of_all(parts), may_come=True)
-    rollups = [*(one.rollup for one in parts), joined.rollup]
+    """Merge the service graphs of segments that are being compacted."""
+    joined = _join(*_concat_ends(parts), may_continue=True)
+    rollups = [*(part.rollup for part in parts), joined.rollup]
     return replace(joined, rollup=Rollup.union(rollups))
 
 
 def settled(parts: Mapping[int, Calls], due: Iterable[int]) -> dict[int, Calls]:
-    """Return the parts that are due, with whatever their ends called in all `parts`.
+    """Finalise the `due` segments by pairing their callers with receivers in all `parts`.
 
-    Of their ends, only those that were called are left.
+    The returned graphs retain only their receiver ends.
     """
-    names, ends = _of_all(list(parts.values()))
-    sizes = [len(one.ends["id"]) for one in parts.values()]
+    names, ends = _concat_ends(list(parts.values()))
+    sizes = [len(part.ends["id"]) for part in parts.values()]
     ends["segment"] = np.repeat(np.array(list(parts), np.int64), sizes)
     is_due = np.isin(ends["segment"], list(due))
-    meant = _taken(ends, is_due | ~_are(ends["kind"], CALLERS))
-    callers, receivers, _ = _paired(meant, may_come=False)
-    done = {}
+    candidates = _take(ends, is_due | ~_is_either(ends["kind"], CALLERS))
+    callers, receivers, _ = _pair(candidates, may_continue=False)
+    finalised = {}
     for number in due:
         own = callers["segment"] == number
         calls = parts[number]
-        added = _rollup(names, _taken(callers, own), _taken(receivers, own))
-        done[number] = Calls(
+        added = _rollup(names, _take(callers, own), _take(receivers, own))
+        finalised[number] = Calls(
             Rollup.union([calls.rollup, added]),
             calls.names,
-            _taken(calls.ends, ~_are(calls.ends["kind"], CALLERS)),
+            _take(calls.ends, ~_is_either(calls.ends["kind"], CALLERS)),
         )
-    return done
+    return finalised
 
 
-def _of_all(parts: Sequence[Calls]) -> tuple[tuple[str, ...], Ends]:
-    """Return the ends of all `parts`, and the names that they refer to."""
+def _concat_ends(parts: Sequence[Calls]) -> tuple[tuple[str, ...], Ends]:
+    """Concatenate the ends of `parts`, and return them with a shared name table."""
     names: dict[str, int] = {}
     ends = [{name: np.zeros(0, kind) for name, kind in END_COLUMNS.items()}]
-    for one in parts:
-        numbers = np.array([names.setdefault(n, len(names)) for n in one.names], int)
-        moved = {name: numbers[one.ends[name]] for name in ("service", "peer")}
-        ends.append(one.ends | moved)
-    return tuple(names), _concatenated(ends)
+    for part in parts:
+        numbers = np.array([names.setdefault(n, len(names)) for n in part.names], int)
+        moved = {name: numbers[part.ends[name]] for name in ("service", "peer")}
+        ends.append(part.ends | moved)
+    return tuple(names), _concat(ends)
 
 
 def call_metrics_of(
     parts: Sequence[Calls], query: MetricsQuery
 ) -> tuple[CallMetrics, ...]:
-    """Return the answer to `query` over the calls of all `parts`."""
-    rollups = [one.rollup for one in parts] + [
-        _joined(*_of_all(parts), may_come=False).rollup
+    """Evaluate `query` over the service graphs in `parts`."""
+    rollups = [part.rollup for part in parts] + [
+        _join(*_concat_ends(parts), may_continue=False).rollup
     ]
-    every = replace(query, service=None)
+    unfiltered = replace(query, service=None)
     rows: defaultdict[tuple[int, str, str, int], list[OperationMetrics]]
     rows = defaultdict(list)
-    for one in metrics_of(rollups, every):
-        if query.service in (None, one.service, one.operation):
-            rows[one.key[:4]].append(one)
-    return tuple(_metrics(key, some) for key, some in sorted(rows.items()))
+    for row in metrics_of(rollups, unfiltered):
+        if query.service in (None, row.service, row.operation):
+            rows[row.key[:4]].append(row)
+    return tuple(_metrics(key, group) for key, group in sorted(rows.items()))
 
 
 def _metrics(
     key: tuple[int, str, str, int], rows: Iterable[OperationMetrics]
 ) -> CallMetrics:
-    """Return what rows of a rollup say of the calls between two services."""
+    """Combine the rollup rows of one edge."""
     ends: tuple[list[Durations], list[Durations]] = [], []
     failed = 0
-    for one in rows:
-        end = one.status & _AT_SERVER
-        ends[end].append(one.durations)
-        if one.status == _FAILED:
-            failed += one.durations.span_count
+    for row in rows:
+        end = row.status & _SERVER_SIDE
+        ends[end].append(row.durations)
+        if row.status == _FAILED:
+            failed += row.durations.span_count
     minute, client, server, connection = key
     return CallMetrics(
         minute=minute,
@@ -193,67 +196,73 @@ def _metrics(
     )
 
 
-def _joined(names: tuple[str, ...], ends: Ends, *, may_come: bool) -> Calls:
-    """Put calls together, and return what is left of `ends`.
-
-    Args:
-        names: What the ends refer to.
-        ends: Ends of calls.
-        may_come: Whether there may be more of them elsewhere.
-    """
-    callers, receivers, left = _paired(ends, may_come=may_come)
-    return Calls(_rollup(names, callers, receivers), names, left)
+def _join(names: tuple[str, ...], ends: Ends, *, may_continue: bool) -> Calls:
+    """Pair and aggregate `ends`. `may_continue` means that more ends may exist elsewhere."""
+    callers, receivers, unpaired = _pair(ends, may_continue=may_continue)
+    return Calls(_rollup(names, callers, receivers), names, unpaired)
 
 
-def _paired(ends: Ends, *, may_come: bool) -> tuple[Ends, Ends, Ends]:
-    """Return both ends of each call, and the ends that are left: see `_joined`."""
-    is_caller = _are(ends["kind"], CALLERS)
-    callers, receivers = _taken(ends, is_caller), _taken(ends, ~is_caller)
-    callers = _taken(callers, np.argsort(callers["id"]))
-    # A server span may have the id of its client: see `separate_shared_ids`.
-    twin_at = _places(callers["id"], receivers["id"])
+def _pair(ends: Ends, *, may_continue: bool) -> tuple[Ends, Ends, Ends]:
+    """Return the callers and receivers of paired calls, and the unpaired ends."""
+    is_caller = _is_either(ends["kind"], CALLERS)
+    callers, receivers = _take(ends, is_caller), _take(ends, ~is_caller)
+    callers = _take(callers, np.argsort(callers["id"]))
+    # A server span may share its client's span id; see `separate_shared_ids`.
+    twin_at = _search_sorted(callers["id"], receivers["id"])
     has_twin = np.zeros(len(callers["id"]) + 1, bool)
     has_twin[twin_at] = twin_at >= 0
-    child_at = _places(callers["id"], receivers["parent"])
-    at = np.where(has_twin[child_at], -1, child_at)
-    at = np.where(twin_at >= 0, twin_at, at)
+    child_at = _search_sorted(callers["id"], receivers["parent"])
+    caller_at = np.where(has_twin[child_at], -1, child_at)
+    caller_at = np.where(twin_at >= 0, twin_at, caller_at)
 
     is_client = callers["kind"] == SpanKind.CLIENT
-    alone = (callers["peer"] != 0) & (callers["connection"] == Connection.DATABASE)
-    paired = at >= 0
-    paired[paired] = ~alone[at[paired]]
-    answered = np.zeros(len(is_client), bool)
-    answered[at[paired]] = True
-    if not may_come:
-        alone |= (callers["peer"] != 0) & ~answered
-    called, of_pair = _taken(callers, at[paired]), _taken(receivers, paired)
-    called["connection"] = np.where(
-        called["kind"] == SpanKind.PRODUCER, Connection.MESSAGING, Connection.REQUEST
+    is_virtual = (callers["peer"] != 0) & (callers["connection"] == Connection.DATABASE)
+    paired = caller_at >= 0
+    paired[paired] = ~is_virtual[caller_at[paired]]
+    has_receiver = np.zeros(len(is_client), bool)
+    has_receiver[caller_at[paired]] = True
+    if not may_continue:
+        is_virtual |= (callers["peer"] != 0) & ~has_receiver
+    paired_callers, paired_receivers = (
+        _take(callers, caller_at[paired]),
+        _take(receivers, paired),
     )
-    of_peer = _taken(callers, alone)
-    # A message may have more receivers.
-    left = [_taken(callers, ~(answered & is_client | alone)), _taken(receivers, at < 0)]
+    paired_callers["connection"] = np.where(
+        paired_callers["kind"] == SpanKind.PRODUCER,
+        Connection.MESSAGING,
+        Connection.REQUEST,
+    )
+    virtual_callers = _take(callers, is_virtual)
+    # Paired producers are retained, because a message can have several consumers.
+    unpaired = [
+        _take(callers, ~(has_receiver & is_client | is_virtual)),
+        _take(receivers, caller_at < 0),
+    ]
     return (
-        _concatenated([called, of_peer]),
-        _concatenated([of_pair, of_peer | {"service": of_peer["peer"]}]),
-        _concatenated(left),
+        _concat([paired_callers, virtual_callers]),
+        _concat(
+            [paired_receivers, virtual_callers | {"service": virtual_callers["peer"]}]
+        ),
+        _concat(unpaired),
     )
 
 
 def _rollup(names: tuple[str, ...], callers: Ends, receivers: Ends) -> Rollup:
-    """Add up calls, given both ends of each."""
+    """Aggregate calls, given the caller and receiver of each."""
     codes = callers["service"].astype(np.int64) * len(names) + receivers["service"]
     codes = codes * len(Connection) + callers["connection"]
-    codes = codes * _ENDINGS + (callers["failed"] | receivers["failed"]) * _FAILED
-    found, of = np.unique(
-        np.concatenate([codes, codes + _AT_SERVER]), return_inverse=True
+    codes = (
+        codes * _FLAG_COMBINATIONS + (callers["failed"] | receivers["failed"]) * _FAILED
+    )
+    distinct, of = np.unique(
+        np.concatenate([codes, codes + _SERVER_SIDE]), return_inverse=True
     )
     series = []
-    for code in found.tolist():
-        rest, ending = divmod(code, _ENDINGS)
+    for code in distinct.tolist():
+        rest, flags = divmod(code, _FLAG_COMBINATIONS)
         rest, connection = divmod(rest, len(Connection))
         client, server = divmod(rest, len(names))
-        series.append((names[client], names[server], connection, ending))
+        series.append((names[client], names[server], connection, flags))
     return Rollup.of_durations(
         tuple(series),
         of,
@@ -262,32 +271,32 @@ def _rollup(names: tuple[str, ...], callers: Ends, receivers: Ends) -> Rollup:
     )
 
 
-def _taken(ends: Ends, rows: Numbers) -> Ends:
-    """Return some rows, given their numbers or what tells for each whether it is meant."""
+def _take(ends: Ends, rows: Numbers) -> Ends:
+    """Select rows by index array or boolean mask."""
     numbers = np.flatnonzero(rows) if rows.dtype == bool else rows
     return {name: values.take(numbers) for name, values in ends.items()}
 
 
-def _concatenated(parts: Sequence[Ends]) -> Ends:
-    return {name: np.concatenate([one[name] for one in parts]) for name in parts[0]}
+def _concat(parts: Sequence[Ends]) -> Ends:
+    return {name: np.concatenate([part[name] for part in parts]) for name in parts[0]}
 
 
-def _are(kinds: Numbers, these: tuple[int, int]) -> Numbers:
-    """Return for each kind whether it is one of two."""
-    among: Numbers = (kinds == these[0]) | (kinds == these[1])
-    return among
+def _is_either(kinds: Numbers, pair: tuple[int, int]) -> Numbers:
+    """Return a mask of the `kinds` that equal either of two values."""
+    mask: Numbers = (kinds == pair[0]) | (kinds == pair[1])
+    return mask
 
 
-def _places(known: Numbers, sought: Numbers) -> Numbers:
-    """Return where each number is among those known, which are sorted; -1 for nowhere."""
-    if not len(known):
-        return np.full(len(sought), -1)
-    at = np.minimum(np.searchsorted(known, sought), len(known) - 1)
-    return np.where((known[at] == sought) & (sought != 0), at, -1)
+def _search_sorted(haystack: Numbers, needles: Numbers) -> Numbers:
+    """Return the index of each needle in the sorted `haystack`, or -1."""
+    if not len(haystack):
+        return np.full(len(needles), -1)
+    indices = np.minimum(np.searchsorted(haystack, needles), len(haystack) - 1)
+    return np.where((haystack[indices] == needles) & (needles != 0), indices, -1)
 
 
 def _hashes(table: pa.Table, name: str) -> Numbers:
-    """Return a number for each span id together with its trace's, 0 for no id."""
+    """Hash each span id together with its trace id; a missing id hashes to 0."""
     traces, ids = _words(table["trace_id"]), _words(table[name])
     factors = _FACTORS
     hashes = traces[::2] * factors[0] + traces[1::2] * factors[1] + ids * factors[2]
@@ -295,7 +304,7 @@ def _hashes(table: pa.Table, name: str) -> Numbers:
 
 
 def _words(ids: pa.ChunkedArray) -> Numbers:
-    """Return the bytes of ids as numbers of 64 bits."""
+    """View ids as 64-bit words."""
     width = ids.type.byte_width
     filled = pc.fill_null(ids, bytes(width)).combine_chunks()
     data = filled.buffers()[1][filled.offset * width :]
@@ -303,8 +312,8 @@ def _words(ids: pa.ChunkedArray) -> Numbers:
     return words
 
 
-def _numbered(texts: pa.ChunkedArray, names: dict[str, int]) -> Numbers:
-    """Return the number that each text has among `names`, after adding the new ones."""
+def _intern_names(texts: pa.ChunkedArray, names: dict[str, int]) -> Numbers:
+    """Return the index of each string in `names`, adding new strings to it."""
     encoded = texts.unify_dictionaries().combine_chunks()
     numbers = [names.setdefault(n, len(names)) for n in encoded.dictionary.to_pylist()]
     indices = encoded.indices.fill_null(len(numbers)).to_numpy()
@@ -313,61 +322,63 @@ def _numbered(texts: pa.ChunkedArray, names: dict[str, int]) -> Numbers:
 
 
 def _peers(spans: pa.Table, is_client: Numbers, names: dict[str, int]) -> Ends:
-    """Return what clients say that they called: columns of `Ends`."""
-    peers, places = _first_of(spans, _PEERS, names)
+    """Return the ``peer`` and ``connection`` columns, from client span attributes."""
+    peers, key_indices = _first_of(spans, _PEERS, names)
     peers = np.where(is_client, peers, 0)
-    is_external = places == _PEERS.index(EXTERNAL_KEY)
+    is_external = key_indices == _PEERS.index(EXTERNAL_KEY)
     connections = np.where(is_external, Connection.EXTERNAL, Connection.DATABASE)
     return {"peer": peers, "connection": np.where(peers != 0, connections, 0)}
 
 
-def _through_topics(names: tuple[str, ...], ends: Ends, topics: Numbers) -> Rollup:
-    """Return what was sent to topics, and what came from them, given the topic of each end."""
-    sends = (topics != 0) & (ends["kind"] == SpanKind.PRODUCER)
-    gets = (topics != 0) & (ends["kind"] == SpanKind.CONSUMER)
-    sent = _taken(ends, sends) | {
-        "connection": np.full(np.count_nonzero(sends), int(Connection.PUBLISH))
+def _topic_edges(names: tuple[str, ...], ends: Ends, topics: Numbers) -> Rollup:
+    """Aggregate the producer-to-topic and topic-to-consumer edges."""
+    is_producer = (topics != 0) & (ends["kind"] == SpanKind.PRODUCER)
+    is_consumer = (topics != 0) & (ends["kind"] == SpanKind.CONSUMER)
+    producers = _take(ends, is_producer) | {
+        "connection": np.full(np.count_nonzero(is_producer), int(Connection.PUBLISH))
     }
-    got = _taken(ends, gets) | {
-        "connection": np.full(np.count_nonzero(gets), int(Connection.CONSUME))
+    consumers = _take(ends, is_consumer) | {
+        "connection": np.full(np.count_nonzero(is_consumer), int(Connection.CONSUME))
     }
     return _rollup(
         names,
-        _concatenated([sent, got | {"service": topics[gets]}]),
-        _concatenated([sent | {"service": topics[sends]}, got]),
+        _concat([producers, consumers | {"service": topics[is_consumer]}]),
+        _concat([producers | {"service": topics[is_producer]}, consumers]),
     )
 
 
 def _first_of(
     spans: pa.Table, keys: Sequence[str], names: dict[str, int]
 ) -> tuple[Numbers, Numbers]:
-    """Return the first text that each span has among some attributes, and that one's place.
+    """Return each span's first non-empty attribute among `keys`, and that key's index.
 
-    Texts are numbers among `names`; 0 means none.
+    Values are returned as indices into `names`; 0 means none.
     """
-    numbers, places = np.zeros((2, len(spans)), np.int64)
+    numbers, key_indices = np.zeros((2, len(spans)), np.int64)
     rest = spans[REST]
     pattern = "|".join(f'"{key}"'.replace(".", r"\.") for key in keys)
     in_rest = bool(pc.any(pc.match_substring_regex(rest, pattern)).as_py())
-    for place, key in reversed(list(enumerate(keys))):
+    for key_index, key in reversed(list(enumerate(keys))):
         column = column_name(key, "s")
         columns = [spans[column]] if column in spans.column_names else []
         if in_rest:
             columns.append(_from_rest(rest, key))
         for texts in columns:
-            named = _numbered(texts, names)
+            named = _intern_names(texts, names)
             numbers = np.where(named != 0, named, numbers)
-            places = np.where(named != 0, place, places)
-    return numbers, places
+            key_indices = np.where(named != 0, key_index, key_indices)
+    return numbers, key_indices
 
 
 def _from_rest(rest: pa.ChunkedArray, key: str) -> pa.ChunkedArray:
-    """Return a text attribute that has no column of its own."""
+    """Extract a string attribute from the overflow column."""
     name = key.replace(".", r"\.")
     pattern = rf'[{{,]"{name}":(?P<value>"(?:[^"\\]|\\.)*")'
-    found = pc.struct_field(pc.extract_regex(rest, pattern), "value")
-    encoded = found.combine_chunks().dictionary_encode()
-    texts: list[Any] = [value_from_text(one) for one in encoded.dictionary.to_pylist()]
+    matches = pc.struct_field(pc.extract_regex(rest, pattern), "value")
+    encoded = matches.combine_chunks().dictionary_encode()
+    texts: list[Any] = [
+        value_from_text(text) for text in encoded.dictionary.to_pylist()
+    ]
     return pa.chunked_array(
         [pa.DictionaryArray.from_arrays(encoded.indices, pa.array(texts, pa.string()))]
     )

@@ -1,4 +1,4 @@
-"""A copy of a data directory, whose stack may go on working."""
+"""Online backup of a data directory."""
 
 import os
 import shutil
@@ -25,11 +25,11 @@ from zerostate.stack.store.segments.write.quarantine import Quarantine
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """What was copied."""
+    """The result of a backup."""
 
     size_bytes: int
     damaged: tuple[Path, ...]
-    """Segments that cannot be read any more, or are in quarantine; the copy is without them."""
+    """Corrupt or quarantined segment files, which the backup omits."""
 
 
 def back_up(
@@ -39,51 +39,52 @@ def back_up(
     *,
     on_copied: Callable[[], None] = lambda: None,
 ) -> Backup:
-    """Copy the spans and log records of a data directory as they are at one moment each.
+    """Copy a consistent snapshot of the span store, and one of the log store.
 
-    `to` appears when the copy is complete and on disk. Nobody has to wait for it.
+    `to` appears atomically once the copy is durable. A running stack is not blocked.
 
     Args:
-        source: The data directory, in use or not.
-        to: The copy; must not exist, or be empty.
-        others: Names of more files to copy, if they are there; written in one piece.
+        source: The data directory, which may be in use.
+        to: The destination; must be missing or empty.
+        others: Additional files to copy if present. Their writers must replace them
+            atomically.
         on_copied: Called after each segment.
 
     Raises:
-        StoreUnavailableError: A directory cannot be used.
-        StoreCorruptError: The catalog is damaged, or was written by a newer version.
+        StoreUnavailableError: A directory is inaccessible.
+        StoreCorruptError: The catalog is corrupt, or was written by a newer version.
     """
     try:
         if not (source / CATALOG).is_file():
             raise StoreUnavailableError(
-                f"{source} holds no traces; --data names the stack's directory"
+                f"{source} contains no traces; pass the stack's data directory with --data"
             )
         if to.exists() and (not to.is_dir() or any(to.iterdir())):
             raise StoreUnavailableError(f"{to} exists; choose a new directory")
         to.parent.mkdir(parents=True, exist_ok=True)
-        begun = Path(
+        staging = Path(
             tempfile.mkdtemp(prefix=f"{to.name}.", suffix=".part", dir=to.parent)
         )
         try:
-            damaged = _copy_segments(source, begun, on_copied)
+            damaged = _copy_segments(source, staging, on_copied)
             if (source / LOGS / CATALOG).is_file():
-                (begun / LOGS).mkdir(mode=0o700)
-                damaged += _copy_segments(source / LOGS, begun / LOGS, on_copied)
+                (staging / LOGS).mkdir(mode=0o700)
+                damaged += _copy_segments(source / LOGS, staging / LOGS, on_copied)
             for name in others:
                 with suppress(FileNotFoundError):
-                    shutil.copy2(source / name, begun / name)
+                    shutil.copy2(source / name, staging / name)
             size_bytes = sum(
-                one.stat().st_size for one in begun.rglob("*") if one.is_file()
+                path.stat().st_size for path in staging.rglob("*") if path.is_file()
             )
-            _sync([*begun.rglob("*"), begun])
-            begun.rename(to)
+            _sync([*staging.rglob("*"), staging])
+            staging.rename(to)
             _sync([to.parent])
         except BaseException:
-            shutil.rmtree(begun, ignore_errors=True)
+            shutil.rmtree(staging, ignore_errors=True)
             raise
     except OSError as error:
         raise StoreUnavailableError(
-            f"{error.filename or to} cannot be used: {error.strerror}"
+            f"cannot access {error.filename or to}: {error.strerror}"
         ) from error
     return Backup(size_bytes, tuple(damaged))
 
@@ -92,26 +93,27 @@ def _copy_segments(source: Path, to: Path, on_copied: Callable[[], None]) -> lis
     """Copy a catalog and its segments; return the files that cannot be read."""
     files, copies = SegmentFiles(source), SegmentFiles(to)
     copied: dict[int, int] = {}
-    unread: set[int] = set()
+    unreadable: set[int] = set()
     while True:
         listed = _copy_catalog(source / CATALOG, to / CATALOG)
-        unread_before, unread = unread, set()
-        for one in listed:
-            if copied.get(one.number) == one.checksum:
+        previously_unreadable, unreadable = unreadable, set()
+        for segment in listed:
+            if copied.get(segment.number) == segment.checksum:
                 continue
             try:
-                copies.write(one, files.read(one))
+                copies.write(segment, files.read(segment))
             except StoreCorruptError:
-                unread.add(one.number)
+                unreadable.add(segment.number)
             else:
-                copied[one.number] = one.checksum
+                copied[segment.number] = segment.checksum
                 on_copied()
-        # What the stack merged or deleted meanwhile, a newer catalog does not list.
-        if unread <= unread_before:
+        # A file that was compacted or expired meanwhile is not in the next catalog
+        # copy.
+        if unreadable <= previously_unreadable:
             break
-    for number in copies.numbers() - {one.number for one in listed}:
+    for number in copies.numbers() - {segment.number for segment in listed}:
         copies.remove(number)
-    return [*map(files.path, sorted(unread)), *Quarantine(source).pending()]
+    return [*map(files.path, sorted(unreadable)), *Quarantine(source).pending()]
 
 
 def _copy_catalog(source: Path, to: Path) -> list[Segment]:
@@ -122,19 +124,19 @@ def _copy_catalog(source: Path, to: Path) -> list[Segment]:
             closing(
                 sqlite3.connect(f"file:{quote(str(source))}?mode=ro", uri=True)
             ) as read,
-            closing(sqlite3.connect(to)) as written,
+            closing(sqlite3.connect(to)) as target_db,
         ):
-            # In one step, and so of one moment.
-            read.backup(written)
+            # A single step yields a consistent snapshot.
+            read.backup(target_db)
     except sqlite3.OperationalError as error:
-        raise StoreUnavailableError(f"{source} cannot be copied: {error}") from error
+        raise StoreUnavailableError(f"cannot copy {source}: {error}") from error
     except sqlite3.Error as error:
         raise StoreCorruptError(
             f"{source} is damaged: {error}; run {repair_command(source.parent)}"
         ) from error
     with closing(Catalog(to)) as catalog:
         segments = catalog.segments()
-        # Derived from the copy: the source's own may be ahead of it already.
+        # Derived from the copy, because the source's manifest may already be newer.
         if moment := catalog.moment():
             catalog.manifest(moment, segments).write(to.parent)
         write_acknowledged(to.parent, catalog.last_log_id())

@@ -18,7 +18,7 @@ LOGS: Final = "logs"
 """The subdirectory of the log store."""
 
 FORMAT: Final = 3
-"""The version of the data directory's format; 1 had logs only, 2 no rollups."""
+"""The data directory format version. Format 1 had only a WAL; 2 had no rollups."""
 
 _SCHEMA: Final = """
 create table log(id integer primary key autoincrement, body blob not null);
@@ -57,7 +57,7 @@ alter table log add column checksum int;
 """Additions that earlier readers and writers of format 3 ignore."""
 
 PAGE_BYTES: Final = 65_536
-"""Large, because bodies are: with SQLite's own 4 KiB each would be cut into dozens."""
+"""Request bodies are large, and would span dozens of SQLite's default 4 KiB pages."""
 
 _ERASE_PAGES: Final = 256
 """Pages overwritten per row, which keeps each far below SQLite's limit for a blob."""
@@ -78,7 +78,7 @@ def connect_writable(path: Path) -> sqlite3.Connection:
         db.execute(f"pragma page_size={PAGE_BYTES}")
         version = _version(db, path)
         db.execute("pragma journal_mode=wal")
-        # Each commit is on disk when it returns.
+        # Sync every commit.
         db.execute("pragma synchronous=full")
         db.execute("pragma secure_delete=on")
         schema = _missing_tables(version) + ("" if _has_position(db) else _INTEGRITY)
@@ -128,7 +128,7 @@ def connect(path: Path | str) -> sqlite3.Connection:
 
 
 def last_log_id(db: sqlite3.Connection) -> int:
-    """Return the highest id that a log entry ever had."""
+    """Return the highest WAL entry id ever assigned."""
     row = db.execute("select seq from sqlite_sequence where name='log'").fetchone()
     return int(row[0]) if row else 0
 
@@ -169,7 +169,7 @@ def erase_free_pages(db: sqlite3.Connection) -> None:
 def truncate_wal(db: sqlite3.Connection) -> bool:
     """Checkpoint and empty the write-ahead log; return False if a reader prevents it."""
     (timeout_ms,) = db.execute("pragma busy_timeout").fetchone()
-    # Senders must not wait for a backup to finish.
+    # Ingestion must not block on a running backup.
     db.execute("pragma busy_timeout=0")
     try:
         return not db.execute("pragma wal_checkpoint(truncate)").fetchone()[0]
@@ -182,7 +182,7 @@ def require_known_format(version: int, path: Path) -> None:
     if version > FORMAT:
         raise StoreCorruptError(
             f"{path.parent} was written by a newer version of zerostate "
-            f"(format {version}, this one knows {FORMAT}): update zerostate, or "
+            f"(format {version}, supported: up to {FORMAT}); upgrade zerostate, or "
             "choose another directory with --data"
         )
 

@@ -1,4 +1,4 @@
-"""Segment metadata as rows of the catalog."""
+"""Conversion between segment metadata and rows of the catalog's ``segment`` table."""
 
 import sqlite3
 from typing import Final
@@ -13,7 +13,6 @@ _TIME_RANGE_NS: Final = 2**64
 
 
 def to_row(segment: Segment) -> tuple[int | bytes | str, ...]:
-    """Return a row of the table ``segment``."""
     return (
         segment.number,
         segment.stored_ns,
@@ -31,7 +30,6 @@ def to_row(segment: Segment) -> tuple[int | bytes | str, ...]:
 
 
 def from_row(row: sqlite3.Row) -> Segment:
-    """Return the segment that `to_row` was given."""
     return Segment(
         number=row["id"],
         stored_ns=row["stored_ns"],
@@ -49,5 +47,5 @@ def from_row(row: sqlite3.Row) -> Segment:
 
 
 def _signed(time_ns: int) -> int:
-    """Return a time as SQLite's integers hold it: 64 bits with a sign."""
+    """Reinterpret an unsigned timestamp as SQLite's signed 64-bit integer."""
     return time_ns - _TIME_RANGE_NS if time_ns >= _TIME_RANGE_NS // 2 else time_ns

@@ -1,4 +1,4 @@
-"""Segments over time: written, merged, and dropped when they are old."""
+"""The segment lifecycle: sealing, compaction and retention."""
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
@@ -29,12 +29,12 @@ from zerostate.stack.store.segments.write.signal import Contents
 from zerostate.units import NS_PER_S
 
 _RETRY_S: Final = 1.0
-"""Pause before the disk is asked again for what it refused."""
+"""Delay before a failed disk write is retried."""
 
 _WARN_EVERY_NS: Final = 3600 * NS_PER_S
-"""Pause between warnings of spans that are dropped early."""
+"""Minimum interval between warnings about size-based eviction."""
 
-_NONE: Final[Mapping[int, pa.Table]] = MappingProxyType({})
+_NO_TABLES: Final[Mapping[int, pa.Table]] = MappingProxyType({})
 
 _Result = TypeVar("_Result")
 
@@ -43,14 +43,14 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Upkeep:
-    """Writes the files of segments and removes them. For one thread at a time.
+    """The writer of segment files: seals, compacts and expires them. Not thread-safe.
 
-    A file counts once the catalog names it. Until then, and again before the catalog drops
-    it, it is marked as disposable. An expired file is removed as soon as no query reads it,
-    a merged one a round later.
+    A file is live only while the catalog lists it. It is marked as disposable before it
+    is added and again before it is removed. An expired file is deleted as soon as no
+    query reads it; a compacted one in the next round.
     """
 
-    def __init__(  # noqa: PLR0917  # what it works on
+    def __init__(  # noqa: PLR0917  # collaborators
         self,
         catalog: Catalog,
         files: SegmentFiles,
@@ -60,10 +60,10 @@ class Upkeep:
         closing: Event,
         contents: Contents,
     ) -> None:
-        """Wire it. What is set at `closing` ends whatever waits for the disk."""
+        """Setting `closing` aborts the retries of failed writes."""
         self.trouble: Final = Trouble("writing segments")
         self.retired_spans = 0
-        """Spans dropped to stay within the bounds."""
+        """Number of spans deleted by retention."""
 
         self._catalog = catalog
         self._files = files
@@ -72,10 +72,10 @@ class Upkeep:
         self._time = time
         self._closing = closing
         self._contents = contents
-        self._settling = Settling(catalog, holdings)
+        self._finaliser = Settling(catalog, holdings)
         self._quarantine = Quarantine(files.directory)
         self.quarantined = len(self._quarantine.pending())
-        """Segments in quarantine that await a repair."""
+        """Number of quarantined segments that await repair."""
 
         self._last_number = max([catalog.position().last_number, *files.numbers()])
         self._is_manifest_stale = True
@@ -84,44 +84,44 @@ class Upkeep:
         self._expired_ns: int | None = 0
         """`stored_ns` of the newest expired segment whose data the catalog file may still
         hold. Initially set, because the previous process may not have erased it."""
-        self._forgotten: list[int] = []
+        self._obsolete: list[int] = []
         self._unrecorded: list[int] = []
         """Expired segments that the catalog still lists."""
-        self._dropped_early = 0
+        self._evicted_spans = 0
         self._warned_ns = 0
 
-    def seal(self, recent: Recent) -> None:
-        """Make a segment of `recent`, however long the disk refuses.
+    def seal(self, memtable: Recent) -> None:
+        """Flush `memtable` to a segment, retrying failed writes indefinitely.
 
         Raises:
-            StoreUnavailableError: The store closes, and the log still has the spans.
+            StoreUnavailableError: The store is closing; the spans remain in the WAL.
         """
-        segment = recent.whole()
+        segment = memtable.to_segment()
         contents = to_parquet(segment.table)
 
         def write() -> Segment:
             try:
                 return self._write(segment, contents)
             except StoreUnavailableError:
-                # There may be room when what is old has gone.
+                # Retention may free enough disk space for the retry.
                 self._expire()
                 raise
 
-        sums = self._sums(segment.table)
-        new = self._until_done(write)
-        self._commit(new, [recent], sums, logged=recent.logged)
+        sums = self._rollups(segment.table)
+        new = self._retry(write)
+        self._commit(new, [memtable], sums, logged=memtable.logged)
 
-    def adopt(self, recent: Recent, digest: bytes) -> None:
-        """Make a segment of what a file of an earlier version held.
+    def adopt(self, memtable: Recent, digest: bytes) -> None:
+        """Write a segment for the imported format 1 file with this `digest`.
 
         Raises:
-            StoreUnavailableError: The disk refused.
+            StoreUnavailableError: The write failed.
         """
-        segment = recent.whole()
+        segment = memtable.to_segment()
         new = self._write(segment, to_parquet(segment.table))
-        sums = self._sums(segment.table)
+        sums = self._rollups(segment.table)
         self._catalog.replace(self._time.now(), new, sums=sums, imported=digest)
-        self._committed(new, ())
+        self._publish(new, ())
 
     def write_manifest(self) -> None:
         """Bring the manifest up to date; after a failure, the next round retries."""
@@ -133,8 +133,8 @@ class Upkeep:
                 ).write(self._files.directory)
                 self._is_manifest_stale = False
 
-    def tend(self) -> None:
-        """Drop what is beyond the bounds, and merge what is small."""
+    def maintain(self) -> None:
+        """Run one round of retention and compaction."""
         self._time.tell_of_jumps()
         try:
             self._files.require_directory()
@@ -142,7 +142,7 @@ class Upkeep:
             for group in list(mergeable(self._holdings.now.segments, self._bounds)):
                 if not self._closing.is_set():
                     self._merge(group)
-            self._settling.settle(self._time.now().store_ns)
+            self._finaliser.settle(self._time.now().store_ns)
             self._erase_expired()
         except StoreUnavailableError as error:
             self.trouble.met(error)
@@ -150,42 +150,43 @@ class Upkeep:
             self.trouble.over()
 
     def _expire(self) -> None:
-        self.remove_forgotten()
+        self.delete_obsolete_files()
         held = self._holdings.now
         now = self._time.now()
-        old, too_many = expired(
+        old, evicted = expired(
             (*held.segments, *held.damaged), self._bounds, now.store_ns
         )
-        gone = [*old, *too_many]
+        doomed = [*old, *evicted]
         self._quarantine.expire(now.store_ns - round(self._bounds.keep_s * NS_PER_S))
         self.quarantined = len(self._quarantine.pending())
-        self._unrecorded += [segment.number for segment in gone]
-        self._forgotten += [segment.number for segment in gone]
-        for segment in gone:
+        self._unrecorded += [segment.number for segment in doomed]
+        self._obsolete += [segment.number for segment in doomed]
+        for segment in doomed:
             self._files.mark_disposable(segment.number)
             self._expired_ns = max(self._expired_ns or 0, segment.stored_ns)
-        self._holdings.replace(gone)
-        self.retired_spans += sum(one.span_count for one in gone)
-        self._dropped_early += sum(one.span_count for one in too_many)
-        if self._dropped_early and now.store_ns - self._warned_ns >= _WARN_EVERY_NS:
+        self._holdings.replace(doomed)
+        self.retired_spans += sum(segment.span_count for segment in doomed)
+        self._evicted_spans += sum(segment.span_count for segment in evicted)
+        if self._evicted_spans and now.store_ns - self._warned_ns >= _WARN_EVERY_NS:
             _log.warning(
-                "%d spans were dropped before their time: the store holds at most %s; "
-                "--max-spans, --max-disk and, for logs, --max-log-disk change that",
-                self._dropped_early,
-                _sizes(self._bounds),
+                "size limit reached: deleted %d spans before the end of their retention "
+                "period (limit: %s); raise --max-spans, --max-disk or, for logs, "
+                "--max-log-disk",
+                self._evicted_spans,
+                _format_limits(self._bounds),
             )
-            self._dropped_early = 0
+            self._evicted_spans = 0
             self._warned_ns = now.store_ns
         try:
             self._catalog.replace(now, old=self._unrecorded)
         except StoreUnavailableError:
-            # On a full disk, the transaction needs the space that the files take.
-            self.remove_forgotten()
+            # On a full disk, the transaction needs the space that the files occupy.
+            self.delete_obsolete_files()
             self._catalog.replace(now, old=self._unrecorded)
         self._is_manifest_stale |= bool(self._unrecorded)
         self._unrecorded = []
         self.write_manifest()
-        self.remove_forgotten()
+        self.delete_obsolete_files()
 
     def _erase_expired(self) -> None:
         if self._expired_ns is None:
@@ -197,40 +198,40 @@ class Upkeep:
             if is_in_free_pages:
                 self._erased_ns = self._time.now().store_ns
 
-    def remove_forgotten(self) -> None:
+    def delete_obsolete_files(self) -> None:
         """Delete the files of merged and expired segments that no query reads."""
-        looked_at = self._holdings.looked_at()
-        for number in self._forgotten[:]:
-            if number not in looked_at:
+        pinned = self._holdings.pinned()
+        for number in self._obsolete[:]:
+            if number not in pinned:
                 self._files.remove(number)
-                self._forgotten.remove(number)
+                self._obsolete.remove(number)
 
     def _merge(self, segments: Sequence[Segment]) -> None:
         tables = {}
-        for one in segments:
+        for segment in segments:
             try:
-                tables[one.number] = from_parquet(self._files.read(one))
+                tables[segment.number] = from_parquet(self._files.read(segment))
             except StoreCorruptError as error:
-                self._holdings.set_aside(one, error)
+                self._holdings.set_aside(segment, error)
                 return
         merged = Segment.merged(
             segments, pa.concat_tables(tables.values(), promote_options="default")
         )
         new = self._write(merged, to_parquet(merged.table))
-        self._commit(new, segments, self._sums(merged.table, tables))
+        self._commit(new, segments, self._rollups(merged.table, tables))
 
-    def _sums(
-        self, table: pa.Table, merged: Mapping[int, pa.Table] = _NONE
+    def _rollups(
+        self, table: pa.Table, merged: Mapping[int, pa.Table] = _NO_TABLES
     ) -> KeptSums | None:
-        """Return what to keep of `table`, into which the tables of segments may have gone."""
+        """Compute the rollups of `table`. `merged` holds its source tables after compaction."""
         if self._contents.sums is None:
             return None
         return self._contents.sums(table, self._calls(merged) if merged else None)
 
     def _calls(self, tables: Mapping[int, pa.Table]) -> Calls:
-        """Return the calls of segments that are merged, given their spans."""
-        kept = self._catalog.calls("minutes", tables)
-        calls = {number: calls_from(data, ends) for number, data, ends in kept}
+        """Merge the service graphs of compacted segments, given their tables."""
+        rows = self._catalog.calls("minutes", tables)
+        calls = {number: calls_from(data, ends) for number, data, ends in rows}
         return merged_calls(
             [
                 calls[number] if number in calls else Calls.of_spans(table)
@@ -239,7 +240,7 @@ class Upkeep:
         )
 
     def _write(self, segment: Segment, contents: pa.Buffer) -> Segment:
-        # A segment that others went into is as old as they are.
+        # A compacted segment inherits the age of its newest input.
         stored_ns = segment.stored_ns or self._time.now().store_ns
         stored = segment.on_disk(self._last_number + 1, stored_ns, contents)
         self._files.mark_disposable(stored.number)
@@ -255,9 +256,9 @@ class Upkeep:
         *,
         logged: range = range(0),
     ) -> None:
-        # Until this is settled the file must stay: a transaction that failed may be
-        # found complete by the next start.
-        numbers = [one.number for one in old if isinstance(one, Segment)]
+        # The new file must not be deleted on failure: the next start may find that the
+        # transaction was committed after all.
+        numbers = [segment.number for segment in old if isinstance(segment, Segment)]
         for number in numbers:
             self._files.mark_disposable(number)
 
@@ -266,21 +267,21 @@ class Upkeep:
             try:
                 self._catalog.replace(now, new, numbers, sums=sums, logged=logged)
             except StoreUnavailableError:
-                # Retrying blocks the rounds that would free the space.
+                # The retry loop blocks the maintenance rounds that would free space.
                 self._expire()
                 raise
 
-        self._until_done(commit)
-        self._committed(new, old)
-        self._forgotten += numbers
+        self._retry(commit)
+        self._publish(new, old)
+        self._obsolete += numbers
 
-    def _committed(self, new: Segment, old: Sequence[Segment | Recent]) -> None:
+    def _publish(self, new: Segment, old: Sequence[Segment | Recent]) -> None:
         self._holdings.replace(old, new)
         self._is_manifest_stale = True
         self.write_manifest()
-        self._files.keep(new.number)
+        self._files.unmark_disposable(new.number)
 
-    def _until_done(self, work: Callable[[], _Result]) -> _Result:
+    def _retry(self, work: Callable[[], _Result]) -> _Result:
         while True:
             try:
                 result = work()
@@ -293,7 +294,7 @@ class Upkeep:
                 return result
 
 
-def _sizes(bounds: StoreBounds) -> str:
+def _format_limits(bounds: StoreBounds) -> str:
     size = f"{bounds.max_bytes / 10**6:,.0f} MB"
     if bounds.max_spans == StoreBounds().max_spans:
         return size

@@ -1,4 +1,4 @@
-"""Which segments go, and which become one."""
+"""Selection of segments for retention and compaction."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
@@ -7,61 +7,66 @@ from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.units import NS_PER_S
 
-_PERIODS: Final = 10
-"""A segment stays for as long as its youngest span. So that the others do not outlive
-`StoreBounds.keep_s` by much, only what came in the same tenth of that time is merged."""
+_WINDOWS: Final = 10
+"""A segment expires with its newest span.
+
+Compaction is limited to windows of a tenth of `StoreBounds.keep_s`, so that older spans
+do not outlive it by much.
+"""
 
 _MAX_COLUMNS: Final = 128
-"""Columns of attributes in a merged segment: it has those of all that went into it."""
+"""Maximum attribute columns in a compacted segment, which has those of all inputs."""
 
 
 def expired(
     segments: Iterable[Segment], bounds: StoreBounds, now_ns: int
 ) -> tuple[list[Segment], list[Segment]]:
-    """Return the segments that were kept for long enough, and what does not fit besides.
+    """Return the segments past the retention period, and those over the size limits.
 
-    What was stored first goes first, whatever its spans say of their time: clocks of
-    senders may be wrong, and old traces are imported to be looked at. The newest segment
-    fits always: it may have been written when the bounds were wider.
+    Age is measured from ingestion, not from span timestamps: client clocks may be
+    wrong, and old traces may be imported. The newest segment is never evicted for size,
+    since it may have been written under higher limits.
     """
     oldest_ns = now_ns - round(bounds.keep_s * NS_PER_S)
     old: list[Segment] = []
-    too_many: list[Segment] = []
+    evicted: list[Segment] = []
     spans = size = 0
-    for one in sorted(segments, key=_age, reverse=True):
-        spans += one.span_count
-        size += one.file_bytes
-        if one.stored_ns < oldest_ns:
-            old.append(one)
-        elif spans > one.span_count and (
+    for segment in sorted(segments, key=_age, reverse=True):
+        spans += segment.span_count
+        size += segment.file_bytes
+        if segment.stored_ns < oldest_ns:
+            old.append(segment)
+        elif spans > segment.span_count and (
             spans > bounds.max_spans or size > bounds.max_bytes
         ):
-            too_many.append(one)
-    return old, too_many
+            evicted.append(segment)
+    return old, evicted
 
 
 def mergeable(
     segments: Iterable[Segment], bounds: StoreBounds
 ) -> Iterator[Sequence[Segment]]:
-    """Yield groups of two segments or more that are small enough to become one."""
+    """Yield groups of two or more segments that are small enough to compact."""
     group: list[Segment] = []
-    for one in sorted(segments, key=_age):
-        if not _fit([*group, one], bounds):
+    for segment in sorted(segments, key=_age):
+        if not _can_merge([*group, segment], bounds):
             if len(group) > 1:
                 yield group
             group = []
-        group.append(one)
+        group.append(segment)
     if len(group) > 1:
         yield group
 
 
-def _fit(group: Sequence[Segment], bounds: StoreBounds) -> bool:
-    columns = frozenset[str]().union(*(one.labels.columns.values for one in group))
-    period_ns = bounds.keep_s * NS_PER_S / _PERIODS
+def _can_merge(group: Sequence[Segment], bounds: StoreBounds) -> bool:
+    columns = frozenset[str]().union(
+        *(segment.labels.columns.values for segment in group)
+    )
+    window_ns = bounds.keep_s * NS_PER_S / _WINDOWS
     return (
-        sum(one.span_count for one in group) <= bounds.generation_spans
-        and sum(one.request_bytes for one in group) <= bounds.generation_bytes
-        and len({one.stored_ns // period_ns for one in group}) == 1
+        sum(segment.span_count for segment in group) <= bounds.generation_spans
+        and sum(segment.request_bytes for segment in group) <= bounds.generation_bytes
+        and len({segment.stored_ns // window_ns for segment in group}) == 1
         and len(columns) <= _MAX_COLUMNS
     )
 

@@ -1,28 +1,27 @@
-"""What a store holds, and what happened in it since it was opened."""
+"""Storage statistics."""
 
 from dataclasses import dataclass
 
 
 @dataclass(slots=True)
 class StoreCounters:
-    """Numbers for the people who run a stack.
+    """The current size of a store, and event counts since it was opened.
 
     Attributes:
-        spans: Spans held, duplicates included.
+        spans: Stored spans, including duplicates.
         segments: Segments on disk.
-        segment_bytes: Bytes of these.
-        damaged_segments: Segments that cannot be read; their spans are not in `spans`.
-        unlisted_segments: Segment files that the catalog does not list, and that await
-            a repair; their spans are not in `spans` either.
-        oldest_ns: The earliest start of a span held; 0 if there is none.
-        log_bytes: Bytes of requests in the log that no segment holds yet.
-        replayed_spans: Spans found in the log at start.
-        retired_spans: Spans dropped to stay within the bounds.
-        corrupt_regions: Requests in the log that could not be decoded at start.
-        corrupt_bytes: Bytes in these.
-        failed_writes: Groups of requests that the disk refused.
-        repeated_requests: Requests that came again because their sender saw no answer;
-            they were acknowledged, but not stored again.
+        segment_bytes: Their total size.
+        damaged_segments: Unreadable segments; their spans are not in `spans`.
+        unlisted_segments: Segment files that are missing from the catalog and await
+            repair; their spans are not in `spans` either.
+        oldest_ns: The earliest start time of a stored span; 0 if there is none.
+        log_bytes: Size of the requests in the WAL that are not yet sealed.
+        replayed_spans: Spans replayed from the WAL at startup.
+        retired_spans: Spans deleted by retention.
+        corrupt_regions: WAL entries that could not be decoded at startup.
+        corrupt_bytes: Their total size.
+        failed_writes: Failed group commits.
+        repeated_requests: Retried requests that were acknowledged but not stored again.
     """
 
     spans: int = 0
@@ -45,7 +44,6 @@ class StoreCounters:
         return self.damaged_segments + self.unlisted_segments
 
     def to_json(self) -> dict[str, int]:
-        """Return the counters as the API shows them."""
         return {
             "spans": self.spans,
             "segments": self.segments,

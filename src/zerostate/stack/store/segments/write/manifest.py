@@ -28,7 +28,7 @@ _CRC_BYTES: Final = 4
 
 
 class Entry(NamedTuple):
-    """The fields of a `Segment` that are needed to verify it and to index it again."""
+    """The fields of a `Segment` that are needed to verify and reindex it."""
 
     number: int
     stored_ns: int
@@ -39,7 +39,6 @@ class Entry(NamedTuple):
 
     @classmethod
     def of(cls, segment: Segment) -> "Entry":
-        """Return the entry of a segment on disk."""
         return cls(
             segment.number,
             segment.stored_ns,
@@ -86,7 +85,7 @@ class Manifest:
         """Replace the manifest in `directory` atomically.
 
         Raises:
-            StoreUnavailableError: It cannot be written; the previous one remains.
+            StoreUnavailableError: The write failed; the previous manifest remains.
         """
         moment = self.moment
         header = _HEADER.pack(_MAGIC, *self.position, moment.store_ns, moment.wall_ns)
@@ -95,7 +94,7 @@ class Manifest:
             write_over(directory / MANIFEST, data + _crc(data))
         except OSError as error:
             raise StoreUnavailableError(
-                f"{directory / MANIFEST} cannot be written: {error.strerror}"
+                f"cannot write {directory / MANIFEST}: {error.strerror}"
             ) from error
 
 

@@ -1,4 +1,4 @@
-"""What came last: logged on disk, and in memory until a segment holds it."""
+"""The memtable: data that is in the write-ahead log but not yet in a segment."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -21,70 +21,69 @@ class _Converted:
 
 @final
 class Recent:
-    """Spans or log records by column, added to by one thread and read by others."""
+    """A columnar buffer of spans or log records, with one writer and many readers."""
 
     def __init__(self, contents: Contents = SPANS) -> None:
-        """Begin without any."""
         self._contents: Final = contents
         self.logged = range(0)
-        """Numbers in the log of the bodies that are in here."""
+        """The WAL entry ids of the published requests."""
 
         self.body_bytes = 0
-        """Bytes of these bodies."""
+        """The total size of those requests."""
 
         self.span_count = 0
-        """Spans that readers may see: those whose bodies are in the log."""
+        """The number of published spans."""
 
         self.first_start_ns = END_OF_TIME_NS
-        """The earliest start of these spans."""
+        """The earliest start time of a published span."""
 
         self._published: list[Any] = []
-        self._decoded: list[Any] = []
+        self._staged: list[Any] = []
         self._converted: list[_Converted] = []
-        self._converting = Lock()
+        self._convert_lock = Lock()
 
     def decode(self, bodies: Sequence[bytes]) -> list[Accepted | OtlpDecodeError]:
-        """Add the spans of requests, not yet for readers; return what became of each."""
+        """Decode and stage requests, invisibly to readers; return the outcome of each."""
         decoded, outcomes = self._contents.decode(bodies)
-        self._decoded += decoded
+        self._staged += decoded
         return [
-            one if isinstance(one, OtlpDecodeError) else Accepted(*one)
-            for one in outcomes
+            outcome if isinstance(outcome, OtlpDecodeError) else Accepted(*outcome)
+            for outcome in outcomes
         ]
 
     def publish(self, bodies: Sequence[bytes], logged: range) -> None:
-        """Let readers see all that was decoded: it is in the log under these numbers."""
+        """Make the staged requests visible. `logged` holds their WAL entry ids."""
         self.logged = range((self.logged or logged).start, logged.stop)
         self.body_bytes += sum(map(len, bodies))
-        for one in self._decoded:
-            self.first_start_ns = min(self.first_start_ns, int(one.starts().min()))
-            self.span_count += len(one)
-        self._published += self._decoded
-        self._decoded = []
+        for columns in self._staged:
+            self.first_start_ns = min(self.first_start_ns, int(columns.starts().min()))
+            self.span_count += len(columns)
+        self._published += self._staged
+        self._staged = []
 
-    def forget_unpublished(self) -> None:
-        """Drop what was decoded and could not be logged."""
-        self._decoded = []
+    def discard_staged(self) -> None:
+        """Discard the staged requests after a failed WAL append."""
+        self._staged = []
 
     def is_full(self, bounds: StoreBounds) -> bool:
-        """Return whether there are enough spans for a segment."""
+        """Return whether the memtable has reached the segment size."""
         return (
             self.span_count >= bounds.generation_spans
             or self.body_bytes >= bounds.generation_bytes
         )
 
-    def whole(self) -> Segment:
-        """Return all published spans as one segment in memory."""
+    def to_segment(self) -> Segment:
+        """Return all published spans as a single in-memory segment."""
         segment = self._contents.segment(self._published)
         return replace(segment, request_bytes=self.body_bytes)
 
     def segments(self) -> tuple[Segment, ...]:
-        """Return the published spans as segments in memory.
+        """Return the published spans as in-memory segments.
 
-        Only what came since the last time is converted, and again when tables that are
-        no larger are put together with it: each span a few times at most.
+        Conversion is incremental. New data is merged with earlier tables that are no
+        larger, so each span is converted a logarithmic number of times.
         """
-        with self._converting:
+        with self._convert_lock:
             published = self._published
             first = last = self._converted[-1].last if self._converted else 0
             if (count := len(published)) > last:
@@ -96,4 +95,4 @@ class Recent:
                     first = self._converted.pop().first
                 segment = self._contents.segment(published[first:count])
                 self._converted.append(_Converted(first, count, segment))
-            return tuple(one.segment for one in self._converted)
+            return tuple(converted.segment for converted in self._converted)

@@ -1,4 +1,4 @@
-"""Files that recovery cannot use, and must not delete."""
+"""Quarantine for files that recovery can neither use nor safely delete."""
 
 import re
 from pathlib import Path
@@ -12,16 +12,16 @@ _PRIVATE_DIRECTORY: Final = 0o700
 
 @final
 class Quarantine:
-    """The directory ``quarantine``. A file's name begins with the store time of its move."""
+    """The ``quarantine`` directory. File names start with the store time of the move."""
 
     def __init__(self, data_directory: Path) -> None:
         self.directory: Final = data_directory / "quarantine"
 
     def add(self, path: Path, now_ns: int, suffix: str = "") -> Path:
-        """Move a file here and return its new path. With a `suffix` it is not `pending`.
+        """Quarantine a file and return its new path. A `suffix` excludes it from `pending`.
 
         Raises:
-            StoreUnavailableError: It cannot be moved.
+            StoreUnavailableError: The file cannot be moved.
         """
         try:
             self.directory.mkdir(_PRIVATE_DIRECTORY, exist_ok=True)
@@ -30,7 +30,7 @@ class Quarantine:
             return path.rename(target)
         except OSError as error:
             raise StoreUnavailableError(
-                f"{path} cannot be moved to {self.directory}: {error.strerror}"
+                f"cannot move {path} to {self.directory}: {error.strerror}"
             ) from error
 
     def pending(self) -> list[Path]:
@@ -38,7 +38,7 @@ class Quarantine:
         return sorted(self.directory.glob("*.parquet"))
 
     def expire(self, oldest_ns: int) -> None:
-        """Delete the files moved here before `oldest_ns`: their data is older still.
+        """Delete files quarantined before `oldest_ns`, whose data is older still.
 
         Raises:
             StoreUnavailableError: A file cannot be deleted.
@@ -49,5 +49,5 @@ class Quarantine:
                     path.unlink()
         except OSError as error:
             raise StoreUnavailableError(
-                f"{error.filename} cannot be removed: {error.strerror}"
+                f"cannot remove {error.filename}: {error.strerror}"
             ) from error

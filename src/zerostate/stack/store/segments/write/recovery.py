@@ -1,4 +1,4 @@
-"""What a store finds in its directory when it is opened."""
+"""Crash recovery: catalog validation, WAL replay and cleanup of unlisted files."""
 
 import logging
 import shutil
@@ -29,11 +29,11 @@ from zerostate.stack.store.segments.write.retention_clock import MachineClock
 from zerostate.stack.store.segments.write.segment_set import Held, Holdings
 from zerostate.stack.store.segments.write.signal import Contents
 
-_GROUP: Final = 32
-"""Requests decoded together at most: a few small ones cost hardly more than one."""
+_BATCH_REQUESTS: Final = 32
+"""Maximum requests per replay batch. Batching amortises the cost of small requests."""
 
-_GROUP_BYTES: Final = 1024 * 1024
-"""Size from which a group is decoded, however few they are."""
+_BATCH_BYTES: Final = 1024 * 1024
+"""Size at which a replay batch is complete, regardless of its request count."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ def open_catalog(
     """Open a store's catalog, after repairing it if it has been rolled back.
 
     Raises:
-        StoreCorruptError: The catalog is damaged or missing, or of a newer version.
+        StoreCorruptError: The catalog is damaged or missing, or has a newer format.
         StoreUnavailableError: The directory cannot be read or written.
     """
     path = directory / CATALOG
@@ -55,7 +55,7 @@ def open_catalog(
     if _is_rolled_back(path):
         if read_only:
             raise StoreCorruptError(
-                f"{path} is older than the other files: run {repair_command(directory)}"
+                f"{path} is older than the other files; run {repair_command(directory)}"
             )
         _log.warning("%s is older than the other files; rebuilding it", path)
         report = repair_store(
@@ -76,44 +76,46 @@ def _is_rolled_back(path: Path) -> bool:
     is_behind = position.generation < generation or last_log_id < (acknowledged_id or 0)
     if is_new and (is_behind or files.numbers() - files.disposable()):
         raise StoreCorruptError(
-            f"{path} is missing or empty, but {directory} has held data: put it back, "
+            f"{path} is missing or empty, but {directory} has held data; restore it, "
             f"or rebuild it with {repair_command(directory)}"
         )
     return is_behind
 
 
-def read_back(
+def recover(
     catalog: Catalog,
     files: SegmentFiles,
     bounds: StoreBounds,
-    counted: StoreCounters,
+    counters: StoreCounters,
     known: KnownRequests,
     *,
     contents: Contents,
 ) -> Holdings:
-    """Return what is stored.
+    """Load the segment list and replay the WAL into memtables.
 
     Raises:
         StoreCorruptError: The catalog is damaged.
         StoreUnavailableError: The directory cannot be read.
     """
     segments = catalog.segments()
-    logged = _logged(catalog, bounds, counted, known, contents)
+    logged = _replay_wal(catalog, bounds, counters, known, contents)
     holdings = Holdings(Held(tuple(segments), tuple(logged)))
-    for one in segments:
-        if not files.has_size(one):
-            why = StoreCorruptError(f"{files.path(one.number)} is missing or truncated")
-            holdings.set_aside(one, why)
+    for segment in segments:
+        if not files.has_size(segment):
+            error = StoreCorruptError(
+                f"{files.path(segment.number)} is missing or truncated"
+            )
+            holdings.set_aside(segment, error)
     return holdings
 
 
 def clear_unlisted(
     catalog: Catalog, files: SegmentFiles, held: Held, now_ns: int
 ) -> int:
-    """Delete what a crash left behind, and quarantine all other unlisted segments.
+    """Delete unlisted segments that are marked as disposable, and quarantine the others.
 
     Returns:
-        The number of those that had to stay in place, and may hold acknowledged data.
+        The number of unlisted files left in place that may hold acknowledged data.
     """
     listed = {segment.number for segment in (*held.segments, *held.damaged)}
     disposable = files.disposable()
@@ -127,7 +129,7 @@ def clear_unlisted(
         return len(unknown - retired)
     shutil.rmtree(files.temporary, ignore_errors=True)
     for number in disposable:
-        (files.keep if number in listed else files.remove)(number)
+        (files.unmark_disposable if number in listed else files.remove)(number)
     quarantine = Quarantine(files.directory)
     for number in sorted(unknown):
         path, remedy = files.path(number), repair_command(files.directory)
@@ -151,38 +153,40 @@ def clear_unlisted(
     return len(unknown - retired)
 
 
-def _logged(
+def _replay_wal(
     catalog: Catalog,
     bounds: StoreBounds,
-    counted: StoreCounters,
+    counters: StoreCounters,
     known: KnownRequests,
     contents: Contents,
 ) -> list[Recent]:
-    tables = [Recent(contents)]
-    for group in _groups(catalog.logged()):
-        if tables[-1].is_full(bounds):
-            tables.append(Recent(contents))
-        numbers, bodies = zip(*group, strict=True)
-        for body, outcome in zip(bodies, tables[-1].decode(bodies), strict=True):
+    memtables = [Recent(contents)]
+    for batch in _batches(catalog.logged()):
+        if memtables[-1].is_full(bounds):
+            memtables.append(Recent(contents))
+        numbers, bodies = zip(*batch, strict=True)
+        for body, outcome in zip(bodies, memtables[-1].decode(bodies), strict=True):
             if isinstance(outcome, Accepted):
-                counted.replayed_spans += outcome.span_count
+                counters.replayed_spans += outcome.span_count
                 known.add(body, outcome)
             else:
-                counted.corrupt_regions += 1
-                counted.corrupt_bytes += len(body)
-                _log.error("a request of %d bytes is lost: %s", len(body), outcome)
-        tables[-1].publish(bodies, range(numbers[0], numbers[-1] + 1))
-    return tables
+                counters.corrupt_regions += 1
+                counters.corrupt_bytes += len(body)
+                _log.error(
+                    "dropped an undecodable request of %d bytes: %s", len(body), outcome
+                )
+        memtables[-1].publish(bodies, range(numbers[0], numbers[-1] + 1))
+    return memtables
 
 
-def _groups(logged: Iterable[tuple[int, bytes]]) -> Iterator[list[tuple[int, bytes]]]:
-    group: list[tuple[int, bytes]] = []
+def _batches(logged: Iterable[tuple[int, bytes]]) -> Iterator[list[tuple[int, bytes]]]:
+    batch: list[tuple[int, bytes]] = []
     size = 0
     for number, body in logged:
-        group.append((number, body))
+        batch.append((number, body))
         size += len(body)
-        if len(group) == _GROUP or size >= _GROUP_BYTES:
-            yield group
-            group, size = [], 0
-    if group:
-        yield group
+        if len(batch) == _BATCH_REQUESTS or size >= _BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

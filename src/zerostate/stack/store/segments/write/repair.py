@@ -1,4 +1,4 @@
-"""Rebuilds a catalog from the segment files, the manifest and what is left of the catalog."""
+"""Reconstruction of a catalog from the segment files, manifest and salvaged rows."""
 
 import zlib
 from collections import Counter
@@ -78,8 +78,8 @@ def repair(
 
     Raises:
         StoreLockedError: A stack uses the directory.
-        StoreCorruptError: It was written by a newer version.
-        StoreUnavailableError: It is no data directory, or cannot be written.
+        StoreCorruptError: The store was written by a newer version.
+        StoreUnavailableError: `path` is not a data directory, or is not writable.
     """
     stores = [
         (directory, contents)
@@ -90,7 +90,7 @@ def repair(
     ]
     if not stores:
         raise StoreUnavailableError(
-            f"{path} holds no catalog and no segments; --data names the stack's directory"
+            f"{path} contains no catalog or segments; pass the stack's data directory with --data"
         )
     ensure_temporary_directory(path)
     with closing(DataDirectory(path)):
@@ -108,7 +108,7 @@ def repair_store(
         return _Repair(directory, contents, clock).run(on_loss)
     except OSError as error:
         raise StoreUnavailableError(
-            f"{error.filename or directory} cannot be repaired: {error.strerror}"
+            f"cannot repair {error.filename or directory}: {error.strerror}"
         ) from error
 
 
@@ -130,13 +130,13 @@ def install_repaired(directory: Path, keep_old_at_ns: int | None = None) -> None
         (directory / REPAIRED).rename(directory / CATALOG)
     except OSError as error:
         raise StoreUnavailableError(
-            f"{directory / REPAIRED} cannot be installed: {error.strerror}"
+            f"cannot install {directory / REPAIRED}: {error.strerror}"
         ) from error
 
 
 @final
 class _Repair:
-    """One repair. It changes no existing file before the new catalog is complete."""
+    """A single repair run. No existing file changes until the new catalog is complete."""
 
     def __init__(self, directory: Path, contents: Contents, clock: Clock) -> None:
         self._directory = directory
@@ -155,10 +155,10 @@ class _Repair:
         if manifest is None:
             require_known_format(self._old.version, directory / CATALOG)
         # The manifest wins a tie: unlike the catalog, it has a checksum.
-        self._lists = [*filter(None, [manifest]), *self._old.manifests]
+        self._manifests = [*filter(None, [manifest]), *self._old.manifests]
         now = Moment(clock.wall_ns(), clock.wall_ns())
         self._newest = max(
-            self._lists,
+            self._manifests,
             key=lambda listed: listed.position.generation,
             default=Manifest(Position(), now, ()),
         )
@@ -202,7 +202,7 @@ class _Repair:
         for path in self._redundant:
             path.unlink()
         for number in self._files.disposable():
-            self._files.keep(number)
+            self._files.unmark_disposable(number)
         known = {e.number for listed in self._old.manifests[:1] for e in listed.entries}
         numbers = {segment.number for segment in self._segments}
         self._report.segments = len(numbers)
@@ -210,20 +210,20 @@ class _Repair:
         return self._report
 
     def _copy_log(self, catalog: Catalog) -> list[Segment]:
-        """Copy the log entries that are in no segment; return them as segments in memory."""
+        """Copy the unsealed WAL entries, and return them as in-memory segments."""
         old, sealed_id = self._old, self._newest.position.sealed_id
         ids = sorted(log_id for log_id in old.bodies if log_id > sealed_id)
         bodies = [old.bodies[log_id] for log_id in ids]
-        recent = Recent(self._contents)
-        kept = [
-            body for body in bodies if isinstance(recent.decode([body])[0], Accepted)
+        memtable = Recent(self._contents)
+        valid = [
+            body for body in bodies if isinstance(memtable.decode([body])[0], Accepted)
         ]
-        recent.publish(kept, range(0))
+        memtable.publish(valid, range(0))
         last_id = max(sealed_id, self._acknowledged_id or 0)
         lost = {*range(sealed_id + 1, last_id + 1)}
         lost |= {log_id for log_id in old.damaged_ids if log_id > sealed_id}
         path = self._directory / CATALOG
-        if count := len(lost - set(ids)) + len(bodies) - len(kept):
+        if count := len(lost - set(ids)) + len(bodies) - len(valid):
             self._report.losses.append(
                 f"{path}: lost {count:,} acknowledged request(s) with "
                 f"{self._contents.unit} that were not in a segment yet"
@@ -235,13 +235,13 @@ class _Repair:
             )
         # New ids, so that the next repair finds no gaps to report.
         catalog.skip_log_ids(max([last_id, *ids]))
-        if kept:
-            catalog.append(kept)
-        self._report.records += recent.span_count
-        return list(recent.segments())
+        if valid:
+            catalog.append(valid)
+        self._report.records += memtable.span_count
+        return list(memtable.segments())
 
     def _listed(self) -> Iterator[Segment]:
-        checksums = {(e.number, e.checksum) for m in self._lists for e in m.entries}
+        checksums = {(e.number, e.checksum) for m in self._manifests for e in m.entries}
         for entry in self._newest.entries:
             path = self._files.path(entry.number)
             try:
@@ -253,9 +253,9 @@ class _Repair:
                 segment = replace(segment, request_bytes=entry.request_bytes)
                 yield _stored(segment, entry.number, entry.stored_ns, data)
             else:
-                self._lose(path, entry)
+                self._record_loss(path, entry)
 
-    def _lose(self, path: Path, entry: Entry | None = None) -> None:
+    def _record_loss(self, path: Path, entry: Entry | None = None) -> None:
         state = "missing"
         if path.exists():
             state = f"damaged, moved to {self._quarantine.directory}"
@@ -274,9 +274,9 @@ class _Repair:
         self._redundant += map(self._files.path, retired)
         paths = [*map(self._files.path, sorted(unlisted - retired))]
         paths += self._quarantine.pending()
-        # Ages count from the newest file: the time since the store stopped is no age.
-        every = (*paths, *map(self._files.path, present))
-        newest_ns = max((path.stat().st_mtime_ns for path in every), default=0)
+        # Measure ages from the newest file, so that downtime does not count.
+        all_paths = (*paths, *map(self._files.path, present))
+        newest_ns = max((path.stat().st_mtime_ns for path in all_paths), default=0)
         for path in paths:
             try:
                 data = self._files.read_unverified(path)
@@ -290,7 +290,7 @@ class _Repair:
                 KeyError,
                 ValueError,
             ):
-                self._lose(path)
+                self._record_loss(path)
                 continue
             age_ns = newest_ns - path.stat().st_mtime_ns
             stored_ns = max(1, self._moment.store_ns - age_ns)

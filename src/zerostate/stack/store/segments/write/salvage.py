@@ -1,4 +1,4 @@
-"""Reads whatever is still readable in a catalog, without modifying it."""
+"""Read-only extraction of the intact rows of a damaged catalog."""
 
 import sqlite3
 from contextlib import closing, suppress
@@ -26,7 +26,7 @@ _ENTRIES: Final = (
 
 @dataclass(slots=True)
 class Salvage:
-    """What was read from a catalog.
+    """The data recovered from a catalog.
 
     Attributes:
         version: The format version.

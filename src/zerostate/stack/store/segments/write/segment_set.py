@@ -1,4 +1,4 @@
-"""What a store holds, as one value that readers look at without waiting for writers."""
+"""Copy-on-write versions of a store's segment list, so that readers never block."""
 
 import logging
 from collections.abc import Iterator, Sequence
@@ -16,12 +16,12 @@ _log: Final = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Held:
-    """All that is stored, at one moment.
+    """An immutable version of a store's contents.
 
     Attributes:
-        segments: On disk.
-        unsealed: In memory and in the log; the last of them is being added to.
-        damaged: On disk, but not readable.
+        segments: The readable segments on disk.
+        unsealed: The memtables; the last one is active.
+        damaged: The unreadable segments on disk.
     """
 
     segments: tuple[Segment, ...]
@@ -30,71 +30,80 @@ class Held:
 
     @property
     def readable(self) -> tuple[Segment | Recent, ...]:
-        """Whatever spans can be read from."""
+        """All readable segments and memtables."""
         return (*self.segments, *self.unsealed)
 
 
 @final
 class Holdings:
-    """Holds the present `Held`. Safe for threads."""
+    """The current version of the segment list, and the pinned ones. Thread-safe."""
 
     def __init__(self, held: Held) -> None:
         self.now = held
-        self._looks: list[Held] = []
+        self._pinned: list[Held] = []
         self._changed = Condition()
 
     @contextmanager
     def look(self) -> Iterator[Held]:
-        """Give what is held now. Its files stay where they are until the look ends."""
+        """Pin the current version, so that its files are not deleted during the block."""
         with self._changed:
             held = self.now
-            self._looks.append(held)
+            self._pinned.append(held)
         try:
             yield held
         finally:
             with self._changed:
-                self._looks.remove(held)
+                self._pinned.remove(held)
 
-    def looked_at(self) -> set[int]:
-        """Return the numbers of segments that somebody may be reading."""
+    def pinned(self) -> set[int]:
+        """Return the numbers of the segments in pinned versions."""
         with self._changed:
-            return {one.number for held in self._looks for one in held.segments}
+            return {
+                segment.number for held in self._pinned for segment in held.segments
+            }
 
-    def begin(self, recent: Recent) -> None:
-        """Let `recent` take the spans that come."""
+    def begin(self, memtable: Recent) -> None:
+        """Add `memtable` as the active memtable."""
         with self._changed:
-            self.now = replace(self.now, unsealed=(*self.now.unsealed, recent))
+            self.now = replace(self.now, unsealed=(*self.now.unsealed, memtable))
 
     def replace(
         self, old: Sequence[Segment | Recent], new: Segment | None = None
     ) -> None:
-        """Let `new` take the place of `old`."""
-        gone = frozenset(old)
+        """Atomically remove `old` and add `new`."""
+        removed = frozenset(old)
         added = () if new is None else (new,)
         with self._changed:
             held = self.now
             self.now = Held(
-                (*(one for one in held.segments if one not in gone), *added),
-                tuple(one for one in held.unsealed if one not in gone),
-                tuple(one for one in held.damaged if one not in gone),
+                (
+                    *(segment for segment in held.segments if segment not in removed),
+                    *added,
+                ),
+                tuple(
+                    memtable for memtable in held.unsealed if memtable not in removed
+                ),
+                tuple(segment for segment in held.damaged if segment not in removed),
             )
             self._changed.notify_all()
 
-    def set_aside(self, damaged: Segment, why: StoreCorruptError) -> None:
-        """Leave a segment out of all later looks."""
+    def set_aside(self, damaged: Segment, error: StoreCorruptError) -> None:
+        """Exclude a corrupt segment from later versions."""
         with self._changed:
             held = self.now
             if damaged not in held.segments:
                 return
             self.now = replace(
                 held,
-                segments=tuple(one for one in held.segments if one is not damaged),
+                segments=tuple(
+                    segment for segment in held.segments if segment is not damaged
+                ),
                 damaged=(*held.damaged, damaged),
             )
         _log.error(
             "%s; results are partial, without its %d records, until the file is restored "
             "or `zerostate repair` is run",
-            why,
+            error,
             damaged.span_count,
         )
 
@@ -106,9 +115,9 @@ class Holdings:
             self.replace([segment], segment)
         _log.warning("segment %d is intact again", segment.number)
 
-    def wait_for_room(self, most_unsealed: int, timeout_s: float) -> bool:
-        """Wait until fewer than that are unsealed; return whether it came to that."""
+    def wait_for_room(self, max_unsealed: int, timeout_s: float) -> bool:
+        """Wait until there are fewer than `max_unsealed` memtables; False on timeout."""
         with self._changed:
             return self._changed.wait_for(
-                lambda: len(self.now.unsealed) < most_unsealed, timeout_s
+                lambda: len(self.now.unsealed) < max_unsealed, timeout_s
             )

@@ -1,4 +1,4 @@
-"""What keeps requests for good: a log, and segments that it becomes, of spans or log records."""
+"""The write path for one signal: write-ahead log, memtables and segments."""
 
 import asyncio
 import logging
@@ -23,41 +23,46 @@ from zerostate.stack.store.segments.write.compaction import Upkeep
 from zerostate.stack.store.segments.write.counters import StoreCounters
 from zerostate.stack.store.segments.write.manifest import write_acknowledged
 from zerostate.stack.store.segments.write.memtable import Recent
-from zerostate.stack.store.segments.write.recovery import clear_unlisted, read_back
+from zerostate.stack.store.segments.write.recovery import clear_unlisted, recover
 from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
 from zerostate.stack.store.segments.write.scrub import scrub
 from zerostate.stack.store.segments.write.signal import Contents
 from zerostate.units import NS_PER_S
 
 _MAX_GROUP_BYTES: Final = 2 * 1024 * 1024
-"""Bodies logged and decoded in one go: some 20 ms of work, which the last of them and
-whoever needs Python meanwhile wait for."""
+"""Maximum size of a group commit.
+
+Decoding it takes about 20 ms, which delays its requests and other threads that need the
+GIL.
+"""
 
 _MAX_UNSEALED: Final = 4
-"""Tables in memory, all but one of them full. When there are as many, senders wait."""
+"""Maximum number of memtables, including the active one, before writes stall."""
 
-_ROOM_TIMEOUT_S: Final = 2.0
-"""How long senders wait for a segment to be written before they are turned away."""
+_STALL_TIMEOUT_S: Final = 2.0
+"""How long a stalled write waits for a seal before it is rejected."""
 
 _SEAL_AFTER_NS: Final = 3600 * NS_PER_S
-"""Age at which what came becomes a segment, however little it is; a tenth of the
-retention time if that is less, because only segments expire."""
+"""Age at which a memtable is sealed even if it is not full.
 
-READ_ONLY: Final = "the stack runs with --read-only and stores nothing"
+Capped at a tenth of the retention period, because only segments expire.
+"""
+
+READ_ONLY: Final = "cannot store data: the stack is running with --read-only"
 
 _log: Final = logging.getLogger(__name__)
 
 
 @final
 class SegmentStore:
-    """Keeps what it acknowledged in one directory.
+    """A durable store of spans or log records in one directory.
 
-    A request is acknowledged after its body is in the log and the disk has confirmed
-    it; one transaction serves all that came while the one before it ran. When enough
-    is together, it becomes a segment, and the log lets go of it.
+    A request is acknowledged once it is synced to the write-ahead log (WAL). Concurrent
+    requests share a transaction. A full memtable is sealed into a segment, and its WAL
+    entries are deleted.
 
-    For one event loop. One thread adds to the log and to the table in memory, another
-    makes segments and tends them.
+    Must be used from a single event loop. One thread writes to the WAL and the
+    memtable; another seals and compacts segments.
     """
 
     def __init__(
@@ -68,29 +73,29 @@ class SegmentStore:
         bounds: StoreBounds,
         clock: Clock | None = None,
     ) -> None:
-        """Read back what the directory holds, which this process alone must use.
+        """Recover the store in `directory`, which the caller must have locked.
 
-        `catalog` is the one there, and the caller's to close if this fails.
+        If this fails, the caller must close `catalog`.
 
         Raises:
-            StoreCorruptError: Something is damaged.
-            StoreUnavailableError: The directory cannot be used.
+            StoreCorruptError: The catalog is damaged.
+            StoreUnavailableError: The directory is inaccessible.
         """
         clock = clock or MachineClock()
         self.catalog: Final = catalog
         self.files: Final = SegmentFiles(directory.resolve(), clock.monotonic_ns)
-        self._counted = StoreCounters()
+        self._counters = StoreCounters()
         known = KnownRequests()
-        self.holdings: Final = read_back(
-            catalog, self.files, bounds, self._counted, known, contents=contents
+        self.holdings: Final = recover(
+            catalog, self.files, bounds, self._counters, known, contents=contents
         )
         self.closing: Final = Event()
         self._time = StoreTime(clock, catalog.moment())
         self._unlisted = clear_unlisted(
             catalog, self.files, self.holdings.now, self._time.now().store_ns
         )
-        self._begun_ns = 0
-        """When the first came of what is added to now."""
+        self._first_write_ns = 0
+        """The store time of the first write to the active memtable."""
         self._contents = contents
         self._bounds = bounds
         self.upkeep: Final = Upkeep(
@@ -120,39 +125,40 @@ class SegmentStore:
         write_acknowledged(self.files.directory, self.catalog.last_log_id())
 
     def start(self) -> None:
-        """Begin to make segments; until then, `upkeep` is the caller's to use."""
+        """Start background sealing. Until then, the caller may use `upkeep` directly."""
         if self.catalog.read_only:
             return
         if self.upkeep.trouble.error:
-            self._sealing.submit(self.upkeep.tend)
+            self._sealing.submit(self.upkeep.maintain)
         for full in self.holdings.now.unsealed[:-1]:
             self._sealing.submit(self._seal, full)
 
     @property
     def counters(self) -> StoreCounters:
-        """What is held, and what happened."""
-        held, counted = self.holdings.now, self._counted
-        starts = (one.first_start_ns for one in held.readable if one.span_count)
+        held, counters = self.holdings.now, self._counters
+        starts = (
+            source.first_start_ns for source in held.readable if source.span_count
+        )
         return replace(
-            counted,
-            spans=sum(one.span_count for one in held.readable),
+            counters,
+            spans=sum(source.span_count for source in held.readable),
             segments=len(held.segments),
-            segment_bytes=sum(one.file_bytes for one in held.segments),
+            segment_bytes=sum(segment.file_bytes for segment in held.segments),
             damaged_segments=len(held.damaged),
             unlisted_segments=self._unlisted + self.upkeep.quarantined,
             oldest_ns=min(starts, default=0),
-            log_bytes=sum(one.body_bytes for one in held.unsealed),
+            log_bytes=sum(memtable.body_bytes for memtable in held.unsealed),
             retired_spans=self.upkeep.retired_spans,
             failed_writes=self._writes.failed,
             repeated_requests=self._writes.repeated,
         )
 
     async def write(self, body: bytes) -> Accepted:
-        """Return once what can be taken of a request is durable.
+        """Write the valid records of a request, and return once they are durable.
 
         Raises:
-            OtlpDecodeError: It is no request; nothing was stored.
-            StoreUnavailableError: It cannot be stored now, or too much waits.
+            OtlpDecodeError: `body` is not a valid export request; nothing was stored.
+            StoreUnavailableError: The write failed, or the queue is full.
         """
         if self.catalog.read_only:
             raise StoreUnavailableError(READ_ONLY)
@@ -163,107 +169,109 @@ class SegmentStore:
         await asyncio.to_thread(scrub, self.files, self.holdings, self.closing)
 
     async def tidy(self) -> None:
-        """Expire and merge segments, and return when it is done."""
+        """Run one round of retention and compaction."""
         if self.catalog.read_only:
             return
         if not self.closing.is_set():
-            await self._writes.run(self._begin_next_if_old)
+            await self._writes.run(self._rotate_if_old)
         if not self.closing.is_set():
             await asyncio.get_running_loop().run_in_executor(
-                self._sealing, self.upkeep.tend
+                self._sealing, self.upkeep.maintain
             )
 
     def submit(self, work: Callable[[], None]) -> None:
-        """Let `work` be done between the segments, unless the store closes."""
+        """Queue `work` on the sealing thread, unless the store is closing."""
         with suppress(RuntimeError):
             self._sealing.submit(work)
 
-    async def aclose(self, answered: Callable[[], None]) -> None:
-        """Finish the writes under way and close the files.
+    async def aclose(self, join_queries: Callable[[], None]) -> None:
+        """Finish in-flight writes and close the files.
 
-        May be called again. Later writes are refused, and so are later questions.
+        Idempotent. Later writes and queries are rejected.
 
         Args:
-            answered: Waits for questions under way, which have been interrupted.
+            join_queries: Waits for the interrupted queries to finish.
         """
         if self.closing.is_set():
             return
         self.closing.set()
         await self._writes.aclose()
-        await asyncio.to_thread(self._close, answered)
+        await asyncio.to_thread(self._close, join_queries)
 
-    def _close(self, answered: Callable[[], None]) -> None:
+    def _close(self, join_queries: Callable[[], None]) -> None:
         self._sealing.shutdown()
         self.engine.interrupt()
-        answered()
+        join_queries()
         self.engine.close()
         with suppress(StoreUnavailableError):
-            self.upkeep.remove_forgotten()
+            self.upkeep.delete_obsolete_files()
         try:
             self.catalog.close()
         except StoreError as error:
-            # Every acknowledged request was on disk when it was acknowledged.
+            # No data is lost: every acknowledged request is already durable.
             _log.warning("%s", error)
 
-    # -- On the thread of the log
+    # -- Writer thread
 
     def _commit(self, bodies: list[bytes]) -> Sequence[Outcome]:
-        recent = self._open_recent()
+        memtable = self._active_memtable()
         try:
-            outcomes: Sequence[Outcome] = recent.decode(bodies)
-            kept = [
+            outcomes: Sequence[Outcome] = memtable.decode(bodies)
+            accepted = [
                 body
                 for body, outcome in zip(bodies, outcomes, strict=True)
                 if isinstance(outcome, Accepted) and outcome.span_count
             ]
-            if kept:
-                if not recent.span_count:
-                    self._begun_ns = self._time.now().store_ns
-                logged = self.catalog.append(kept)
+            if accepted:
+                if not memtable.span_count:
+                    self._first_write_ns = self._time.now().store_ns
+                logged = self.catalog.append(accepted)
                 write_acknowledged(self.files.directory, logged[-1])
-                recent.publish(kept, logged)
+                memtable.publish(accepted, logged)
         except BaseException:
-            recent.forget_unpublished()
+            memtable.discard_staged()
             raise
         return outcomes
 
-    def _open_recent(self) -> Recent:
-        """Return where the next requests go; begin it when the one before it is full."""
-        recent = self.holdings.now.unsealed[-1]
-        if recent.is_full(self._bounds):
-            refused = self.upkeep.trouble.error
-            wait_s = 0 if refused or self.closing.is_set() else _ROOM_TIMEOUT_S
+    def _active_memtable(self) -> Recent:
+        """Return the active memtable, rotating it first if it is full."""
+        memtable = self.holdings.now.unsealed[-1]
+        if memtable.is_full(self._bounds):
+            disk_error = self.upkeep.trouble.error
+            wait_s = 0 if disk_error or self.closing.is_set() else _STALL_TIMEOUT_S
             if not self.holdings.wait_for_room(_MAX_UNSEALED, wait_s):
-                raise refused or StoreUnavailableError("the disk does not keep up")
-            return self._begin_next()
-        return recent
+                raise disk_error or StoreUnavailableError(
+                    "write stalled: the disk cannot keep up"
+                )
+            return self._rotate()
+        return memtable
 
-    def _begin_next(self) -> Recent:
+    def _rotate(self) -> Recent:
         full, new = self.holdings.now.unsealed[-1], Recent(self._contents)
         self.holdings.begin(new)
         self._sealing.submit(self._seal, full)
         return new
 
-    def _begin_next_if_old(self) -> None:
+    def _rotate_if_old(self) -> None:
         held = self.holdings.now
-        age_ns = self._time.now().store_ns - self._begun_ns
+        age_ns = self._time.now().store_ns - self._first_write_ns
         if (
             held.unsealed[-1].span_count
             and age_ns >= min(_SEAL_AFTER_NS, self._bounds.keep_s * NS_PER_S / 10)
             and len(held.unsealed) < _MAX_UNSEALED
             and not self.upkeep.trouble.error
         ):
-            self._begin_next()
+            self._rotate()
 
-    # -- On the thread of the segments
+    # -- Sealing thread
 
-    def _seal(self, recent: Recent) -> None:
+    def _seal(self, memtable: Recent) -> None:
         if self.closing.is_set():
             return
         try:
-            self.upkeep.seal(recent)
+            self.upkeep.seal(memtable)
         except StoreUnavailableError:
-            _log.info("%d of the newest stay in the log", recent.span_count)
-        except Exception:  # noqa: BLE001 - a thread's top: nobody else would hear of it
-            # The log still has them, and the next start decodes them again.
-            _log.exception("cannot make a segment of %d", recent.span_count)
+            _log.info("seal aborted; %d records remain in the WAL", memtable.span_count)
+        except Exception:  # noqa: BLE001 - the executor would swallow it
+            # The records remain in the WAL and are replayed at the next start.
+            _log.exception("cannot seal a memtable of %d records", memtable.span_count)

@@ -1,4 +1,4 @@
-"""Ends of calls over time: put together for good when no more can come."""
+"""Finalisation of service graph edges that span several segments."""
 
 from typing import Final, final
 
@@ -13,82 +13,99 @@ from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.segment_set import Holdings
 from zerostate.units import NS_PER_S
 
-_OTHER_END_NS: Final = 2 * 3600 * NS_PER_S
-"""How much later than one end of a call the other may be stored: it may arrive an hour
-later, and become a segment another hour after that."""
+_PAIRING_WINDOW_NS: Final = 2 * 3600 * NS_PER_S
+"""Maximum delay between storing the two ends of a call: an hour for late arrival, and
+another until the memtable is sealed.
+"""
 
-_AT_ONCE_NS: Final = 1800 * NS_PER_S
-_MOST_AT_ONCE: Final = 100
-"""Segments of half an hour are settled together, so many at most: each time, those of the
-hours before and after are read."""
+_BATCH_NS: Final = 1800 * NS_PER_S
+_MAX_BATCH_SEGMENTS: Final = 100
+"""Time range and size limit of a batch. Batching amortises reading the neighbouring segments."""
 
-_MOST_NEAR: Final = 1_000
-"""How many of these: with 4,000 spans a second all of them, with more the nearest. Their
-ends take some 200 MB."""
+_MAX_NEIGHBOURS: Final = 1_000
+"""Maximum number of neighbouring segments to read, nearest first.
+
+This covers all of them at 4,000 spans/s, and takes about 200 MB.
+"""
 
 
 @final
 class Settling:
-    """Lets go of ends, which would take much room. For one thread at a time.
+    """A background job that pairs and deletes stored call ends. Not thread-safe.
 
-    An end that calls is put together with what it called two hours after it was stored, and
-    an end that was called goes when everybody who may have called it is settled.
+    A caller is paired with its receivers two hours after it was stored. A receiver is
+    deleted once all of its possible callers are finalised.
     """
 
     def __init__(self, catalog: Catalog, holdings: Holdings) -> None:
         self._catalog: Final = catalog
         self._holdings: Final = holdings
-        self._settled_ns = 0
-        """Until when segments were stored whose ends do not call any more."""
+        self._watermark_ns = 0
+        """Watermark: segments stored up to this time have no unpaired callers."""
 
     def settle(self, now_ns: int) -> None:
-        """Settle the next half an hour of segments, if they are old enough.
+        """Finalise the next batch of segments, if it is old enough.
 
         Raises:
-            StoreUnavailableError: The disk refused.
+            StoreUnavailableError: The catalog cannot be read or written.
         """
         numbers = self._catalog.with_ends()
-        having = [one for one in self._holdings.now.segments if one.number in numbers]
-        unsettled = sorted(
-            (one for one in having if one.stored_ns > self._settled_ns), key=_stored_ns
-        )
-        begin_ns = unsettled[0].stored_ns if unsettled else now_ns
-        needless = [
-            one.number for one in having if one.stored_ns < begin_ns - _OTHER_END_NS
+        with_ends = [
+            segment
+            for segment in self._holdings.now.segments
+            if segment.number in numbers
         ]
-        done, end_ns = {}, self._settled_ns
-        if begin_ns + _AT_ONCE_NS + _OTHER_END_NS <= now_ns:
-            due = [
-                one
-                for one in unsettled[:_MOST_AT_ONCE]
-                if one.stored_ns <= begin_ns + _AT_ONCE_NS
-            ]
-            done = self._settled(having, due)
-            end_ns = due[-1].stored_ns
-        if done or needless:
-            self._catalog.settle(done, needless)
-        self._settled_ns = end_ns
-
-    def _settled(
-        self, having: list[Segment], due: list[Segment]
-    ) -> dict[int, KeptCalls]:
-        """Return what to keep of the calls of segments that are due."""
-        first_ns, last_ns = due[0].stored_ns, due[-1].stored_ns
-        near = sorted(
+        unsettled = sorted(
             (
-                one
-                for one in having
-                if first_ns - _OTHER_END_NS <= one.stored_ns <= last_ns + _OTHER_END_NS
+                segment
+                for segment in with_ends
+                if segment.stored_ns > self._watermark_ns
             ),
-            key=lambda one: max(first_ns - one.stored_ns, one.stored_ns - last_ns),
+            key=_stored_ns,
         )
-        numbers = [one.number for one in near[:_MOST_NEAR]]
+        start_ns = unsettled[0].stored_ns if unsettled else now_ns
+        obsolete = [
+            segment.number
+            for segment in with_ends
+            if segment.stored_ns < start_ns - _PAIRING_WINDOW_NS
+        ]
+        finalised, end_ns = {}, self._watermark_ns
+        if start_ns + _BATCH_NS + _PAIRING_WINDOW_NS <= now_ns:
+            due = [
+                segment
+                for segment in unsettled[:_MAX_BATCH_SEGMENTS]
+                if segment.stored_ns <= start_ns + _BATCH_NS
+            ]
+            finalised = self._finalise_batch(with_ends, due)
+            end_ns = due[-1].stored_ns
+        if finalised or obsolete:
+            self._catalog.settle(finalised, obsolete)
+        self._watermark_ns = end_ns
+
+    def _finalise_batch(
+        self, with_ends: list[Segment], due: list[Segment]
+    ) -> dict[int, KeptCalls]:
+        """Return the encoded, finalised service graphs of the `due` segments."""
+        first_ns, last_ns = due[0].stored_ns, due[-1].stored_ns
+        neighbours = sorted(
+            (
+                segment
+                for segment in with_ends
+                if first_ns - _PAIRING_WINDOW_NS
+                <= segment.stored_ns
+                <= last_ns + _PAIRING_WINDOW_NS
+            ),
+            key=lambda segment: max(
+                first_ns - segment.stored_ns, segment.stored_ns - last_ns
+            ),
+        )
+        numbers = [segment.number for segment in neighbours[:_MAX_NEIGHBOURS]]
         parts = {
             number: calls_from(data, ends)
             for number, data, ends in self._catalog.calls("minutes", numbers)
         }
-        calls = settled(parts, [one.number for one in due])
-        return {number: calls_bytes(one) for number, one in calls.items()}
+        calls = settled(parts, [segment.number for segment in due])
+        return {number: calls_bytes(graph) for number, graph in calls.items()}
 
 
 def _stored_ns(segment: Segment) -> int:

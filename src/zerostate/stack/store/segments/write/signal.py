@@ -1,4 +1,4 @@
-"""What a store's segments hold, spans or log records, as far as they differ."""
+"""The signal-specific parts of a segment store, for spans and for log records."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -23,16 +23,16 @@ from zerostate.stack.store.segments.rollups.service_graph import Calls
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """How requests become segments.
+    """The functions that convert one signal's requests to segments.
 
     Attributes:
-        decode: Returns what is in some requests as columns, and what became of each.
-        segment: Returns such columns as a segment in memory.
-        reindex: Returns the table of a segment file as a segment in memory.
-        identity: Columns in which two copies of a record are equal.
-        unit: What the records are called in messages.
-        sums: Returns what is kept of a segment's table beside it, given its calls if they
-            are known; None if nothing is.
+        decode: Decodes requests to columns, and returns the outcome of each request.
+        segment: Builds an in-memory segment from decoded columns.
+        reindex: Builds an in-memory segment from the table of a segment file.
+        identity: The columns that identify a record, for deduplication.
+        unit: The plural name of the records, for messages.
+        sums: Computes a table's rollups, reusing its service graph if given. None if
+            the signal has no rollups.
     """
 
     decode: Callable[
