@@ -11,9 +11,9 @@ import pytest
 from starlette.responses import PlainTextResponse
 
 from kit.stack.virtual_time import run_jumping
-from zerostate.stack.server.cancel_on_disconnect import LeftClients
+from zerostate.stack.server.cancel_on_disconnect import CancelOnDisconnect
 from zerostate.stack.server.connections import HEAD_TIMEOUT_S
-from zerostate.stack.server.descriptors import Descriptors
+from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.drain_body import LINGER_S
 from zerostate.stack.server.http_server import KEEP_ALIVE_S, WebServer
 from zerostate.stack.server.sockets import listen, port_of
@@ -128,7 +128,7 @@ def test_longest_idle_connection_is_evicted_when_descriptors_run_low(caplog):
         lowest_free = os.open(os.devnull, os.O_RDONLY)
         os.close(lowest_free)
         # Half the limit is for connections, and both ends are in this process.
-        few = Descriptors(2 * (lowest_free + 2 * 18))
+        few = DescriptorBudget(2 * (lowest_free + 2 * 18))
         async with _serving(_count, few) as connect:
             clients = [await connect() for _ in range(20)]
             reader, writer = clients[0]
@@ -174,7 +174,7 @@ def test_query_is_cancelled_when_browser_disconnects():
             finally:
                 ended.set()
 
-        async with _serving(LeftClients(slow_app)) as connect:
+        async with _serving(CancelOnDisconnect(slow_app)) as connect:
             _, writer = await connect()
             head = b"GET /api/services HTTP/1.1\r\nUser-Agent: Mozilla/5.0 (X11)"
             writer.write(_GET.replace(b"GET / HTTP/1.1", head))

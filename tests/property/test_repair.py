@@ -136,7 +136,7 @@ def test_reindexing_a_file_yields_the_original_metadata(request):
     memtable.decode([body])
     memtable.publish([body], range(1))
     assume(memtable.span_count)
-    original = memtable.to_segment()
+    original = memtable.whole()
 
     rebuilt = reindex_spans(from_parquet(to_parquet(original.table)))
 

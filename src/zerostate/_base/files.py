@@ -133,7 +133,7 @@ def touch_private(path: Path) -> None:
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE_MODE))
 
 
-def keep_private(path: Path, *suffixes: str) -> None:
+def ensure_private(path: Path, *suffixes: str) -> None:
     """Create an empty private file, or remove other users' access to an existing one.
 
     Args:

@@ -21,7 +21,7 @@ MAX_GATHERED: Final = 4096
 Further writes are rejected, because queueing does not help a disk that is this far behind.
 """
 
-MAX_ROWS_TOGETHER: Final = 256
+MAX_BATCH_ROWS: Final = 256
 """Approximate row limit per transaction.
 
 Larger batches save nothing, and make concurrent operations wait in lockstep, first for
@@ -38,7 +38,7 @@ It must not begin or end a transaction, and is retried if another change in its 
 Weigh = Callable[[Change[Any]], int]
 """Estimates the number of rows that a change writes."""
 
-MakeAll = Callable[[sqlite3.Connection, Sequence[Change[Any]]], Sequence[Any]]
+ApplyBatch = Callable[[sqlite3.Connection, Sequence[Change[Any]]], Sequence[Any]]
 """Applies changes in order and returns their results, or raises the first error."""
 
 
@@ -46,7 +46,7 @@ def _one_row(_change: Change[Any]) -> int:
     return 1
 
 
-def make_each(
+def apply_each(
     connection: sqlite3.Connection, changes: Sequence[Change[Any]]
 ) -> Sequence[Any]:
     """Apply `changes` one at a time."""
@@ -89,7 +89,7 @@ class Committer:
         connection: sqlite3.Connection,
         lock: threading.Lock,
         name: str,
-        make_all: MakeAll = make_each,
+        make_all: ApplyBatch = apply_each,
         weigh: Weigh = _one_row,
     ) -> None:
         """Create an empty queue.
@@ -131,7 +131,7 @@ class Committer:
         self._queued += 1
         batch.changes.append(change)
         batch.rows += self._weigh(change)
-        if batch.rows >= MAX_ROWS_TOGETHER:
+        if batch.rows >= MAX_BATCH_ROWS:
             self._open_batch = _Batch()
         if index == 0:
             with trio.CancelScope(shield=True):

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate._base.files import keep_private, publish, write_new
+from zerostate._base.files import ensure_private, publish, write_new
 from zerostate.errors import (
     ConfigError,
     InternalError,
@@ -74,7 +74,7 @@ def open_database(
         StoreCorruptError: The file is corrupt or is not a database.
         StoreUnavailableError: An I/O error occurred.
     """
-    keep_private(path, "-wal", "-shm")
+    ensure_private(path, "-wal", "-shm")
     with mapped_errors(schema.name, path):
         connection = sqlite3.connect(
             path, timeout=lock_wait_s, isolation_level=None, check_same_thread=False

@@ -7,7 +7,7 @@ from typing import Final, final
 from zerostate.clock import Clock, SystemClock
 from zerostate.units import NS_PER_S
 
-LOOK_EVERY_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """Default minimum interval between polls."""
 
 _Stamp = tuple[int, int, int] | None
@@ -20,7 +20,7 @@ class ChangedFiles:
     def __init__(
         self,
         *paths: Path,
-        every_s: float = LOOK_EVERY_S,
+        every_s: float = POLL_INTERVAL_S,
         clock: Clock | None = None,
     ) -> None:
         """Record the files' current state. Read them afterwards, so no change is missed."""

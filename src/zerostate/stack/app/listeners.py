@@ -13,17 +13,17 @@ from zerostate.errors import PortInUseError
 from zerostate.stack.access.certificates import Certificates
 from zerostate.stack.app.ports import (
     ReceiverPort,
-    page_port,
     receiver_ports,
     sampling_port,
+    ui_port_settings,
 )
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.pipelines import Configuration
-from zerostate.stack.server.descriptors import Descriptors
+from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.port_info import Port
 from zerostate.stack.server.sockets import listen_on_ports, port_of, url_host
-from zerostate.stack.store.directory import user_of
+from zerostate.stack.store.directory import lock_holder_pid
 
 _log: Final = logging.getLogger(__name__)
 
@@ -31,7 +31,7 @@ _Port = TypeVar("_Port", bound=Port)
 
 
 @dataclass(frozen=True, slots=True)
-class Door(Generic[_Port]):
+class Listener(Generic[_Port]):
     """A listening socket and its configuration."""
 
     port: _Port
@@ -51,7 +51,7 @@ class Door(Generic[_Port]):
         return f"{'https' if self.certificates else 'http'}://{self.address}"
 
     def web_server(
-        self, app: ASGIApp, drain_s: float, descriptors: Descriptors
+        self, app: ASGIApp, drain_s: float, descriptors: DescriptorBudget
     ) -> WebServer:
         """Return a `WebServer` that serves `app` on this socket."""
         return WebServer(
@@ -60,12 +60,12 @@ class Door(Generic[_Port]):
 
 
 @dataclass(frozen=True, slots=True)
-class Doors:
+class Listeners:
     """All listeners of a stack."""
 
-    page: Door[Port]
-    receivers: Sequence[Door[ReceiverPort]]
-    sampling: Door[Port] | None
+    page: Listener[Port]
+    receivers: Sequence[Listener[ReceiverPort]]
+    sampling: Listener[Port] | None
     """The listener for remote sampling strategies."""
 
     @property
@@ -94,7 +94,9 @@ class Doors:
 
 
 @contextmanager
-def open_doors(config: StackConfig, pipelines: Configuration) -> Iterator[Doors]:
+def open_listeners(
+    config: StackConfig, pipelines: Configuration
+) -> Iterator[Listeners]:
     """Bind all ports, or none if one fails.
 
     Raises:
@@ -103,7 +105,7 @@ def open_doors(config: StackConfig, pipelines: Configuration) -> Iterator[Doors]
             with the configuration file.
     """
     receivers = receiver_ports(config, pipelines)
-    page = page_port(config, receivers)
+    page = ui_port_settings(config, receivers)
     _warn_of_other_hosts(config, receivers)
     sampling = sampling_port(config, pipelines, page)
     others = [page] if sampling is None else [page, sampling]
@@ -114,7 +116,7 @@ def open_doors(config: StackConfig, pipelines: Configuration) -> Iterator[Doors]
         try:
             sockets = listen_on_ports([*others, *receivers])
         except PortInUseError as error:
-            if not (pid := user_of(config.data_dir)):
+            if not (pid := lock_holder_pid(config.data_dir)):
                 raise
             # The other stack may be running unnoticed, after its terminal was closed.
             raise PortInUseError(
@@ -125,12 +127,12 @@ def open_doors(config: StackConfig, pipelines: Configuration) -> Iterator[Doors]
             opened.enter_context(sock)
         socket_of = dict(zip((*others, *receivers), sockets, strict=True))
 
-        def listener(port: _Port) -> Door[_Port]:
+        def listener(port: _Port) -> Listener[_Port]:
             listening = socket_of[port]
             bound = replace(port, number=port_of(listening))
-            return Door(bound, listening, certificates.get(port))
+            return Listener(bound, listening, certificates.get(port))
 
-        yield Doors(
+        yield Listeners(
             listener(page),
             [listener(port) for port in receivers],
             listener(sampling) if sampling else None,

@@ -21,7 +21,7 @@ from zerostate.stack.pipelines.receivers.otlp import (
     Protocols,
 )
 from zerostate.stack.server.port_info import Port, Protection
-from zerostate.stack.server.sockets import every_address
+from zerostate.stack.server.sockets import wildcard_address
 
 Protocol = Literal["http", "grpc"]
 
@@ -49,7 +49,7 @@ class ReceiverPort(Port):
     """The settings of the authenticator extension, if any."""
 
 
-def page_port(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -> Port:
+def ui_port_settings(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -> Port:
     """Return the port of the web UI and query API.
 
     If any port uses TLS, so does this one, with a receiver's certificate if necessary.
@@ -100,7 +100,7 @@ def sampling_port(config: StackConfig, file: Configuration, page: Port) -> Port 
     for extension in file.extensions:
         if isinstance(extension.settings, RemoteSamplingSettings):
             host, number = extension.settings.http.address
-            host = host or every_address()
+            host = host or wildcard_address()
             return Port(
                 purpose="Sampling strategies",
                 option=f"extensions.{extension.id}.http.endpoint",
@@ -150,7 +150,11 @@ def _port(
                 f"{option} {number} conflicts with {key}.endpoint ({server.endpoint}) "
                 f"in {config.pipelines}; remove one of them"
             )
-        host, number, option = host or every_address(), endpoint_port, f"{key}.endpoint"
+        host, number, option = (
+            host or wildcard_address(),
+            endpoint_port,
+            f"{key}.endpoint",
+        )
     cors = server.cors if isinstance(server, HttpSettings) else None
     if cors and config.cors_origins:
         raise ConfigError(

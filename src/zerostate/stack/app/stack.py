@@ -34,7 +34,7 @@ from zerostate.stack.api.prometheus.self_metrics import FlowMetrics
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
-from zerostate.stack.app.listeners import Doors, open_doors
+from zerostate.stack.app.listeners import Listeners, open_listeners
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.saved_retention import (
     describe_retention,
@@ -56,12 +56,12 @@ from zerostate.stack.pipelines import (
     read_configuration,
     refuse_loops,
 )
-from zerostate.stack.server.cancel_on_disconnect import LeftClients
-from zerostate.stack.server.cpu_limiter import take_short_turns
-from zerostate.stack.server.descriptors import Descriptors
+from zerostate.stack.server.cancel_on_disconnect import CancelOnDisconnect
+from zerostate.stack.server.cpu_limiter import reduce_switch_interval
+from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.request_limit import RequestLimit
-from zerostate.stack.server.sd_notify import Supervisor
+from zerostate.stack.server.sd_notify import SystemdNotifier
 from zerostate.stack.store import ProtobufWriter, Store, open_store
 from zerostate.stack.store.factory import damaged_files
 from zerostate.stack.store.segments.write.segment_store import READ_ONLY
@@ -104,7 +104,7 @@ def run(config: StackConfig, *, on_ready: Callable[[StackUrls], None]) -> None:
         StoreUnavailableError: The data directory is inaccessible, or the database
             server is unreachable.
     """
-    take_short_turns()
+    reduce_switch_interval()
     asyncio.run(_Stack(config, on_ready).run())
 
 
@@ -116,7 +116,7 @@ class _Stack:
         self._config = config
         self._on_ready = on_ready
         self._stopping = asyncio.Event()
-        self._notifier = Supervisor()
+        self._notifier = SystemdNotifier()
 
     async def run(self) -> None:
         config = self._config
@@ -126,7 +126,7 @@ class _Stack:
         for warning in configuration.left_out:
             _log.warning("%s: %s", config.pipelines, warning)
         async with AsyncExitStack() as resources:
-            listeners = resources.enter_context(open_doors(config, configuration))
+            listeners = resources.enter_context(open_listeners(config, configuration))
             self._handle_signals(resources)
             gc.set_threshold(*_GC_THRESHOLDS)
             config = self._config = with_saved_retention(config)
@@ -144,7 +144,7 @@ class _Stack:
         store: Store,
         rules: WatchedRules | None,
         configuration: Configuration,
-        listeners: Doors,
+        listeners: Listeners,
     ) -> None:
         tokens = Tokens(self._config.data_dir / TOKENS_FILE)
         needs_token = any(port.protection == "token" for port in listeners.ports)
@@ -194,14 +194,14 @@ class _Stack:
             ).routes(),
         ]
         page = RequestLimit(
-            LeftClients(_ui_app(store, problem, alerting, stack_routes))
+            CancelOnDisconnect(_ui_app(store, problem, alerting, stack_routes))
         )
         guard = AccessGuard(
             page,
             host=listeners.page.port.host,
             tokens=tokens if listeners.page.port.protection == "token" else None,
         )
-        descriptors = Descriptors.of_process()
+        descriptors = DescriptorBudget.of_process()
         asyncio.get_running_loop().set_exception_handler(descriptors.handle_loop_error)
         receivers = Receivers(
             ingest,
@@ -230,7 +230,7 @@ class _Stack:
             async with asyncio.TaskGroup() as tasks:
                 background = [
                     tasks.create_task(pipelines.run()),
-                    tasks.create_task(self._notifier.tell_alive()),
+                    tasks.create_task(self._notifier.run_watchdog()),
                 ]
                 if alerting:
                     background.append(tasks.create_task(alerting.run()))
@@ -256,9 +256,9 @@ class _Stack:
             for server in servers:
                 await server.ready.wait()
             self._on_ready(urls)
-            self._notifier.tell("READY=1")
+            self._notifier.notify("READY=1")
             await self._stopping.wait()
-            self._notifier.tell("STOPPING=1")
+            self._notifier.notify("STOPPING=1")
             maintenance.cancel()
             for server in servers:
                 server.stop()

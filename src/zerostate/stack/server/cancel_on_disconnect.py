@@ -10,7 +10,7 @@ _QUERY_PREFIXES: Final = ("/api/", "/tempo/")
 
 
 @final
-class LeftClients:
+class CancelOnDisconnect:
     """Middleware that cancels the handler of a GET query when its client disconnects.
 
     Navigating in the web UI abandons queries, and one over millions of spans occupies

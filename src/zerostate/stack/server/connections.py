@@ -10,7 +10,7 @@ from typing_extensions import override
 from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
-from zerostate.stack.server.descriptors import Descriptors
+from zerostate.stack.server.descriptors import DescriptorBudget
 
 HEAD_TIMEOUT_S: Final = 30.0
 """Timeout for the request headers, from the connection or their first byte.
@@ -18,7 +18,7 @@ HEAD_TIMEOUT_S: Final = 30.0
 Browsers preconnect, and wait about 10 s.
 """
 
-TLS_END_S: Final = 1.0
+TLS_SHUTDOWN_TIMEOUT_S: Final = 1.0
 """Timeout for the TLS shutdown handshake.
 
 Idle clients never complete it, and would hold their file descriptors.
@@ -29,14 +29,14 @@ MIN_IDLE_S: Final = 1.0
 
 
 @final
-class Clients(ServerState):
+class ConnectionTracker(ServerState):
     """A uvicorn server state that evicts idle connections.
 
     Connections are limited only by file descriptors. When those run low, the longest
     idle connections are closed; their clients reconnect on demand.
     """
 
-    def __init__(self, descriptors: Descriptors) -> None:
+    def __init__(self, descriptors: DescriptorBudget) -> None:
         """`descriptors` may be shared with other servers."""
         super().__init__()
         self._descriptors = descriptors
@@ -125,7 +125,7 @@ class Connection(H11Protocol):
 
     def _schedule_tls_abort(self) -> None:
         if self.transport.is_closing() and self.transport.get_extra_info("sslcontext"):
-            self.loop.call_later(TLS_END_S, self.transport.abort)
+            self.loop.call_later(TLS_SHUTDOWN_TIMEOUT_S, self.transport.abort)
 
     @override
     def on_response_complete(self) -> None:

@@ -19,6 +19,6 @@ _SWITCH_INTERVAL_S: Final = 0.0005
 """The GIL switch interval; a tenth of Python's default."""
 
 
-def take_short_turns() -> None:
+def reduce_switch_interval() -> None:
     """Reduce the GIL switch interval of this process."""
     sys.setswitchinterval(_SWITCH_INTERVAL_S)

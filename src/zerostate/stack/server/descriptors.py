@@ -21,7 +21,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
-class Descriptors:
+class DescriptorBudget:
     """The file descriptor budget of the process.
 
     The kernel always allocates the lowest free descriptor, so its number indicates usage.
@@ -35,7 +35,7 @@ class Descriptors:
         self._has_warned = False
 
     @classmethod
-    def of_process(cls) -> "Descriptors":
+    def of_process(cls) -> "DescriptorBudget":
         """Raise the soft limit to the hard limit, and return the resulting budget."""
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         try:

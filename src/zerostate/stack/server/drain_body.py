@@ -12,7 +12,7 @@ LINGER_S: Final = 10.0
 
 
 @final
-class UnreadBodies:
+class DrainRequestBody:
     """Middleware that lets a client receive a response while it is still uploading.
 
     Closing a connection during an upload resets it, and the client never sees the

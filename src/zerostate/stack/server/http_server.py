@@ -11,9 +11,9 @@ from starlette.types import ASGIApp
 from typing_extensions import override
 
 from zerostate.stack.access.certificates import Certificates
-from zerostate.stack.server.connections import Clients, Connection
-from zerostate.stack.server.descriptors import Descriptors
-from zerostate.stack.server.drain_body import UnreadBodies
+from zerostate.stack.server.connections import Connection, ConnectionTracker
+from zerostate.stack.server.descriptors import DescriptorBudget
+from zerostate.stack.server.drain_body import DrainRequestBody
 from zerostate.stack.server.sockets import BACKLOG
 
 ACCEPT_BATCH: Final = 64
@@ -39,7 +39,7 @@ class WebServer(uvicorn.Server):
         app: ASGIApp,
         listening: socket.socket,
         drain_s: float,
-        descriptors: Descriptors | None = None,
+        descriptors: DescriptorBudget | None = None,
         certificates: Certificates | None = None,
     ) -> None:
         """Configure the server.
@@ -53,7 +53,7 @@ class WebServer(uvicorn.Server):
         """
         super().__init__(
             uvicorn.Config(
-                UnreadBodies(app),
+                DrainRequestBody(app),
                 http=Connection,
                 ws="none",
                 lifespan="off",
@@ -73,8 +73,8 @@ class WebServer(uvicorn.Server):
                 and (lambda _config, _default: certificates.server_context()),
             )
         )
-        self._clients = Clients(descriptors or Descriptors.of_process())
-        self.server_state = self._clients
+        self._tracker = ConnectionTracker(descriptors or DescriptorBudget.of_process())
+        self.server_state = self._tracker
         self._listening = listening
         self._drain_s = drain_s
         self.ready: Final = asyncio.Event()
@@ -86,7 +86,7 @@ class WebServer(uvicorn.Server):
     def stop(self) -> None:
         """Stop accepting connections, and abort those still open after the grace period."""
         self.should_exit = True
-        asyncio.get_running_loop().call_later(self._drain_s, self._clients.abort_all)
+        asyncio.get_running_loop().call_later(self._drain_s, self._tracker.abort_all)
 
     @override
     @contextmanager
@@ -124,5 +124,5 @@ class WebServer(uvicorn.Server):
 
     @override
     async def on_tick(self, counter: int) -> bool:
-        self._clients.evict_idle(asyncio.get_running_loop().time())
+        self._tracker.evict_idle(asyncio.get_running_loop().time())
         return await super().on_tick(counter)

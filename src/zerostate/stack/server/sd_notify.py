@@ -13,7 +13,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
-class Supervisor:
+class SystemdNotifier:
     """A client of the service manager's ``NOTIFY_SOCKET``, if there is one."""
 
     def __init__(self, environ: Mapping[str, str] = os.environ) -> None:
@@ -26,7 +26,7 @@ class Supervisor:
             int(watchdog_us) * NS_PER_US / NS_PER_S if watchdog_us.isdecimal() else 0.0
         )
 
-    def tell(self, state: str) -> None:
+    def notify(self, state: str) -> None:
         """Send a state such as ``READY=1``. Does nothing without a ``NOTIFY_SOCKET``."""
         if not self._address:
             return
@@ -37,8 +37,8 @@ class Supervisor:
         except OSError as error:
             _log.warning("NOTIFY_SOCKET: cannot send %s: %s", state, error.strerror)
 
-    async def tell_alive(self) -> None:
+    async def run_watchdog(self) -> None:
         """Send watchdog pings from the event loop, if the watchdog is enabled."""
         while self._watchdog_s:
-            self.tell("WATCHDOG=1")
+            self.notify("WATCHDOG=1")
             await asyncio.sleep(self._watchdog_s / 2)

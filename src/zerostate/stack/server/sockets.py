@@ -16,7 +16,7 @@ BACKLOG: Final = 4096
 The kernel caps it at ``net.core.somaxconn``.
 """
 
-UNREAD_TIMEOUT_MS: Final = 30_000
+SEND_TIMEOUT_MS: Final = 30_000
 """Timeout for a client that has stopped reading its response."""
 
 IPV4: Final = 4
@@ -88,7 +88,7 @@ def listen(host: str, port: int, option: str) -> socket.socket:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         # Inherited by connections, so that a stalled client cannot pin a response.
         listening.setsockopt(
-            socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNREAD_TIMEOUT_MS
+            socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SEND_TIMEOUT_MS
         )
         listening.bind(address)
         listening.listen(BACKLOG)
@@ -118,7 +118,7 @@ def port_of(listening: socket.socket) -> int:
     return port
 
 
-def every_address() -> str:
+def wildcard_address() -> str:
     """Return the wildcard bind address, dual-stack if supported."""
     return "::" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104  # intended
 

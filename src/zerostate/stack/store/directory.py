@@ -17,7 +17,7 @@ _PRIVATE_DIRECTORY: Final = 0o700
 _PRIVATE_FILE: Final = 0o600
 
 
-def user_of(path: Path) -> str:
+def lock_holder_pid(path: Path) -> str:
     """Return the pid of the process that has locked a data directory, or ""."""
     try:
         lock = os.open(path / _LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC)
@@ -58,7 +58,7 @@ class DataDirectory:
                 self._lock(opened, read_only=read_only)
                 self._opened = opened.pop_all()
         except BlockingIOError as error:
-            holder = user_of(path)
+            holder = lock_holder_pid(path)
             user = f"process {holder}" if holder else "another process"
             raise StoreLockedError(
                 f"data directory {path} is in use by {user}; "

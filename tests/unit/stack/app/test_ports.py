@@ -7,7 +7,7 @@ import pytest
 from zerostate._base.loopback import is_loopback
 from zerostate.errors import ConfigError
 from zerostate.stack.access.tls_files import TlsFiles
-from zerostate.stack.app.ports import page_port, receiver_ports, sampling_port
+from zerostate.stack.app.ports import receiver_ports, sampling_port, ui_port_settings
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.pipelines import DEFAULT, parse_configuration
 
@@ -43,7 +43,7 @@ def ports_of(stack_config: StackConfig, http: str | None = None, grpc: str = "")
         else parse_configuration(FILE % (http, grpc), Path("c.yaml"), {})
     )
     receivers = receiver_ports(stack_config, file)
-    return {"page": page_port(stack_config, receivers)} | {
+    return {"page": ui_port_settings(stack_config, receivers)} | {
         port.protocol: port for port in receivers
     }
 
@@ -181,7 +181,9 @@ def test_sampling_port_follows_token_and_tls_settings(endpoint, options, expecte
     file = parse_configuration(text, Path("c.yaml"), {})
     stack_config = config(**options)
     port = sampling_port(
-        stack_config, file, page_port(stack_config, receiver_ports(stack_config, file))
+        stack_config,
+        file,
+        ui_port_settings(stack_config, receiver_ports(stack_config, file)),
     )
 
     assert port.number == 5778

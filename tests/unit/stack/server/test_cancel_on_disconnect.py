@@ -6,7 +6,7 @@ from threading import Event
 import pytest
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.server.cancel_on_disconnect import LeftClients
+from zerostate.stack.server.cancel_on_disconnect import CancelOnDisconnect
 from zerostate.stack.store.cancellation import ask_aside
 from zerostate.stack.store.segments.query_timeout import TimeLimits
 
@@ -29,7 +29,7 @@ def test_handler_is_cancelled_on_disconnect():
             await disconnected.wait()
             return {"type": "http.disconnect"}
 
-        request = asyncio.create_task(LeftClients(slow)(_SCOPE, receive, None))
+        request = asyncio.create_task(CancelOnDisconnect(slow)(_SCOPE, receive, None))
         await started.wait()
         disconnected.set()
         await request
@@ -57,7 +57,7 @@ def test_handler_is_not_cancelled_after_complete_response():
             responded.set()
             await asyncio.sleep(0)
 
-        await LeftClients(app)(_SCOPE, receive, send)
+        await CancelOnDisconnect(app)(_SCOPE, receive, send)
         return done
 
     assert asyncio.run(run()) == ["cleaned up"]
@@ -68,11 +68,11 @@ def test_cancelling_caller_interrupts_query_thread():
     started, interrupted, rejected = Event(), Event(), Event()
 
     def query():
-        with limits.limited(interrupted.set, inf):
+        with limits.watch(interrupted.set, inf):
             started.set()
             interrupted.wait()
         try:
-            with limits.limited(interrupted.set, inf):
+            with limits.watch(interrupted.set, inf):
                 pass
         except QueryDeadlineError:
             rejected.set()

@@ -27,7 +27,7 @@ from zerostate.stack.store.queries.backend import (
     check_size,
     sql_over,
 )
-from zerostate.stack.store.segments.format.columns import FIXED, FIXED_OF_LOGS
+from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, SPAN_SCHEMA
 from zerostate.stack.store.segments.format.parquet import read_columns
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -43,7 +43,9 @@ _TYPES: Final = {
 """SQL types of attribute columns, by type suffix."""
 
 _ATTRIBUTES: Final = 'VARCHAR, "dropped_attributes" UINTEGER'
-_FIXED_TYPES: Final = dict.fromkeys((*FIXED.names, *FIXED_OF_LOGS.names), "VARCHAR") | {
+_FIXED_TYPES: Final = dict.fromkeys(
+    (*SPAN_SCHEMA.names, *LOG_SCHEMA.names), "VARCHAR"
+) | {
     "trace_id": "BLOB",
     "span_id": "BLOB",
     "parent_id": "BLOB",
@@ -294,7 +296,7 @@ class Engine:
         share = f"SELECT avg(CAST({condition} AS INTEGER)) FROM ({spans})"
         return bool(cursor.execute(share).fetchall()[0][0] > _FULL_SCAN_SELECTIVITY)
 
-    def whole(
+    def full_rows(
         self,
         segment: Segment,
         condition: exp.Expr,
@@ -332,10 +334,10 @@ class Engine:
         self._verify(segments, deadline_s)
         cursor = self._database.cursor()
         try:
-            with self._watchdog.limited(cursor.interrupt, deadline_s):
+            with self._watchdog.watch(cursor.interrupt, deadline_s):
                 yield cursor
         except duckdb.InterruptException as error:
-            if self._watchdog.has_ended:
+            if self._watchdog.is_closed:
                 raise StoreUnavailableError("the store is closed") from error
             raise QueryDeadlineError("query timed out") from error
         except duckdb.OutOfMemoryException as error:
@@ -353,7 +355,7 @@ class Engine:
         """Verify the checksums of files that are read for the first time."""
         for segment in segments:
             if segment.table is None and self._files.unverified_ns(segment) == math.inf:
-                if self._watchdog.has_ended:
+                if self._watchdog.is_closed:
                     raise StoreUnavailableError("the store is closed")
                 if time.monotonic() > deadline_s:
                     raise QueryDeadlineError("query timed out")

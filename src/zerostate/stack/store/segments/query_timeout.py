@@ -22,14 +22,12 @@ class TimeLimits:
         self._deadlines_s: dict[Callable[[], None], float] = {}
         self._cancel_tokens: dict[Callable[[], None], Asker] = {}
         self._changed = Condition()
-        self.has_ended = False
+        self.is_closed = False
         self._thread = Thread(target=self._watch, name="zerostate-limits", daemon=True)
         self._thread.start()
 
     @contextmanager
-    def limited(
-        self, interrupt: Callable[[], None], deadline_s: float
-    ) -> Iterator[None]:
+    def watch(self, interrupt: Callable[[], None], deadline_s: float) -> Iterator[None]:
         """Call `interrupt` repeatedly if the block runs past the monotonic `deadline_s`.
 
         Raises:
@@ -39,7 +37,7 @@ class TimeLimits:
         token = present_asker()
         token.on_leaving = self._wake
         with self._changed:
-            if self.has_ended:
+            if self.is_closed:
                 raise StoreUnavailableError("the store is closed")
             if token.has_left or deadline_s <= monotonic():
                 raise QueryDeadlineError("query timed out")
@@ -56,7 +54,7 @@ class TimeLimits:
     def end(self) -> None:
         """Interrupt all running queries and reject new ones."""
         with self._changed:
-            self.has_ended = True
+            self.is_closed = True
             self._changed.notify()
 
     def _wake(self) -> None:
@@ -65,12 +63,12 @@ class TimeLimits:
 
     def _watch(self) -> None:
         with self._changed:
-            while self._deadlines_s or not self.has_ended:
+            while self._deadlines_s or not self.is_closed:
                 now_s = monotonic()
                 overdue = [
                     interrupt
                     for interrupt, deadline_s in self._deadlines_s.items()
-                    if self.has_ended
+                    if self.is_closed
                     or deadline_s <= now_s
                     or self._cancel_tokens[interrupt].has_left
                 ]

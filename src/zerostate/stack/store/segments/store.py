@@ -16,12 +16,12 @@ from zerostate.stack.store.directory import DataDirectory
 from zerostate.stack.store.queries.reader import StoredReader
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.legacy.migration import import_logs
+from zerostate.stack.store.segments.legacy.migration import import_v1_wal
 from zerostate.stack.store.segments.logs.log_store import LogStore
-from zerostate.stack.store.segments.read.query_runner import SegmentRespondent
+from zerostate.stack.store.segments.read.query_runner import SegmentQueryRunner
 from zerostate.stack.store.segments.read.rollup_cache import Rollups
 from zerostate.stack.store.segments.read.snapshot import Snapshot
-from zerostate.stack.store.segments.read.summary_cache import LargeTraces
+from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.catalog_file import LOGS
 from zerostate.stack.store.segments.write.counters import StoreCounters
@@ -59,7 +59,7 @@ class DurableStore:
         self._directory = directory
         self._interval_s = min(_MAINTENANCE_INTERVAL_S, max(1.0, bounds.keep_s / 10))
         self._spans = SegmentStore(directory.path, log, SPANS, bounds, clock)
-        import_logs(directory.path, log, self._spans.upkeep)
+        import_v1_wal(directory.path, log, self._spans.compactor)
         self.logs = LogStore(
             directory.path / LOGS,
             log_bounds or bounds.of_logs(),
@@ -68,10 +68,10 @@ class DurableStore:
         )
         self.log_writer = self.logs
         self._spans.start()
-        segment_set = self._spans.holdings
+        segment_set = self._spans.segment_set
         self._rollups = Rollups(log, self._spans.files)
         self.reader = StoredReader(
-            SegmentRespondent(
+            SegmentQueryRunner(
                 segment_set,
                 self._spans.files,
                 self._spans.closing,
@@ -79,14 +79,14 @@ class DurableStore:
                     Snapshot,
                     self._spans.engine,
                     self._rollups,
-                    summary_cache=LargeTraces(),
+                    summary_cache=SummaryCache(),
                 ),
             )
         )
         if not log.read_only and (numbers := frozenset(log.without_rollup())):
             older = [
                 segment
-                for segment in segment_set.now.segments
+                for segment in segment_set.current.segments
                 if segment.number in numbers
             ]
             self._spans.submit(partial(self._backfill_rollups, older))
@@ -196,7 +196,7 @@ class DurableStore:
         try:
             self._rollups.add(newest)
         except StoreCorruptError as error:
-            self._spans.holdings.set_aside(newest, error)
+            self._spans.segment_set.mark_damaged(newest, error)
         except StoreUnavailableError as error:
             # The next query that needs this rollup retries.
             _log.warning("%s", error)

@@ -1,6 +1,6 @@
 import pyarrow as pa
 
-from zerostate.stack.store.segments.format.bloom_filter import ValueFilter, value_hash
+from zerostate.stack.store.segments.format.bloom_filter import BloomFilter, value_hash
 
 
 def test_filter_has_no_false_negatives():
@@ -17,19 +17,21 @@ def test_filter_has_no_false_negatives():
         }
     )
 
-    bloom = ValueFilter.of(table)
+    bloom = BloomFilter.of(table)
 
-    assert all(bloom.may_hold(value_hash("k:s", text)) for text in texts)
-    assert all(bloom.may_hold(value_hash("k:i", value)) for value in (-(2**63), 0, 97))
+    assert all(bloom.may_contain(value_hash("k:s", text)) for text in texts)
+    assert all(
+        bloom.may_contain(value_hash("k:i", value)) for value in (-(2**63), 0, 97)
+    )
 
 
 def test_false_positive_rate_and_size_are_bounded():
     for count, limit in ((0, 0), (1, 10), (3_000, 200), (60_000, 200), (300_000, 800)):
-        bloom = ValueFilter.of(pa.table({"k:i": range(count)}))
+        bloom = BloomFilter.of(pa.table({"k:i": range(count)}))
         others = range(10**6, 10**6 + 1_000)
 
         false_positives = sum(
-            bloom.may_hold(value_hash("k:i", value)) for value in others
+            bloom.may_contain(value_hash("k:i", value)) for value in others
         )
 
         assert false_positives <= limit

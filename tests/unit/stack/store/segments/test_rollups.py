@@ -76,7 +76,7 @@ def test_rare_operations_are_collapsed_above_cardinality_limit():
     memtable.decode([encode_protobuf([of_service("a", *spans)])])
     memtable.publish([b""], range(1))
 
-    rows = Rollup.of_spans(memtable.to_segment().table).metrics()
+    rows = Rollup.of_spans(memtable.whole().table).metrics()
 
     assert {row.operation: row.durations.span_count for row in rows} == {
         "order": 20,
@@ -102,7 +102,7 @@ def test_cardinality_limit_affects_only_largest_services(names, collapsed):
     memtable.decode([encode_protobuf(services)])
     memtable.publish([b""], range(1))
 
-    rows = list(Rollup.of_spans(memtable.to_segment().table).metrics())
+    rows = list(Rollup.of_spans(memtable.whole().table).metrics())
 
     others = [row for row in rows if row.operation == OTHER_OPERATIONS]
     assert {row.service for row in others} == collapsed

@@ -23,7 +23,7 @@ def ids_array(
     )
 
 
-def texts_array(
+def dictionary_array(
     indices: Sequence[int] | Numbers, values: Sequence[str | None]
 ) -> pa.Array:
     """Return `values[i]` for each `i` in `indices` as a deduplicated dictionary array."""
@@ -42,9 +42,9 @@ def texts_array(
     )
 
 
-def texts_or_none(texts: pa.DictionaryArray) -> pa.DictionaryArray:
+def empty_to_null(texts: pa.DictionaryArray) -> pa.DictionaryArray:
     """Replace empty strings with null."""
-    return texts_array(
+    return dictionary_array(
         texts.indices.to_numpy(),
         [text or None for text in texts.dictionary.to_pylist()],
     )

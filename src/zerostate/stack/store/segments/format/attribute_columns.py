@@ -9,10 +9,10 @@ from zerostate.stack.otlp.attribute_offsets import BOOL, DOUBLE, INT, TEXT, Pair
 from zerostate.stack.otlp.columns import byte_strings, valid_texts
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.segments.format.columns import (
+    ATTRIBUTE_TYPES,
     MAX_ATTRIBUTE_COLUMNS,
-    SHAPES,
     column_name,
-    shape_of,
+    type_suffix,
 )
 from zerostate.stack.store.segments.format.json_text import (
     member_text,
@@ -20,8 +20,8 @@ from zerostate.stack.store.segments.format.json_text import (
     value_text,
 )
 
-_SHAPES: Final = "".join(SHAPES)
-_SHAPES_OF_KINDS: Final = {TEXT: "s", INT: "i", DOUBLE: "d", BOOL: "b"}
+_SUFFIXES: Final = "".join(ATTRIBUTE_TYPES)
+_SUFFIX_BY_KIND: Final = {TEXT: "s", INT: "i", DOUBLE: "d", BOOL: "b"}
 
 
 def attribute_columns(
@@ -40,17 +40,17 @@ def attribute_columns(
 
     # Assign each distinct key-value pair to a column.
     key_of, keys = pairs.keys()
-    shape_of_kind = np.zeros(256, np.int64)
-    for kind, letter in _SHAPES_OF_KINDS.items():
-        shape_of_kind[kind] = _SHAPES.index(letter)
-    shapes = shape_of_kind[pairs.kinds]
+    suffix_by_kind = np.zeros(256, np.int64)
+    for kind, letter in _SUFFIX_BY_KIND.items():
+        suffix_by_kind[kind] = _SUFFIXES.index(letter)
+    suffixes = suffix_by_kind[pairs.kinds]
     for index in pairs.unusual():
-        shapes[index] = _SHAPES.index(shape_of(pairs.pair(index)[1]))
-    key_and_shape = key_of * len(_SHAPES) + shapes
-    candidates = np.bincount(key_and_shape, minlength=1).nonzero()[0]
-    number_of = np.zeros(len(keys) * len(_SHAPES) + 1, np.int64)
+        suffixes[index] = _SUFFIXES.index(type_suffix(pairs.pair(index)[1]))
+    key_and_suffix = key_of * len(_SUFFIXES) + suffixes
+    candidates = np.bincount(key_and_suffix, minlength=1).nonzero()[0]
+    number_of = np.zeros(len(keys) * len(_SUFFIXES) + 1, np.int64)
     number_of[candidates] = np.arange(len(candidates))
-    column_of = number_of[key_and_shape]
+    column_of = number_of[key_and_suffix]
     # NumPy sorts 16-bit integers much faster.
     column_of = column_of.astype(np.int16 if len(candidates) < 1 << 15 else np.int32)
 
@@ -68,13 +68,13 @@ def attribute_columns(
         is_first = np.diff(rows[positions], prepend=-1) != 0
         positions = positions[is_first]
         overflows[positions] = False
-        key, number = divmod(int(candidates[column]), len(_SHAPES))
-        shape = _SHAPES[number]
+        key, number = divmod(int(candidates[column]), len(_SUFFIXES))
+        suffix = _SUFFIXES[number]
         distinct = (column_of == column).nonzero()[0]
         code_of[distinct] = np.arange(len(distinct))
-        values = _values(pairs, distinct, shape)
-        columns[column_name(keys[key], shape)] = _column(
-            size, rows[positions], code_of[pair_ids[positions]], values, shape
+        values = _values(pairs, distinct, suffix)
+        columns[column_name(keys[key], suffix)] = _column(
+            size, rows[positions], code_of[pair_ids[positions]], values, suffix
         )
     rest_keys = frozenset(
         keys[index] for index in np.unique(key_of[pair_ids[overflows]]).tolist()
@@ -86,32 +86,33 @@ def attribute_columns(
     )
 
 
-def _values(pairs: Pairs, rows: Numbers, shape: str) -> pa.Array:
+def _values(pairs: Pairs, rows: Numbers, suffix: str) -> pa.Array:
     """Return the values of the pairs at `rows`, which all have the same type."""
-    if shape == "j" or not pairs.kinds[rows].all():
+    if suffix == "j" or not pairs.kinds[rows].all():
         values = [pairs.pair(index)[1] for index in rows.tolist()]
         return pa.array(
-            list(map(value_text, values)) if shape == "j" else values, SHAPES[shape]
+            list(map(value_text, values)) if suffix == "j" else values,
+            ATTRIBUTE_TYPES[suffix],
         )
     starts = pairs.value_begins[rows]
-    if shape == "s":
+    if suffix == "s":
         return valid_texts(byte_strings(pairs.data, starts, pairs.ends[rows]))
-    if shape == "i":
+    if suffix == "i":
         return pa.array(pairs.numbers[rows])
-    if shape == "b":
+    if suffix == "b":
         return pa.array(pairs.data[starts] != 0)
     return pa.array(pairs.doubles(rows))
 
 
 def _column(
-    size: int, rows: Numbers, value_codes: Numbers, values: pa.Array, shape: str
+    size: int, rows: Numbers, value_codes: Numbers, values: pa.Array, suffix: str
 ) -> pa.Array:
     absent = np.ones(size, bool)
     absent[rows] = False
     codes = np.zeros(size, np.int32)
     codes[rows] = value_codes
     indices = pa.array(codes, mask=absent)
-    if shape in "sj":
+    if suffix in "sj":
         return pa.DictionaryArray.from_arrays(indices, values)
     return values.take(indices)
 

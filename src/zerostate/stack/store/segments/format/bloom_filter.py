@@ -32,13 +32,13 @@ _UINT64: Final = (1 << 64) - 1
 
 
 @dataclass(frozen=True, slots=True)
-class ValueFilter:
+class BloomFilter:
     """A Bloom filter of strings and integers."""
 
     bits: bytes
 
     @classmethod
-    def of(cls, table: pa.Table) -> "ValueFilter":
+    def of(cls, table: pa.Table) -> "BloomFilter":
         """Build a filter from the string and integer attribute columns of `table`."""
         chunks = [
             hashes
@@ -54,7 +54,7 @@ class ValueFilter:
             is_set[hashes * np.uint32(factor) >> np.uint32(_HASH_BITS - power)] = True
         return cls(np.packbits(is_set, bitorder="little").tobytes())
 
-    def may_hold(self, hashed: int) -> bool:
+    def may_contain(self, hashed: int) -> bool:
         """Return whether the value with this `value_hash` may be present."""
         bits = self.bits
         shift = _HASH_BITS + 1 - (len(bits) * 8).bit_length()
@@ -65,7 +65,7 @@ class ValueFilter:
         return True
 
 
-ANY_VALUE: Final = ValueFilter(b"\xff")
+ANY_VALUE: Final = BloomFilter(b"\xff")
 """A filter that matches every value."""
 
 

@@ -10,10 +10,10 @@ from zerostate.stack.otlp import AnyValue
 MAX_ATTRIBUTE_COLUMNS: Final = 32
 """Maximum number of dedicated attribute columns in a newly sealed segment."""
 
-REST: Final = "attributes"
+OVERFLOW: Final = "attributes"
 """The overflow column: a JSON object of the attributes without a dedicated column."""
 
-SHAPES: Final = {
+ATTRIBUTE_TYPES: Final = {
     "s": pa.string(),
     "i": pa.int64(),
     "d": pa.float64(),
@@ -44,52 +44,52 @@ _LINKS: Final = pa.list_(
         ]
     )
 )
-TEXTS: Final = pa.dictionary(pa.int32(), pa.string())
+DICTIONARY_STRING: Final = pa.dictionary(pa.int32(), pa.string())
 """The type of dictionary-encoded string columns."""
 
-FIXED: Final = pa.schema(
+SPAN_SCHEMA: Final = pa.schema(
     [
         ("trace_id", pa.binary(16)),
         ("span_id", pa.binary(8)),
         ("parent_id", pa.binary(8)),
         ("start_ns", pa.uint64()),
         ("duration_ns", pa.int64()),
-        ("service", TEXTS),
-        ("operation", TEXTS),
+        ("service", DICTIONARY_STRING),
+        ("operation", DICTIONARY_STRING),
         ("kind", pa.int32()),
         ("status", pa.int32()),
-        ("status_message", TEXTS),
-        ("resource", TEXTS),
-        ("scope", TEXTS),
-        ("trace_state", TEXTS),
+        ("status_message", DICTIONARY_STRING),
+        ("resource", DICTIONARY_STRING),
+        ("scope", DICTIONARY_STRING),
+        ("trace_state", DICTIONARY_STRING),
         ("flags", pa.uint32()),
         ("dropped_attributes", pa.uint32()),
         ("dropped_events", pa.uint32()),
         ("dropped_links", pa.uint32()),
         ("events", _EVENTS),
         ("links", _LINKS),
-        (REST, pa.string()),
+        (OVERFLOW, pa.string()),
     ]
 )
 """The columns common to all span segments."""
 
-FIXED_OF_LOGS: Final = pa.schema(
+LOG_SCHEMA: Final = pa.schema(
     [
         ("time_ns", pa.uint64()),
         ("observed_ns", pa.uint64()),
         ("trace_id", pa.binary(16)),
         ("span_id", pa.binary(8)),
-        ("service", TEXTS),
+        ("service", DICTIONARY_STRING),
         ("severity", pa.int32()),
-        ("severity_text", TEXTS),
-        ("event_name", TEXTS),
+        ("severity_text", DICTIONARY_STRING),
+        ("event_name", DICTIONARY_STRING),
         ("body", pa.string()),
         ("body_is_json", pa.bool_()),
-        ("resource", TEXTS),
-        ("scope", TEXTS),
+        ("resource", DICTIONARY_STRING),
+        ("scope", DICTIONARY_STRING),
         ("flags", pa.uint32()),
         ("dropped_attributes", pa.uint32()),
-        (REST, pa.string()),
+        (OVERFLOW, pa.string()),
     ]
 )
 """The columns common to all log segments."""
@@ -99,13 +99,13 @@ _CAPITAL: Final = re.compile(r"[A-Z^]")
 _ESCAPED: Final = re.compile(r"\^(.)", re.DOTALL)
 
 
-def column_name(key: str, shape: str) -> str:
+def column_name(key: str, suffix: str) -> str:
     """Return the column name for an attribute key and type suffix.
 
     DuckDB identifiers are case-insensitive, so capitals are escaped: ``User.Id``
     becomes ``^user.^id:s``.
     """
-    return f"{_CAPITAL.sub(_escape, key)}:{shape}"
+    return f"{_CAPITAL.sub(_escape, key)}:{suffix}"
 
 
 def attribute_key(column: str) -> str:
@@ -121,7 +121,7 @@ def _unescape(escaped: re.Match[str]) -> str:
     return escaped[1].upper()
 
 
-def shape_of(value: AnyValue) -> str:
+def type_suffix(value: AnyValue) -> str:
     """Return the column type suffix for `value`."""
     match value:
         case str():

@@ -10,13 +10,13 @@ from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.log_columns import LogColumns, Records
 from zerostate.stack.store.records import Operation
 from zerostate.stack.store.segments.format.arrays import (
+    dictionary_array,
+    empty_to_null,
     ids_array,
     table_of,
-    texts_array,
-    texts_or_none,
 )
 from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
-from zerostate.stack.store.segments.format.columns import FIXED_OF_LOGS, REST
+from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, OVERFLOW
 from zerostate.stack.store.segments.format.json_text import (
     resource_text,
     scope_text,
@@ -24,10 +24,10 @@ from zerostate.stack.store.segments.format.json_text import (
 )
 from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
 from zerostate.stack.store.segments.format.segment_metadata import (
-    Labels,
     Listing,
+    SegmentLabels,
     operations_listing,
-    texts_listing,
+    string_listing,
 )
 
 _EMPTY_LISTING: Listing[str] = Listing(frozenset())
@@ -57,29 +57,29 @@ def log_segment(columns: LogColumns) -> Segment:
         "span_id": ids_array(
             columns, records.span_id, 8, columns.values(records.span_id, "<u8") != 0
         ),
-        "service": texts_array(
+        "service": dictionary_array(
             records.resource, [service_name(group.resource) for group in resources]
         ),
         "severity": records.severity.astype(np.uint32).view(np.int32),
-        "severity_text": texts_or_none(
+        "severity_text": empty_to_null(
             columns.texts(records.severity_text, records.severity_text_end)
         ),
-        "event_name": texts_or_none(
+        "event_name": empty_to_null(
             columns.texts(records.event_name, records.event_name_end)
         ),
         "body": bodies,
         "body_is_json": are_json,
-        "resource": texts_array(records.resource, resource_texts),
-        "scope": texts_array(records.scope, scope_texts),
+        "resource": dictionary_array(records.resource, resource_texts),
+        "scope": dictionary_array(records.scope, scope_texts),
         "flags": columns.values(records.flags, "<u4"),
         "dropped_attributes": records.dropped_attributes,
-        REST: rest,
+        OVERFLOW: rest,
     }
-    return log_segment_of(table_of(FIXED_OF_LOGS, fixed, attributes), rest_keys)
+    return log_segment_of(table_of(LOG_SCHEMA, fixed, attributes), rest_keys)
 
 
 def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
-    """Wrap a table of log records in a segment. `rest_keys` are the keys in `REST`."""
+    """Wrap a table of log records in a segment. `rest_keys` are the keys in `OVERFLOW`."""
     times = pc.min_max(table["time_ns"]).as_py()
     return Segment(
         span_count=len(table),
@@ -87,13 +87,13 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
         last_start_ns=times["max"],
         traces=trace_numbers(pc.unique(table["trace_id"].drop_null()).to_pylist()),
         linked=trace_numbers([]),
-        labels=Labels(
-            columns=Listing(frozenset(table.column_names) - set(FIXED_OF_LOGS.names)),
-            rest_keys=texts_listing(rest_keys),
+        labels=SegmentLabels(
+            columns=Listing(frozenset(table.column_names) - set(LOG_SCHEMA.names)),
+            rest_keys=string_listing(rest_keys),
             event_keys=_EMPTY_LISTING,
             link_keys=_EMPTY_LISTING,
-            resources=texts_listing(pc.unique(table["resource"]).to_pylist()),
-            scopes=texts_listing(pc.unique(table["scope"]).to_pylist()),
+            resources=string_listing(pc.unique(table["resource"]).to_pylist()),
+            scopes=string_listing(pc.unique(table["scope"]).to_pylist()),
             operations=operations_listing(_severities(table)),
         ),
         table=table,

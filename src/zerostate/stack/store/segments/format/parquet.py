@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from zerostate.stack.store.segments.format.columns import REST
+from zerostate.stack.store.segments.format.columns import OVERFLOW
 
 _TIMES: Final = ("start_ns", "duration_ns", "time_ns", "observed_ns")
 _HIGH_CARDINALITY: Final = frozenset({"span_id", "parent_id", *_TIMES})
@@ -36,7 +36,7 @@ def to_parquet(table: pa.Table) -> pa.Buffer:
         name
         for name in table.column_names
         if name not in _HIGH_CARDINALITY
-        and name not in ("events", "links", REST)
+        and name not in ("events", "links", OVERFLOW)
         and _is_low_cardinality(table[name])
     ]
     file = pa.BufferOutputStream()

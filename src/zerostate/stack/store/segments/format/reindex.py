@@ -5,7 +5,7 @@ import json
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.store.segments.format.columns import REST
+from zerostate.stack.store.segments.format.columns import OVERFLOW
 from zerostate.stack.store.segments.format.log_table import log_segment_of
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.table import Part
@@ -17,12 +17,12 @@ def reindex_spans(table: pa.Table) -> Segment:
         _keys(pc.struct_field(pc.list_flatten(table[name]), "attributes"))
         for name in ("events", "links")
     )
-    return Segment.of(Part(table, _keys(table[REST]), event_keys, link_keys))
+    return Segment.of(Part(table, _keys(table[OVERFLOW]), event_keys, link_keys))
 
 
 def reindex_logs(table: pa.Table) -> Segment:
     """Rebuild an in-memory segment from a table of log records."""
-    return log_segment_of(table, _keys(table[REST]))
+    return log_segment_of(table, _keys(table[OVERFLOW]))
 
 
 def _keys(objects: pa.ChunkedArray) -> frozenset[str]:

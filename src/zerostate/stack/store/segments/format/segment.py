@@ -10,13 +10,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.store.records import Operation
-from zerostate.stack.store.segments.format.bloom_filter import ANY_VALUE, ValueFilter
-from zerostate.stack.store.segments.format.columns import FIXED
+from zerostate.stack.store.segments.format.bloom_filter import ANY_VALUE, BloomFilter
+from zerostate.stack.store.segments.format.columns import SPAN_SCHEMA
 from zerostate.stack.store.segments.format.segment_metadata import (
-    Labels,
     Listing,
+    SegmentLabels,
     operations_listing,
-    texts_listing,
+    string_listing,
 )
 from zerostate.stack.store.segments.format.table import Part
 
@@ -50,8 +50,8 @@ class Segment:
     last_start_ns: int
     traces: TraceNumbers
     linked: TraceNumbers
-    labels: Labels
-    values: ValueFilter = ANY_VALUE
+    labels: SegmentLabels
+    values: BloomFilter = ANY_VALUE
     request_bytes: int = 0
     number: int = 0
     stored_ns: int = 0
@@ -72,13 +72,15 @@ class Segment:
             last_start_ns=starts["max"],
             traces=trace_numbers(table["trace_id"]),
             linked=trace_numbers(_linked(table)),
-            labels=Labels(
-                columns=Listing(frozenset(table.column_names) - frozenset(FIXED.names)),
-                rest_keys=texts_listing(part.rest_keys),
-                event_keys=texts_listing(part.event_keys),
-                link_keys=texts_listing(part.link_keys),
-                resources=texts_listing(pc.unique(table["resource"]).to_pylist()),
-                scopes=texts_listing(pc.unique(table["scope"]).to_pylist()),
+            labels=SegmentLabels(
+                columns=Listing(
+                    frozenset(table.column_names) - frozenset(SPAN_SCHEMA.names)
+                ),
+                rest_keys=string_listing(part.rest_keys),
+                event_keys=string_listing(part.event_keys),
+                link_keys=string_listing(part.link_keys),
+                resources=string_listing(pc.unique(table["resource"]).to_pylist()),
+                scopes=string_listing(pc.unique(table["scope"]).to_pylist()),
                 operations=operations_listing(
                     {
                         (row["service"], Operation(row["operation"], row["kind"])): (
@@ -103,7 +105,7 @@ class Segment:
             last_start_ns=max(segment.last_start_ns for segment in segments),
             traces=np.unique(np.concatenate([segment.traces for segment in segments])),
             linked=np.unique(np.concatenate([segment.linked for segment in segments])),
-            labels=Labels.union(segment.labels for segment in segments),
+            labels=SegmentLabels.union(segment.labels for segment in segments),
             table=table,
         )
 
@@ -111,7 +113,7 @@ class Segment:
         """Return the on-disk version of this segment, given its file contents."""
         return replace(
             self,
-            values=ValueFilter.of(self.table),
+            values=BloomFilter.of(self.table),
             number=number,
             stored_ns=stored_ns,
             file_bytes=len(contents),
@@ -119,11 +121,11 @@ class Segment:
             table=None,
         )
 
-    def holds(self, numbers: TraceNumbers) -> npt.NDArray[np.bool_]:
+    def may_contain_traces(self, numbers: TraceNumbers) -> npt.NDArray[np.bool_]:
         """Return a mask of the traces that may have spans in this segment."""
         return _isin_sorted(numbers, self.traces)
 
-    def shares(self, numbers: TraceNumbers) -> bool:
+    def may_share_traces(self, numbers: TraceNumbers) -> bool:
         """Return whether any of the traces may have spans in this segment."""
         few, many = sorted((numbers, self.traces), key=len)
         return bool(_isin_sorted(few, many).any())

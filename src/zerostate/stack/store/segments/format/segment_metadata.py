@@ -38,12 +38,12 @@ class Listing(Generic[_Value]):
     values: frozenset[_Value]
     is_complete: bool = True
 
-    def may_hold(self, value: _Value) -> bool:
+    def may_contain(self, value: _Value) -> bool:
         return value in self.values or not self.is_complete
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Labels:
+class SegmentLabels:
     """The distinct keys, resources, scopes and operations of a segment.
 
     Attributes:
@@ -65,7 +65,7 @@ class Labels:
     operations: Listing[_ServiceOperation]
 
     @classmethod
-    def union(cls, parts: Iterable["Labels"]) -> "Labels":
+    def union(cls, parts: Iterable["SegmentLabels"]) -> "SegmentLabels":
         all_parts = list(parts)
         return cls(
             **{
@@ -96,7 +96,7 @@ class Labels:
         if attribute.scope is not Scope.SPAN or not self.columns.is_complete:
             return True
         in_columns = attribute.name in map(attribute_key, self.columns.values)
-        return in_columns or self.rest_keys.may_hold(attribute.name)
+        return in_columns or self.rest_keys.may_contain(attribute.name)
 
     def to_json(self) -> str:
         """Serialise for the catalog."""
@@ -113,7 +113,7 @@ class Labels:
         return json.dumps(document, ensure_ascii=False, separators=(",", ":"))
 
     @classmethod
-    def from_json(cls, text: str) -> "Labels":
+    def from_json(cls, text: str) -> "SegmentLabels":
         document = json.loads(text)
         complete, *flat = document.pop("operations")
         operations = ((service, Operation(name, kind)) for service, name, kind in flat)
@@ -136,7 +136,7 @@ def _names_in_scope(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in scope_from_text(text)[0].attributes)
 
 
-def texts_listing(texts: Iterable[str]) -> Listing[str]:
+def string_listing(texts: Iterable[str]) -> Listing[str]:
     """List `texts`, or return an empty, incomplete listing if they are too long."""
     values = frozenset(texts)
     if sum(map(len, values)) > _MAX_CHARS:

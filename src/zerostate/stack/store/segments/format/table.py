@@ -12,13 +12,13 @@ from zerostate.stack.otlp.attribute_offsets import Pairs
 from zerostate.stack.otlp.columns import Columns, Events, Links, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.segments.format.arrays import (
+    dictionary_array,
+    empty_to_null,
     ids_array,
     table_of,
-    texts_array,
-    texts_or_none,
 )
 from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
-from zerostate.stack.store.segments.format.columns import FIXED, REST
+from zerostate.stack.store.segments.format.columns import OVERFLOW, SPAN_SCHEMA
 from zerostate.stack.store.segments.format.json_text import (
     member_text,
     object_text,
@@ -32,8 +32,8 @@ class Part:
     """A table of spans, and the attribute keys that have no dedicated column.
 
     Attributes:
-        table: The `FIXED` columns, followed by the attribute columns.
-        rest_keys: Keys in the `REST` column.
+        table: The `SPAN_SCHEMA` columns, followed by the attribute columns.
+        rest_keys: Keys in the `OVERFLOW` column.
         event_keys: Event attribute keys.
         link_keys: Link attribute keys.
     """
@@ -61,18 +61,20 @@ def part_of(columns: Columns) -> Part:
         "parent_id": ids_array(columns, spans.parent_id, 8, parents),
         "start_ns": starts,
         "duration_ns": (columns.ends() - starts).view(np.int64),
-        "service": texts_array(
+        "service": dictionary_array(
             spans.resource, [service_name(group.resource) for group in resources]
         ),
         "operation": columns.texts(spans.name, spans.name_end),
         "kind": spans.kind.astype(np.uint32).view(np.int32),
         "status": np.array([entry.code for entry in statuses], np.int32)[status],
-        "status_message": texts_array(
+        "status_message": dictionary_array(
             status, [entry.message or None for entry in statuses]
         ),
-        "resource": texts_array(spans.resource, list(map(resource_text, resources))),
-        "scope": texts_array(spans.scope, list(map(scope_text, scopes))),
-        "trace_state": texts_or_none(
+        "resource": dictionary_array(
+            spans.resource, list(map(resource_text, resources))
+        ),
+        "scope": dictionary_array(spans.scope, list(map(scope_text, scopes))),
+        "trace_state": empty_to_null(
             columns.texts(spans.trace_state, spans.trace_state_end)
         ),
         "flags": columns.values(spans.flags, "<u4"),
@@ -81,10 +83,10 @@ def part_of(columns: Columns) -> Part:
         "dropped_links": spans.dropped_links,
         "events": events,
         "links": links,
-        REST: rest,
+        OVERFLOW: rest,
     }
     return Part(
-        table_of(FIXED, fixed, attributes),
+        table_of(SPAN_SCHEMA, fixed, attributes),
         rest_keys,
         event_attributes.keys,
         link_attributes.keys,
@@ -146,7 +148,7 @@ def _encode_attributes(
 
 
 def _list_of(column: str, counts: Numbers, fields: list[Any]) -> pa.Array:
-    struct_type = FIXED.field(column).type.value_type
+    struct_type = SPAN_SCHEMA.field(column).type.value_type
     arrays = [
         pa.array(values, struct_type.field(number).type)
         for number, values in enumerate(fields)

@@ -9,7 +9,7 @@ from typing import Final
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.store.segments.legacy.wal_v1 import read_log
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.compaction import Upkeep
+from zerostate.stack.store.segments.write.compaction import Compactor
 from zerostate.stack.store.segments.write.memtable import Recent
 
 _LOGS: Final = "wal"
@@ -19,7 +19,7 @@ _LOG_FILE: Final = re.compile(r"[0-9]{12}\.wal")
 _log: Final = logging.getLogger(__name__)
 
 
-def import_logs(directory: Path, catalog: Catalog, compactor: Upkeep) -> None:
+def import_v1_wal(directory: Path, catalog: Catalog, compactor: Compactor) -> None:
     """Convert the format 1 WAL files in `directory` to segments.
 
     The files are not modified. Afterwards their directory is renamed and serves as a
@@ -53,7 +53,7 @@ def import_logs(directory: Path, catalog: Catalog, compactor: Upkeep) -> None:
     )
 
 
-def _import(path: Path, catalog: Catalog, compactor: Upkeep) -> None:
+def _import(path: Path, catalog: Catalog, compactor: Compactor) -> None:
     contents = path.read_bytes()
     digest = hashlib.blake2b(contents, digest_size=16).digest()
     if catalog.has_imported(digest):

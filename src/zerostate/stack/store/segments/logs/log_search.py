@@ -15,7 +15,7 @@ from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
-from zerostate.stack.store.segments.read.tag_filter import SoughtTag
+from zerostate.stack.store.segments.read.tag_filter import TagFilter
 
 _GROWTH: Final = 4
 """Factor by which each batch of segments is larger than the previous one."""
@@ -46,7 +46,7 @@ class LogConditions:
 
     def __init__(self, query: LogQuery) -> None:
         self._query = query
-        self._tags = list(map(SoughtTag, query.tags))
+        self._tags = list(map(TagFilter, query.tags))
         self._trace = trace_numbers([query.trace_id] if query.trace_id else [])
 
     def may_match(self, segment: Segment) -> bool:
@@ -55,7 +55,7 @@ class LogConditions:
         return (
             segment.last_start_ns >= query.start_ns
             and segment.first_start_ns <= query.end_ns
-            and bool(segment.holds(self._trace).all())
+            and bool(segment.may_contain_traces(self._trace).all())
             and self._may_match_service_and_severity(segment)
             and all(tag.may_occur(segment) for tag in self._tags)
         )
@@ -210,7 +210,7 @@ class LogSearch:
         self, segment: Segment, condition: exp.Expr, count: int
     ) -> Iterator[_Match]:
         direction = "" if self._sign > 0 else " DESC"
-        names, rows = self._engine.whole(
+        names, rows = self._engine.full_rows(
             segment,
             condition,
             max(self._deadline_s, monotonic() + _FETCH_GRACE_S),

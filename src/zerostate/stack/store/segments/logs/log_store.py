@@ -16,7 +16,7 @@ from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.logs.log_search import LogSearch, LogSnapshot
 from zerostate.stack.store.segments.logs.log_volume import log_volume
-from zerostate.stack.store.segments.read.query_runner import SegmentRespondent
+from zerostate.stack.store.segments.read.query_runner import SegmentQueryRunner
 from zerostate.stack.store.segments.write.counters import StoreCounters
 from zerostate.stack.store.segments.write.recovery import open_catalog
 from zerostate.stack.store.segments.write.segment_store import READ_ONLY, SegmentStore
@@ -136,8 +136,8 @@ class LogStore:
         store = self._store
         if store is None:
             return default
-        runner = SegmentRespondent(
-            store.holdings,
+        runner = SegmentQueryRunner(
+            store.segment_set,
             store.files,
             store.closing,
             partial(LogSnapshot, store.engine),

@@ -5,7 +5,7 @@ from typing import Any
 
 from zerostate.stack.otlp.log_model import LogRecord
 from zerostate.stack.store.logs import StoredLog
-from zerostate.stack.store.segments.format.columns import FIXED_OF_LOGS
+from zerostate.stack.store.segments.format.columns import LOG_SCHEMA
 from zerostate.stack.store.segments.format.json_text import value_from_text
 from zerostate.stack.store.segments.read.stored_spans import AttributeValues, origin_of
 
@@ -14,7 +14,7 @@ def stored_logs(
     names: Sequence[str], rows: Iterable[tuple[Any, ...]]
 ) -> Iterator[StoredLog]:
     """Decode `rows`, whose leading columns are `names`."""
-    columns = AttributeValues(names, FIXED_OF_LOGS.names)
+    columns = AttributeValues(names, LOG_SCHEMA.names)
     for row in rows:
         fields = dict(zip(names, row, strict=False))
         body = fields["body"]

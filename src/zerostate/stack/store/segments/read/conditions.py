@@ -11,7 +11,7 @@ from zerostate.stack.store.queries.expressions import condition
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.fields import SCOPE_FIELDS, SegmentFields
-from zerostate.stack.store.segments.read.tag_filter import SoughtTag, parse_scope
+from zerostate.stack.store.segments.read.tag_filter import TagFilter, parse_scope
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -60,7 +60,7 @@ def _segment_test(expression: Expression | None) -> _SegmentTest:
     for term in operands(expression, "&&"):
         match term:
             case TagCondition():
-                tests.append(SoughtTag(term).may_occur)
+                tests.append(TagFilter(term).may_occur)
             case Binary(operator="||"):
                 alternatives = list(map(_segment_test, operands(term, "||")))
                 tests.append(partial(_passes_any, alternatives))
@@ -73,7 +73,7 @@ def _segment_test(expression: Expression | None) -> _SegmentTest:
     for field, text in required.items():
         if isinstance(field, Attribute) and field.scope is Scope.SPAN:
             tag = TagCondition(field.name, text, frozenset({(str, text)}))
-            tests.append(SoughtTag(tag).may_occur)
+            tests.append(TagFilter(tag).may_occur)
         elif isinstance(field, Field) and field.intrinsic in SCOPE_FIELDS:
             tests.append(partial(_has_scope, SCOPE_FIELDS[field.intrinsic], text))
     return lambda segment: all(test(segment) for test in tests)

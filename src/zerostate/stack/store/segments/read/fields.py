@@ -24,7 +24,7 @@ from zerostate.stack.store.queries.expressions import (
     not_null,
 )
 from zerostate.stack.store.segments.format.columns import (
-    REST,
+    OVERFLOW,
     attribute_key,
     column_name,
 )
@@ -34,13 +34,16 @@ from zerostate.stack.store.segments.format.json_text import (
     scope_from_text,
 )
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.segment_metadata import Labels, Listing
-from zerostate.stack.store.segments.read.resource_lookup import Described
-from zerostate.stack.store.segments.read.tag_filter import SoughtTag
+from zerostate.stack.store.segments.format.segment_metadata import (
+    Listing,
+    SegmentLabels,
+)
+from zerostate.stack.store.segments.read.resource_lookup import AttributeLookup
+from zerostate.stack.store.segments.read.tag_filter import TagFilter
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.stack.traceql.tags import TagCondition
 
-_SHAPES: Final = {Type.STRING: "s", Type.NUMBER: "id", Type.BOOLEAN: "b"}
+_SUFFIXES: Final = {Type.STRING: "s", Type.NUMBER: "id", Type.BOOLEAN: "b"}
 """Column type suffixes by TraceQL type."""
 
 _JSON_TYPES: Final = {
@@ -75,14 +78,14 @@ class SegmentFields:
         self._labels = [segment.labels for segment in segments]
 
     @cached_property
-    def _lookups(self) -> dict[Scope, Described]:
+    def _lookups(self) -> dict[Scope, AttributeLookup]:
         return {
-            Scope.RESOURCE: Described(
+            Scope.RESOURCE: AttributeLookup(
                 "resource",
                 (labels.resources for labels in self._labels),
                 lambda text: resource_from_text(text)[0].attributes,
             ),
-            Scope.INSTRUMENTATION: Described(
+            Scope.INSTRUMENTATION: AttributeLookup(
                 "scope",
                 (labels.scopes for labels in self._labels),
                 lambda text: scope_from_text(text)[0].attributes,
@@ -124,7 +127,7 @@ class SegmentFields:
     def has(self, field: Attribute | Field) -> exp.Expr:
         if isinstance(field, Field):
             return self.any(field, _kind(field), not_null)
-        return exp.or_(*(self.any(field, kind, not_null) for kind in _SHAPES))
+        return exp.or_(*(self.any(field, kind, not_null) for kind in _SUFFIXES))
 
     def single(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         if isinstance(field, Field):
@@ -168,7 +171,7 @@ class SegmentFields:
         ]
         # JSON columns contain the escaped form.
         escaped = encode_basestring(needle)[1:-1]
-        terms.append(_contains(exp.column(REST), escaped))
+        terms.append(_contains(exp.column(OVERFLOW), escaped))
         variable = exp.to_identifier("one")
         terms.append(
             _any_element(
@@ -187,7 +190,7 @@ class SegmentFields:
         return _or_false(exp.or_(*terms))
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
-        return SoughtTag(tag).condition(self._segments)
+        return TagFilter(tag).condition(self._segments)
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         return _call("regexp_full_match", text, exp.convert(anchored(pattern)))
@@ -218,7 +221,7 @@ class SegmentFields:
     def _intrinsic(self, intrinsic: Intrinsic) -> exp.Expr:
         if name := SCOPE_FIELDS.get(intrinsic):
             listings = (labels.scopes for labels in self._labels)
-            lookup = Described("scope", listings, _names_of_scope)
+            lookup = AttributeLookup("scope", listings, _names_of_scope)
             if lookup.can_resolve(name):
                 return lookup.values(name, Type.STRING)[0]
         return _intrinsic(intrinsic).copy()
@@ -232,13 +235,13 @@ class SegmentFields:
         if field.scope is not Scope.SPAN:
             return []
         return [
-            _finite(column) if shape == "d" else column
-            for shape in _SHAPES.get(kind, "")
-            for column in self._column(field.name, shape)
+            _finite(column) if suffix == "d" else column
+            for suffix in _SUFFIXES.get(kind, "")
+            for column in self._column(field.name, suffix)
         ]
 
-    def _column(self, name: str, shape: str) -> list[exp.Expr]:
-        column = column_name(name, shape)
+    def _column(self, name: str, suffix: str) -> list[exp.Expr]:
+        column = column_name(name, suffix)
         exists = any(column in labels.columns.values for labels in self._labels)
         return [exp.column(column, quoted=True)] if exists else []
 
@@ -251,9 +254,11 @@ class SegmentFields:
             member = _member(exp.column(lookup.column), name, "attributes")
             return [_elements(member)]
         match scope:
-            case Scope.EVENT if self._may_hold(name, lambda labels: labels.event_keys):
+            case Scope.EVENT if self._may_contain(
+                name, lambda labels: labels.event_keys
+            ):
                 return [_nested("events", name)]
-            case Scope.LINK if self._may_hold(name, lambda labels: labels.link_keys):
+            case Scope.LINK if self._may_contain(name, lambda labels: labels.link_keys):
                 return [_nested("links", name)]
             case Scope.SPAN:
                 return self._json_of_span(name)
@@ -261,15 +266,17 @@ class SegmentFields:
 
     def _json_of_span(self, name: str) -> list[exp.Expr]:
         lists = [_elements(column) for column in self._column(name, "j")]
-        if self._may_hold(name, lambda labels: labels.rest_keys):
+        if self._may_contain(name, lambda labels: labels.rest_keys):
             # A substring test avoids parsing the JSON of most rows.
-            text, key = exp.column(REST), exp.convert(f"{key_text(name)}:")
+            text, key = exp.column(OVERFLOW), exp.convert(f"{key_text(name)}:")
             member = exp.case().when(_call("contains", text, key), _member(text, name))
             lists.append(_elements(member))
         return lists
 
-    def _may_hold(self, name: str, keys: Callable[[Labels], Listing[str]]) -> bool:
-        return any(keys(labels).may_hold(name) for labels in self._labels)
+    def _may_contain(
+        self, name: str, keys: Callable[[SegmentLabels], Listing[str]]
+    ) -> bool:
+        return any(keys(labels).may_contain(name) for labels in self._labels)
 
 
 def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:

@@ -8,14 +8,14 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.segments.engine import UnreadableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.write.segment_set import Holdings
+from zerostate.stack.store.segments.write.segment_set import SegmentSet
 
 _Result = TypeVar("_Result")
 _Snapshot = TypeVar("_Snapshot")
 
 
 @final
-class SegmentRespondent(Generic[_Snapshot]):
+class SegmentQueryRunner(Generic[_Snapshot]):
     """A query runner over all on-disk segments and memtables.
 
     If a segment turns out to be corrupt, it is excluded and the query is retried.
@@ -23,13 +23,13 @@ class SegmentRespondent(Generic[_Snapshot]):
 
     def __init__(
         self,
-        holdings: Holdings,
+        segment_set: SegmentSet,
         files: SegmentFiles,
         closing: Event,
         make_snapshot: Callable[[tuple[Segment, ...]], _Snapshot],
     ) -> None:
         """`make_snapshot` wraps the segments for a query; `closing` rejects new queries."""
-        self._holdings = holdings
+        self._segment_set = segment_set
         self._files = files
         self._closing = closing
         self._make_snapshot = make_snapshot
@@ -38,23 +38,27 @@ class SegmentRespondent(Generic[_Snapshot]):
         if self._closing.is_set():
             raise StoreUnavailableError("the store is closed")
         while True:
-            with self._holdings.look() as held:
+            with self._segment_set.pin() as version:
                 in_memory = [
-                    part for memtable in held.unsealed for part in memtable.segments()
+                    part
+                    for memtable in version.memtables
+                    for part in memtable.segments()
                 ]
                 try:
-                    return question(self._make_snapshot((*held.segments, *in_memory)))
+                    return question(
+                        self._make_snapshot((*version.segments, *in_memory))
+                    )
                 except UnreadableError as error:
-                    if not self._set_aside_damaged(error.segments):
+                    if not self._exclude_damaged(error.segments):
                         raise
 
-    def _set_aside_damaged(self, segments: Iterable[Segment]) -> bool:
+    def _exclude_damaged(self, segments: Iterable[Segment]) -> bool:
         any_damaged = False
         for segment in segments:
             if segment.table is None:
                 try:
                     self._files.read(segment)
                 except StoreCorruptError as error:
-                    self._holdings.set_aside(segment, error)
+                    self._segment_set.mark_damaged(segment, error)
                     any_damaged = True
         return any_damaged

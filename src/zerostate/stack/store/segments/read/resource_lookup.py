@@ -24,7 +24,7 @@ _PYTHON_TYPES: Final[dict[Type, tuple[type, ...]]] = {
 
 
 @final
-class Described:
+class AttributeLookup:
     """A mapping from the distinct JSON values of a column to their attributes."""
 
     def __init__(

@@ -15,10 +15,10 @@ from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.rollups.rollup import Rollup
 from zerostate.stack.store.segments.rollups.rollup_codec import (
     KeptSums,
-    calls_from,
-    rollup_from,
+    decode_rollup,
+    decode_service_graph,
 )
-from zerostate.stack.store.segments.rollups.service_graph import Calls
+from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.write.catalog import Catalog, Resolution
 from zerostate.stack.store.span_metrics import MetricsQuery
 
@@ -40,7 +40,9 @@ class Rollups:
         self._files: Final = files
         self._backfill_lock = Lock()
         self._memtable_spans: WeakKeyDictionary[Segment, Rollup] = WeakKeyDictionary()
-        self._memtable_calls: WeakKeyDictionary[Segment, Calls] = WeakKeyDictionary()
+        self._memtable_calls: WeakKeyDictionary[Segment, ServiceGraph] = (
+            WeakKeyDictionary()
+        )
 
     def spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
         """Return the span rollups for the query's service."""
@@ -52,33 +54,35 @@ class Rollups:
         rollups = []
         for column, numbers in _columns(relevant, query):
             for number, data in self._catalog.rollups(column, numbers, service):
-                rollups.append(rollup_from(data))
+                rollups.append(decode_rollup(data))
                 stored.discard(number)
 
         def read(number: int) -> list[Rollup]:
             rows = self._catalog.rollups("minutes", [number], service)
-            return [rollup_from(data) for _, data in rows]
+            return [decode_rollup(data) for _, data in rows]
 
         rollups += self._compute_missing(
             relevant, stored, self._memtable_spans, Rollup.of_spans, read
         )
         return rollups
 
-    def calls(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Calls]:
+    def calls(
+        self, segments: Sequence[Segment], query: MetricsQuery
+    ) -> list[ServiceGraph]:
         """Return the service graph rollups of `segments`."""
         stored = {segment.number for segment in segments if segment.table is None}
         rollups = []
         for column, numbers in _columns(segments, query):
             for number, data, ends in self._catalog.calls(column, numbers):
-                rollups.append(calls_from(data, ends))
+                rollups.append(decode_service_graph(data, ends))
                 stored.discard(number)
 
-        def read(number: int) -> list[Calls]:
+        def read(number: int) -> list[ServiceGraph]:
             rows = self._catalog.calls("minutes", [number])
-            return [calls_from(data, ends) for _, data, ends in rows]
+            return [decode_service_graph(data, ends) for _, data, ends in rows]
 
         rollups += self._compute_missing(
-            segments, stored, self._memtable_calls, Calls.of_spans, read
+            segments, stored, self._memtable_calls, ServiceGraph.of_spans, read
         )
         return rollups
 
@@ -94,10 +98,10 @@ class Rollups:
         """
         # Serialised, so that concurrent queries do not repeat the work.
         with self._backfill_lock:
-            if self._catalog.has_sums(segment.number):
+            if self._catalog.has_rollups(segment.number):
                 return None
             table = from_parquet(self._files.read(segment))
-            self._catalog.add_sums(segment.number, KeptSums.of_spans(table))
+            self._catalog.add_rollups(segment.number, KeptSums.of_spans(table))
             return table
 
     def _compute_missing(

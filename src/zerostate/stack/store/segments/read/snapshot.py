@@ -26,7 +26,7 @@ from zerostate.stack.store.queries.backend import (
 from zerostate.stack.store.queries.expressions import computed
 from zerostate.stack.store.records import Operation, StoredSpan, Trace, TraceQuery
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
-from zerostate.stack.store.segments.format.columns import REST, attribute_key
+from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
 from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
 from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.fields import SegmentFields
@@ -35,7 +35,7 @@ from zerostate.stack.store.segments.read.stored_spans import (
     OUTLINE,
     stored_spans,
 )
-from zerostate.stack.store.segments.read.summary_cache import LargeTraces
+from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.rollups.rollup import metrics_of
 from zerostate.stack.store.segments.rollups.service_graph import call_metrics_of
 from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery, OperationMetrics
@@ -56,7 +56,7 @@ _FEW_ATTRIBUTES: Final = 20
 """Up to this many attributes are queried individually, without a prefilter."""
 
 _REST_KEYS: Final = (
-    select(f"unnest(json_keys({REST}))", dialect="duckdb").distinct().from_(SPANS)
+    select(f"unnest(json_keys({OVERFLOW}))", dialect="duckdb").distinct().from_(SPANS)
 )
 
 _Part: TypeAlias = tuple[Sequence[Segment], Sequence[str], list[tuple[Any, ...]]]
@@ -176,7 +176,7 @@ class Snapshot:
     rollups: Rollups
     segments: tuple[Segment, ...]
     deadline_s: float = math.inf
-    summary_cache: LargeTraces = field(default_factory=LargeTraces)
+    summary_cache: SummaryCache = field(default_factory=SummaryCache)
 
     def until(self, deadline_s: float) -> Self:
         return replace(self, deadline_s=deadline_s)
@@ -217,7 +217,10 @@ class Snapshot:
             parts: Iterator[_Part] = iter([(containing, OUTLINE, rows)])
         else:
             parts = (
-                ((segment,), *self.engine.whole(segment, condition, self.deadline_s))
+                (
+                    (segment,),
+                    *self.engine.full_rows(segment, condition, self.deadline_s),
+                )
                 for segment in containing
             )
         for segments, columns, rows in parts:
@@ -297,7 +300,7 @@ class Snapshot:
             if segment not in segments
             and segment.first_start_ns <= last_ns
             and segment.last_start_ns >= first_ns
-            and segment.shares(traces)
+            and segment.may_share_traces(traces)
         )
 
     def of_traces(self, trace_ids: Iterable[bytes]) -> SegmentSpans:
@@ -339,7 +342,9 @@ class Snapshot:
     def _segments_containing(self, trace_ids: Iterable[bytes]) -> tuple[Segment, ...]:
         numbers = trace_numbers(trace_ids)
         return tuple(
-            segment for segment in self.segments if segment.holds(numbers).any()
+            segment
+            for segment in self.segments
+            if segment.may_contain_traces(numbers).any()
         )
 
 

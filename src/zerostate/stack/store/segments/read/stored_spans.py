@@ -14,7 +14,7 @@ from zerostate.stack.otlp import (
     service_name,
 )
 from zerostate.stack.store.records import SpanOrigin, StoredSpan
-from zerostate.stack.store.segments.format.columns import FIXED, attribute_key
+from zerostate.stack.store.segments.format.columns import SPAN_SCHEMA, attribute_key
 from zerostate.stack.store.segments.format.json_text import (
     attributes_from_text,
     resource_from_text,
@@ -51,7 +51,7 @@ def stored_spans(
     names: Sequence[str], rows: Iterable[tuple[Any, ...]]
 ) -> Iterator[StoredSpan]:
     """Decode `rows`, whose columns are `names`."""
-    columns = AttributeValues(names, FIXED.names)
+    columns = AttributeValues(names, SPAN_SCHEMA.names)
     for row in rows:
         fields = _OUTLINE_DEFAULTS | dict(zip(names, row, strict=True))
         yield _stored_span(fields, columns.of(row, fields["attributes"]))

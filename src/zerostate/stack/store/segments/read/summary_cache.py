@@ -19,7 +19,7 @@ _Version: TypeAlias = tuple[ref[Segment], ...]
 
 
 @final
-class LargeTraces:
+class SummaryCache:
     """A summary cache, invalidated when a trace's set of segments changes. Thread-safe."""
 
     def __init__(self) -> None:

@@ -9,7 +9,7 @@ from sqlglot import exp
 
 from zerostate.stack.store.queries.expressions import not_null
 from zerostate.stack.store.segments.format.bloom_filter import value_hash
-from zerostate.stack.store.segments.format.columns import REST, column_name
+from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
 from zerostate.stack.store.segments.format.json_text import (
     key_text,
     resource_from_text,
@@ -17,7 +17,7 @@ from zerostate.stack.store.segments.format.json_text import (
     value_text,
 )
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.segment_metadata import Labels
+from zerostate.stack.store.segments.format.segment_metadata import SegmentLabels
 from zerostate.stack.traceql.tags import TagCondition
 
 _INTEGER_LIMIT: Final = 2**63
@@ -29,7 +29,7 @@ parse_scope = lru_cache(4096)(scope_from_text)
 
 
 @final
-class SoughtTag:
+class TagFilter:
     """A tag condition, compiled to a pruning predicate and an SQL condition."""
 
     def __init__(self, tag: TagCondition) -> None:
@@ -44,11 +44,11 @@ class SoughtTag:
         """Return False if the metadata of `segment` rules out the tag."""
         key, labels = self._tag.key, segment.labels
         return (
-            labels.rest_keys.may_hold(key)
-            or labels.event_keys.may_hold(key)
-            or labels.link_keys.may_hold(key)
+            labels.rest_keys.may_contain(key)
+            or labels.event_keys.may_contain(key)
+            or labels.link_keys.may_contain(key)
             or any(
-                name in labels.columns.values and self._may_hold(segment, name)
+                name in labels.columns.values and self._may_contain(segment, name)
                 for name in self._columns
             )
             or any(self._origin_conditions([labels]))
@@ -64,21 +64,21 @@ class SoughtTag:
                 terms.append(
                     exp.and_(condition, not_null(exp.column(name, quoted=True)))
                 )
-        if any(metadata.rest_keys.may_hold(key) for metadata in labels):
-            terms.append(self._is_member_in(exp.column(REST)))
+        if any(metadata.rest_keys.may_contain(key) for metadata in labels):
+            terms.append(self._is_member_in(exp.column(OVERFLOW)))
         for column, keys in (
             ("events", [metadata.event_keys for metadata in labels]),
             ("links", [metadata.link_keys for metadata in labels]),
         ):
-            if any(listing.may_hold(key) for listing in keys):
+            if any(listing.may_contain(key) for listing in keys):
                 terms.append(self._is_member_in(_nested_attributes(column)))
         return exp.or_(*terms) if terms else exp.false()
 
-    def _may_hold(self, segment: Segment, column: str) -> bool:
+    def _may_contain(self, segment: Segment, column: str) -> bool:
         hashed = self._hashes.get(column)
-        return hashed is None or segment.values.may_hold(hashed)
+        return hashed is None or segment.values.may_contain(hashed)
 
-    def _origin_conditions(self, labels: Sequence[Labels]) -> Iterator[exp.Expr]:
+    def _origin_conditions(self, labels: Sequence[SegmentLabels]) -> Iterator[exp.Expr]:
         """Yield conditions that match the tag against the distinct resources and scopes."""
         for column, accepts, listings in (
             (
@@ -121,8 +121,8 @@ def _hashes(tag: TagCondition) -> Iterator[tuple[str, int]]:
 
 
 def _columns(tag: TagCondition) -> Iterator[tuple[str, exp.Expr]]:
-    def column(shape: str) -> tuple[str, exp.Column]:
-        name = column_name(tag.key, shape)
+    def column(suffix: str) -> tuple[str, exp.Column]:
+        name = column_name(tag.key, suffix)
         return name, exp.column(name, quoted=True)
 
     for kind, value in tag.typed:

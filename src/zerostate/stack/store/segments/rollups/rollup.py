@@ -60,7 +60,7 @@ class Rollup:
     """
 
     series: tuple[Series, ...]
-    of: Numbers
+    series_index: Numbers
     minutes: Numbers
     totals_ns: Numbers
     slowest_ns: Numbers
@@ -72,11 +72,11 @@ class Rollup:
     @classmethod
     def of_spans(cls, table: pa.Table) -> "Rollup":
         """Aggregate the spans of a segment table."""
-        of, series = _series_of_spans(table)
+        series_index, series = _series_of_spans(table)
         ids = [_bytes(table[name], width) for name, width in _IDS.items()]
         return cls.of_durations(
             series,
-            of,
+            series_index,
             (table["start_ns"].to_numpy() // MINUTE_NS).astype(np.int64),
             # Clock skew can make a duration negative.
             np.clip(table["duration_ns"].to_numpy(), 0, MAX_DURATION_NS),
@@ -87,21 +87,21 @@ class Rollup:
     def of_durations(
         cls,
         series: tuple[Series, ...],
-        of: Numbers,
+        series_index: Numbers,
         minutes: Numbers,
         durations_ns: Numbers,
         ids: Numbers | None = None,
     ) -> "Rollup":
         """Aggregate durations, given the series index and minute of each."""
-        ones = np.ones(len(of), np.int64)
+        ones = np.ones(len(series_index), np.int64)
         return _aggregate(
             cls(
                 series=series,
-                of=of,
+                series_index=series_index,
                 minutes=minutes,
                 totals_ns=durations_ns,
                 slowest_ns=durations_ns,
-                slowest=np.zeros(len(of), SLOWEST) if ids is None else ids,
+                slowest=np.zeros(len(series_index), SLOWEST) if ids is None else ids,
                 sizes=ones,
                 buckets=_buckets_of(durations_ns),
                 counts=ones,
@@ -112,9 +112,9 @@ class Rollup:
     def union(cls, parts: Sequence["Rollup"]) -> "Rollup":
         """Merge rollups, combining rows with the same series and minute."""
         index_of: dict[Series, int] = {}
-        of = [
+        series_index = [
             np.array([index_of.setdefault(s, len(index_of)) for s in part.series], int)[
-                part.of
+                part.series_index
             ]
             for part in parts
         ]
@@ -122,7 +122,7 @@ class Rollup:
             np.concatenate([getattr(part, name) for part in parts])
             for name in _COLUMNS[1:]
         )
-        return _aggregate(cls(tuple(index_of), np.concatenate(of), *joined))
+        return _aggregate(cls(tuple(index_of), np.concatenate(series_index), *joined))
 
     def selected(self, query: MetricsQuery) -> "Rollup":
         """Return the rows that match `query`, with minutes aligned to its steps."""
@@ -132,7 +132,7 @@ class Rollup:
         mask = (
             (self.minutes >= query.first_minute)
             & (self.minutes <= query.last_minute)
-            & series_mask[self.of]
+            & series_mask[self.series_index]
         )
         # Usually all rows match, and a slice avoids the copy.
         rows: Numbers | slice = slice(None)
@@ -146,7 +146,7 @@ class Rollup:
             points = points - (points - query.first_minute) % step
         return Rollup(
             self.series,
-            self.of[rows],
+            self.series_index[rows],
             points,
             *(getattr(self, name)[rows] for name in _COLUMNS[2:6]),
             *(getattr(self, name)[cells] for name in _COLUMNS[6:]),
@@ -156,9 +156,9 @@ class Rollup:
         ends = np.cumsum(self.sizes).tolist()
         buckets, counts = self.buckets.tolist(), self.counts.tolist()
         start = 0
-        for row, (of, minute, total_ns, slowest_ns, end) in enumerate(
+        for row, (series_index, minute, total_ns, slowest_ns, end) in enumerate(
             zip(
-                self.of.tolist(),
+                self.series_index.tolist(),
                 self.minutes.tolist(),
                 self.totals_ns.tolist(),
                 self.slowest_ns.tolist(),
@@ -166,7 +166,7 @@ class Rollup:
                 strict=True,
             )
         ):
-            service, operation, kind, status = self.series[of]
+            service, operation, kind, status = self.series[series_index]
             ids = self.slowest[row].tobytes()
             yield OperationMetrics(
                 minute=minute,
@@ -183,7 +183,7 @@ class Rollup:
 
 
 _COLUMNS: Final = (
-    "of",
+    "series_index",
     "minutes",
     "totals_ns",
     "slowest_ns",
@@ -196,10 +196,10 @@ _COLUMNS: Final = (
 
 def _aggregate(rollup: Rollup) -> Rollup:
     """Combine the rows of `rollup` that have the same series and minute."""
-    if not len(rollup.of):
+    if not len(rollup.series_index):
         return rollup
     minutes, minute_of = np.unique(rollup.minutes, return_inverse=True)
-    keys = rollup.of.astype(np.int64) * len(minutes) + minute_of
+    keys = rollup.series_index.astype(np.int64) * len(minutes) + minute_of
     order = np.argsort(keys, kind="stable")
     starts = np.flatnonzero(np.diff(keys[order], prepend=-1))
     row_of = np.empty(len(keys), np.int64)
@@ -220,7 +220,7 @@ def _aggregate(rollup: Rollup) -> Rollup:
     cell_rows, bucket_offsets = np.divmod(cell_keys, width)
     return Rollup(
         series=rollup.series,
-        of=row_keys // len(minutes),
+        series_index=row_keys // len(minutes),
         minutes=minutes[row_keys % len(minutes)],
         totals_ns=np.add.reduceat(rollup.totals_ns[order], starts),
         slowest_ns=slowest_ns,
@@ -260,20 +260,20 @@ def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:
     keys = np.zeros(len(table), np.int64)
     for numbers, values in parts:
         keys = keys * len(values) + numbers
-    distinct, of = np.unique(keys, return_inverse=True)
+    distinct, series_index = np.unique(keys, return_inverse=True)
     columns: list[list[Any]] = []
     for _, values in reversed(parts):
         columns.append([values[code] for code in (distinct % len(values)).tolist()])
         distinct //= len(values)
     series = list(zip(*reversed(columns), strict=True))
     if len(series) > _MAX_SERIES:
-        for rare in _series_to_collapse(series, np.bincount(of)):
+        for rare in _series_to_collapse(series, np.bincount(series_index)):
             service, _, *rest = series[rare]
             series[rare] = (service, OTHER_OPERATIONS, *rest)
         numbers = {key: number for number, key in enumerate(dict.fromkeys(series))}
-        of = np.array([numbers[key] for key in series])[of]
+        series_index = np.array([numbers[key] for key in series])[series_index]
         series = list(numbers)
-    return of, tuple(series)
+    return series_index, tuple(series)
 
 
 def _series_to_collapse(

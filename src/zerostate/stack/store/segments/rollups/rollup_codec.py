@@ -9,14 +9,17 @@ import numpy as np
 import pyarrow as pa
 
 from zerostate.stack.store.segments.rollups.rollup import SLOWEST, Numbers, Rollup
-from zerostate.stack.store.segments.rollups.service_graph import END_COLUMNS, Calls
+from zerostate.stack.store.segments.rollups.service_graph import (
+    END_COLUMNS,
+    ServiceGraph,
+)
 from zerostate.stack.store.span_metrics import MetricsQuery
 
 _SIZES: Final = np.dtype("<u4")
 """Header fields: uncompressed size, JSON size, and the row count of each table."""
 
 _ROWS: Final = {
-    "of": "<u4",
+    "series_index": "<u4",
     "minutes": "<i8",
     "totals_ns": "<i8",
     "slowest_ns": "<i8",
@@ -26,7 +29,7 @@ _ROWS: Final = {
 _CELLS: Final = {"buckets": "<i2", "counts": "<u4"}
 
 
-KeptCalls: TypeAlias = tuple[bytes, bytes, bytes]
+EncodedServiceGraph: TypeAlias = tuple[bytes, bytes, bytes]
 """An encoded service graph: whole-segment rollup, per-minute rollup, unpaired spans."""
 
 
@@ -40,10 +43,10 @@ class KeptSums:
     """
 
     services: tuple[tuple[str, bytes, bytes], ...]
-    calls: KeptCalls
+    calls: EncodedServiceGraph
 
     @classmethod
-    def of_spans(cls, table: pa.Table, calls: Calls | None = None) -> "KeptSums":
+    def of_spans(cls, table: pa.Table, calls: ServiceGraph | None = None) -> "KeptSums":
         """Compute and encode the rollups of `table`, reusing `calls` if it is given."""
         spans = Rollup.of_spans(table)
         first = int(spans.minutes.min())
@@ -51,25 +54,29 @@ class KeptSums:
         for service in sorted({series[0] for series in spans.series}):
             part = spans.selected(MetricsQuery(service=service, step_minutes=1))
             services.append(
-                (service, _collapsed_bytes(part, first), rollup_bytes(part))
+                (service, _collapsed_bytes(part, first), encode_rollup(part))
             )
-        return cls(tuple(services), calls_bytes(calls or Calls.of_spans(table)))
+        return cls(
+            tuple(services), encode_service_graph(calls or ServiceGraph.of_spans(table))
+        )
 
 
-def calls_bytes(calls: Calls) -> KeptCalls:
+def encode_service_graph(calls: ServiceGraph) -> EncodedServiceGraph:
     """Encode a service graph for the catalog."""
     minutes = calls.rollup.minutes
     first = int(minutes.min()) if len(minutes) else 0
     ends = b""
     if len(calls.ends["id"]):
         ends = _to_bytes(calls.names, [(calls.ends, END_COLUMNS)])
-    return _collapsed_bytes(calls.rollup, first), rollup_bytes(calls.rollup), ends
+    return _collapsed_bytes(calls.rollup, first), encode_rollup(calls.rollup), ends
 
 
-def rollup_bytes(rollup: Rollup) -> bytes:
-    """Encode a rollup for `rollup_from`."""
-    present, of = np.unique(rollup.of, return_inverse=True)
-    rows = {name: getattr(rollup, name) for name in _ROWS} | {"of": of}
+def encode_rollup(rollup: Rollup) -> bytes:
+    """Encode a rollup for `decode_rollup`."""
+    present, series_index = np.unique(rollup.series_index, return_inverse=True)
+    rows = {name: getattr(rollup, name) for name in _ROWS} | {
+        "series_index": series_index
+    }
     # Delta encoding compresses better.
     buckets = np.diff(rollup.buckets.astype(np.int64), prepend=0)
     cells = {"buckets": buckets, "counts": rollup.counts}
@@ -77,8 +84,8 @@ def rollup_bytes(rollup: Rollup) -> bytes:
     return _to_bytes(series, [(rows, _ROWS), (cells, _CELLS)])
 
 
-def rollup_from(data: bytes) -> Rollup:
-    """Decode the output of `rollup_bytes`.
+def decode_rollup(data: bytes) -> Rollup:
+    """Decode the output of `encode_rollup`.
 
     Raises:
         ValueError: `data` is malformed.
@@ -88,7 +95,7 @@ def rollup_from(data: bytes) -> Rollup:
     return Rollup(tuple(map(tuple, series)), **columns)
 
 
-def calls_from(rollup: bytes, ends: bytes) -> Calls:
+def decode_service_graph(rollup: bytes, ends: bytes) -> ServiceGraph:
     """Decode a service graph from one of its rollups and its unpaired spans.
 
     Raises:
@@ -96,14 +103,14 @@ def calls_from(rollup: bytes, ends: bytes) -> Calls:
     """
     if not ends:
         empty = {name: np.zeros(0, kind) for name, kind in END_COLUMNS.items()}
-        return Calls(rollup_from(rollup), (), empty)
+        return ServiceGraph(decode_rollup(rollup), (), empty)
     names, columns = _from_bytes(ends, [END_COLUMNS])
-    return Calls(rollup_from(rollup), tuple(names), columns)
+    return ServiceGraph(decode_rollup(rollup), tuple(names), columns)
 
 
 def _collapsed_bytes(rollup: Rollup, minute: int) -> bytes:
     """Encode `rollup` with all rows collapsed into `minute`."""
-    return rollup_bytes(
+    return encode_rollup(
         Rollup.union([rollup.selected(MetricsQuery(first_minute=minute))])
     )
 

@@ -19,7 +19,7 @@ from zerostate.stack.store.call_metrics import (
     CallMetrics,
     Connection,
 )
-from zerostate.stack.store.segments.format.columns import REST, column_name
+from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
 from zerostate.stack.store.segments.format.json_text import value_from_text
 from zerostate.stack.store.segments.rollups.rollup import Numbers, Rollup, metrics_of
 from zerostate.stack.store.span_metrics import (
@@ -30,7 +30,7 @@ from zerostate.stack.store.span_metrics import (
     OperationMetrics,
 )
 
-Ends: TypeAlias = dict[str, Numbers]
+CallEnds: TypeAlias = dict[str, Numbers]
 """A column table of call ends: client, server, producer and consumer spans."""
 
 END_COLUMNS: Final = {
@@ -44,7 +44,7 @@ END_COLUMNS: Final = {
     "connection": "u1",
     "failed": "?",
 }
-"""The dtypes of `Ends`.
+"""The dtypes of `CallEnds`.
 
 ``id`` and ``parent`` hash a span id with its trace id. ``peer`` is the callee named by
 a client span's attributes, or 0.
@@ -54,7 +54,15 @@ _PEERS: Final = (*DATABASE_KEYS, EXTERNAL_KEY)
 """Attributes that name a client span's callee, in order of precedence."""
 
 _INPUT_COLUMNS: Final = {
-    *("trace_id", "parent_id", "start_ns", "duration_ns", "service", "status", REST),
+    *(
+        "trace_id",
+        "parent_id",
+        "start_ns",
+        "duration_ns",
+        "service",
+        "status",
+        OVERFLOW,
+    ),
     *(column_name(key, "s") for key in (*_PEERS, *TOPIC_KEYS)),
 }
 
@@ -72,7 +80,7 @@ the calls failed.
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Calls:
+class ServiceGraph:
     """Aggregated service graph edges, and the call ends that are not yet paired.
 
     Attributes:
@@ -83,10 +91,10 @@ class Calls:
 
     rollup: Rollup
     names: tuple[str, ...]
-    ends: Ends
+    ends: CallEnds
 
     @classmethod
-    def of_spans(cls, table: pa.Table) -> "Calls":
+    def of_spans(cls, table: pa.Table) -> "ServiceGraph":
         """Build the service graph of a segment table."""
         kinds = table["kind"].to_numpy()
         rows = np.flatnonzero(_is_either(kinds, CALLERS) | _is_either(kinds, RECEIVERS))
@@ -115,14 +123,16 @@ class Calls:
         return cls(rollup, calls.names, _take(calls.ends, is_open))
 
 
-def merged(parts: Sequence[Calls]) -> Calls:
+def merged(parts: Sequence[ServiceGraph]) -> ServiceGraph:
     """Merge the service graphs of segments that are being compacted."""
     joined = _join(*_concat_ends(parts), may_continue=True)
     rollups = [*(part.rollup for part in parts), joined.rollup]
     return replace(joined, rollup=Rollup.union(rollups))
 
 
-def settled(parts: Mapping[int, Calls], due: Iterable[int]) -> dict[int, Calls]:
+def finalise_calls(
+    parts: Mapping[int, ServiceGraph], due: Iterable[int]
+) -> dict[int, ServiceGraph]:
     """Finalise the `due` segments by pairing their callers with receivers in all `parts`.
 
     The returned graphs retain only their receiver ends.
@@ -138,7 +148,7 @@ def settled(parts: Mapping[int, Calls], due: Iterable[int]) -> dict[int, Calls]:
         own = callers["segment"] == number
         calls = parts[number]
         added = _rollup(names, _take(callers, own), _take(receivers, own))
-        finalised[number] = Calls(
+        finalised[number] = ServiceGraph(
             Rollup.union([calls.rollup, added]),
             calls.names,
             _take(calls.ends, ~_is_either(calls.ends["kind"], CALLERS)),
@@ -146,7 +156,7 @@ def settled(parts: Mapping[int, Calls], due: Iterable[int]) -> dict[int, Calls]:
     return finalised
 
 
-def _concat_ends(parts: Sequence[Calls]) -> tuple[tuple[str, ...], Ends]:
+def _concat_ends(parts: Sequence[ServiceGraph]) -> tuple[tuple[str, ...], CallEnds]:
     """Concatenate the ends of `parts`, and return them with a shared name table."""
     names: dict[str, int] = {}
     ends = [{name: np.zeros(0, kind) for name, kind in END_COLUMNS.items()}]
@@ -158,7 +168,7 @@ def _concat_ends(parts: Sequence[Calls]) -> tuple[tuple[str, ...], Ends]:
 
 
 def call_metrics_of(
-    parts: Sequence[Calls], query: MetricsQuery
+    parts: Sequence[ServiceGraph], query: MetricsQuery
 ) -> tuple[CallMetrics, ...]:
     """Evaluate `query` over the service graphs in `parts`."""
     rollups = [part.rollup for part in parts] + [
@@ -196,13 +206,15 @@ def _metrics(
     )
 
 
-def _join(names: tuple[str, ...], ends: Ends, *, may_continue: bool) -> Calls:
+def _join(
+    names: tuple[str, ...], ends: CallEnds, *, may_continue: bool
+) -> ServiceGraph:
     """Pair and aggregate `ends`. `may_continue` means that more ends may exist elsewhere."""
     callers, receivers, unpaired = _pair(ends, may_continue=may_continue)
-    return Calls(_rollup(names, callers, receivers), names, unpaired)
+    return ServiceGraph(_rollup(names, callers, receivers), names, unpaired)
 
 
-def _pair(ends: Ends, *, may_continue: bool) -> tuple[Ends, Ends, Ends]:
+def _pair(ends: CallEnds, *, may_continue: bool) -> tuple[CallEnds, CallEnds, CallEnds]:
     """Return the callers and receivers of paired calls, and the unpaired ends."""
     is_caller = _is_either(ends["kind"], CALLERS)
     callers, receivers = _take(ends, is_caller), _take(ends, ~is_caller)
@@ -247,14 +259,14 @@ def _pair(ends: Ends, *, may_continue: bool) -> tuple[Ends, Ends, Ends]:
     )
 
 
-def _rollup(names: tuple[str, ...], callers: Ends, receivers: Ends) -> Rollup:
+def _rollup(names: tuple[str, ...], callers: CallEnds, receivers: CallEnds) -> Rollup:
     """Aggregate calls, given the caller and receiver of each."""
     codes = callers["service"].astype(np.int64) * len(names) + receivers["service"]
     codes = codes * len(Connection) + callers["connection"]
     codes = (
         codes * _FLAG_COMBINATIONS + (callers["failed"] | receivers["failed"]) * _FAILED
     )
-    distinct, of = np.unique(
+    distinct, series_index = np.unique(
         np.concatenate([codes, codes + _SERVER_SIDE]), return_inverse=True
     )
     series = []
@@ -265,19 +277,19 @@ def _rollup(names: tuple[str, ...], callers: Ends, receivers: Ends) -> Rollup:
         series.append((names[client], names[server], connection, flags))
     return Rollup.of_durations(
         tuple(series),
-        of,
+        series_index,
         np.tile(callers["minute"], 2),
         np.concatenate([callers["length_ns"], receivers["length_ns"]]),
     )
 
 
-def _take(ends: Ends, rows: Numbers) -> Ends:
+def _take(ends: CallEnds, rows: Numbers) -> CallEnds:
     """Select rows by index array or boolean mask."""
     numbers = np.flatnonzero(rows) if rows.dtype == bool else rows
     return {name: values.take(numbers) for name, values in ends.items()}
 
 
-def _concat(parts: Sequence[Ends]) -> Ends:
+def _concat(parts: Sequence[CallEnds]) -> CallEnds:
     return {name: np.concatenate([part[name] for part in parts]) for name in parts[0]}
 
 
@@ -321,7 +333,7 @@ def _intern_names(texts: pa.ChunkedArray, names: dict[str, int]) -> Numbers:
     return of_texts
 
 
-def _peers(spans: pa.Table, is_client: Numbers, names: dict[str, int]) -> Ends:
+def _peers(spans: pa.Table, is_client: Numbers, names: dict[str, int]) -> CallEnds:
     """Return the ``peer`` and ``connection`` columns, from client span attributes."""
     peers, key_indices = _first_of(spans, _PEERS, names)
     peers = np.where(is_client, peers, 0)
@@ -330,7 +342,7 @@ def _peers(spans: pa.Table, is_client: Numbers, names: dict[str, int]) -> Ends:
     return {"peer": peers, "connection": np.where(peers != 0, connections, 0)}
 
 
-def _topic_edges(names: tuple[str, ...], ends: Ends, topics: Numbers) -> Rollup:
+def _topic_edges(names: tuple[str, ...], ends: CallEnds, topics: Numbers) -> Rollup:
     """Aggregate the producer-to-topic and topic-to-consumer edges."""
     is_producer = (topics != 0) & (ends["kind"] == SpanKind.PRODUCER)
     is_consumer = (topics != 0) & (ends["kind"] == SpanKind.CONSUMER)
@@ -355,7 +367,7 @@ def _first_of(
     Values are returned as indices into `names`; 0 means none.
     """
     numbers, key_indices = np.zeros((2, len(spans)), np.int64)
-    rest = spans[REST]
+    rest = spans[OVERFLOW]
     pattern = "|".join(f'"{key}"'.replace(".", r"\.") for key in keys)
     in_rest = bool(pc.any(pc.match_substring_regex(rest, pattern)).as_py())
     for key_index, key in reversed(list(enumerate(keys))):

@@ -17,11 +17,14 @@ from zerostate._base.sqlite import transaction
 from zerostate.errors import StoreCorruptError, StoreError, StoreUnavailableError
 from zerostate.stack.store.directory import DISK_FULL
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.rollups.rollup_codec import KeptCalls, KeptSums
+from zerostate.stack.store.segments.rollups.rollup_codec import (
+    EncodedServiceGraph,
+    KeptSums,
+)
 from zerostate.stack.store.segments.write import catalog_file
 from zerostate.stack.store.segments.write.catalog_rows import from_row, to_row
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
-from zerostate.stack.store.segments.write.retention_clock import Moment
+from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
 _Result = TypeVar("_Result")
 
@@ -160,8 +163,8 @@ class Catalog:
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             return {number for (number,) in self._read_db.execute(query)}
 
-    def settle(
-        self, finalised: Mapping[int, KeptCalls], obsolete: Iterable[int]
+    def finalise(
+        self, finalised: Mapping[int, EncodedServiceGraph], obsolete: Iterable[int]
     ) -> None:
         """Store finalised service graphs, and drop the call ends of `obsolete` segments.
 
@@ -184,13 +187,13 @@ class Catalog:
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             return [number for (number,) in self._read_db.execute(query)]
 
-    def has_sums(self, segment: int) -> bool:
+    def has_rollups(self, segment: int) -> bool:
         """Return whether the rollups of a segment are stored."""
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             query = "select 1 from calls where segment=?"
             return self._read_db.execute(query, (segment,)).fetchone() is not None
 
-    def add_sums(self, segment: int, sums: KeptSums) -> None:
+    def add_rollups(self, segment: int, sums: KeptSums) -> None:
         """Store the rollups of a segment, unless it was deleted or already has them.
 
         Raises:
@@ -200,16 +203,16 @@ class Catalog:
         def add(db: sqlite3.Connection) -> None:
             query = "select 1 from segment where id=? and id not in (select segment from calls)"
             if db.execute(query, (segment,)).fetchone():
-                _insert_sums(db, segment, sums)
+                _insert_rollups(db, segment, sums)
 
         if self.is_writable:
             self._transact(add)
 
-    def moment(self) -> Moment | None:
+    def moment(self) -> ClockReading | None:
         """Return the last recorded clock reading, or None for a new catalog."""
         with self._lock, self._translate_errors("read", StoreCorruptError):
             row = self._db.execute("select store_ns, wall_ns from moment").fetchone()
-        return None if row is None else Moment(*row)
+        return None if row is None else ClockReading(*row)
 
     def has_imported(self, digest: bytes) -> bool:
         """Return whether the format 1 file with this digest has been imported."""
@@ -219,7 +222,7 @@ class Catalog:
 
     def replace(
         self,
-        now: Moment,
+        now: ClockReading,
         new: Segment | None = None,
         old: Iterable[int] = (),
         *,
@@ -254,7 +257,7 @@ class Catalog:
                     "insert into segment values(?,?,?,?,?,?,?,?,?,?,?,?)", to_row(new)
                 )
                 if sums is not None:
-                    _insert_sums(db, new.number, sums)
+                    _insert_rollups(db, new.number, sums)
             if new is not None or stale:
                 db.execute(_ADVANCE, (new.number if new else 0,))
             if imported is not None:
@@ -276,7 +279,7 @@ class Catalog:
             last_id = catalog_file.last_log_id(self._db)
         return Position(row[0], row[1], last_id if first_id is None else first_id - 1)
 
-    def manifest(self, now: Moment, segments: Iterable[Segment]) -> Manifest:
+    def manifest(self, now: ClockReading, segments: Iterable[Segment]) -> Manifest:
         """Return the manifest for `segments`, which must be those listed."""
         return Manifest(self.position(), now, tuple(map(Entry.of, segments)))
 
@@ -368,7 +371,7 @@ class Catalog:
         )
 
 
-def _insert_sums(db: sqlite3.Connection, segment: int, sums: KeptSums) -> None:
+def _insert_rollups(db: sqlite3.Connection, segment: int, sums: KeptSums) -> None:
     rows = [(segment, *service_rollups) for service_rollups in sums.services]
     db.executemany("insert into rollup values(?,?,?,?)", rows)
     db.execute("insert into calls values(?,?,?,?)", (segment, *sums.calls))

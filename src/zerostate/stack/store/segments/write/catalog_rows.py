@@ -5,9 +5,9 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.stack.store.segments.format.bloom_filter import ValueFilter
+from zerostate.stack.store.segments.format.bloom_filter import BloomFilter
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.segment_metadata import Labels
+from zerostate.stack.store.segments.format.segment_metadata import SegmentLabels
 
 _TIME_RANGE_NS: Final = 2**64
 
@@ -41,8 +41,8 @@ def from_row(row: sqlite3.Row) -> Segment:
         last_start_ns=row["last_start_ns"] % _TIME_RANGE_NS,
         traces=np.frombuffer(row["traces"], np.uint32),
         linked=np.frombuffer(row["linked"], np.uint32),
-        labels=Labels.from_json(row["labels"]),
-        values=ValueFilter(row["attribute_values"]),
+        labels=SegmentLabels.from_json(row["labels"]),
+        values=BloomFilter(row["attribute_values"]),
     )
 
 

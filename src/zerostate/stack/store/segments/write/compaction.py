@@ -15,17 +15,22 @@ from zerostate.stack.store.failure_log import Trouble
 from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.rollups.rollup_codec import KeptSums, calls_from
-from zerostate.stack.store.segments.rollups.service_graph import Calls
+from zerostate.stack.store.segments.rollups.rollup_codec import (
+    KeptSums,
+    decode_service_graph,
+)
+from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_calls
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction_policy import expired, mergeable
 from zerostate.stack.store.segments.write.memtable import Recent
 from zerostate.stack.store.segments.write.quarantine import Quarantine
 from zerostate.stack.store.segments.write.retention_clock import StoreTime
-from zerostate.stack.store.segments.write.segment_set import Holdings
-from zerostate.stack.store.segments.write.service_graph_finalise import Settling
-from zerostate.stack.store.segments.write.signal import Contents
+from zerostate.stack.store.segments.write.segment_set import SegmentSet
+from zerostate.stack.store.segments.write.service_graph_finalise import (
+    ServiceGraphFinaliser,
+)
+from zerostate.stack.store.segments.write.signal import Signal
 from zerostate.units import NS_PER_S
 
 _RETRY_S: Final = 1.0
@@ -42,7 +47,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
-class Upkeep:
+class Compactor:
     """The writer of segment files: seals, compacts and expires them. Not thread-safe.
 
     A file is live only while the catalog lists it. It is marked as disposable before it
@@ -54,25 +59,25 @@ class Upkeep:
         self,
         catalog: Catalog,
         files: SegmentFiles,
-        holdings: Holdings,
+        segment_set: SegmentSet,
         bounds: StoreBounds,
         time: StoreTime,
         closing: Event,
-        contents: Contents,
+        signal: Signal,
     ) -> None:
         """Setting `closing` aborts the retries of failed writes."""
-        self.trouble: Final = Trouble("writing segments")
+        self.failures: Final = Trouble("writing segments")
         self.retired_spans = 0
         """Number of spans deleted by retention."""
 
         self._catalog = catalog
         self._files = files
-        self._holdings = holdings
+        self._segment_set = segment_set
         self._bounds = bounds
         self._time = time
         self._closing = closing
-        self._contents = contents
-        self._finaliser = Settling(catalog, holdings)
+        self._signal = signal
+        self._finaliser = ServiceGraphFinaliser(catalog, segment_set)
         self._quarantine = Quarantine(files.directory)
         self.quarantined = len(self._quarantine.pending())
         """Number of quarantined segments that await repair."""
@@ -96,7 +101,7 @@ class Upkeep:
         Raises:
             StoreUnavailableError: The store is closing; the spans remain in the WAL.
         """
-        segment = memtable.to_segment()
+        segment = memtable.whole()
         contents = to_parquet(segment.table)
 
         def write() -> Segment:
@@ -117,7 +122,7 @@ class Upkeep:
         Raises:
             StoreUnavailableError: The write failed.
         """
-        segment = memtable.to_segment()
+        segment = memtable.whole()
         new = self._write(segment, to_parquet(segment.table))
         sums = self._rollups(segment.table)
         self._catalog.replace(self._time.now(), new, sums=sums, imported=digest)
@@ -126,35 +131,37 @@ class Upkeep:
     def write_manifest(self) -> None:
         """Bring the manifest up to date; after a failure, the next round retries."""
         if self._is_manifest_stale:
-            held = self._holdings.now
+            version = self._segment_set.current
             with suppress(StoreUnavailableError):
                 self._catalog.manifest(
-                    self._time.now(), (*held.segments, *held.damaged)
+                    self._time.now(), (*version.segments, *version.damaged)
                 ).write(self._files.directory)
                 self._is_manifest_stale = False
 
     def maintain(self) -> None:
         """Run one round of retention and compaction."""
-        self._time.tell_of_jumps()
+        self._time.warn_on_clock_jump()
         try:
             self._files.require_directory()
             self._expire()
-            for group in list(mergeable(self._holdings.now.segments, self._bounds)):
+            for group in list(
+                mergeable(self._segment_set.current.segments, self._bounds)
+            ):
                 if not self._closing.is_set():
                     self._merge(group)
-            self._finaliser.settle(self._time.now().store_ns)
+            self._finaliser.finalise(self._time.now().store_ns)
             self._erase_expired()
         except StoreUnavailableError as error:
-            self.trouble.met(error)
+            self.failures.met(error)
         else:
-            self.trouble.over()
+            self.failures.over()
 
     def _expire(self) -> None:
         self.delete_obsolete_files()
-        held = self._holdings.now
+        version = self._segment_set.current
         now = self._time.now()
         old, evicted = expired(
-            (*held.segments, *held.damaged), self._bounds, now.store_ns
+            (*version.segments, *version.damaged), self._bounds, now.store_ns
         )
         doomed = [*old, *evicted]
         self._quarantine.expire(now.store_ns - round(self._bounds.keep_s * NS_PER_S))
@@ -164,7 +171,7 @@ class Upkeep:
         for segment in doomed:
             self._files.mark_disposable(segment.number)
             self._expired_ns = max(self._expired_ns or 0, segment.stored_ns)
-        self._holdings.replace(doomed)
+        self._segment_set.replace(doomed)
         self.retired_spans += sum(segment.span_count for segment in doomed)
         self._evicted_spans += sum(segment.span_count for segment in evicted)
         if self._evicted_spans and now.store_ns - self._warned_ns >= _WARN_EVERY_NS:
@@ -200,7 +207,7 @@ class Upkeep:
 
     def delete_obsolete_files(self) -> None:
         """Delete the files of merged and expired segments that no query reads."""
-        pinned = self._holdings.pinned()
+        pinned = self._segment_set.pinned()
         for number in self._obsolete[:]:
             if number not in pinned:
                 self._files.remove(number)
@@ -212,7 +219,7 @@ class Upkeep:
             try:
                 tables[segment.number] = from_parquet(self._files.read(segment))
             except StoreCorruptError as error:
-                self._holdings.set_aside(segment, error)
+                self._segment_set.mark_damaged(segment, error)
                 return
         merged = Segment.merged(
             segments, pa.concat_tables(tables.values(), promote_options="default")
@@ -224,17 +231,19 @@ class Upkeep:
         self, table: pa.Table, merged: Mapping[int, pa.Table] = _NO_TABLES
     ) -> KeptSums | None:
         """Compute the rollups of `table`. `merged` holds its source tables after compaction."""
-        if self._contents.sums is None:
+        if self._signal.sums is None:
             return None
-        return self._contents.sums(table, self._calls(merged) if merged else None)
+        return self._signal.sums(table, self._calls(merged) if merged else None)
 
-    def _calls(self, tables: Mapping[int, pa.Table]) -> Calls:
+    def _calls(self, tables: Mapping[int, pa.Table]) -> ServiceGraph:
         """Merge the service graphs of compacted segments, given their tables."""
         rows = self._catalog.calls("minutes", tables)
-        calls = {number: calls_from(data, ends) for number, data, ends in rows}
+        calls = {
+            number: decode_service_graph(data, ends) for number, data, ends in rows
+        }
         return merged_calls(
             [
-                calls[number] if number in calls else Calls.of_spans(table)
+                calls[number] if number in calls else ServiceGraph.of_spans(table)
                 for number, table in tables.items()
             ]
         )
@@ -276,7 +285,7 @@ class Upkeep:
         self._obsolete += numbers
 
     def _publish(self, new: Segment, old: Sequence[Segment | Recent]) -> None:
-        self._holdings.replace(old, new)
+        self._segment_set.replace(old, new)
         self._is_manifest_stale = True
         self.write_manifest()
         self._files.unmark_disposable(new.number)
@@ -286,11 +295,11 @@ class Upkeep:
             try:
                 result = work()
             except StoreUnavailableError as error:
-                self.trouble.met(error)
+                self.failures.met(error)
                 if self._closing.wait(_RETRY_S):
                     raise
             else:
-                self.trouble.over()
+                self.failures.over()
                 return result
 
 

@@ -16,7 +16,7 @@ from zerostate._base.files import PRIVATE_MODE, write_over
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.catalog_file import FORMAT
-from zerostate.stack.store.segments.write.retention_clock import Moment
+from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
 MANIFEST: Final = "MANIFEST"
 ACKNOWLEDGED: Final = "ACKNOWLEDGED"
@@ -68,7 +68,7 @@ class Manifest:
     """The segment list at one position."""
 
     position: Position
-    moment: Moment
+    moment: ClockReading
     entries: tuple[Entry, ...]
 
     @classmethod
@@ -79,7 +79,7 @@ class Manifest:
             return None
         _, *position, store_ns, wall_ns = _HEADER.unpack_from(data)
         entries = map(Entry._make, _ENTRY.iter_unpack(data[_HEADER.size :]))
-        return cls(Position(*position), Moment(store_ns, wall_ns), tuple(entries))
+        return cls(Position(*position), ClockReading(store_ns, wall_ns), tuple(entries))
 
     def write(self, directory: Path) -> None:
         """Replace the manifest in `directory` atomically.

@@ -9,7 +9,7 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.records import END_OF_TIME_NS, Accepted
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.write.signal import SPANS, Contents
+from zerostate.stack.store.segments.write.signal import SPANS, Signal
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,8 +23,8 @@ class _Converted:
 class Recent:
     """A columnar buffer of spans or log records, with one writer and many readers."""
 
-    def __init__(self, contents: Contents = SPANS) -> None:
-        self._contents: Final = contents
+    def __init__(self, signal: Signal = SPANS) -> None:
+        self._signal: Final = signal
         self.logged = range(0)
         """The WAL entry ids of the published requests."""
 
@@ -44,7 +44,7 @@ class Recent:
 
     def decode(self, bodies: Sequence[bytes]) -> list[Accepted | OtlpDecodeError]:
         """Decode and stage requests, invisibly to readers; return the outcome of each."""
-        decoded, outcomes = self._contents.decode(bodies)
+        decoded, outcomes = self._signal.decode(bodies)
         self._staged += decoded
         return [
             outcome if isinstance(outcome, OtlpDecodeError) else Accepted(*outcome)
@@ -72,9 +72,9 @@ class Recent:
             or self.body_bytes >= bounds.generation_bytes
         )
 
-    def to_segment(self) -> Segment:
+    def whole(self) -> Segment:
         """Return all published spans as a single in-memory segment."""
-        segment = self._contents.segment(self._published)
+        segment = self._signal.segment(self._published)
         return replace(segment, request_bytes=self.body_bytes)
 
     def segments(self) -> tuple[Segment, ...]:
@@ -93,6 +93,6 @@ class Recent:
                 ):
                     spans += self._converted[-1].segment.span_count
                     first = self._converted.pop().first
-                segment = self._contents.segment(published[first:count])
+                segment = self._signal.segment(published[first:count])
                 self._converted.append(_Converted(first, count, segment))
             return tuple(converted.segment for converted in self._converted)

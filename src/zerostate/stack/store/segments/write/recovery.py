@@ -26,8 +26,11 @@ from zerostate.stack.store.segments.write.repair import (
     repair_store,
 )
 from zerostate.stack.store.segments.write.retention_clock import MachineClock
-from zerostate.stack.store.segments.write.segment_set import Held, Holdings
-from zerostate.stack.store.segments.write.signal import Contents
+from zerostate.stack.store.segments.write.segment_set import (
+    SegmentSet,
+    SegmentSetVersion,
+)
+from zerostate.stack.store.segments.write.signal import Signal
 
 _BATCH_REQUESTS: Final = 32
 """Maximum requests per replay batch. Batching amortises the cost of small requests."""
@@ -39,7 +42,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 def open_catalog(
-    directory: Path, contents: Contents, clock: Clock | None, *, read_only: bool
+    directory: Path, signal: Signal, clock: Clock | None, *, read_only: bool
 ) -> Catalog:
     """Open a store's catalog, after repairing it if it has been rolled back.
 
@@ -59,7 +62,7 @@ def open_catalog(
             )
         _log.warning("%s is older than the other files; rebuilding it", path)
         report = repair_store(
-            directory, contents, clock or MachineClock(), partial(_log.error, "%s")
+            directory, signal, clock or MachineClock(), partial(_log.error, "%s")
         )
         _log.warning("%s: adopted %d segments", path, report.adopted_segments)
     return Catalog(path, read_only=read_only)
@@ -89,8 +92,8 @@ def recover(
     counters: StoreCounters,
     known: KnownRequests,
     *,
-    contents: Contents,
-) -> Holdings:
+    signal: Signal,
+) -> SegmentSet:
     """Load the segment list and replay the WAL into memtables.
 
     Raises:
@@ -98,26 +101,26 @@ def recover(
         StoreUnavailableError: The directory cannot be read.
     """
     segments = catalog.segments()
-    logged = _replay_wal(catalog, bounds, counters, known, contents)
-    holdings = Holdings(Held(tuple(segments), tuple(logged)))
+    logged = _replay_wal(catalog, bounds, counters, known, signal)
+    segment_set = SegmentSet(SegmentSetVersion(tuple(segments), tuple(logged)))
     for segment in segments:
         if not files.has_size(segment):
             error = StoreCorruptError(
                 f"{files.path(segment.number)} is missing or truncated"
             )
-            holdings.set_aside(segment, error)
-    return holdings
+            segment_set.mark_damaged(segment, error)
+    return segment_set
 
 
 def clear_unlisted(
-    catalog: Catalog, files: SegmentFiles, held: Held, now_ns: int
+    catalog: Catalog, files: SegmentFiles, version: SegmentSetVersion, now_ns: int
 ) -> int:
     """Delete unlisted segments that are marked as disposable, and quarantine the others.
 
     Returns:
         The number of unlisted files left in place that may hold acknowledged data.
     """
-    listed = {segment.number for segment in (*held.segments, *held.damaged)}
+    listed = {segment.number for segment in (*version.segments, *version.damaged)}
     disposable = files.disposable()
     unknown = files.numbers() - listed - disposable
     retired: set[int] = set()
@@ -158,12 +161,12 @@ def _replay_wal(
     bounds: StoreBounds,
     counters: StoreCounters,
     known: KnownRequests,
-    contents: Contents,
+    signal: Signal,
 ) -> list[Recent]:
-    memtables = [Recent(contents)]
+    memtables = [Recent(signal)]
     for batch in _batches(catalog.logged()):
         if memtables[-1].is_full(bounds):
-            memtables.append(Recent(contents))
+            memtables.append(Recent(signal))
         numbers, bodies = zip(*batch, strict=True)
         for body, outcome in zip(bodies, memtables[-1].decode(bodies), strict=True):
             if isinstance(outcome, Accepted):

@@ -36,9 +36,12 @@ from zerostate.stack.store.segments.write.manifest import (
 )
 from zerostate.stack.store.segments.write.memtable import Recent
 from zerostate.stack.store.segments.write.quarantine import Quarantine
-from zerostate.stack.store.segments.write.retention_clock import MachineClock, Moment
+from zerostate.stack.store.segments.write.retention_clock import (
+    ClockReading,
+    MachineClock,
+)
 from zerostate.stack.store.segments.write.salvage import salvage
-from zerostate.stack.store.segments.write.signal import LOG_RECORDS, SPANS, Contents
+from zerostate.stack.store.segments.write.signal import LOG_RECORDS, SPANS, Signal
 
 REPAIRED: Final = f"{CATALOG}.repaired"
 """A complete new catalog. Renaming the draft to this name commits a repair."""
@@ -82,8 +85,8 @@ def repair(
         StoreUnavailableError: `path` is not a data directory, or is not writable.
     """
     stores = [
-        (directory, contents)
-        for directory, contents in ((path, SPANS), (path / LOGS, LOG_RECORDS))
+        (directory, signal)
+        for directory, signal in ((path, SPANS), (path / LOGS, LOG_RECORDS))
         if any(directory.glob(f"{CATALOG}*"))
         or any(directory.glob("[0-9]" * 12 + ".parquet"))
         or (directory / ACKNOWLEDGED).exists()
@@ -100,12 +103,12 @@ def repair(
 
 
 def repair_store(
-    directory: Path, contents: Contents, clock: Clock, on_loss: Callable[[str], None]
+    directory: Path, signal: Signal, clock: Clock, on_loss: Callable[[str], None]
 ) -> RepairReport:
     """Repair one store, whose data directory the caller has locked."""
     install_repaired(directory)
     try:
-        return _Repair(directory, contents, clock).run(on_loss)
+        return _Repair(directory, signal, clock).run(on_loss)
     except OSError as error:
         raise StoreUnavailableError(
             f"cannot repair {error.filename or directory}: {error.strerror}"
@@ -138,12 +141,12 @@ def install_repaired(directory: Path, keep_old_at_ns: int | None = None) -> None
 class _Repair:
     """A single repair run. No existing file changes until the new catalog is complete."""
 
-    def __init__(self, directory: Path, contents: Contents, clock: Clock) -> None:
+    def __init__(self, directory: Path, signal: Signal, clock: Clock) -> None:
         self._directory = directory
-        self._contents = contents
+        self._signal = signal
         self._files = SegmentFiles(directory)
         self._quarantine = Quarantine(directory)
-        self._report = RepairReport(contents.unit)
+        self._report = RepairReport(signal.unit)
         manifest = Manifest.read(directory)
         self._acknowledged_id = read_acknowledged(directory)
         self._old = salvage(
@@ -156,7 +159,7 @@ class _Repair:
             require_known_format(self._old.version, directory / CATALOG)
         # The manifest wins a tie: unlike the catalog, it has a checksum.
         self._manifests = [*filter(None, [manifest]), *self._old.manifests]
-        now = Moment(clock.wall_ns(), clock.wall_ns())
+        now = ClockReading(clock.wall_ns(), clock.wall_ns())
         self._newest = max(
             self._manifests,
             key=lambda listed: listed.position.generation,
@@ -214,7 +217,7 @@ class _Repair:
         old, sealed_id = self._old, self._newest.position.sealed_id
         ids = sorted(log_id for log_id in old.bodies if log_id > sealed_id)
         bodies = [old.bodies[log_id] for log_id in ids]
-        memtable = Recent(self._contents)
+        memtable = Recent(self._signal)
         valid = [
             body for body in bodies if isinstance(memtable.decode([body])[0], Accepted)
         ]
@@ -226,11 +229,11 @@ class _Repair:
         if count := len(lost - set(ids)) + len(bodies) - len(valid):
             self._report.losses.append(
                 f"{path}: lost {count:,} acknowledged request(s) with "
-                f"{self._contents.unit} that were not in a segment yet"
+                f"{self._signal.unit} that were not in a segment yet"
             )
         elif not old.is_complete and self._acknowledged_id is None:
             self._report.losses.append(
-                f"{path}: unreadable; any {self._contents.unit} that were not in a "
+                f"{path}: unreadable; any {self._signal.unit} that were not in a "
                 "segment yet are lost"
             )
         # New ids, so that the next repair finds no gaps to report.
@@ -249,7 +252,7 @@ class _Repair:
             except StoreCorruptError:
                 data = b""
             if (entry.number, zlib.crc32(data)) in checksums:
-                segment = self._contents.reindex(from_parquet(data))
+                segment = self._signal.reindex(from_parquet(data))
                 segment = replace(segment, request_bytes=entry.request_bytes)
                 yield _stored(segment, entry.number, entry.stored_ns, data)
             else:
@@ -261,9 +264,7 @@ class _Repair:
             state = f"damaged, moved to {self._quarantine.directory}"
             self._damaged.append(path)
         count = f"{entry.span_count:,}" if entry else "an unknown number of"
-        self._report.losses.append(
-            f"{path}: {state}; lost {count} {self._contents.unit}"
-        )
+        self._report.losses.append(f"{path}: {state}; lost {count} {self._signal.unit}")
 
     def _unlisted(self, logged: list[Segment]) -> Iterator[Segment]:
         """Yield the rows of unlisted and quarantined files that are stored nowhere else."""
@@ -281,7 +282,7 @@ class _Repair:
             try:
                 data = self._files.read_unverified(path)
                 table = from_parquet(data, verify=True)
-                segment = self._contents.reindex(table)
+                segment = self._signal.reindex(table)
                 new_rows = self._new_rows(segment, logged)
             except (
                 StoreCorruptError,
@@ -299,7 +300,7 @@ class _Repair:
                 continue
             self._redundant.append(path)
             if new_rows:
-                segment = self._contents.reindex(table.take(new_rows))
+                segment = self._signal.reindex(table.take(new_rows))
                 data = to_parquet(segment.table)
                 self._last_number += 1
                 segment = _stored(segment, self._last_number, stored_ns, data)
@@ -326,11 +327,11 @@ class _Repair:
         return rows
 
     def _identities(self, table: pa.Table) -> Iterator[tuple[object, ...]]:
-        columns = (table[name].to_pylist() for name in self._contents.identity)
+        columns = (table[name].to_pylist() for name in self._signal.identity)
         return zip(*columns, strict=True)
 
     def _add(self, catalog: Catalog, segment: Segment) -> None:
-        sums = self._contents.sums and self._contents.sums(segment.table, None)
+        sums = self._signal.sums and self._signal.sums(segment.table, None)
         segment = replace(segment, table=None)
         catalog.replace(self._moment, segment, sums=sums)
         self._segments.append(segment)

@@ -32,7 +32,7 @@ class MachineClock:
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class ClockReading:
     """Simultaneous readings of the store's clock and the wall clock."""
 
     store_ns: int
@@ -47,20 +47,20 @@ class StoreTime:
     host that boots with the wrong date does not lose its traces.
     """
 
-    def __init__(self, clock: Clock, last: Moment | None) -> None:
+    def __init__(self, clock: Clock, last: ClockReading | None) -> None:
         """Resume from `last`, or start at the current wall clock time."""
         wall_ns = clock.wall_ns()
-        last = last or Moment(wall_ns, wall_ns)
+        last = last or ClockReading(wall_ns, wall_ns)
         downtime_ns = min(max(wall_ns - last.wall_ns, 0), _MAX_DOWNTIME_NS)
         self._clock = clock
         self._epoch_ns = clock.monotonic_ns() - last.store_ns - downtime_ns
         self._wall_offset_ns = wall_ns - clock.monotonic_ns()
 
-    def now(self) -> Moment:
+    def now(self) -> ClockReading:
         monotonic_ns = self._clock.monotonic_ns()
-        return Moment(monotonic_ns - self._epoch_ns, self._clock.wall_ns())
+        return ClockReading(monotonic_ns - self._epoch_ns, self._clock.wall_ns())
 
-    def tell_of_jumps(self) -> None:
+    def warn_on_clock_jump(self) -> None:
         """Warn if the wall clock has jumped since the last call."""
         wall_offset_ns = self._clock.wall_ns() - self._clock.monotonic_ns()
         jump_ns = wall_offset_ns - self._wall_offset_ns

@@ -12,7 +12,7 @@ from zerostate.stack.store.segments.write.catalog_file import (
     last_log_id,
 )
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
-from zerostate.stack.store.segments.write.retention_clock import Moment
+from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
 _DAMAGE: Final = (sqlite3.Error, OSError, TypeError, ValueError, MemoryError)
 """A damaged page may yield values of any type and size."""
@@ -87,7 +87,7 @@ def _manifest(db: sqlite3.Connection) -> Manifest:
         generation, last_number = db.execute("select * from position").fetchone()
     (first_id,) = db.execute("select min(id) from log").fetchone()
     sealed_id = last_log_id(db) if first_id is None else first_id - 1
-    moment = Moment(*map(int, db.execute("select * from moment").fetchone()))
+    moment = ClockReading(*map(int, db.execute("select * from moment").fetchone()))
     position = Position(*map(_integer, (generation, last_number, sealed_id)))
     return Manifest(position, moment, entries)
 

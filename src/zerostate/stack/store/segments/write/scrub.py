@@ -7,7 +7,7 @@ from typing import Final
 
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.write.segment_set import Holdings
+from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.units import NS_PER_S
 
 _ROUND_BYTES: Final = 256 * 10**6
@@ -19,16 +19,16 @@ _INTERVAL_NS: Final = 24 * 3600 * NS_PER_S
 _log: Final = logging.getLogger(__name__)
 
 
-def scrub(files: SegmentFiles, holdings: Holdings, closing: Event) -> None:
+def scrub(files: SegmentFiles, segment_set: SegmentSet, closing: Event) -> None:
     """Verify the segments that are due, and reinstate those that were restored."""
     budget_bytes = _ROUND_BYTES
-    with holdings.look() as held:
-        for segment in held.damaged:
+    with segment_set.pin() as version:
+        for segment in version.damaged:
             with suppress(StoreCorruptError, StoreUnavailableError):
                 if files.has_size(segment) and not closing.is_set():
                     files.read(segment)
-                    holdings.reinstate(segment)
-        for segment in sorted(held.segments, key=files.unverified_ns, reverse=True):
+                    segment_set.reinstate(segment)
+        for segment in sorted(version.segments, key=files.unverified_ns, reverse=True):
             if closing.is_set():
                 return
             is_due = budget_bytes > 0 and files.unverified_ns(segment) > _INTERVAL_NS
@@ -38,6 +38,6 @@ def scrub(files: SegmentFiles, holdings: Holdings, closing: Event) -> None:
             try:
                 files.read(segment)
             except StoreCorruptError as error:
-                holdings.set_aside(segment, error)
+                segment_set.mark_damaged(segment, error)
             except StoreUnavailableError as error:
                 _log.warning("cannot verify a segment: %s", error)

@@ -15,7 +15,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Held:
+class SegmentSetVersion:
     """An immutable version of a store's contents.
 
     Attributes:
@@ -25,47 +25,51 @@ class Held:
     """
 
     segments: tuple[Segment, ...]
-    unsealed: tuple[Recent, ...]
+    memtables: tuple[Recent, ...]
     damaged: tuple[Segment, ...] = ()
 
     @property
     def readable(self) -> tuple[Segment | Recent, ...]:
         """All readable segments and memtables."""
-        return (*self.segments, *self.unsealed)
+        return (*self.segments, *self.memtables)
 
 
 @final
-class Holdings:
+class SegmentSet:
     """The current version of the segment list, and the pinned ones. Thread-safe."""
 
-    def __init__(self, held: Held) -> None:
-        self.now = held
-        self._pinned: list[Held] = []
+    def __init__(self, version: SegmentSetVersion) -> None:
+        self.current = version
+        self._pinned: list[SegmentSetVersion] = []
         self._changed = Condition()
 
     @contextmanager
-    def look(self) -> Iterator[Held]:
+    def pin(self) -> Iterator[SegmentSetVersion]:
         """Pin the current version, so that its files are not deleted during the block."""
         with self._changed:
-            held = self.now
-            self._pinned.append(held)
+            version = self.current
+            self._pinned.append(version)
         try:
-            yield held
+            yield version
         finally:
             with self._changed:
-                self._pinned.remove(held)
+                self._pinned.remove(version)
 
     def pinned(self) -> set[int]:
         """Return the numbers of the segments in pinned versions."""
         with self._changed:
             return {
-                segment.number for held in self._pinned for segment in held.segments
+                segment.number
+                for version in self._pinned
+                for segment in version.segments
             }
 
-    def begin(self, memtable: Recent) -> None:
+    def add_memtable(self, memtable: Recent) -> None:
         """Add `memtable` as the active memtable."""
         with self._changed:
-            self.now = replace(self.now, unsealed=(*self.now.unsealed, memtable))
+            self.current = replace(
+                self.current, memtables=(*self.current.memtables, memtable)
+            )
 
     def replace(
         self, old: Sequence[Segment | Recent], new: Segment | None = None
@@ -74,31 +78,37 @@ class Holdings:
         removed = frozenset(old)
         added = () if new is None else (new,)
         with self._changed:
-            held = self.now
-            self.now = Held(
+            version = self.current
+            self.current = SegmentSetVersion(
                 (
-                    *(segment for segment in held.segments if segment not in removed),
+                    *(
+                        segment
+                        for segment in version.segments
+                        if segment not in removed
+                    ),
                     *added,
                 ),
                 tuple(
-                    memtable for memtable in held.unsealed if memtable not in removed
+                    memtable
+                    for memtable in version.memtables
+                    if memtable not in removed
                 ),
-                tuple(segment for segment in held.damaged if segment not in removed),
+                tuple(segment for segment in version.damaged if segment not in removed),
             )
             self._changed.notify_all()
 
-    def set_aside(self, damaged: Segment, error: StoreCorruptError) -> None:
+    def mark_damaged(self, damaged: Segment, error: StoreCorruptError) -> None:
         """Exclude a corrupt segment from later versions."""
         with self._changed:
-            held = self.now
-            if damaged not in held.segments:
+            version = self.current
+            if damaged not in version.segments:
                 return
-            self.now = replace(
-                held,
+            self.current = replace(
+                version,
                 segments=tuple(
-                    segment for segment in held.segments if segment is not damaged
+                    segment for segment in version.segments if segment is not damaged
                 ),
-                damaged=(*held.damaged, damaged),
+                damaged=(*version.damaged, damaged),
             )
         _log.error(
             "%s; results are partial, without its %d records, until the file is restored "
@@ -108,16 +118,16 @@ class Holdings:
         )
 
     def reinstate(self, segment: Segment) -> None:
-        """Undo `set_aside` for a segment whose file is intact again."""
+        """Undo `mark_damaged` for a segment whose file is intact again."""
         with self._changed:
-            if segment not in self.now.damaged:
+            if segment not in self.current.damaged:
                 return
             self.replace([segment], segment)
         _log.warning("segment %d is intact again", segment.number)
 
-    def wait_for_room(self, max_unsealed: int, timeout_s: float) -> bool:
-        """Wait until there are fewer than `max_unsealed` memtables; False on timeout."""
+    def wait_for_capacity(self, max_memtables: int, timeout_s: float) -> bool:
+        """Wait until there are fewer than `max_memtables` memtables; False on timeout."""
         with self._changed:
             return self._changed.wait_for(
-                lambda: len(self.now.unsealed) < max_unsealed, timeout_s
+                lambda: len(self.current.memtables) < max_memtables, timeout_s
             )

@@ -19,14 +19,14 @@ from zerostate.stack.store.request_dedup import KnownRequests
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.compaction import Upkeep
+from zerostate.stack.store.segments.write.compaction import Compactor
 from zerostate.stack.store.segments.write.counters import StoreCounters
 from zerostate.stack.store.segments.write.manifest import write_acknowledged
 from zerostate.stack.store.segments.write.memtable import Recent
 from zerostate.stack.store.segments.write.recovery import clear_unlisted, recover
 from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
 from zerostate.stack.store.segments.write.scrub import scrub
-from zerostate.stack.store.segments.write.signal import Contents
+from zerostate.stack.store.segments.write.signal import Signal
 from zerostate.units import NS_PER_S
 
 _MAX_GROUP_BYTES: Final = 2 * 1024 * 1024
@@ -36,7 +36,7 @@ Decoding it takes about 20 ms, which delays its requests and other threads that 
 GIL.
 """
 
-_MAX_UNSEALED: Final = 4
+_MAX_MEMTABLES: Final = 4
 """Maximum number of memtables, including the active one, before writes stall."""
 
 _STALL_TIMEOUT_S: Final = 2.0
@@ -69,7 +69,7 @@ class SegmentStore:
         self,
         directory: Path,
         catalog: Catalog,
-        contents: Contents,
+        signal: Signal,
         bounds: StoreBounds,
         clock: Clock | None = None,
     ) -> None:
@@ -86,26 +86,26 @@ class SegmentStore:
         self.files: Final = SegmentFiles(directory.resolve(), clock.monotonic_ns)
         self._counters = StoreCounters()
         known = KnownRequests()
-        self.holdings: Final = recover(
-            catalog, self.files, bounds, self._counters, known, contents=contents
+        self.segment_set: Final = recover(
+            catalog, self.files, bounds, self._counters, known, signal=signal
         )
         self.closing: Final = Event()
         self._time = StoreTime(clock, catalog.moment())
         self._unlisted = clear_unlisted(
-            catalog, self.files, self.holdings.now, self._time.now().store_ns
+            catalog, self.files, self.segment_set.current, self._time.now().store_ns
         )
         self._first_write_ns = 0
         """The store time of the first write to the active memtable."""
-        self._contents = contents
+        self._signal = signal
         self._bounds = bounds
-        self.upkeep: Final = Upkeep(
+        self.compactor: Final = Compactor(
             self.catalog,
             self.files,
-            self.holdings,
+            self.segment_set,
             bounds,
             self._time,
             self.closing,
-            contents,
+            signal,
         )
         if not catalog.read_only:
             self._record_start()
@@ -120,35 +120,35 @@ class SegmentStore:
             self.catalog.replace(self._time.now())
         except StoreUnavailableError as error:
             # Queries work on a full disk, and expiry may free it.
-            self.upkeep.trouble.met(error)
-        self.upkeep.write_manifest()
+            self.compactor.failures.met(error)
+        self.compactor.write_manifest()
         write_acknowledged(self.files.directory, self.catalog.last_log_id())
 
     def start(self) -> None:
-        """Start background sealing. Until then, the caller may use `upkeep` directly."""
+        """Start background sealing. Until then, the caller may use `compactor` directly."""
         if self.catalog.read_only:
             return
-        if self.upkeep.trouble.error:
-            self._sealing.submit(self.upkeep.maintain)
-        for full in self.holdings.now.unsealed[:-1]:
+        if self.compactor.failures.error:
+            self._sealing.submit(self.compactor.maintain)
+        for full in self.segment_set.current.memtables[:-1]:
             self._sealing.submit(self._seal, full)
 
     @property
     def counters(self) -> StoreCounters:
-        held, counters = self.holdings.now, self._counters
+        version, counters = self.segment_set.current, self._counters
         starts = (
-            source.first_start_ns for source in held.readable if source.span_count
+            source.first_start_ns for source in version.readable if source.span_count
         )
         return replace(
             counters,
-            spans=sum(source.span_count for source in held.readable),
-            segments=len(held.segments),
-            segment_bytes=sum(segment.file_bytes for segment in held.segments),
-            damaged_segments=len(held.damaged),
-            unlisted_segments=self._unlisted + self.upkeep.quarantined,
+            spans=sum(source.span_count for source in version.readable),
+            segments=len(version.segments),
+            segment_bytes=sum(segment.file_bytes for segment in version.segments),
+            damaged_segments=len(version.damaged),
+            unlisted_segments=self._unlisted + self.compactor.quarantined,
             oldest_ns=min(starts, default=0),
-            log_bytes=sum(memtable.body_bytes for memtable in held.unsealed),
-            retired_spans=self.upkeep.retired_spans,
+            log_bytes=sum(memtable.body_bytes for memtable in version.memtables),
+            retired_spans=self.compactor.retired_spans,
             failed_writes=self._writes.failed,
             repeated_requests=self._writes.repeated,
         )
@@ -166,7 +166,7 @@ class SegmentStore:
 
     async def scrub(self) -> None:
         """Verify the checksums of the segments that are due."""
-        await asyncio.to_thread(scrub, self.files, self.holdings, self.closing)
+        await asyncio.to_thread(scrub, self.files, self.segment_set, self.closing)
 
     async def tidy(self) -> None:
         """Run one round of retention and compaction."""
@@ -176,7 +176,7 @@ class SegmentStore:
             await self._writes.run(self._rotate_if_old)
         if not self.closing.is_set():
             await asyncio.get_running_loop().run_in_executor(
-                self._sealing, self.upkeep.maintain
+                self._sealing, self.compactor.maintain
             )
 
     def submit(self, work: Callable[[], None]) -> None:
@@ -204,7 +204,7 @@ class SegmentStore:
         join_queries()
         self.engine.close()
         with suppress(StoreUnavailableError):
-            self.upkeep.delete_obsolete_files()
+            self.compactor.delete_obsolete_files()
         try:
             self.catalog.close()
         except StoreError as error:
@@ -235,11 +235,11 @@ class SegmentStore:
 
     def _active_memtable(self) -> Recent:
         """Return the active memtable, rotating it first if it is full."""
-        memtable = self.holdings.now.unsealed[-1]
+        memtable = self.segment_set.current.memtables[-1]
         if memtable.is_full(self._bounds):
-            disk_error = self.upkeep.trouble.error
+            disk_error = self.compactor.failures.error
             wait_s = 0 if disk_error or self.closing.is_set() else _STALL_TIMEOUT_S
-            if not self.holdings.wait_for_room(_MAX_UNSEALED, wait_s):
+            if not self.segment_set.wait_for_capacity(_MAX_MEMTABLES, wait_s):
                 raise disk_error or StoreUnavailableError(
                     "write stalled: the disk cannot keep up"
                 )
@@ -247,19 +247,19 @@ class SegmentStore:
         return memtable
 
     def _rotate(self) -> Recent:
-        full, new = self.holdings.now.unsealed[-1], Recent(self._contents)
-        self.holdings.begin(new)
+        full, new = self.segment_set.current.memtables[-1], Recent(self._signal)
+        self.segment_set.add_memtable(new)
         self._sealing.submit(self._seal, full)
         return new
 
     def _rotate_if_old(self) -> None:
-        held = self.holdings.now
+        version = self.segment_set.current
         age_ns = self._time.now().store_ns - self._first_write_ns
         if (
-            held.unsealed[-1].span_count
+            version.memtables[-1].span_count
             and age_ns >= min(_SEAL_AFTER_NS, self._bounds.keep_s * NS_PER_S / 10)
-            and len(held.unsealed) < _MAX_UNSEALED
-            and not self.upkeep.trouble.error
+            and len(version.memtables) < _MAX_MEMTABLES
+            and not self.compactor.failures.error
         ):
             self._rotate()
 
@@ -269,7 +269,7 @@ class SegmentStore:
         if self.closing.is_set():
             return
         try:
-            self.upkeep.seal(memtable)
+            self.compactor.seal(memtable)
         except StoreUnavailableError:
             _log.info("seal aborted; %d records remain in the WAL", memtable.span_count)
         except Exception:  # noqa: BLE001 - the executor would swallow it

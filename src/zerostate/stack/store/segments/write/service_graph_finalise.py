@@ -4,13 +4,13 @@ from typing import Final, final
 
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.rollups.rollup_codec import (
-    KeptCalls,
-    calls_bytes,
-    calls_from,
+    EncodedServiceGraph,
+    decode_service_graph,
+    encode_service_graph,
 )
-from zerostate.stack.store.segments.rollups.service_graph import settled
+from zerostate.stack.store.segments.rollups.service_graph import finalise_calls
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.segment_set import Holdings
+from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.units import NS_PER_S
 
 _PAIRING_WINDOW_NS: Final = 2 * 3600 * NS_PER_S
@@ -30,20 +30,20 @@ This covers all of them at 4,000 spans/s, and takes about 200 MB.
 
 
 @final
-class Settling:
+class ServiceGraphFinaliser:
     """A background job that pairs and deletes stored call ends. Not thread-safe.
 
     A caller is paired with its receivers two hours after it was stored. A receiver is
     deleted once all of its possible callers are finalised.
     """
 
-    def __init__(self, catalog: Catalog, holdings: Holdings) -> None:
+    def __init__(self, catalog: Catalog, segment_set: SegmentSet) -> None:
         self._catalog: Final = catalog
-        self._holdings: Final = holdings
+        self._segment_set: Final = segment_set
         self._watermark_ns = 0
         """Watermark: segments stored up to this time have no unpaired callers."""
 
-    def settle(self, now_ns: int) -> None:
+    def finalise(self, now_ns: int) -> None:
         """Finalise the next batch of segments, if it is old enough.
 
         Raises:
@@ -52,7 +52,7 @@ class Settling:
         numbers = self._catalog.with_ends()
         with_ends = [
             segment
-            for segment in self._holdings.now.segments
+            for segment in self._segment_set.current.segments
             if segment.number in numbers
         ]
         unsettled = sorted(
@@ -79,12 +79,12 @@ class Settling:
             finalised = self._finalise_batch(with_ends, due)
             end_ns = due[-1].stored_ns
         if finalised or obsolete:
-            self._catalog.settle(finalised, obsolete)
+            self._catalog.finalise(finalised, obsolete)
         self._watermark_ns = end_ns
 
     def _finalise_batch(
         self, with_ends: list[Segment], due: list[Segment]
-    ) -> dict[int, KeptCalls]:
+    ) -> dict[int, EncodedServiceGraph]:
         """Return the encoded, finalised service graphs of the `due` segments."""
         first_ns, last_ns = due[0].stored_ns, due[-1].stored_ns
         neighbours = sorted(
@@ -101,11 +101,11 @@ class Settling:
         )
         numbers = [segment.number for segment in neighbours[:_MAX_NEIGHBOURS]]
         parts = {
-            number: calls_from(data, ends)
+            number: decode_service_graph(data, ends)
             for number, data, ends in self._catalog.calls("minutes", numbers)
         }
-        calls = settled(parts, [segment.number for segment in due])
-        return {number: calls_bytes(graph) for number, graph in calls.items()}
+        calls = finalise_calls(parts, [segment.number for segment in due])
+        return {number: encode_service_graph(graph) for number, graph in calls.items()}
 
 
 def _stored_ns(segment: Segment) -> int:

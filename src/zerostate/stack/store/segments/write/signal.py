@@ -12,17 +12,17 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
-from zerostate.stack.store.segments.format.columns import FIXED_OF_LOGS, REST
+from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, OVERFLOW
 from zerostate.stack.store.segments.format.log_table import log_segment
 from zerostate.stack.store.segments.format.reindex import reindex_logs, reindex_spans
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.table import part_of
 from zerostate.stack.store.segments.rollups.rollup_codec import KeptSums
-from zerostate.stack.store.segments.rollups.service_graph import Calls
+from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class Signal:
     """The functions that convert one signal's requests to segments.
 
     Attributes:
@@ -42,7 +42,7 @@ class Contents:
     reindex: Callable[[pa.Table], Segment]
     identity: tuple[str, ...]
     unit: str
-    sums: Callable[[pa.Table, Calls | None], KeptSums] | None = None
+    sums: Callable[[pa.Table, ServiceGraph | None], KeptSums] | None = None
 
 
 def _span_segment(parts: Sequence[Columns]) -> Segment:
@@ -53,7 +53,7 @@ def _log_segment(parts: Sequence[LogColumns]) -> Segment:
     return log_segment(LogColumns.join(parts))
 
 
-SPANS: Final = Contents(
+SPANS: Final = Signal(
     decode_requests,
     _span_segment,
     reindex_spans,
@@ -61,11 +61,11 @@ SPANS: Final = Contents(
     "spans",
     KeptSums.of_spans,
 )
-LOG_RECORDS: Final = Contents(
+LOG_RECORDS: Final = Signal(
     decode_logs,
     _log_segment,
     reindex_logs,
-    # Which attributes are in `REST` varies from segment to segment.
-    tuple(name for name in FIXED_OF_LOGS.names if name != REST),
+    # Which attributes are in `OVERFLOW` varies from segment to segment.
+    tuple(name for name in LOG_SCHEMA.names if name != OVERFLOW),
     "log records",
 )
