@@ -74,7 +74,7 @@ def secured(tmp_path_factory):
         user: add_token(data, user, permissions)
         for user, permissions in (("reader", ["read"]), ("writer", ["write"]))
     }
-    secrets["stranger"] = "zs_unknown"
+    secrets["unknown"] = "zs_unknown"
     access = {
         "ZEROSTATE_REQUIRE_TOKENS": "1",
         "ZEROSTATE_TLS_CERT": str(certificates.server),
@@ -86,7 +86,7 @@ def secured(tmp_path_factory):
             yield client
 
 
-@pytest.mark.parametrize("who", [None, "stranger"])
+@pytest.mark.parametrize("user", [None, "unknown"])
 def test_requests_without_valid_token_are_denied(secured, user):
     def ledger():
         return secured.request("/api/zs/ledger", "reader").json()

@@ -13,7 +13,7 @@ COMMENTED = """\
 // alice's settings
 {
   "url": "http://127.0.0.1/*:1", // where it is
-  "said": "a \\" // b",
+  "text": "a \\" // b",
   /* from
      here */ "peers": [1, 2, /* three */ ],
   "chain": {"id": 5,},
@@ -21,13 +21,13 @@ COMMENTED = """\
 """
 PARSED = {
     "url": "http://127.0.0.1/*:1",
-    "said": 'a " // b',
+    "text": 'a " // b',
     "peers": [1, 2],
     "chain": {"id": 5},
 }
 TOML = """\
 url = "http://127.0.0.1/*:1"  # where it is
-said = 'a " // b'
+text = 'a " // b'
 peers = [
   1,
   2,

@@ -18,10 +18,10 @@ def run(code):
 
 
 def test_import_inside_block_gets_stub():
-    with standing_in({NAME: {"answer": 42}}):
+    with standing_in({NAME: {"value": 42}}):
         import zerostate_tests_no_such_module as imported
 
-    assert imported.answer == 42
+    assert imported.value == 42
     with pytest.raises(ImportError):
         __import__(NAME)
 

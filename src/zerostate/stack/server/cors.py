@@ -11,11 +11,11 @@ _ORIGIN: Final = re.compile(r"\*|null|[a-z][a-z0-9+.-]*://[^\s/?#@,]+")
 """An origin as in RFC 6454, section 6.2, with ``*`` as a wildcard."""
 
 
-def split_origins(texts: Iterable[str]) -> tuple[str, ...]:
+def split_origins(values: Iterable[str]) -> tuple[str, ...]:
     """Split comma- or whitespace-separated origins, and convert them to lower case."""
     return tuple(
         origin.lower()
-        for text in texts
+        for text in values
         for origin in re.split(r"[\s,]+", text)
         if origin
     )

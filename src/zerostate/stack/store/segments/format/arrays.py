@@ -36,17 +36,17 @@ def dictionary_array(
     null_code = code_of.get(None)
     mask = None if null_code is None else codes == null_code
     # Parquet does not allow nulls in a dictionary, so they are masked instead.
-    texts = [value or "" for value in code_of]
+    strings = [value or "" for value in code_of]
     return pa.DictionaryArray.from_arrays(
-        pa.array(codes, mask=mask), pa.array(texts, pa.string())
+        pa.array(codes, mask=mask), pa.array(strings, pa.string())
     )
 
 
-def empty_to_null(texts: pa.DictionaryArray) -> pa.DictionaryArray:
+def empty_to_null(strings: pa.DictionaryArray) -> pa.DictionaryArray:
     """Replace empty strings with null."""
     return dictionary_array(
-        texts.indices.to_numpy(),
-        [text or None for text in texts.dictionary.to_pylist()],
+        strings.indices.to_numpy(),
+        [text or None for text in strings.dictionary.to_pylist()],
     )
 
 

@@ -120,9 +120,9 @@ def _column(
 def _overflow_column(
     pairs: Pairs, size: int, rows: Numbers, pair_ids: Numbers
 ) -> pa.Array:
-    texts: list[str | None] = [None] * size
+    strings: list[str | None] = [None] * size
     if not len(rows):
-        return pa.array(texts, pa.string())
+        return pa.array(strings, pa.string())
     members = {
         index: member_text(*pairs.pair(index)) for index in np.unique(pair_ids).tolist()
     }
@@ -130,5 +130,5 @@ def _overflow_column(
     first = np.flatnonzero(np.diff(rows, prepend=-1))
     bounds = [*first.tolist(), len(parts)]
     for row, start, end in zip(rows[first].tolist(), bounds, bounds[1:], strict=False):
-        texts[row] = object_text(parts[start:end])
-    return pa.array(texts, pa.string())
+        strings[row] = object_text(parts[start:end])
+    return pa.array(strings, pa.string())

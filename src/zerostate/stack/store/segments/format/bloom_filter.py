@@ -83,15 +83,15 @@ def _hashes_of(column: str, values: pa.ChunkedArray) -> Iterator[Numbers]:
     """Yield the hashes of the distinct values of a column."""
     if pa.types.is_dictionary(values.type):
         for chunk in values.chunks:
-            texts = chunk.dictionary
-            _, offsets, data = texts.buffers()
-            if len(texts):
-                bounds = np.frombuffer(offsets, np.int32)[texts.offset :]
+            strings = chunk.dictionary
+            _, offsets, data = strings.buffers()
+            if len(strings):
+                bounds = np.frombuffer(offsets, np.int32)[strings.offset :]
                 yield _hashes(
                     column,
                     np.frombuffer(data or b"", np.uint8),
-                    bounds[: len(texts)],
-                    bounds[1 : len(texts) + 1],
+                    bounds[: len(strings)],
+                    bounds[1 : len(strings) + 1],
                 )
     else:
         distinct = pc.unique(values.drop_null()).to_numpy(zero_copy_only=False)

@@ -116,9 +116,9 @@ def scope_text(scope_spans: ScopeSpans) -> str:
 
 
 def _encode_origin(
-    attributes: Attributes, dropped: int, schema_url: str, **texts: str
+    attributes: Attributes, dropped: int, schema_url: str, **strings: str
 ) -> str:
-    members = [member_text(key, text) for key, text in texts.items() if text]
+    members = [member_text(key, text) for key, text in strings.items() if text]
     if attributes:
         members.append(f'"attributes":{attributes_text(attributes)}')
     if dropped:

@@ -48,8 +48,8 @@ def log_segment(columns: LogColumns) -> Segment:
     has_trace: Numbers = np.asarray(trace_ids.any(axis=1))
     bodies, are_json = _bodies(columns)
     times = columns.starts()
-    resource_texts = list(map(resource_text, resources))
-    scope_texts = list(map(scope_text, scopes))
+    resource_json = list(map(resource_text, resources))
+    scope_json = list(map(scope_text, scopes))
     fixed = {
         "time_ns": times,
         "observed_ns": columns.values(records.observed, "<u8"),
@@ -69,8 +69,8 @@ def log_segment(columns: LogColumns) -> Segment:
         ),
         "body": bodies,
         "body_is_json": are_json,
-        "resource": dictionary_array(records.resource, resource_texts),
-        "scope": dictionary_array(records.scope, scope_texts),
+        "resource": dictionary_array(records.resource, resource_json),
+        "scope": dictionary_array(records.scope, scope_json),
         "flags": columns.values(records.flags, "<u4"),
         "dropped_attributes": records.dropped_attributes,
         OVERFLOW: rest,
@@ -103,14 +103,14 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
 def _bodies(columns: LogColumns) -> tuple[pa.Array, Numbers]:
     """Return the bodies as strings, and a mask of the JSON-encoded non-string bodies."""
     starts, ends, others = columns.text_bodies()
-    texts = valid_texts(byte_strings(columns.data, starts, ends))
+    strings = valid_texts(byte_strings(columns.data, starts, ends))
     are_json = np.zeros(len(columns), bool)
     are_json[others] = True
     if others:
         values = pa.array([value_text(columns.body(row)) for row in others])
-        texts = pc.replace_with_mask(texts, are_json, values)
+        strings = pc.replace_with_mask(strings, are_json, values)
     records = Records(*columns.records)
-    return pc.if_else(records.body_end > records.body, texts, None), are_json
+    return pc.if_else(records.body_end > records.body, strings, None), are_json
 
 
 def _severities(table: pa.Table) -> dict[tuple[str, Operation], int]:

@@ -26,7 +26,7 @@ def reindex_logs(table: pa.Table) -> Segment:
 
 
 def _keys(objects: pa.ChunkedArray) -> frozenset[str]:
-    texts = pc.unique(objects.drop_null()).to_pylist()
+    strings = pc.unique(objects.drop_null()).to_pylist()
     return frozenset(
-        key.removeprefix("$") for text in texts for key in json.loads(text)
+        key.removeprefix("$") for text in strings for key in json.loads(text)
     )

@@ -136,9 +136,9 @@ def _names_in_scope(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in scope_from_text(text)[0].attributes)
 
 
-def string_listing(texts: Iterable[str]) -> Listing[str]:
-    """List `texts`, or return an empty, incomplete listing if they are too long."""
-    values = frozenset(texts)
+def string_listing(strings: Iterable[str]) -> Listing[str]:
+    """List `strings`, or return an empty, incomplete listing if they are too long."""
+    values = frozenset(strings)
     if sum(map(len, values)) > _MAX_CHARS:
         return Listing(frozenset(), is_complete=False)
     return _listing(values)

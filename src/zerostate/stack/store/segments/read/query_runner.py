@@ -34,7 +34,7 @@ class SegmentQueryRunner(Generic[_Snapshot]):
         self._closing = closing
         self._make_snapshot = make_snapshot
 
-    def answer(self, question: Callable[[_Snapshot], _Result]) -> _Result:
+    def answer(self, query: Callable[[_Snapshot], _Result]) -> _Result:
         if self._closing.is_set():
             raise StoreUnavailableError("the store is closed")
         while True:
@@ -45,9 +45,7 @@ class SegmentQueryRunner(Generic[_Snapshot]):
                     for part in memtable.segments()
                 ]
                 try:
-                    return question(
-                        self._make_snapshot((*version.segments, *in_memory))
-                    )
+                    return query(self._make_snapshot((*version.segments, *in_memory)))
                 except UnreadableError as error:
                     if not self._exclude_damaged(error.segments):
                         raise

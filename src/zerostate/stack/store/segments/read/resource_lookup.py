@@ -35,13 +35,13 @@ class AttributeLookup:
     ) -> None:
         """Parse the listed values, unless a listing is truncated or there are too many."""
         all_listings = list(listings)
-        texts = frozenset[str]().union(*(listing.values for listing in all_listings))
-        is_known = len(texts) <= _MAX_ENTRIES and all(
+        strings = frozenset[str]().union(*(listing.values for listing in all_listings))
+        is_known = len(strings) <= _MAX_ENTRIES and all(
             listing.is_complete for listing in all_listings
         )
         self.column: Final = column
         self._parsed: Mapping[str, Attributes] | None = (
-            {text: parse(text) for text in sorted(texts)} if is_known else None
+            {text: parse(text) for text in sorted(strings)} if is_known else None
         )
 
     def can_resolve(self, name: str) -> bool:

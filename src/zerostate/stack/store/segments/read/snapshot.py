@@ -78,18 +78,16 @@ class SegmentSpans:
     def last_start_ns(self) -> int:
         return max(segment.last_start_ns for segment in self.segments)
 
-    def rows(
-        self, question: exp.Query, columns: Columns = NONE
-    ) -> list[tuple[Any, ...]]:
+    def rows(self, query: exp.Query, columns: Columns = NONE) -> list[tuple[Any, ...]]:
         if not self.segments:
             return []
-        computed = _computed(used(columns, question), self.segments)
+        computed = _computed(used(columns, query), self.segments)
         parts = filter(None, [self.condition, *computed.values()])
         others = self.stored.sharing_traces(self.segments) if ask_clients(parts) else ()
         return self.stored.engine.rows(
             self.segments,
             self.condition,
-            question,
+            query,
             self.stored.deadline_s,
             computed,
             others=others,
@@ -134,20 +132,18 @@ class SegmentSpans:
         return replace(self, segments=tuple(having))
 
     def _execute(
-        self, question: exp.Query, columns: Mapping[str, exp.Expr]
+        self, query: exp.Query, columns: Mapping[str, exp.Expr]
     ) -> list[tuple[Any, ...]]:
         return self.stored.engine.rows(
-            self.segments, self.condition, question, self.stored.deadline_s, columns
+            self.segments, self.condition, query, self.stored.deadline_s, columns
         )
 
-    def table(
-        self, question: exp.Query, columns: Columns, schema: pa.Schema
-    ) -> pa.Table:
+    def table(self, query: exp.Query, columns: Columns, schema: pa.Schema) -> pa.Table:
         if not self.segments:
             return schema.empty_table()
         computed = _computed(columns, self.segments)
         return self.stored.engine.table(
-            self.segments, self.condition, question, self.stored.deadline_s, computed
+            self.segments, self.condition, query, self.stored.deadline_s, computed
         ).cast(schema)
 
     def whole_traces(self, columns: Columns) -> pa.Table:
@@ -355,8 +351,8 @@ def _trace_id_in(trace_ids: Iterable[bytes]) -> exp.Expr:
     # With a join, DuckDB reads the other columns only for matching rows; with a value
     # list, for all rows.
     listed = exp.convert(",".join(trace_id.hex() for trace_id in ids))
-    texts = exp.func("string_split", listed, exp.convert(","))
-    each = exp.func("unhex", exp.func("unnest", texts), dialect="duckdb")
+    strings = exp.func("string_split", listed, exp.convert(","))
+    each = exp.func("unhex", exp.func("unnest", strings), dialect="duckdb")
     return exp.column("trace_id").isin(query=select(each))
 
 

@@ -127,8 +127,8 @@ def _columns(tag: TagCondition) -> Iterator[tuple[str, exp.Expr]]:
 
     for kind, value in tag.typed:
         if kind is str:
-            name, texts = column("s")
-            yield name, texts.eq(exp.convert(value))
+            name, strings = column("s")
+            yield name, strings.eq(exp.convert(value))
         elif kind is bool:
             name, booleans = column("b")
             yield name, booleans.eq(exp.convert(value))

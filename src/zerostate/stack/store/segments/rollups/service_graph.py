@@ -324,13 +324,13 @@ def _words(ids: pa.ChunkedArray) -> Numbers:
     return words
 
 
-def _intern_names(texts: pa.ChunkedArray, names: dict[str, int]) -> Numbers:
+def _intern_names(strings: pa.ChunkedArray, names: dict[str, int]) -> Numbers:
     """Return the index of each string in `names`, adding new strings to it."""
-    encoded = texts.unify_dictionaries().combine_chunks()
+    encoded = strings.unify_dictionaries().combine_chunks()
     numbers = [names.setdefault(n, len(names)) for n in encoded.dictionary.to_pylist()]
     indices = encoded.indices.fill_null(len(numbers)).to_numpy()
-    of_texts: Numbers = np.array([*numbers, 0]).take(indices)
-    return of_texts
+    name_ids: Numbers = np.array([*numbers, 0]).take(indices)
+    return name_ids
 
 
 def _peers(spans: pa.Table, is_client: Numbers, names: dict[str, int]) -> CallEnds:
@@ -375,8 +375,8 @@ def _first_of(
         columns = [spans[column]] if column in spans.column_names else []
         if in_rest:
             columns.append(_from_rest(rest, key))
-        for texts in columns:
-            named = _intern_names(texts, names)
+        for strings in columns:
+            named = _intern_names(strings, names)
             numbers = np.where(named != 0, named, numbers)
             key_indices = np.where(named != 0, key_index, key_indices)
     return numbers, key_indices
@@ -388,9 +388,13 @@ def _from_rest(rest: pa.ChunkedArray, key: str) -> pa.ChunkedArray:
     pattern = rf'[{{,]"{name}":(?P<value>"(?:[^"\\]|\\.)*")'
     matches = pc.struct_field(pc.extract_regex(rest, pattern), "value")
     encoded = matches.combine_chunks().dictionary_encode()
-    texts: list[Any] = [
+    strings: list[Any] = [
         value_from_text(text) for text in encoded.dictionary.to_pylist()
     ]
     return pa.chunked_array(
-        [pa.DictionaryArray.from_arrays(encoded.indices, pa.array(texts, pa.string()))]
+        [
+            pa.DictionaryArray.from_arrays(
+                encoded.indices, pa.array(strings, pa.string())
+            )
+        ]
     )

@@ -107,7 +107,7 @@ def _copy_segments(source: Path, to: Path, on_copied: Callable[[], None]) -> lis
             else:
                 copied[segment.number] = segment.checksum
                 on_copied()
-        # A file that was compacted or expired meanwhile is not in the next catalog
+        # A file compacted or expired during the copy is not in the next catalog
         # copy.
         if unreadable <= previously_unreadable:
             break

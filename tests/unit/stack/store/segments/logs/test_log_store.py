@@ -10,7 +10,7 @@ from zerostate.stack.store import LogQuery, TagCondition
 TRACE, SPAN = b"t" * 16, b"s" * 8
 
 
-async def texts(store, **query) -> list[object]:
+async def log_bodies(store, **query) -> list[object]:
     """Return the bodies of all matching records, following pagination."""
     bodies, after = [], None
     while True:
@@ -34,8 +34,8 @@ def test_pagination_is_complete_and_ordered_in_both_directions(tmp_path):
                 await write(store, log_request(said(f"{number}", 5 + number % 6)))
                 written.add(number)
         await store.tidy()
-        newest = await texts(store, limit=limit)
-        oldest = await texts(store, limit=limit, oldest_first=True)
+        newest = await log_bodies(store, limit=limit)
+        oldest = await log_bodies(store, limit=limit, oldest_first=True)
         return newest, oldest
 
     written = set()
@@ -61,12 +61,12 @@ def test_filters_match_in_segments_and_memtable(tmp_path):
     records[2].attributes.add(key="n").value.int_value = 7
 
     async def work(store):
-        if not await texts(store):
+        if not await log_bodies(store):
             await write(store, *(log_request(record) for record in records))
             await write(store, log_request(said("elsewhere", 9), service="bank"))
         await store.tidy()
         return [
-            await texts(store, **query)
+            await log_bodies(store, **query)
             for query in (
                 {"words": ("PAID", "5.00 (eur)")},
                 {"words": ("paid", "pay")},
@@ -121,7 +121,7 @@ def test_attribute_false_positives_do_not_fill_page(tmp_path):
     async def work(store):
         await write(store, log_request(*records))
         tag = TagCondition.from_text("rare", "x")
-        return await texts(store, tags=(tag,), limit=2)
+        return await log_bodies(store, tags=(tag,), limit=2)
 
     assert with_store(tmp_path, work) == ["5", "3", "1"]
 
@@ -138,7 +138,7 @@ def test_log_records_are_sealed_and_evicted(tmp_path):
 
     async def narrow(store):
         await store.tidy()
-        return await texts(store)
+        return await log_bodies(store)
 
     from zerostate.stack.config.bounds import StoreBounds
 

@@ -56,18 +56,18 @@ def test_structural_query_spans_segments_and_memtable(tmp_path):
 
     async def work(store):
         for trace, number in positions:
-            value = (("place", trace * 10 + number),)
+            value = (("position", trace * 10 + number),)
             new_span = span(
                 trace, number, parent=number - 1, start_ms=1, attributes=value
             )
             await store.write(batch(of_service("a", new_span)))
         assert store.counters.segment_bytes
         query = series_query(
-            "{ } >> { span.place != 13 } | count_over_time() by (span.place)"
+            "{ } >> { span.position != 13 } | count_over_time() by (span.position)"
         )
         page = await store.reader.series(query)
         actual = {
-            dict(series.labels)["span.place"]: sum(series.values)
+            dict(series.labels)["span.position"]: sum(series.values)
             for series in page.series
         }
         # Root spans are not descendants.
@@ -89,11 +89,13 @@ def test_compare_includes_all_attributes_of_selected_spans(
     others = (("other", "x"), ("key1", 7))
 
     async def work(store):
-        new_span = span(1, 1, "asked", attributes=own)
+        new_span = span(1, 1, "selected", attributes=own)
         await store.write(
-            batch(of_service("a", new_span, span(1, 2, "not asked", attributes=others)))
+            batch(
+                of_service("a", new_span, span(1, 2, "unselected", attributes=others))
+            )
         )
-        query = series_query('{ name = "asked" } | compare({ status = error })')
+        query = series_query('{ name = "selected" } | compare({ status = error })')
         page = await store.reader.series(query)
         actual = {name for series in page.series for name, _ in series.labels[1:]}
         assert {f"span.{name}" for name in names} <= actual
