@@ -132,9 +132,10 @@ class LoopbackHandler(BaseHTTPRequestHandler):
         self, status: HTTPStatus, body: bytes = b"", *, ends: bool = False
     ) -> None:
         """Reply with JSON or an empty body; `ends` closes the connection afterwards."""
-        if ends:
-            self.close_connection = True
         self.send_response(status)
+        if ends:
+            # `send_header` also sets `close_connection`.
+            self.send_header("Connection", "close")
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
