@@ -54,7 +54,7 @@ def instantiate(engine, wasm):
 def test_merging_preserves_initial_memory(engine, data_segments):
     wasm = module_of(data_segments)
 
-    merged = merge_segments(engine, wasm, few=0)
+    merged = merge_segments(engine, wasm, threshold=0)
 
     assert instantiate(engine, merged) == instantiate(engine, wasm)
 
@@ -65,4 +65,4 @@ def test_module_with_passive_or_referenced_segments_is_unchanged(
 ):
     wasm = module_of(data_segments, extra=extra)
 
-    assert merge_segments(engine, wasm, few=0) is wasm
+    assert merge_segments(engine, wasm, threshold=0) is wasm

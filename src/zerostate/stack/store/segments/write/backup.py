@@ -107,8 +107,7 @@ def _copy_segments(source: Path, to: Path, on_copied: Callable[[], None]) -> lis
             else:
                 copied[segment.number] = segment.checksum
                 on_copied()
-        # A file compacted or expired during the copy is not in the next catalog
-        # copy.
+        # Files compacted or expired during the copy drop out of the next catalog.
         if unreadable <= previously_unreadable:
             break
     for number in copies.numbers() - {segment.number for segment in listed}:

@@ -83,7 +83,7 @@ def test_backup_copies_logs_and_reports_damaged_segments(tmp_path, capsys):
     damaged.write_bytes(b"?" * damaged.stat().st_size)
 
     assert main(["backup", str(copy), "--data", str(data)]) == 0
-    assert f"{damaged} is damaged and was left out" in capsys.readouterr().err
+    assert f"skipped damaged file {damaged}" in capsys.readouterr().err
     assert with_store(copy, log_bodies) == ["hello"]
 
 
