@@ -29,7 +29,7 @@ def test_a_firing_alert_leads_to_its_traces(page: Page, tmp_path: Path) -> None:
         send(stack, *stories())
         page.goto(f"{stack.ready['ui']}/alerts")
         rule = page.get_by_test_id("rule")
-        expect(rule).to_contain_text("fires above 0")
+        expect(rule).to_contain_text("threshold > 0")
         rule.get_by_role("link", name="Failures").click()
         expect(rule.get_by_role("figure")).to_be_visible()
         accessible(page)

@@ -117,19 +117,19 @@ def test_a_search_lists_traces_page_by_page(screen: Page, ui: str) -> None:
     rows = screen.get_by_test_id("trace-row")
     expect(rows).to_have_count(100)
     expect(rows.last).to_contain_text("11 spans")
-    expect(screen.get_by_role("img", name="Durations over time")).to_be_visible()
+    expect(screen.get_by_role("img", name="duration over time")).to_be_visible()
     complete(screen)
-    screen.get_by_role("button", name="Show 100 more").click()
+    screen.get_by_role("button", name="Load 100 more").click()
     expect(rows).to_have_count(200)
 
 
 def test_spans_of_all_services_are_found_and_compared(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/search?show=spans&tags=http.response.status_code=500&{ALL}")
     expect(screen.get_by_test_id("found-span")).to_have_count(100)
-    screen.get_by_text("What do these spans have in common?").click()
+    screen.get_by_text("Common attributes").click()
     common = screen.locator(".in-common")
-    expect(common).to_contain_text(re.compile(r"\d{3} spans, compared with [\d,]{7} "))
-    expect(common).to_contain_text("only those from")
+    expect(common).to_contain_text(re.compile(r"\d{3} spans vs\. [\d,]{7} "))
+    expect(common).to_contain_text("Comparison limited to")
     complete(screen)
 
 
@@ -144,17 +144,17 @@ def test_one_of_the_oldest_traces_is_read_in_every_way(screen: Page, ui: str) ->
     screen.goto(f"{ui}/search?tags=order.id=00000007-1&{ALL}")
     screen.get_by_test_id("trace-row").get_by_role("link").click()
     expect(screen.get_by_role("treegrid")).to_have_attribute("aria-rowcount", "12")
-    expect(screen.get_by_test_id("where-time-went")).to_contain_text("of the time")
+    expect(screen.get_by_test_id("where-time-went")).to_contain_text("Critical path")
     screen.get_by_test_id("span-row").first.click()
     expect(screen.get_by_test_id("span-detail")).to_contain_text("00000007-1")
     complete(screen)
     screen.keyboard.press("Escape")
-    tabs = screen.get_by_role("navigation", name="Views of the trace")
+    tabs = screen.get_by_role("navigation", name="Trace views")
     for tab, content in {
         "Flame graph": screen.locator("canvas.flame"),
         "Statistics": screen.locator(".span-figures").get_by_text("operation 7"),
         "Logs": screen.get_by_test_id("notice-empty"),
-        "Files": screen.get_by_role("link", name="Download Jaeger JSON"),
+        "Export": screen.get_by_role("link", name="Download Jaeger JSON"),
     }.items():
         tabs.get_by_role("link", name=tab).click()
         expect(content).to_be_visible()
@@ -172,12 +172,12 @@ def test_the_map_leads_to_a_service_and_an_operation(screen: Page, ui: str) -> N
     complete(screen)
     services.get_by_role("link", name="shop", exact=True).click()
     expect(screen.locator(".heat canvas")).to_be_visible()
-    expect(screen.locator(".why")).to_contain_text("compared with")
+    expect(screen.locator(".why")).to_contain_text("baseline span")
     complete(screen)
     operations = screen.get_by_role("table", name="Operations")
     operations.get_by_role("link", name="operation 7").click()
-    expect(screen.get_by_role("table", name="Called by")).to_contain_text("web")
-    expect(screen.locator(".why")).to_contain_text("compared with")
+    expect(screen.get_by_role("table", name="Upstream callers")).to_contain_text("web")
+    expect(screen.locator(".why")).to_contain_text("baseline span")
     complete(screen)
 
 
@@ -195,7 +195,7 @@ def test_the_network_has_its_peers(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/network?{ALL}")
     connections = screen.get_by_role("region", name="Connections")
     expect(connections).to_contain_text("alice is ahead")
-    expect(screen.get_by_role("region", name="Arrivals")).to_contain_text("requester")
+    expect(screen.get_by_role("region", name="Deliveries")).to_contain_text("requester")
     complete(screen)
 
 

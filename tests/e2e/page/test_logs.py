@@ -49,14 +49,14 @@ def test_a_line_is_found_and_leads_to_its_span(
 
     page.get_by_role("searchbox", name="Message").fill("FUEL")
     page.get_by_role("textbox", name="Attributes").fill("task.id=t-1")
-    page.get_by_role("combobox", name="Severity").select_option("Errors")
+    page.get_by_role("combobox", name="Severity").select_option("Error and above")
     expect(page).to_have_url(re.compile(r"words=FUEL.*severity=error"))
     expect(lines).to_have_count(1)
     lines.get_by_role("link").click()
     detail = page.get_by_test_id("span-detail")
     expect(detail).to_have_attribute("data-span-id", span_id(STEP).hex())
     expect(detail.get_by_test_id("log")).to_contain_text("out of fuel")
-    detail.get_by_role("link", name="Logs of the whole trace").click()
+    detail.get_by_role("link", name="View trace logs").click()
     expect(lines).to_contain_text("execution.wasm.execute")
 
     phone.goto(f"{ui}/logs")

@@ -26,7 +26,7 @@ def test_connections_and_gossip_are_shown(page: Page, ui: str) -> None:
     connections = page.get_by_role("region", name="Connections")
     expect(connections.get_by_role("row")).to_have_count(3)
     expect(connections).to_contain_text("alice is ahead")
-    expect(page.get_by_role("region", name="Arrivals")).to_contain_text("4 ms")
+    expect(page.get_by_role("region", name="Deliveries")).to_contain_text("4 ms")
     accessible(page)
     page.get_by_role("link", name="bob").first.click()
     expect(connections.get_by_role("row")).to_have_count(2)

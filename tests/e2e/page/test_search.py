@@ -60,9 +60,9 @@ def test_the_fields_and_the_query_say_the_same(page: Page, ui: str) -> None:
     expect(page.get_by_test_id("trace-row")).to_have_count(1)
     expect(page).to_have_url(re.compile("traceql="))
     query(page).fill("{ .fuel = 1 } >> { }")
-    expect(page.get_by_text("fields above cannot show this query")).to_be_visible()
+    expect(page.get_by_text("cannot be shown in the query builder")).to_be_visible()
     expect(page.get_by_label("Service")).to_be_disabled()
-    page.get_by_role("button", name="Start again").click()
+    page.get_by_role("button", name="Reset query").click()
     expect(query(page)).to_have_value("{ }")
 
 
@@ -101,7 +101,7 @@ def test_a_search_without_results_says_what_would_have_some(
 ) -> None:
     page.goto(f"{ui}/search?service=page-executor&tags=fuel%3D1")
     notice = page.get_by_test_id("notice-empty")
-    expect(notice).to_contain_text("No other time has a match")
+    expect(notice).to_contain_text("No matches in any stored trace")
     notice.get_by_role("link", name=re.compile("without .fuel = 1")).click()
     expect(page.get_by_test_id("trace-row").first).to_be_visible()
 
@@ -116,20 +116,20 @@ def test_metrics_are_a_chart_that_leads_to_traces(page: Page, ui: str) -> None:
     series.filter(has_text="page-executor").get_by_role("link", name="Traces").click()
     expect(query(page)).to_have_value('{ resource.service.name = "page-executor" }')
     expect(page.get_by_test_id("trace-row")).to_have_count(2)
-    page.get_by_label("Order").select_option("Longest first")
+    page.get_by_label("Sort order").select_option("Longest first")
     expect(page).to_have_url(re.compile("sort=longest"))
     expect(page.get_by_test_id("trace-row").first).to_contain_text("task.run")
 
 
 def test_what_was_found_is_compared_with_the_rest(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?service=page-executor&tags=error=true")
-    page.get_by_text("What do these spans have in common?").click()
-    expect(page.get_by_text("1 span, compared with 2 others")).to_be_visible()
+    page.get_by_text("Common attributes").click()
+    expect(page.get_by_text("1 span vs. 2 baseline spans")).to_be_visible()
 
 
 def test_an_area_of_the_chart_is_searched(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?show=spans&service=page-odd")
-    chart = page.get_by_role("img", name="Durations over time")
+    chart = page.get_by_role("img", name="duration over time")
     box = chart.bounding_box()
     assert box is not None
     page.mouse.move(box["x"] + 80, box["y"] + 5)
@@ -144,9 +144,9 @@ def test_an_area_of_the_chart_is_searched(page: Page, ui: str) -> None:
 def test_names_are_searched_for_as_they_are(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?service=page-odd")
     rows = page.get_by_test_id("trace-row")
-    unnamed = rows.filter(has_text="no name")
+    unnamed = rows.filter(has_text="unnamed")
     expect(unnamed).to_have_count(1)
-    expect(page.get_by_text("root span missing")).to_have_count(0)
+    expect(page.get_by_text("Root span missing")).to_have_count(0)
     for shown in ("GET␣", "two\\nlines"):
         page.get_by_label("Operation").select_option(label=shown)
         search(page)

@@ -60,9 +60,9 @@ def test_the_map_shows_a_service_with_its_neighbours(page: Page, ui: str) -> Non
     expect(services.get_by_role("row").filter(has_text="map-shop")).to_contain_text("%")
     accessible(page)
 
-    page.get_by_label("Find a service").fill("map-sh")
+    page.get_by_label("Filter services").fill("map-sh")
     expect(services.get_by_role("row")).to_have_count(2)
-    page.get_by_label("Find a service").press("Enter")
+    page.get_by_label("Filter services").press("Enter")
     expect(page).to_have_url(re.compile("focus=service%3Amap-shop"))
     nodes = page.locator(".map-node")
     expect(nodes).to_have_count(3)
@@ -71,7 +71,7 @@ def test_the_map_shows_a_service_with_its_neighbours(page: Page, ui: str) -> Non
 
     page.get_by_role("link", name="2 connections").click()
     calls = page.get_by_role("table", name="Connections")
-    expect(calls).to_contain_text("message to a topic")
+    expect(calls).to_contain_text("publish")
     calls.get_by_role("row").filter(has_text="map-web").get_by_role("link").nth(
         2
     ).click()
@@ -91,8 +91,10 @@ def test_the_cause_of_slow_requests_is_told_and_leads_to_their_traces(
     page.get_by_role("link", name="GET /cart").click()
     cause = page.locator(".why-first")
     expect(cause).to_contain_text("region = south")
-    expect(page.get_by_role("table", name="Called by")).to_contain_text("map-web")
-    expect(page.get_by_role("table", name="What it waits for")).to_contain_text("got")
+    expect(page.get_by_role("table", name="Upstream callers")).to_contain_text(
+        "map-web"
+    )
+    expect(page.get_by_role("table", name="Downstream calls")).to_contain_text("got")
     accessible(page)
 
     heat = page.locator(".heat canvas")
@@ -105,14 +107,14 @@ def test_the_cause_of_slow_requests_is_told_and_leads_to_their_traces(
     page.mouse.move(box["x"] + box["width"] - 2, box["y"] + 90, steps=4)
     page.mouse.up()
     expect(page).to_have_url(re.compile("from=.*min="))
-    expect(page.get_by_role("link", name="Selected and others")).to_have_attribute(
+    expect(page.get_by_role("link", name="Selection vs. baseline")).to_have_attribute(
         "aria-current", "true"
     )
-    expect(cause).to_contain_text("100% of the selected spans have region = south")
+    expect(cause).to_contain_text("100% of selected spans have region = south")
     page.get_by_role("link", name="south").click()
     expect(page).to_have_url(re.compile(r"/search\?traceql=.*south"))
     page.go_back()
-    expect(cause).to_contain_text("the selected spans")
+    expect(cause).to_contain_text("of selected spans")
 
 
 def test_services_can_be_read_on_a_phone(phone: Page, ui: str) -> None:
@@ -128,7 +130,7 @@ def test_services_can_be_read_on_a_phone(phone: Page, ui: str) -> None:
 def test_names_from_outside_stay_text(page: Page, ui: str) -> None:
     for service in (MARKUP_NAME, RIGHT_TO_LEFT):
         page.goto(f"{ui}/services")
-        page.get_by_label("Find a service").fill(service[:12])
+        page.get_by_label("Filter services").fill(service[:12])
         row = page.get_by_role("table", name="Services").get_by_role("row").nth(1)
         row.get_by_role("link").first.click()
         expect(page.get_by_role("table", name="Operations")).to_be_visible()
@@ -136,6 +138,6 @@ def test_names_from_outside_stay_text(page: Page, ui: str) -> None:
     page.goto(f"{ui}/service?name={MARKUP_NAME}")
     page.get_by_role("link", name=LONG_NAME[:50]).click()
     expect(page.get_by_role("heading", level=1)).to_contain_text(LONG_NAME[:50])
-    expect(page.get_by_text("Nobody calls it")).to_be_visible()
+    expect(page.get_by_text("No upstream callers")).to_be_visible()
     fits(page)
     expect(page.locator("main img, main script")).to_have_count(0)

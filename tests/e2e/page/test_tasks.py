@@ -79,11 +79,11 @@ def test_tasks_are_listed_with_their_verdicts(
 def test_the_numbers_of_a_task_are_confirmed(page: Page, ui: str, paid: str) -> None:
     page.goto(f"{ui}/task/{paid}")
     verdict = page.get_by_test_id("verdict")
-    expect(verdict).to_contain_text("Signed as claimed, and paid as signed.")
+    expect(verdict).to_contain_text("Spans, receipt and payment match.")
     price = verdict.locator("[data-figure=price]")
     expect(price.get_by_role("cell")).to_have_text(["1,026"] * 3 + ["Confirmed"])
     accessible(page)
-    page.get_by_role("link", name="The task is paid").click()
+    page.get_by_role("link", name="Payment", exact=True).click()
     expect(page).to_have_url(re.compile(f"/trace/{paid}[?]span="))
 
 

@@ -50,7 +50,7 @@ def test_a_trace_is_read_from_the_tree_to_the_span(page: Page, ui: str) -> None:
     missing = page.get_by_test_id("missing-parent-row")
     expect(missing).to_have_count(1)
     expect(missing).to_contain_text(f"{LOST_PARENT:016x}")
-    expect(missing).to_contain_text("never arrived")
+    expect(missing).to_contain_text("Span not received")
 
     line = row(page, "execution.wasm.execute").get_by_test_id("on-path")
     expect(line).to_have_attribute("title", "30% of the critical path")
@@ -125,7 +125,7 @@ def test_an_unknown_trace_is_told_plainly(browser: Browser, ui: str) -> None:
     # Without the watch: a browser reports the API's 404 on its console.
     page = browser.new_page()
     page.goto(f"{ui}/trace/{'ab' * 16}")
-    expect(page.get_by_test_id("notice-error")).to_contain_text("No such trace")
+    expect(page.get_by_test_id("notice-error")).to_contain_text("Trace not found")
     page.close()
 
 
@@ -174,7 +174,7 @@ def test_filters_keep_spans_in_their_tree_and_a_search_finds_values(
     expect(row(page, "task.run")).to_be_visible()
 
     # In an attribute of a span that the filter hides.
-    search = page.get_by_role("searchbox", name="Find in this trace")
+    search = page.get_by_role("searchbox", name="Find in trace")
     search.fill("ONMOUSEOVER")
     expect(page.locator(".find-count")).to_have_text("1")
     search.press("Enter")
@@ -206,15 +206,15 @@ def test_a_stretch_of_time_fills_the_width_and_is_in_the_address(
 def test_the_head_says_where_the_time_went(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     where = page.get_by_test_id("where-time-went")
-    expect(where).to_contain_text("50% of the time went to task.run of page-requester")
+    expect(where).to_contain_text("50% (50 ms) in page-requester: task.run")
 
 
 def test_the_head_leads_to_where_an_error_began(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     where = page.get_by_test_id("where-it-failed")
     expect(where).to_have_text(
-        "The root span did not fail, but an error began in execution.wasm.execute of "
-        "page-executor: out of fuel"
+        "Error origin (root span succeeded) in page-executor: "
+        "execution.wasm.execute \N{EN DASH} out of fuel"
     )
     where.get_by_role("link").click()
     expect(page.get_by_test_id("span-detail")).to_contain_text("the fuel ran out")

@@ -18,7 +18,7 @@ def test_a_flame_graph_is_read_and_zoomed_by_keyboard(page: Page, ui: str) -> No
     page.goto(f"{ui}/trace/{TASK_ID}")
     page.get_by_role("link", name="Flame graph").click()
     told = page.locator(".flame-told")
-    expect(told).to_contain_text("The whole trace")
+    expect(told).to_contain_text("Total")
     accessible(page)
     page.locator("canvas.flame").focus()
     for name in ("task.run", "execution.task", "execution.wasm.execute"):
@@ -42,9 +42,9 @@ def test_figures_are_sorted_and_counted_by_any_attribute(page: Page, ui: str) ->
     expect(page).to_have_url(re.compile("sort=errorCount"))
     accessible(page)
     page.get_by_role("combobox", name="Attribute").fill("long")
-    page.get_by_role("button", name="By attribute").click()
+    page.get_by_role("button", name="Group by attribute").click()
     expect(rows.filter(has_text="xxx")).to_have_count(1)
-    expect(rows.filter(has_text="without it")).to_contain_text("4")
+    expect(rows.filter(has_text="not set")).to_contain_text("4")
 
 
 def test_a_file_that_was_downloaded_can_be_opened(
@@ -55,7 +55,7 @@ def test_a_file_that_was_downloaded_can_be_opened(
         page.get_by_role("link", name="Download Jaeger JSON").click()
     path = tmp_path / download.value.suggested_filename
     download.value.save_as(path)
-    page.get_by_role("link", name="page for files").click()
+    page.get_by_role("link", name="import page").click()
     page.get_by_label("Drop files anywhere").set_input_files(path)
     expect(page.get_by_test_id("trace-id")).to_have_text(OTHER_ID)
 
@@ -64,7 +64,7 @@ def test_a_file_that_was_downloaded_can_be_opened(
     page.get_by_label("Drop files anywhere").set_input_files([path, path])
     imported = page.get_by_test_id("imported-file")
     expect(imported).to_have_count(2)
-    expect(imported.last).to_contain_text("1 span of 1 trace")
+    expect(imported.last).to_contain_text("1 span in 1 trace")
 
 
 def test_a_trace_is_compared_with_the_median_of_those_alike(
@@ -79,12 +79,12 @@ def test_a_trace_is_compared_with_the_median_of_those_alike(
     page.get_by_role("link", name="Compare").click()
     expect(page).to_have_url(re.compile(f"b={0xC1:032x}"))
     expect(page.get_by_test_id("difference")).to_have_text(
-        "This trace took 30 ms (100%) longer, mostly in query of page-compared (+30 ms)."
+        "This trace took 30 ms (100%) longer, mostly due to page-compared: query (+30 ms)."
     )
     changed = page.get_by_test_id("difference-row").filter(has_text="slower")
     expect(changed).to_have_count(2)
-    expect(changed.filter(has_text="failed")).to_contain_text("query")
+    expect(changed.filter(has_text="new error")).to_contain_text("query")
     accessible(page)
-    others = page.get_by_role("combobox", name="Other traces with the same root")
+    others = page.get_by_role("combobox", name="Baseline trace")
     others.select_option(f"{0xC2:032x}")
     expect(page.get_by_test_id("difference")).to_contain_text("40 ms (40%) shorter")

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { accessTo, exports, keptFor, losses, space, whyDropped } from "./static/about/labels.js";
-import { condition, ownLabels, timeOf, valueFormat, worstFirst } from "./static/alerts/labels.js";
+import { condition, ownLabels, stateAge, timeOf, valueFormat, worstFirst } from "./static/alerts/labels.js";
 
 const RULE = { expr: "{ } | rate() > 5", comparison: ">", threshold: 5, forSeconds: 0, rangeSeconds: 300, labels: {} };
 
@@ -17,8 +17,8 @@ test("a rule's values have the unit that its expression gives them", () => {
 });
 
 test("a condition reads as a sentence", () => {
-  assert.equal(condition(RULE), "above 5");
-  assert.equal(condition({ ...RULE, comparison: "<=", forSeconds: 300 }), "at 5 or less for 5 min");
+  assert.equal(condition(RULE), "> 5");
+  assert.equal(condition({ ...RULE, comparison: "<=", forSeconds: 300 }), "≤ 5 for 5 min");
 });
 
 test("what needs somebody comes first, also a rule that cannot be evaluated", () => {
@@ -44,14 +44,14 @@ test("what was not stored comes with a reason and advice, also a reason that is 
     store: { damagedSegments: 0, corruptRegions: 0 },
   };
   assert.deepEqual(losses(books).map(({ count, what }) => [count, what]), [[2, "span"], [5, "span"], [1, "request"], [7, "log record"]]);
-  assert.equal(losses(books)[1].why, "left out by filter/noise");
+  assert.equal(losses(books)[1].why, "sampled out by filter/noise");
   assert.equal(losses(books)[2].why, "some day");
   assert.match(losses(books)[3].advice, /OTEL_LOGS_EXPORTER=none/);
 });
 
 test("a dropped span says who left it out, or where it was lost and why", () => {
-  assert.equal(whyDropped({ component: "tail_sampling", reason: "sampled_out" }), "left out by tail_sampling");
-  assert.equal(whyDropped({ component: "otlp", reason: "queue_full" }), "queue full, in otlp");
+  assert.equal(whyDropped({ component: "tail_sampling", reason: "sampled_out" }), "sampled out by tail_sampling");
+  assert.equal(whyDropped({ component: "otlp", reason: "queue_full" }), "queue full (otlp)");
 });
 
 test("exporters tell what they sent, unless the stack itself is the only one", () => {
@@ -60,7 +60,7 @@ test("exporters tell what they sent, unless the stack itself is the only one", (
   const other = { sentSpans: 1, queuedSpans: 2000, droppedSpans: { queue_full: 3 } };
   assert.deepEqual(exports({ exporters: { zerostate: nothing, otlp: other } }), [
     ["zerostate", "0 spans sent"],
-    ["otlp", "1 span sent, 2,000 waiting, 3 lost (queue full)"],
+    ["otlp", "1 span sent, 2,000 queued, 3 dropped (queue full)"],
   ]);
 });
 
@@ -71,9 +71,16 @@ test("times and sizes are told in the units that people set", () => {
 
 test("a port tells who reaches it and what they must show", () => {
   const port = { purpose: "page", number: 16686, exposed: true, encrypted: true, protection: "token" };
-  assert.equal(accessTo(port), "Other machines, with a token, encrypted (port 16686)");
+  assert.equal(accessTo(port), "Remote access, token authentication, TLS (port 16686)");
   assert.equal(
     accessTo({ ...port, exposed: false, encrypted: false, protection: "none" }),
-    "This machine only, without a token, not encrypted (port 16686)",
+    "Localhost only, no authentication, no TLS (port 16686)",
   );
+});
+
+test("stateAge reports a duration for active alerts and an age otherwise", () => {
+  const since = "1970-01-01T00:01:00Z";
+  assert.equal(stateAge("firing", since, 600_000), "firing for 9 min");
+  assert.equal(stateAge("pending", since, 0), "pending for 1 s");
+  assert.equal(stateAge("resolved", since, 600_000), "9 min ago");
 });

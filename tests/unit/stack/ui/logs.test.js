@@ -28,7 +28,7 @@ test("attributes are read as people write them, and what is neither is told", ()
   assert.deepEqual(readPairs('a.b=1 name="Ada L" empty=""'), [["a.b", "1"], ["name", "Ada L"], ["empty", ""]]);
   assert.equal(pairsProblem(' a=1  b="x y" '), "");
   assert.match(pairsProblem("a=1 oops"), /oops/);
-  assert.match(pairsProblem('a="x'), /neither/);
+  assert.match(pairsProblem('a="x'), /Invalid filter/);
 });
 
 test("an address gives back the search that it was made of", () => {

@@ -49,7 +49,7 @@ async function render() {
   }
   const load = VIEWS.find(([pattern]) => pattern.test(path))?.[1];
   if (!load) {
-    view.replaceChildren(notice("error", "There is no such page"));
+    view.replaceChildren(notice("error", "Page not found"));
     return;
   }
   try {
@@ -101,7 +101,7 @@ const findError = /** @type {HTMLElement} */ (document.getElementById("find-erro
 find.addEventListener("submit", (event) => {
   event.preventDefault();
   const id = parseTraceId(findInput.value);
-  findError.textContent = id ? "" : "Not a trace id: it has 1 to 32 hex digits, not all zero.";
+  findError.textContent = id ? "" : "Invalid trace ID: expected 1 to 32 hex digits, not all zeros.";
   findInput.setAttribute("aria-invalid", String(!id));
   if (id) navigate(`/trace/${id.traceId}${id.spanId ? `?span=${id.spanId}` : ""}`);
 });

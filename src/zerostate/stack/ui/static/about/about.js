@@ -16,10 +16,10 @@ const LITTLE_FREE_BYTES = 1e9;
 
 /** @param {Page} page */
 export function show(page) {
-  setTitle("About");
+  setTitle("Status");
   const asked = Promise.all([getJson("/api/zs/about", page.signal), getJson("/api/zs/ledger", page.signal)]);
   page.view.replaceChildren(
-    h("div", { class: "view-head" }, h("h1", {}, "About this stack")),
+    h("div", { class: "view-head" }, h("h1", {}, "Status")),
     part(page, asked, ([about, books]) => draw(about, books)),
     part(page, getJson("/api/zs/dropped-spans", page.signal), ({ spans }) => droppedSpans(spans), "about-dropped"),
   );
@@ -31,36 +31,36 @@ export function show(page) {
  */
 function draw(about, books) {
   const { settings, disk, problem } = about;
-  const trouble = problem && notice("error", "Spans cannot be stored now", h("p", {}, outside(problem)));
+  const trouble = problem && notice("error", "Storage unavailable", h("p", {}, outside(problem)));
   return [
     ...(trouble ? [trouble] : []),
     h(
       "div",
       { class: "cards about-cards" },
-      facts("Stack", [
+      facts("Server", [
         ["Version", about.version],
         ["Started", `${minute(BigInt(about.startedNs))}, ${ago(BigInt(about.startedNs), Date.now())}`],
-        ["Receives OTLP/HTTP at", about.otlpHttp ? copied(reachedAs(about.otlpHttp, location.hostname)) : "no address"],
-        ["Receives OTLP/gRPC at", about.otlpGrpc ? copied(grpcReachedAs(about.otlpGrpc, location.hostname)) : "no address"],
+        ["OTLP/HTTP endpoint", about.otlpHttp ? copied(reachedAs(about.otlpHttp, location.hostname)) : "disabled"],
+        ["OTLP/gRPC endpoint", about.otlpGrpc ? copied(grpcReachedAs(about.otlpGrpc, location.hostname)) : "disabled"],
       ]),
       stored(about, books),
       received(books),
-      facts("Who can reach it", about.ports.map((port) => [port.purpose, accessTo(port)])),
-      facts("Settings", [
+      facts("Network access", about.ports.map((port) => [port.purpose, accessTo(port)])),
+      facts("Configuration", [
         ["Data directory", setting("--data", settings.dataDirectory)],
         ["Database", setting("ZEROSTATE_STORE", settings.store)],
-        ["Traces are kept for", setting("--keep", keptFor(settings.keepSeconds))],
-        ["Disk space, at most", setting("--max-disk", settings.maxBytes && space(settings.maxBytes))],
-        ["For logs, at most", setting("--max-log-disk", settings.maxLogBytes && space(settings.maxLogBytes))],
-        ["Spans, at most", setting("--max-spans", settings.maxSpans && number(settings.maxSpans))],
-        ["Listens on", setting("--host", settings.host)],
-        ["Web pages that may send spans", setting("--cors-origin", settings.corsOrigins.join(", "))],
-        ["Rules for alerts", setting("--alerts", settings.alerts)],
+        ["Retention", setting("--keep", keptFor(settings.keepSeconds))],
+        ["Disk limit", setting("--max-disk", settings.maxBytes && space(settings.maxBytes))],
+        ["Log disk limit", setting("--max-log-disk", settings.maxLogBytes && space(settings.maxLogBytes))],
+        ["Span limit", setting("--max-spans", settings.maxSpans && number(settings.maxSpans))],
+        ["Listen address", setting("--host", settings.host)],
+        ["CORS origins", setting("--cors-origin", settings.corsOrigins.join(", "))],
+        ["Alert rules", setting("--alerts", settings.alerts)],
         ["Pipelines", setting("--config", settings.pipelines)],
       ]),
     ),
     ...(disk && disk.freeBytes < LITTLE_FREE_BYTES
-      ? [h("p", { class: "alert-warning", role: "alert" }, `Only ${space(disk.freeBytes)} of the disk are free. If it is full, no more spans are stored.`)]
+      ? [h("p", { class: "alert-warning", role: "alert" }, `Low disk space: ${space(disk.freeBytes)} free. Ingestion stops when the disk is full.`)]
       : []),
   ];
 }
@@ -71,24 +71,24 @@ function draw(about, books) {
  */
 function stored({ settings, disk }, { store }) {
   if (settings.store) {
-    return facts("Traces", [["Are kept by", h("span", {}, "ClickHouse at ", outside(settings.store), ", which knows their size and number")]]);
+    return facts("Storage", [["Backend", h("span", {}, "ClickHouse at ", outside(settings.store))]]);
   }
   const used = disk && settings.maxBytes ? disk.usedBytes / settings.maxBytes : 0;
   return facts(
-    "Traces",
+    "Storage",
     [
       ["Spans stored", number(store.spans)],
-      ["Go back to", store.oldestNs ? `${minute(BigInt(store.oldestNs))}, ${ago(BigInt(store.oldestNs), Date.now())}` : "no spans yet"],
-      ["Disk space used", disk && `${space(disk.usedBytes)}, ${percent(used)} of what is allowed`],
-      ["Free on the disk", disk && `${space(disk.freeBytes)} of ${space(disk.totalBytes)}`],
-      ["Deleted since the start", store.retiredSpans ? `the oldest ${plural(store.retiredSpans, "span")}` : "nothing"],
+      ["Oldest span", store.oldestNs ? `${minute(BigInt(store.oldestNs))}, ${ago(BigInt(store.oldestNs), Date.now())}` : "none"],
+      ["Disk usage", disk && `${space(disk.usedBytes)} (${percent(used)} of limit)`],
+      ["Free disk space", disk && `${space(disk.freeBytes)} of ${space(disk.totalBytes)}`],
+      ["Expired since startup", plural(store.retiredSpans, "span")],
     ],
     h(
       "p",
       { class: "hint" },
-      "To keep traces for longer, start the stack with ",
+      "To extend retention, restart with ",
       h("code", {}, "--keep 30d"),
-      " and, if space is what limits it, ",
+      " and, if the disk limit is reached first, ",
       h("code", {}, "--max-disk 50GB"),
       ".",
     ),
@@ -103,16 +103,16 @@ function received(books) {
     h("li", {}, h("p", { class: "main" }, `${plural(count, what)}: ${why}`), h("p", {}, advice)),
   );
   return facts(
-    "Received since the start",
+    "Ingestion since startup",
     [
       ["Spans received", number(books.receivedSpans)],
-      ["Stored", number(books.storedSpans)],
+      ["Spans stored", number(books.storedSpans)],
       ["Log records stored", number(books.storedLogs)],
-      ["About to be stored", number(books.queuedSpans)],
+      ["Spans queued", number(books.queuedSpans)],
     ],
     sent.length > 0 && h("h3", {}, "Exporters"),
     sent.length > 0 && h("dl", {}, ...sent.map(([name, counts]) => h("div", {}, h("dt", {}, outside(name)), h("dd", {}, counts)))),
-    lost.length ? h("h3", {}, "Not stored") : h("p", { class: "hint" }, "Nothing was dropped or refused. To see what a service samples or drops itself, run ", h("code", {}, doctor(location.origin)), " beside it."),
+    lost.length ? h("h3", {}, "Dropped or rejected") : h("p", { class: "hint" }, "No data dropped or rejected. To check client-side sampling and drops, run ", h("code", {}, doctor(location.origin)), " in the service's environment."),
     lost.length > 0 && h("ul", { class: "entries" }, ...rows),
   );
 }
@@ -145,5 +145,5 @@ function setting(option, value) {
 
 /** @param {string} address */
 function copied(address) {
-  return h("span", {}, h("code", {}, address), " ", copyButton(address, "the address"));
+  return h("span", {}, h("code", {}, address), " ", copyButton(address, "endpoint"));
 }

@@ -26,14 +26,14 @@ export function droppedSpans(spans) {
     h(
       "section",
       { class: "card" },
-      h("h2", {}, "Spans that pipelines did not keep ", h("small", {}, "the latest first")),
+      h("h2", {}, "Dropped spans ", h("small", {}, "newest first")),
       h(
         "div",
         { class: "scroll" },
         h(
           "table",
           { class: "data blocks" },
-          h("thead", {}, h("tr", {}, ...["Span", "Service", "Why", "When", "Trace"].map((name) => h("th", { scope: "col" }, name)))),
+          h("thead", {}, h("tr", {}, ...["Span", "Service", "Reason", "Time", "Trace"].map((name) => h("th", { scope: "col" }, name)))),
           body,
         ),
       ),
@@ -49,8 +49,8 @@ function row(span) {
     {},
     h("th", { scope: "row" }, outside(span.name)),
     h("td", { "data-label": "Service" }, outside(span.service)),
-    h("td", { "data-label": "Why" }, outside(whyDropped(span))),
-    h("td", { "data-label": "When" }, minute(BigInt(span.timeNs))),
+    h("td", { "data-label": "Reason" }, outside(whyDropped(span))),
+    h("td", { "data-label": "Time" }, minute(BigInt(span.timeNs))),
     // Other spans of the trace may have been kept.
     h("td", { "data-label": "Trace" }, h("a", { href: `/trace/${span.traceId}`, "data-nav": true }, span.traceId.slice(0, 16))),
   );

@@ -72,22 +72,22 @@ import { number, plural } from "../base/format.js";
 
 /** @type {Record<string, [string, string]>} Why, and what to do. */
 const DROPPED = {
-  malformed_ids: ["malformed trace or span id", "Look for the sender in the stack's log, and update its OpenTelemetry SDK."],
-  store_unavailable: ["refused by the disk or the database", "Make room on the disk. The senders were told, and try again by themselves."],
-  cancelled: ["the sender went away before the end", "Nothing: SDKs send them again."],
-  internal: ["an error of the stack", "The stack's log has the error. Please report it."],
+  malformed_ids: ["malformed trace or span ID", "Find the client in the server log and upgrade its OpenTelemetry SDK."],
+  store_unavailable: ["storage unavailable", "Free up disk space or check the database. Clients retry automatically."],
+  cancelled: ["request cancelled by the client", "No action needed: SDKs retry automatically."],
+  internal: ["internal error", "See the server log for details, and report the bug."],
 };
 
 /** @type {Record<string, [string, string]>} */
 const REFUSED = {
-  malformed: ["not OTLP", "Check the sender's protocol: http/protobuf or http/json at the HTTP port, grpc at the other."],
-  too_large: ["longer than this port takes: 8 MiB, or 16 MiB unpacked, unless it is set", "Let the sender send fewer spans at once: OTEL_BSP_MAX_EXPORT_BATCH_SIZE."],
-  too_slow: ["over 30 seconds to arrive", "Check the connection between the sender and this machine."],
-  unsupported_media_type: ["a content type that OTLP does not have", "Set OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf for the sender."],
-  unauthorized: ["no token that may send spans", "Give the sender one: zerostate token add NAME --write, and then OTEL_EXPORTER_OTLP_HEADERS."],
-  busy: ["too much came at once", "Senders try again by themselves. If it goes on, sample, or share the work between several stacks."],
-  disconnected: ["the sender went away while sending", "Nothing: SDKs send them again."],
-  store_unavailable: ["refused by the disk or the database", "Make room on the disk. The senders were told, and try again by themselves."],
+  malformed: ["malformed OTLP", "Check the client's protocol: http/protobuf or http/json on the HTTP port, grpc on the gRPC port."],
+  too_large: ["request too large (default limit: 8 MiB, or 16 MiB decompressed)", "Reduce the client's batch size with OTEL_BSP_MAX_EXPORT_BATCH_SIZE."],
+  too_slow: ["read timeout (30 s)", "Check the network between the client and the server."],
+  unsupported_media_type: ["unsupported content type", "Set OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf on the client."],
+  unauthorized: ["missing or invalid write token", "Create a token with zerostate token add NAME --write and set it in OTEL_EXPORTER_OTLP_HEADERS."],
+  busy: ["server overloaded", "Clients retry automatically. If this persists, enable sampling or spread the load across several stacks."],
+  disconnected: ["client disconnected", "No action needed: SDKs retry automatically."],
+  store_unavailable: ["storage unavailable", "Free up disk space or check the database. Clients retry automatically."],
 };
 
 /**
@@ -96,7 +96,7 @@ const REFUSED = {
  * @param {DroppedSpan} span
  */
 export function whyDropped({ component, reason }) {
-  return reason === "sampled_out" ? `left out by ${component}` : `${(DROPPED[reason]?.[0] ?? reason).replaceAll("_", " ")}, in ${component}`;
+  return reason === "sampled_out" ? `sampled out by ${component}` : `${(DROPPED[reason]?.[0] ?? reason).replaceAll("_", " ")} (${component})`;
 }
 
 /**
@@ -110,17 +110,17 @@ export function exports({ exporters }) {
   const rows = Object.entries(exporters);
   if (rows.length === 1 && rows[0][0] === "zerostate") return [];
   return rows.map(([name, { sentSpans, queuedSpans, droppedSpans }]) => {
-    const lost = Object.entries(droppedSpans).map(([reason, count]) => `${number(count)} lost (${reason.replaceAll("_", " ")})`);
-    const waiting = queuedSpans ? [`${number(queuedSpans)} waiting`] : [];
+    const lost = Object.entries(droppedSpans).map(([reason, count]) => `${number(count)} dropped (${reason.replaceAll("_", " ")})`);
+    const waiting = queuedSpans ? [`${number(queuedSpans)} queued`] : [];
     return [name, [`${plural(sentSpans, "span")} sent`, ...waiting, ...lost].join(", ")];
   });
 }
 
 const SHOWN = {
-  none: "without a token",
-  token: "with a token",
-  certificate: "with a certificate",
-  bearertokenauth: "with a token of bearertokenauth",
+  none: "no authentication",
+  token: "token authentication",
+  certificate: "client certificate",
+  bearertokenauth: "bearertokenauth token",
 };
 
 /**
@@ -129,8 +129,8 @@ const SHOWN = {
  * @param {Port} port
  */
 export function accessTo({ number, exposed, encrypted, protection }) {
-  const who = exposed ? "Other machines" : "This machine only";
-  return `${who}, ${SHOWN[protection]}, ${encrypted ? "encrypted" : "not encrypted"} (port ${number})`;
+  const who = exposed ? "Remote access" : "Localhost only";
+  return `${who}, ${SHOWN[protection]}, ${encrypted ? "TLS" : "no TLS"} (port ${number})`;
 }
 
 /** @type {Record<string, string>} */
@@ -150,16 +150,16 @@ export function losses({ droppedSpans, sampledOutSpans, refusedRequests, unstore
       return { count, what, why, advice };
     });
   /** @type {Record<string, [string, string]>} */
-  const left = Object.fromEntries(Object.keys(sampledOutSpans).map((one) => [one, [`left out by ${one}`, "As the file with pipelines says (--config)."]]));
+  const left = Object.fromEntries(Object.keys(sampledOutSpans).map((one) => [one, [`sampled out by ${one}`, "Set in the pipeline configuration (--config)."]]));
   const others = Object.entries(unstoredItems).map(([signal, count]) => ({
     count,
     what: ITEMS[signal] ?? signal,
-    why: "there is no place for them here",
-    advice: `Set OTEL_${signal.toUpperCase()}_EXPORTER=none for the senders, if you want them to stop.`,
+    why: "signal not stored by this stack",
+    advice: `Set OTEL_${signal.toUpperCase()}_EXPORTER=none on the clients to stop exporting them.`,
   }));
   const damaged = [
-    { count: store.damagedSegments, what: "file", why: "damaged, with traces that cannot be read", advice: "Check the disk, and restore a backup if you have one." },
-    { count: store.corruptRegions, what: "request", why: "found damaged in the log at the start", advice: "Check the disk." },
+    { count: store.damagedSegments, what: "file", why: "corrupt, some traces are unreadable", advice: "Check the disk, and restore a backup if you have one." },
+    { count: store.corruptRegions, what: "request", why: "corrupt in the write-ahead log at startup", advice: "Check the disk." },
   ];
   return [...of(droppedSpans, { ...DROPPED, ...left }, "span"), ...of(refusedRequests, REFUSED, "request"), ...others, ...damaged].filter(
     ({ count }) => count > 0,

@@ -5,11 +5,11 @@
 /** @import { Alert, Rule } from "./labels.js" */
 import { getJson } from "../base/api.js";
 import { copyButton, h, notice, outside } from "../base/dom.js";
-import { ago, plural } from "../base/format.js";
+import { plural } from "../base/format.js";
 import { part, setTitle } from "../base/page.js";
 import { address, rangeParams } from "../base/timerange.js";
 import { history, labelChips } from "./history.js";
-import { EXAMPLE, STATES, condition, ownLabels, timeOf, valueFormat, worstFirst } from "./labels.js";
+import { EXAMPLE, STATES, condition, ownLabels, stateAge, timeOf, valueFormat, worstFirst } from "./labels.js";
 
 /** @typedef {{file: string | null, problem: string | null, webhook: {waiting: number, problem: string | null} | null, rules: Rule[]}} Standing */
 
@@ -36,10 +36,10 @@ function draw(page, { file, problem, webhook, rules }) {
       { class: "hint" },
       `${plural(rules.length, "rule")} in `,
       h("code", {}, outside(file)),
-      webhook ? ". Alerts go to a webhook and to the stack's log." : ". No webhook is set, so alerts only go to the stack's log.",
+      webhook ? ". Notifications go to the webhook and the server log." : ". No webhook configured; notifications go to the server log only.",
     ),
-    problem && warning("The file has a mistake, so the former rules are in force.", problem),
-    webhook?.problem && warning(`Alerts cannot be delivered to the webhook. ${plural(webhook.waiting, "message")} will be repeated.`, webhook.problem),
+    problem && warning("Invalid rule file; the previous rules remain active.", problem),
+    webhook?.problem && warning(`Webhook delivery failed; ${plural(webhook.waiting, "notification")} queued for retry.`, webhook.problem),
     ...worstFirst(rules).map((rule) => ruleCard(page, rule, rule.id === chosen, nowMs)),
   ].filter((one) => one instanceof Node);
 }
@@ -61,7 +61,7 @@ function warning(what, why) {
 function ruleCard(page, rule, isOpen, nowMs) {
   const { mark, label, title } = STATES[rule.state];
   const format = valueFormat(rule);
-  const value = rule.value !== null ? format(rule.value) : rule.lastEvaluation ? "no value" : "not evaluated yet";
+  const value = rule.value !== null ? format(rule.value) : rule.lastEvaluation ? "No data" : "Not evaluated yet";
   const href = isOpen ? "/alerts" : address("/alerts", { rule: rule.id });
   return h(
     "section",
@@ -71,10 +71,10 @@ function ruleCard(page, rule, isOpen, nowMs) {
       { class: "rule-head" },
       h("span", { class: `mark ${mark}`, title }, label),
       h("h2", {}, h("a", { href, "data-nav": true, "aria-expanded": String(isOpen) }, outside(rule.alert))),
-      h("span", { class: "rule-value" }, rule.value !== null && "now ", h("b", {}, value), ` · fires ${condition(rule)}`),
-      rule.since && h("small", {}, ago(BigInt(Date.parse(rule.since)) * 1_000_000n, nowMs)),
+      h("span", { class: "rule-value" }, rule.value !== null && "Value ", h("b", {}, value), ` · threshold ${condition(rule)}`),
+      rule.since && h("small", {}, stateAge(rule.state, rule.since, nowMs)),
     ),
-    rule.lastError && warning("It cannot be evaluated.", rule.lastError),
+    rule.lastError && warning("Evaluation failed.", rule.lastError),
     rule.alerts.length > 0 && h("ul", { class: "entries" }, ...rule.alerts.map((alert) => alertItem(rule, alert, nowMs))),
     isOpen && history(page, rule),
   );
@@ -98,9 +98,9 @@ function alertItem(rule, alert, nowMs) {
       {},
       alert.state !== rule.state && h("span", { class: `mark ${mark}`, title }, label),
       ...labelChips(ownLabels(rule, alert.labels)),
-      h("span", {}, `${alert.state === "resolved" ? "last" : "now"} ${valueFormat(rule)(alert.value)}`),
-      h("span", {}, ago(BigInt(Date.parse(alert.since)) * 1_000_000n, nowMs)),
-      h("a", { href: traces, "data-nav": true }, "Traces"),
+      h("span", {}, `${alert.state === "resolved" ? "Last value" : "Value"} ${valueFormat(rule)(alert.value)}`),
+      h("span", {}, stateAge(alert.state, alert.since, nowMs)),
+      h("a", { href: traces, "data-nav": true }, "View traces"),
     ),
   );
 }
@@ -109,12 +109,12 @@ function howToBegin() {
   const check = `zerostate alerts check alerts.yaml --since 24h --url ${location.origin}`;
   return notice(
     "empty",
-    "No rules yet",
-    h("p", {}, "The stack can watch the spans that it receives, and notify a webhook when something is wrong. Save this as ", h("code", {}, "alerts.yaml"), ", for example:"),
-    h("div", { class: "command rules-example" }, h("pre", { tabindex: 0 }, EXAMPLE), copyButton(EXAMPLE, "the rules")),
-    h("p", {}, "See when its alerts would have fired. Then stop the stack, and start it with this and the options that it had:"),
+    "No alert rules configured",
+    h("p", {}, "Alert rules evaluate TraceQL metrics queries and notify a webhook. Save this example as ", h("code", {}, "alerts.yaml"), ":"),
+    h("div", { class: "command rules-example" }, h("pre", { tabindex: 0 }, EXAMPLE), copyButton(EXAMPLE, "rules")),
+    h("p", {}, "Test the rules against stored spans, then restart the stack with --alerts added to its options:"),
     ...[check, "zerostate up --alerts alerts.yaml"].map((command) =>
-      h("div", { class: "command" }, h("pre", { tabindex: 0 }, command), copyButton(command, "the command")),
+      h("div", { class: "command" }, h("pre", { tabindex: 0 }, command), copyButton(command, "command")),
     ),
   );
 }

@@ -25,7 +25,7 @@ export function history(page, rule) {
   return h(
     "div",
     { class: "rule-history" },
-    h("p", { class: "hint" }, "Group ", outside(rule.group), `, looks at ${duration(rule.rangeSeconds * 1e9)} at a time:`),
+    h("p", { class: "hint" }, "Group: ", outside(rule.group), ` · Evaluation window: ${duration(rule.rangeSeconds * 1e9)}`),
     h("pre", { tabindex: 0 }, rule.expr.trim()),
     part(page, asked, ({ points, fired, error }) => [chart(page, rule, points), episodes(rule, fired, error)]),
   );
@@ -68,7 +68,7 @@ function tracesBefore({ traceql, rangeSeconds }, fromMs, toMs) {
  */
 function episodes(rule, fired, error) {
   if (error) return h("p", { class: "absent" }, outside(error));
-  if (!fired.length) return h("p", { class: "nothing" }, "With the spans of the last 24 hours, it never fires.");
+  if (!fired.length) return h("p", { class: "nothing" }, "This rule would not have fired in the last 24 hours.");
   const format = valueFormat(rule);
   const rows = fired
     .slice(-SHOWN)
@@ -78,12 +78,12 @@ function episodes(rule, fired, error) {
         "tr",
         {},
         h("th", { scope: "row" }, h("a", { href: tracesBefore(rule, Date.parse(startsAt), endsAt ? Date.parse(endsAt) : Date.now()), "data-nav": true }, minute(BigInt(Date.parse(startsAt)) * 1_000_000n))),
-        h("td", {}, endsAt ? duration((Date.parse(endsAt) - Date.parse(startsAt)) * 1e6) : "until now"),
+        h("td", {}, endsAt ? duration((Date.parse(endsAt) - Date.parse(startsAt)) * 1e6) : "ongoing"),
         h("td", { class: "n" }, format(value)),
         h("td", {}, h("div", { class: "chips" }, ...labelChips(ownLabels(rule, labels)))),
       );
     });
-  const head = h("tr", {}, ...["Fired at", "For", "Value", "About"].map((name) => h("th", { scope: "col", class: name === "Value" && "n" }, name)));
+  const head = h("tr", {}, ...["Fired at", "Duration", "Value", "Labels"].map((name) => h("th", { scope: "col", class: name === "Value" && "n" }, name)));
   return h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)));
 }
 

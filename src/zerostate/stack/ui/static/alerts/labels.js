@@ -1,7 +1,7 @@
 // @ts-check
-// Rules and their alerts in words. Pure.
+// Labels and formatting for alert rules. Pure.
 
-import { duration } from "../base/format.js";
+import { ago, duration } from "../base/format.js";
 
 /**
  * @typedef {"firing" | "pending" | "resolved" | "inactive"} State
@@ -12,19 +12,19 @@ import { duration } from "../base/format.js";
  * @property {number} value
  * @property {Record<string, string>} labels
  * @property {Record<string, string>} annotations
- * @property {string} traceql The spans that it is about.
+ * @property {string} traceql Query for the spans that triggered the alert.
  *
  * @typedef {object} Rule
  * @property {string} id
- * @property {string} group
+ * @property {string} group Alert name.
  * @property {string} alert Its name.
  * @property {string} expr
  * @property {string} comparison
  * @property {number} threshold
- * @property {string} traceql The spans that are measured.
+ * @property {string} traceql Query for the spans that the rule measures.
  * @property {number} rangeSeconds
  * @property {number} forSeconds
- * @property {Record<string, string>} labels That every alert of it has.
+ * @property {Record<string, string>} labels Static labels added to every alert.
  * @property {State} state
  * @property {string | null} since
  * @property {number | null} value
@@ -35,18 +35,18 @@ import { duration } from "../base/format.js";
 
 /** @type {Record<State, {label: string, mark: string, title: string}>} */
 export const STATES = {
-  firing: { label: "Firing", mark: "error", title: "It holds, and has held for long enough" },
-  pending: { label: "Pending", mark: "warn", title: "It holds, but not for long enough yet" },
-  resolved: { label: "Resolved", mark: "quiet", title: "It was firing in the last 24 hours" },
-  inactive: { label: "Fine", mark: "good", title: "It does not hold" },
+  firing: { label: "Firing", mark: "error", title: "Condition met for the full pending period" },
+  pending: { label: "Pending", mark: "warn", title: "Condition met; pending period not yet elapsed" },
+  resolved: { label: "Resolved", mark: "quiet", title: "Fired in the last 24 hours" },
+  inactive: { label: "OK", mark: "good", title: "Condition not met" },
 };
 
 /** @type {Record<string, string>} */
-const COMPARISONS = { ">": "above", ">=": "at", "<": "below", "<=": "at", "=": "at", "!=": "unless at" };
+const COMPARISONS = { ">=": "≥", "<=": "≤", "!=": "≠" };
 
 /**
- * A function for values of a rule: durations have units, what is divided is a share, and
- * other numbers have three digits.
+ * Return the formatter for a rule's values: a duration, a percentage for ratios, or a number with
+ * three significant digits.
  *
  * @param {Rule} rule
  * @returns {(value: number) => string}
@@ -59,7 +59,7 @@ export function valueFormat({ expr }) {
 }
 
 /**
- * What tells an alert from others of its rule, with short names.
+ * Return the labels that distinguish an alert within its rule, without scope prefixes.
  *
  * @param {Rule} rule
  * @param {Record<string, string>} labels
@@ -72,21 +72,33 @@ export function ownLabels(rule, labels) {
 }
 
 /**
- * When a rule fires: "above 2 s for 5 min", "at 3 or more".
+ * Format the firing condition, e.g. "> 2 s for 5 min".
  *
  * @param {Rule} rule
  */
 export function condition(rule) {
   const [comparison, value] = [rule.comparison, valueFormat(rule)(rule.threshold)];
-  const more = comparison === ">=" ? " or more" : comparison === "<=" ? " or less" : "";
   const held = rule.forSeconds ? ` for ${duration(rule.forSeconds * 1e9)}` : "";
-  return `${COMPARISONS[comparison] ?? comparison} ${value}${more}${held}`;
+  return `${COMPARISONS[comparison] ?? comparison} ${value}${held}`;
+}
+
+/**
+ * Format the time since a state change, e.g. "firing for 9 min" or "2 h ago".
+ *
+ * @param {State} state
+ * @param {string} since RFC 3339 timestamp.
+ * @param {number} nowMs
+ */
+export function stateAge(state, since, nowMs) {
+  const sinceMs = Date.parse(since);
+  if (state !== "firing" && state !== "pending") return ago(BigInt(sinceMs) * 1_000_000n, nowMs);
+  return `${state} for ${duration(Math.max(1, Math.round((nowMs - sinceMs) / 1000)) * 1e9)}`;
 }
 
 const ORDER = /** @type {State[]} */ (["firing", "pending", "resolved", "inactive"]);
 
 /**
- * What needs somebody first. Rules that cannot be evaluated need somebody, too.
+ * Sort rules by urgency. A rule that fails to evaluate ranks just below firing rules.
  *
  * @param {Rule[]} rules
  */
@@ -96,7 +108,7 @@ export function worstFirst(rules) {
 }
 
 /**
- * The time of the spans that an alert is about.
+ * Return the time range of the spans that triggered an alert.
  *
  * @param {Rule} rule
  * @param {Alert} alert
@@ -108,21 +120,21 @@ export function timeOf({ rangeSeconds, forSeconds }, { state, since }, nowMs) {
   return { startMs, endMs: state === "resolved" ? sinceMs : nowMs, lookback: "" };
 }
 
-/** Its lines are short, so that they are not broken where they are shown. */
-export const EXAMPLE = `# Where alerts are sent. Without it, alerts are only here and in the log.
+/** Example rule file. Lines are short so that they do not wrap in the UI. */
+export const EXAMPLE = `# Optional. Without a webhook, alerts appear only in the UI and the log.
 # webhook: http://127.0.0.1:9000/alerts
 groups:
   - name: services
     rules:
-      - alert: ManyErrors
+      - alert: HighErrorRate
         expr: >
           ({ status = error } | rate() by (resource.service.name))
           / ({ } | rate() by (resource.service.name)) > 0.1
         for: 2m
         annotations:
           summary: >-
-            {{ $value | humanizePercentage }} of the spans
-            of {{ $labels.resource.service.name }} fail
+            {{ $value | humanizePercentage }} error rate
+            in {{ $labels.resource.service.name }}
 
       - alert: SlowRequests
         expr: >

@@ -59,7 +59,7 @@ export async function getJson(path, signal) {
   } catch (error) {
     if (signal.aborted) throw error;
     const wait = late.aborted ? ` within ${TIMEOUT_MS / 1000} s` : "";
-    throw new ApiError(0, `The stack did not answer${wait}.`);
+    throw new ApiError(0, `No response from the server${wait}.`);
   }
   // The token was revoked, or the stack started again. Its document asks for another one.
   if (response.status === 401) location.reload();
@@ -67,7 +67,7 @@ export async function getJson(path, signal) {
   try {
     return JSON.parse(text);
   } catch {
-    throw new ApiError(response.status, "The stack's answer is not JSON.");
+    throw new ApiError(response.status, "The server response is not valid JSON.");
   }
 }
 

@@ -122,7 +122,7 @@ function isolated(plot, series) {
  * @param {(value: number) => string} format
  */
 function valuesTable(title, timesS, series, format) {
-  const details = h("details", { class: "chart-values" }, h("summary", {}, "Values", h("span", { class: "visually-hidden" }, ` of ${title}`)));
+  const details = h("details", { class: "chart-values" }, h("summary", {}, "Data table", h("span", { class: "visually-hidden" }, ` for ${title}`)));
   details.addEventListener("toggle", () => {
     if (!details.open || details.childElementCount > 1) return;
     const head = h("tr", {}, h("th", { scope: "col" }, "Time"), ...series.map(({ label }) => h("th", { scope: "col" }, label)));

@@ -69,7 +69,7 @@ const MAX_NAME_CHARS = 300;
  * @param {string} [className]
  * @param {string} [absent] What to say when it is empty.
  */
-export function outside(text, className = "", absent = "no name") {
+export function outside(text, className = "", absent = "unnamed") {
   if (!text) return h("span", { class: `${className} nothing` }, absent);
   const shown = shownName(text);
   return h("bdi", { class: className, title: shown }, shown);

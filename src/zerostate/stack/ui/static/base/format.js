@@ -52,7 +52,7 @@ export function bytes(count) {
  * @param {number} share From 0 to 1.
  */
 export function percent(share) {
-  return share > 0 && share < 0.01 ? "less than 1%" : `${Math.round(share * 100)}%`;
+  return share > 0 && share < 0.01 ? "<1%" : `${Math.round(share * 100)}%`;
 }
 
 /**
@@ -80,7 +80,7 @@ export function plural(count, noun) {
  */
 export function dateTime(ns) {
   const date = new Date(Number(ns / 1_000_000n));
-  if (Number.isNaN(date.getTime())) return "no valid time";
+  if (Number.isNaN(date.getTime())) return "invalid timestamp";
   const two = (/** @type {number} */ n) => String(n).padStart(2, "0");
   const day = `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())}`;
   const time = `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`;

@@ -9,13 +9,13 @@ import { h } from "./dom.js";
 /** @type {Record<string, [string, string]>} */
 const PLACES = {
   h: ["/", "Overview"],
-  s: ["/search", "Search"],
+  s: ["/search", "Traces"],
   l: ["/logs", "Logs"],
   v: ["/services", "Services"],
   t: ["/tasks", "Tasks"],
   n: ["/network", "Network"],
   a: ["/alerts", "Alerts"],
-  i: ["/about", "About"],
+  i: ["/about", "Status"],
 };
 
 /** How long after "g" its letter counts, in milliseconds. */
@@ -54,16 +54,16 @@ function isTyping(target) {
 /** @param {Key[]} viewKeys */
 function openDialog(viewKeys) {
   const everywhere = /** @type {Key[]} */ ([
-    ["/", "Go to the search field"],
-    ["?", "Show these keys"],
-    ...Object.entries(PLACES).map(([letter, [, name]]) => [`g ${letter}`, `Open ${name}`]),
+    ["/", "Focus the search field"],
+    ["?", "Show keyboard shortcuts"],
+    ...Object.entries(PLACES).map(([letter, [, name]]) => [`g ${letter}`, `Go to ${name}`]),
   ]);
   const dialog = h(
     "dialog",
     { class: "keys", "aria-labelledby": "keys-title" },
-    h("h2", { id: "keys-title" }, "Keys"),
-    viewKeys.length > 0 && list("On this view", viewKeys),
-    list("Everywhere", everywhere),
+    h("h2", { id: "keys-title" }, "Keyboard shortcuts"),
+    viewKeys.length > 0 && list("Current page", viewKeys),
+    list("Global", everywhere),
     h("form", { method: "dialog" }, h("button", {}, "Close")),
   );
   dialog.addEventListener("close", () => dialog.remove());

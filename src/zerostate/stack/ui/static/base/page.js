@@ -24,7 +24,7 @@ export function setTitle(name) {
  * @param {Page} page
  * @param {string} [title]
  */
-export function failure(error, page, title = "The stack could not answer") {
+export function failure(error, page, title = "Request failed") {
   const message = error instanceof Error ? error.message : String(error);
   const isSilent = error instanceof ApiError && error.status === 0;
   return notice(
@@ -32,7 +32,7 @@ export function failure(error, page, title = "The stack could not answer") {
     title,
     h("p", {}, message),
     isSilent && h("p", {}, "If the stack has stopped, start it with ", h("code", {}, "zerostate up"), "."),
-    h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Try again"),
+    h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Retry"),
   );
 }
 
@@ -47,7 +47,7 @@ export function failure(error, page, title = "The stack could not answer") {
  * @param {string} [className]
  */
 export function part(page, data, draw, className = "") {
-  const element = h("div", { class: className, "aria-busy": "true" }, h("p", { class: "loading" }, "Loading …"));
+  const element = h("div", { class: className, "aria-busy": "true" }, h("p", { class: "loading" }, "Loading…"));
   data
     .then((value) => element.replaceChildren(...draw(value)))
     .catch((error) => {

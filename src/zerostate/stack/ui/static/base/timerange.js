@@ -79,7 +79,7 @@ export function rangePicker(page, range) {
     "select",
     { "aria-label": "Time range" },
     ...LOOKBACKS.map(([key, label]) => h("option", { value: key, selected: key === range.lookback }, `Last ${label}`)),
-    h("option", { value: "", selected: fixed }, "From … to …"),
+    h("option", { value: "", selected: fixed }, "Custom range"),
   );
   // Fields for dates and the name of the time zone make the browser load its locale data. That
   // takes as long as drawing a view, which should not wait for it.
@@ -110,7 +110,7 @@ function endFields(range, go) {
     end.addEventListener("change", () => {
       const [startMs, endMs] = ends.map((input) => new Date(input.value).getTime());
       const isOrdered = startMs < endMs;
-      for (const input of ends) input.setCustomValidity(isOrdered ? "" : "The first time must be before the second.");
+      for (const input of ends) input.setCustomValidity(isOrdered ? "" : "Start time must be before end time.");
       if (isOrdered) go({ startMs, endMs, lookback: "" });
       else end.reportValidity();
     });

@@ -43,7 +43,7 @@ export function attributeTable(attributes) {
 
 /** @param {string} key Wraps after its dots and underscores rather than within a word. */
 function keyOf(key) {
-  const element = outside(key, "", "no key");
+  const element = outside(key, "", "empty key");
   if (key) element.replaceChildren(...shownName(key).split(/(?<=[._])/).flatMap((part) => [part, h("wbr")]));
   return element;
 }

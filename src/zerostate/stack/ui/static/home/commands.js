@@ -55,26 +55,26 @@ export function commands(address, nowMs, needsToken = false) {
   };
   const resource = { attributes: [{ key: "service.name", value: { stringValue: "shell" } }] };
   const body = JSON.stringify({ resourceSpans: [{ resource, scopeSpans: [{ spans: [span] }] }] });
-  const tokenHint = needsToken ? "TOKEN is one that `zerostate token add NAME --write` makes on the stack's machine. " : "";
+  const tokenHint = needsToken ? "Create TOKEN by running `zerostate token add NAME --write` on the server. " : "";
   const shown = needsToken ? " -H 'Authorization: Bearer TOKEN'" : "";
   return [
     {
-      title: "From a terminal",
+      title: "curl",
       text: `curl${shown} -H 'Content-Type: application/json' ${address}/v1/traces \\\n  -d '${body}'`,
       hint: tokenHint,
     },
     {
-      title: "From a program that uses OpenTelemetry, in any language",
+      title: "OpenTelemetry SDK (any language)",
       text: [
         "export OTEL_SERVICE_NAME=my-service",
         `export OTEL_EXPORTER_OTLP_ENDPOINT=${address}`,
         "export OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf",
         ...(needsToken ? ['export OTEL_EXPORTER_OTLP_HEADERS="Authorization=Bearer%20TOKEN"'] : []),
       ].join("\n"),
-      hint: tokenHint + "Then start the program. Spans come within 5 seconds after they have ended.",
+      hint: tokenHint + "Then start your application. Spans are exported within 5 seconds of ending.",
     },
     {
-      title: "From Python",
+      title: "Python",
       text: [
         "from zerostate import TelemetryConfig, init_tracer",
         "",

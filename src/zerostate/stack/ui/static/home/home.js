@@ -57,7 +57,7 @@ export async function show(page) {
           allLink("/search", range, "{ status = error }"),
           part(page, getFailedSpans(range, signal), (found) => [
             ...drawFailures(failures(found), look, found.length >= FAILED_SPANS),
-            ...(found.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Counted among the newest ${FAILED_SPANS} failed spans.`)]),
+            ...(found.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Based on the ${FAILED_SPANS} most recent error spans.`)]),
           ]),
         ),
         taskCard,
@@ -66,7 +66,7 @@ export async function show(page) {
         "div",
         {},
         card(
-          "Newest traces",
+          "Recent traces",
           allLink("/search", range),
           part(page, getNewest(range, KINDS, signal), (kinds) => drawKinds(kinds.slice(0, KINDS), look)),
         ),
@@ -95,5 +95,5 @@ function card(title, link, content) {
  * @param {string} [traceql]
  */
 function allLink(path, range, traceql) {
-  return h("a", { href: address(path, { traceql, ...rangeParams(range) }), "data-nav": true }, "All");
+  return h("a", { href: address(path, { traceql, ...rangeParams(range) }), "data-nav": true }, "View all");
 }

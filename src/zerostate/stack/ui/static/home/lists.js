@@ -29,7 +29,7 @@ const FAILURES = 8;
  * @param {boolean} isPart Whether more spans failed than were counted.
  */
 export function drawFailures(failures, { range, colour, nowMs }, isPart) {
-  if (!failures.length) return [h("p", { class: "nothing" }, "No span failed in this time.")];
+  if (!failures.length) return [h("p", { class: "nothing" }, "No errors in this time range.")];
   const items = failures.slice(0, FAILURES).map(({ service, operation, message, isStatus, traceId, spanId, atNs, count }) => {
     const alike = tracesWith(
       range,
@@ -49,7 +49,7 @@ export function drawFailures(failures, { range, colour, nowMs }, isPart) {
         outside(service),
         message && outside(operation),
         h("span", {}, ago(atNs, nowMs)),
-        count > 1 && link(alike, `${isPart ? "at least " : ""}${number(count)} times`),
+        count > 1 && link(alike, `${isPart ? "≥ " : ""}${number(count)} occurrences`),
       ),
     );
   });
@@ -61,13 +61,13 @@ export function drawFailures(failures, { range, colour, nowMs }, isPart) {
  * @param {Look} look
  */
 export function drawKinds(kinds, { range, colour, nowMs }) {
-  if (!kinds.length) return [h("p", { class: "nothing" }, "No traces in this time.")];
+  if (!kinds.length) return [h("p", { class: "nothing" }, "No traces in this time range.")];
   const items = kinds.map(({ operation, traces }) => {
     const [newest] = traces;
     const service = newest.rootServiceName;
     const others = new Set(traces.map(({ rootServiceName }) => rootServiceName)).size - 1;
     const failed = traces.filter(({ errorSpanCount }) => errorSpanCount).length;
-    const name = operation === undefined ? h("span", { class: "absent main" }, "first span missing") : outside(operation, "main");
+    const name = operation === undefined ? h("span", { class: "absent main" }, "Root span missing") : outside(operation, "main");
     return h(
       "li",
       {},
@@ -79,8 +79,8 @@ export function drawKinds(kinds, { range, colour, nowMs }) {
         service !== undefined && h("span", {}, outside(service), others > 0 && ` and ${plural(others, "other")}`),
         h("span", {}, lasted(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
-        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `errors in ${failed} of the last ${traces.length}` : "errors"),
-        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`), "More like it"),
+        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of last ${traces.length} with errors` : "error"),
+        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`), "Similar traces"),
       ),
     );
   });
@@ -92,7 +92,7 @@ export function drawKinds(kinds, { range, colour, nowMs }) {
  * @param {Look} look
  */
 export function drawSlowest(operations, { range, colour }) {
-  if (!operations.length) return [h("p", { class: "nothing" }, "No spans in this time.")];
+  if (!operations.length) return [h("p", { class: "nothing" }, "No spans in this time range.")];
   const rows = operations.map(({ service, operation, kind, p95, callsPerSecond }) => {
     const its = [`resource.service.name = ${quoted(service)}`, `name = ${quoted(operation)}`];
     return h(
@@ -103,7 +103,7 @@ export function drawSlowest(operations, { range, colour }) {
       h("td", { class: "n" }, link(tracesWith(range, ...its), rate(callsPerSecond))),
     );
   });
-  const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), h("th", { scope: "col", class: "n" }, "p95"), h("th", { scope: "col", class: "n" }, "Runs"));
+  const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), h("th", { scope: "col", class: "n" }, "p95"), h("th", { scope: "col", class: "n" }, "Rate"));
   return [h("div", { class: "scroll" }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)))];
 }
 
@@ -125,7 +125,7 @@ export function drawTasks(tasks, { nowMs }) {
         h("span", { class: `mark ${mark}`, title }, label),
         judgement === "contradicts" && h("span", { class: `mark ${verdict.mark}`, title: why }, verdict.label),
         error && outside(error.message || error.type),
-        executor && h("span", {}, "by ", peerName(executor)),
+        executor && h("span", {}, "on ", peerName(executor)),
         durationNano !== null && h("span", {}, duration(Number(durationNano))),
         h("span", {}, ago(nanos(startTimeUnixNano), nowMs)),
       ),

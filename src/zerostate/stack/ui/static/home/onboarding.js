@@ -18,7 +18,7 @@ export function firstTrace(page) {
     "section",
     { class: "first", "data-testid": "first-trace" },
     h("h1", {}, "Send your first trace"),
-    h("p", { role: "status" }, "No traces yet. This page shows the first one as soon as it is here."),
+    h("p", { role: "status" }, "No traces yet. This page refreshes when the first trace arrives."),
     part(page, about, ({ otlpHttp, otlpGrpc, sendingNeedsToken }) => {
       if (!otlpHttp) return [h("p", {}, "Send OTLP over gRPC to ", h("code", {}, grpcReachedAs(otlpGrpc, location.hostname)), ".")];
       return commands(reachedAs(otlpHttp, location.hostname), Date.now(), sendingNeedsToken).map(({ title, text, hint }) =>
@@ -26,12 +26,12 @@ export function firstTrace(page) {
           "section",
           { class: "card" },
           h("h2", {}, title),
-          h("div", { class: "command" }, h("pre", { tabindex: 0 }, text), copyButton(text, "the commands")),
+          h("div", { class: "command" }, h("pre", { tabindex: 0 }, text), copyButton(text, "snippet")),
           hint && h("p", { class: "hint" }, hint),
         ),
       );
     }),
-    h("p", {}, "Nothing arrives? ", h("code", {}, doctor(location.origin)), " finds out why."),
+    h("p", {}, "No traces arriving? Run ", h("code", {}, doctor(location.origin)), " to diagnose the problem."),
   );
 }
 

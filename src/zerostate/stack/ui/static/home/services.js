@@ -1,17 +1,17 @@
 // @ts-check
-// The services with their rate, errors and durations, as numbers and small charts.
+// Overview table of per-service rate, errors and latency, with sparklines.
 
 /** @import { Look } from "./lists.js" */
 /** @import { Service } from "./model.js" */
 import { sparkline } from "../base/chart.js";
 import { h, outside } from "../base/dom.js";
-import { duration, number, percent, rate } from "../base/format.js";
+import { duration, percent, plural, rate } from "../base/format.js";
 import { quoted, tracesWith } from "../base/queries.js";
 import { serviceUrl } from "../services/urls.js";
 import { named } from "./lists.js";
 import { byUrgency, onGrid } from "./model.js";
 
-/** Services that are shown; the others are one click away. */
+/** Maximum rows; the Services view lists the rest. */
 const SHOWN = 12;
 
 /**
@@ -20,20 +20,15 @@ const SHOWN = 12;
  * @param {Look} look
  */
 export function drawServices({ start, end, services }, stepMinutes, look) {
-  if (!services.length) return [h("p", { class: "nothing" }, "No spans in this time. Choose a longer one.")];
-  const head = ["Service", "Calls", "Errors", "p95"].map((name) => h("th", { scope: "col" }, h("span", {}, name)));
+  if (!services.length) return [h("p", { class: "nothing" }, "No spans in this time range. Try a wider range.")];
+  const head = ["Service", "Rate", "Errors", "p95"].map((name) => h("th", { scope: "col" }, h("span", {}, name)));
   const rows = byUrgency(services)
     .slice(0, SHOWN)
     .map((service) => row(service, onGrid(service.points, { start, end, stepMinutes }), look));
   const rest = services.length - rows.length;
   return [
     h("div", { class: "scroll" }, h("table", { class: "data home-services" }, h("thead", {}, h("tr", {}, ...head)), h("tbody", {}, ...rows))),
-    h(
-      "p",
-      { class: "hint" },
-      "p95: 95 of 100 calls took no longer.",
-      rest > 0 && ` ${number(rest)} more services have fewer errors and calls.`,
-    ),
+    ...(rest > 0 ? [h("p", { class: "hint" }, `${plural(rest, "more service")} not shown.`)] : []),
   ];
 }
 
@@ -53,26 +48,26 @@ function row(service, trend, { range, colour }) {
     "tr",
     {},
     named(colour(name), h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, outside(name))),
-    figure(rate(sums.callsPerSecond), tracesWith(range, ...its), trend.rates, `at most ${rate(top(trend.rates))}`),
+    figure(rate(sums.callsPerSecond), tracesWith(range, ...its), trend.rates, `peak ${rate(top(trend.rates))}`),
     figure(
       sums.errors ? percent(sums.errorRatio) : "0%",
       sums.errors ? tracesWith(range, ...its, "status = error") : null,
       trend.errors,
-      `at most ${percent(top(trend.errors))}`,
+      `peak ${percent(top(trend.errors))}`,
       sums.errors ? "bad" : "quiet",
     ),
-    figure(p95(sums.p95), tracesWith(range, ...its, slow), trend.p95s, `at most ${p95(top(trend.p95s))}`),
+    figure(p95(sums.p95), tracesWith(range, ...its, slow), trend.p95s, `peak ${p95(top(trend.p95s))}`),
   );
 }
 
 /**
  * @param {string} text
- * @param {string | null} href The traces behind it; null when there are none.
+ * @param {string | null} href Link to the matching traces; null if there are none.
  * @param {(number | null)[]} values
  * @param {string} trend
  * @param {string} [className]
  */
 function figure(text, href, values, trend, className) {
   const shown = href ? h("a", { href, "data-nav": true }, text) : h("span", {}, text);
-  return h("td", {}, h("div", { class: "figure" }, shown, sparkline(values, `Over time: ${trend}`, className)));
+  return h("td", {}, h("div", { class: "figure" }, shown, sparkline(values, `Trend: ${trend}`, className)));
 }

@@ -14,7 +14,7 @@ import { logPages } from "./rows.js";
 import { LOWEST, apiParams, logsUrl, pairsProblem, readSearch } from "./params.js";
 
 /** @type {import("../base/keyboard.js").Key[]} */
-export const KEYS = [["Enter", "Show all of a line"]];
+export const KEYS = [["Enter", "Expand a log record"]];
 
 /** @param {Page} page */
 export function show(page) {
@@ -34,7 +34,7 @@ export function show(page) {
  * @param {LogSearch} search
  */
 function form(page, search) {
-  const words = h("input", { type: "search", value: search.words, placeholder: 'Words, or "a phrase"', "data-search": true });
+  const words = h("input", { type: "search", value: search.words, placeholder: 'Keywords or "exact phrase"', "data-search": true });
   const service = h("select", {}, ...options([["", "All services"]], search.service));
   const lowest = h("select", {}, ...options(LOWEST, search.severity));
   const attributes = h("input", { value: search.attributes, placeholder: "http.route=/pay", autocomplete: "off", spellcheck: "false" });
@@ -110,7 +110,7 @@ function volume(page, search, params) {
     const isBad = (/** @type {string} */ level) => level in COLOURS;
     holder.append(
       timeChart({
-        title: "Lines over time",
+        title: "Log volume",
         timesS: Array.from({ length: steps }, (_, step) => startS + (step * stepNanos) / 1e9),
         // Each is drawn over the one before it, so that the worst stand in front.
         series: [
@@ -146,17 +146,17 @@ function results(page, search, params, answer) {
  * @param {Answer} answer
  */
 function nothing(page, search, { partial }) {
-  if (partial) return notice("empty", "Nothing found in time", h("p", {}, "The search took too long. Choose a shorter time, or a service."));
+  if (partial) return notice("empty", "Search timed out", h("p", {}, "Narrow the time range or select a service."));
   const { words, service, severity, attributes, range } = search;
   if (words || service || severity || attributes) {
     const all = logsUrl({ words: "", service: "", severity: "", attributes: "", range });
-    return notice("empty", "No line fits", h("p", {}, "Choose a longer time above, or ", h("a", { href: all, "data-nav": true }, "show all lines"), "."));
+    return notice("empty", "No matching logs", h("p", {}, "Widen the time range or ", h("a", { href: all, "data-nav": true }, "clear the filters"), "."));
   }
   const variable = "OTEL_LOGS_EXPORTER=otlp";
   return notice(
     "empty",
-    "No logs in this time",
-    h("p", {}, "Programs send logs to the same address as traces. Many do once this variable is set:"),
-    h("div", { class: "command" }, h("pre", { tabindex: 0 }, variable), copyButton(variable, "the variable")),
+    "No logs in this time range",
+    h("p", {}, "Logs use the same OTLP endpoint as traces. In many SDKs, this variable enables log export:"),
+    h("div", { class: "command" }, h("pre", { tabindex: 0 }, variable), copyButton(variable, "variable")),
   );
 }

@@ -41,12 +41,12 @@ const SEVERITIES = /** @type {const} */ ([
 
 /** What can be chosen as the lowest severity. */
 export const LOWEST = /** @type {const} */ ([
-  ["", "Any severity"],
-  ["debug", "Debug and worse"],
-  ["info", "Info and worse"],
-  ["warn", "Warnings and errors"],
-  ["error", "Errors"],
-  ["fatal", "Fatal errors"],
+  ["", "All levels"],
+  ["debug", "Debug and above"],
+  ["info", "Info and above"],
+  ["warn", "Warn and above"],
+  ["error", "Error and above"],
+  ["fatal", "Fatal"],
 ]);
 
 /**
@@ -140,5 +140,5 @@ export function readPairs(text) {
  */
 export function pairsProblem(text) {
   const rest = text.replace(/[^\s="]+=(?:"[^"]*"|[^\s"]+)(?=\s|$)/g, "").trim();
-  return rest ? `Write key=value, with quotes around a value that has blanks. This is neither: ${rest}` : "";
+  return rest ? `Invalid filter: ${rest}. Use key=value, and quote values that contain spaces.` : "";
 }

@@ -37,10 +37,10 @@ export function logPages(page, params, answer, told) {
   const list = logList(answer.logs, told);
   const rest = h("div", { class: "more-logs" });
   const offer = (/** @type {Answer} */ { nextPageToken, partial }) => {
-    const late = partial && h("p", { class: "hint" }, "The search took too long, so some lines may be missing. Choose a shorter time.");
+    const late = partial && h("p", { class: "hint" }, "Search timed out; results may be incomplete. Narrow the time range.");
     rest.replaceChildren(...(late ? [late] : []));
     if (!nextPageToken) return;
-    const button = h("button", { type: "button" }, "Show more lines");
+    const button = h("button", { type: "button" }, "Load more");
     button.addEventListener("click", async () => {
       button.disabled = true;
       try {
@@ -83,7 +83,7 @@ function logItem(log, { time, hasService = true, link = spanLink }) {
       h("time", { class: "mono", title: dateTime(atNs) }, time ? time(log) : dateTime(atNs)),
       h("span", { class: "log-severity" }, label && h("span", { class: `mark ${mark}` }, cut(label, 12))),
       hasService && outside(log.service, "log-service"),
-      text ? h("bdi", { class: "log-text" }, cut(visible(text), MAX_LINE_CHARS)) : h("span", { class: "nothing" }, "nothing said"),
+      text ? h("bdi", { class: "log-text" }, cut(visible(text), MAX_LINE_CHARS)) : h("span", { class: "nothing" }, "empty message"),
     ),
     all,
   );
@@ -107,14 +107,14 @@ function spanLink({ traceId, spanId }) {
 function everything(log) {
   const { attributes, resource, scope, traceId, spanId, droppedAttributesCount } = log;
   const text = said(log);
-  const ids = [["Trace id", traceId], ["Span id", spanId], ["Event", log.eventName], ["Severity", log.severityText], ["Scope", `${scope.name ?? ""} ${scope.version ?? ""}`.trim()]];
+  const ids = [["Trace ID", traceId], ["Span ID", spanId], ["Event", log.eventName], ["Severity", log.severityText], ["Scope", `${scope.name ?? ""} ${scope.version ?? ""}`.trim()]];
   const facts = ids.flatMap(([name, value]) => (value ? [h("dt", {}, name), h("dd", {}, outside(value))] : []));
   const parts = [
-    h("p", { class: "log-body" }, longText(text), text ? copyButton(text, "the message") : false),
+    h("p", { class: "log-body" }, longText(text), text ? copyButton(text, "message") : false),
     section("Attributes", attributeTable(attributes), attributes.length),
     section("Resource", attributeTable(resource.attributes), resource.attributes.length),
     facts.length ? h("dl", { class: "facts" }, ...facts) : null,
-    droppedAttributesCount ? h("p", { class: "hint" }, `Its sender dropped ${droppedAttributesCount} more attributes.`) : null,
+    droppedAttributesCount ? h("p", { class: "hint" }, `Attributes dropped by the SDK: ${droppedAttributesCount}`) : null,
   ];
   return parts.filter((part) => part !== null);
 }

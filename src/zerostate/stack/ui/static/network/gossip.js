@@ -22,7 +22,7 @@ export function gossipCard(page, times) {
       h(
         "section",
         { class: "card gossip" },
-        h("h2", {}, "How a message spread ", h("small", {}, "by gossip, from neighbour to neighbour")),
+        h("h2", {}, "Gossip propagation"),
         choice(page, messages, chosen),
         part(page, getSpread(chosen, times, page.signal), (spread) => drawn(spread)),
       ),
@@ -37,10 +37,10 @@ export function gossipCard(page, times) {
  */
 function choice(page, messages, chosen) {
   const options = messages.map((one) => {
-    const text = `${dateTime(BigInt(one.atUnixNano)).slice(11)}  ${one.type ?? "message"} of ${one.author?.service ?? "a peer"}, reached ${one.reached}`;
+    const text = `${dateTime(BigInt(one.atUnixNano)).slice(11)}  ${one.type ?? "message"} from ${one.author?.service ?? "unknown peer"}, reached ${plural(one.reached, "peer")}`;
     return h("option", { value: one.messageId, selected: one.messageId === chosen }, text);
   });
-  if (!messages.some(({ messageId }) => messageId === chosen)) options.unshift(h("option", { value: chosen, selected: true }, "The message in the address"));
+  if (!messages.some(({ messageId }) => messageId === chosen)) options.unshift(h("option", { value: chosen, selected: true }, "Linked message"));
   const select = h("select", { "aria-label": "Message" }, ...options);
   select.addEventListener("change", () => {
     const url = new URL(page.url);
@@ -53,24 +53,24 @@ function choice(page, messages, chosen) {
 /** @param {Spread} spread */
 function drawn({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt, traceId, spanId }) {
   const trace = h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, outside(type ?? "", "", "message"));
-  if (!arrivals.length || halfAfterNano === null || allAfterNano === null) return [h("p", {}, trace, " of ", peerName(author), ": no span shows that it arrived anywhere.")];
-  const columns = ["Peer", "From", "Hops", "After"];
+  if (!arrivals.length || halfAfterNano === null || allAfterNano === null) return [h("p", {}, trace, " from ", peerName(author), ": no deliveries recorded.")];
+  const columns = ["Peer", "From", "Hops", "Latency"];
   return [
     h(
       "p",
       { class: "spread" },
       trace,
-      " of ",
+      " from ",
       peerName(author),
       ...(arrivals.length > 1
-        ? [` reached half of ${plural(arrivals.length, "peer")} after `, h("strong", {}, duration(halfAfterNano)), " and all of them after "]
-        : [" reached one peer after "]),
+        ? [` reached 50% of ${plural(arrivals.length, "peer")} in `, h("strong", {}, duration(halfAfterNano)), " and 100% in "]
+        : [" reached 1 peer in "]),
       h("strong", {}, duration(allAfterNano)),
       ".",
     ),
     h(
       "div",
-      { class: "scroll", tabindex: 0, role: "region", "aria-label": "Arrivals" },
+      { class: "scroll", tabindex: 0, role: "region", "aria-label": "Deliveries" },
       h(
         "table",
         { class: "data arrivals blocks" },
@@ -78,7 +78,7 @@ function drawn({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt,
         h("tbody", {}, ...arrivals.map((one) => arrival(one, Math.max(1, allAfterNano)))),
       ),
     ),
-    notSeenAt.length > 0 && h("p", { class: "hint" }, "No span shows that it reached ", ...notSeenAt.flatMap((peer, index) => [index ? ", " : "", peerName(peer)]), ": it may not have been for everybody."),
+    notSeenAt.length > 0 && h("p", { class: "hint" }, "No delivery recorded for ", ...notSeenAt.flatMap((peer, index) => [index ? ", " : "", peerName(peer)]), ". The message may not have targeted every peer."),
   ].filter((one) => one !== false);
 }
 
@@ -89,7 +89,7 @@ function drawn({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt,
 function arrival(one, longestNs) {
   const bar = h("span", { class: "arrival-bar", "aria-hidden": "true" });
   bar.style.setProperty("--at", `${(100 * one.afterNano) / longestNs}%`);
-  const error = one.clockErrorNano === null ? " clocks never compared" : ` ± ${duration(one.clockErrorNano)}`;
+  const error = one.clockErrorNano === null ? " clock skew unknown" : ` ± ${duration(one.clockErrorNano)}`;
   return h(
     "tr",
     {},

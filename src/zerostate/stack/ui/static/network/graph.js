@@ -19,15 +19,15 @@ const MAX_DRAWN = 40;
  * @param {string | null} chosen The peer whose connections stand out.
  */
 export function graph(page, peers, connections, chosen) {
-  if (peers.length > MAX_DRAWN) return h("p", { class: "hint" }, `More than ${MAX_DRAWN} peers are not drawn. Choose one in the table.`);
+  if (peers.length > MAX_DRAWN) return h("p", { class: "hint" }, `The graph is limited to ${MAX_DRAWN} peers. See the connections table.`);
   const at = places(peers.map(({ peerId }) => peerId), connections);
   const lines = connections.flatMap((one) => line(one, at, chosen));
   const nodes = peers.map((peer) => node(page, peer, at, chosen));
   return h(
     "div",
     { class: "network-graph" },
-    svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "group", "aria-label": "Peers and their connections" }, ...lines, ...nodes),
-    h("p", { class: "hint" }, "A line is a connection, a dashed one goes through a relay, a pale one has ended. Choose a peer to see only its own."),
+    svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "group", "aria-label": "Peer topology" }, ...lines, ...nodes),
+    h("p", { class: "hint" }, "Solid: direct. Dashed: relayed. Faded: closed. Select a peer to filter its connections."),
   );
 }
 
@@ -45,7 +45,7 @@ function line(one, at, chosen) {
   const path = `M${from.x} ${from.y}${bend ? `Q${bend} ` : "L"}${to.x} ${to.y}`;
   const isPale = !one.isOpen || (chosen !== null && !one.peers.includes(chosen));
   const fastest = Math.min(...one.checks.map(({ roundTripNano }) => roundTripNano ?? Infinity));
-  const title = Number.isFinite(fastest) ? `Round trip ${duration(fastest)}` : "Not measured";
+  const title = Number.isFinite(fastest) ? `RTT ${duration(fastest)}` : "RTT not measured";
   return [svg("path", { d: path, class: `${one.relay ? "relayed" : ""} ${isPale ? "pale" : ""}` }, svg("title", {}, title))];
 }
 

@@ -13,7 +13,7 @@ import { getNetwork } from "./api.js";
 import { gossipCard } from "./gossip.js";
 import { graph } from "./graph.js";
 
-const COLUMNS = ["Peers", "State", "Way", "Round trip", "Clocks apart", "Connected since", "Last check"];
+const COLUMNS = ["Peers", "State", "Route", "RTT", "Clock skew", "Connected", "Last health check"];
 
 /** @param {Page} page */
 export function show(page) {
@@ -45,9 +45,9 @@ export function show(page) {
 function empty() {
   return notice(
     "empty",
-    "No peers in this time",
-    h("p", {}, "Here you see the peers of ZeroState's own network: who is connected with whom, how fast, and whose clock is off."),
-    h("p", {}, "To start some on this machine: ", h("code", {}, "zerostate demo"), ". They appear within seconds of connecting."),
+    "No peers in this time range",
+    h("p", {}, "This page shows the topology, round-trip times and clock skew of the ZeroState peer network."),
+    h("p", {}, "To start local peers, run ", h("code", {}, "zerostate demo"), ". They appear within seconds of connecting."),
   );
 }
 
@@ -62,7 +62,7 @@ function graphCard(page, peers, connections) {
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, `${plural(peers.length, "peer")} `, h("small", {}, `${plural(open, "connection")}${ended ? `, ${ended} ended` : ""}`)),
+    h("h2", {}, `${plural(peers.length, "peer")} `, h("small", {}, `${plural(open, "connection")}${ended ? `, ${ended} closed` : ""}`)),
     graph(page, peers, connections, page.url.searchParams.get("peer")),
   );
 }
@@ -86,7 +86,7 @@ function connectionsCard(page, peers, connections) {
       "h2",
       {},
       "Connections ",
-      chosen && h("small", {}, "of ", peerName(known.get(chosen) ?? { peerId: chosen }), " · ", h("a", { href: all.pathname + all.search, "data-nav": true }, "show all")),
+      chosen && h("small", {}, "for ", peerName(known.get(chosen) ?? { peerId: chosen }), " · ", h("a", { href: all.pathname + all.search, "data-nav": true }, "show all")),
     ),
     h(
       "div",
@@ -103,9 +103,9 @@ function connectionsCard(page, peers, connections) {
 
 /** @type {Record<string, string>} */
 const REASONS = {
-  local: "closed by choice",
-  remote: "closed by the other end, or broken",
-  watchdog: "no answer any more",
+  local: "closed locally",
+  remote: "closed by peer or lost",
+  watchdog: "timed out",
   banned: "banned",
 };
 
@@ -119,13 +119,13 @@ function connectionRow(one, known) {
   const last = one.checks.reduce((/** @type {Check | null} */ newest, check) => (newest && BigInt(newest.atUnixNano) > BigInt(check.atUnixNano) ? newest : check), null);
   const closed = one.closedUnixNano && `${REASONS[one.closeReason ?? ""] ?? "closed"}, ${ago(BigInt(one.closedUnixNano), Date.now())}`;
   const state = [
-    h("span", { class: `mark ${one.isOpen ? "good" : "quiet"}` }, one.isOpen ? "Open" : "Ended"),
+    h("span", { class: `mark ${one.isOpen ? "good" : "quiet"}` }, one.isOpen ? "Open" : "Closed"),
     closed && h("small", {}, ` ${closed}`),
-    one.failedChecks > 0 && h("span", { class: "mark warn" }, `${plural(one.failedChecks, "check")} failed`),
+    one.failedChecks > 0 && h("span", { class: "mark warn" }, `${plural(one.failedChecks, "health check")} failed`),
   ];
   const cells = [
     state,
-    [one.relay ? h("span", {}, "through ", peerName(known.get(one.relay) ?? { peerId: one.relay })) : "direct"],
+    [one.relay ? h("span", {}, "via ", peerName(known.get(one.relay) ?? { peerId: one.relay })) : "direct"],
     [last?.roundTripNano ? duration(last.roundTripNano) : "–"],
     clocks(last, known),
     [one.sinceUnixNano ? h("span", { title: dateTime(BigInt(one.sinceUnixNano)) }, ago(BigInt(one.sinceUnixNano), Date.now())) : "–"],
@@ -149,7 +149,7 @@ function clocks(check, known) {
   if (check?.clockOffsetNano === null || check?.clockOffsetNano === undefined) return ["–"];
   const [offsetNs, errorNs] = [Math.abs(check.clockOffsetNano), check.clockErrorNano ?? 0];
   const error = h("small", {}, ` ± ${duration(errorNs)}`);
-  if (offsetNs <= errorNs) return ["none found", error];
+  if (offsetNs <= errorNs) return ["none detected", error];
   const by = outside(known.get(check.by)?.service ?? check.by);
-  return [h("span", { title: "The clock of who checked, against the other's" }, duration(offsetNs)), error, h("small", {}, " ", by, check.clockOffsetNano > 0 ? " is behind" : " is ahead")];
+  return [h("span", { title: "Clock offset of the checking peer relative to the remote peer" }, duration(offsetNs)), error, h("small", {}, " ", by, check.clockOffsetNano > 0 ? " is behind" : " is ahead")];
 }

@@ -59,12 +59,12 @@ export function inCommon(page, { query, range }, newestMs) {
     const found = await getJson(`/api/zs/compare?${new URLSearchParams(params)}`, page.signal);
     return { params, times, found };
   };
-  const details = h("details", { class: "card in-common" }, h("summary", {}, "What do these spans have in common?"));
+  const details = h("details", { class: "card in-common" }, h("summary", {}, "Common attributes"));
   details.addEventListener("toggle", () => {
     if (!details.open || details.childElementCount > 1) return;
     const drawn = part(page, answer(), ({ params, times, found }) => [
       differences(
-        { titles: ["Found", "Others"], sets: ["the spans found", "the others"], conditions: selection, times, params },
+        { titles: ["Matching", "Baseline"], sets: ["matching spans", "the baseline"], conditions: selection, times, params },
         found,
         among,
       ),

@@ -28,25 +28,25 @@ const DURATION = /^(\d+(\.\d*)?(ns|us|µs|μs|ms|s|m|h|d|w))+$/;
 
 /** @type {[string, string][]} What every span has, the most wanted first. */
 export const INTRINSICS = [
-  ["name", "of the span"],
+  ["name", "span name"],
   ["status", "error, ok or unset"],
-  ["duration", "of the span: 100ms"],
+  ["duration", "span duration, e.g. 100ms"],
   ["kind", "server, client, producer, consumer or internal"],
-  ["rootServiceName", "service that the trace began in"],
-  ["rootName", "name of the first span"],
-  ["traceDuration", "from the first start to the last end"],
-  ["statusMessage", "what went wrong"],
-  ["childCount", "spans directly below"],
+  ["rootServiceName", "service of the root span"],
+  ["rootName", "root span name"],
+  ["traceDuration", "end-to-end trace duration"],
+  ["statusMessage", "span status message"],
+  ["childCount", "number of direct children"],
   ["event:name", ""],
-  ["event:timeSinceStart", "from the span's start to the event"],
-  ["instrumentation:name", "library that made the span"],
+  ["event:timeSinceStart", "event offset from span start"],
+  ["instrumentation:name", "instrumentation scope name"],
   ["instrumentation:version", ""],
   ["link:traceID", ""],
   ["link:spanID", ""],
   ["trace:id", ""],
   ["span:id", ""],
   ["span:parentID", ""],
-  ["nestedSetParent", "negative for a first span"],
+  ["nestedSetParent", "negative for root spans"],
 ];
 
 /** Fields whose values are text, also where that spells something else. */

@@ -87,7 +87,7 @@ export function queryEditor({ offer, onInput, onSubmit }) {
       h("label", { for: "traceql" }, "TraceQL"),
       h("div", { class: "editor-field" }, colours, field, list),
       problem,
-      h("p", { class: "visually-hidden", id: "traceql-help" }, "Arrow down chooses a suggestion, Control and space lists them, Enter searches, Shift and Enter begins a line."),
+      h("p", { class: "visually-hidden", id: "traceql-help" }, "Control+Space shows suggestions, Down Arrow selects one, Enter runs the query, Shift+Enter inserts a new line."),
     ),
     get query() {
       return field.value;

@@ -24,10 +24,10 @@ export function noSpansYet() {
   return notice(
     "empty",
     "No traces yet",
-    h("p", {}, "Set ", h("code", {}, "OTEL_EXPORTER_OTLP_ENDPOINT"), " for your service to the address that the stack",
-      " printed when it started. Unless you chose another port, that is ",
+    h("p", {}, "Set ", h("code", {}, "OTEL_EXPORTER_OTLP_ENDPOINT"), " in your service to the endpoint printed at startup.",
+      " The default is ",
       h("code", {}, `http://${location.hostname}:4318`), "."),
-    h("p", {}, h("code", {}, doctor(location.origin)), " sends a test span and says what is wrong if it does not arrive."),
+    h("p", {}, h("code", {}, doctor(location.origin)), " sends a test span and diagnoses export problems."),
   );
 }
 
@@ -37,12 +37,12 @@ export function noSpansYet() {
  */
 export function noMatch(page, search) {
   const label = LOOKBACKS.find(([key]) => key === search.range.lookback)?.[1];
-  const ways = h("ul", { class: "ways", "aria-busy": "true" }, h("li", { class: "loading" }, "Looking for what would match …"));
+  const ways = h("ul", { class: "ways", "aria-busy": "true" }, h("li", { class: "loading" }, "Looking for alternatives…"));
   void waysOut(page, search)
     .then((found) => ways.replaceChildren(...found))
     .catch(() => ways.replaceChildren())
     .finally(() => ways.removeAttribute("aria-busy"));
-  return notice("empty", label ? `Nothing in the last ${label} matches` : "Nothing in this time matches", ways);
+  return notice("empty", label ? `No results in the last ${label}` : "No results in this time range", ways);
 }
 
 /**
@@ -73,10 +73,10 @@ async function waysOut(page, search) {
   if (last) {
     const range = { startMs: last.atMs - AROUND_MS, endMs: last.atMs + AROUND_MS, lookback: "" };
     const atNs = BigInt(Math.floor(last.atMs)) * 1_000_000n;
-    found.unshift(way("The newest match began ", h("time", {}, `${ago(atNs, Date.now())}, ${minute(atNs)}`), searchUrl({ ...search, range })));
+    found.unshift(way("Most recent match: ", h("time", {}, `${ago(atNs, Date.now())}, ${minute(atNs)}`), searchUrl({ ...search, range })));
   } else {
     const since = minute(BigInt(sinceMs) * 1_000_000n);
-    found.unshift(h("li", {}, sinceMs === oldestMs ? `No other time has a match either: stored traces go back to ${since}.` : `There is no match since ${since} either.`));
+    found.unshift(h("li", {}, sinceMs === oldestMs ? `No matches in any stored trace (oldest: ${since}).` : `No matches since ${since}.`));
   }
   return found;
 }

@@ -28,7 +28,7 @@ const COMPARISONS = [
   ["=~", "matches"],
   ["!~", "does not match"],
   ["!= nil", "exists"],
-  ["= nil", "is missing"],
+  ["= nil", "does not exist"],
 ];
 
 /**
@@ -45,7 +45,7 @@ export function conditionFields(known, range, onChange) {
   const element = h(
     "fieldset",
     { class: "search-fields" },
-    h("legend", { class: "visually-hidden" }, "Conditions on a span"),
+    h("legend", { class: "visually-hidden" }, "Span filters"),
     labelled("Service", service, "f-service"),
     labelled("Operation", operation, "f-operation"),
     labelled("Status", status, "f-short"),
@@ -94,13 +94,13 @@ export function conditionFields(known, range, onChange) {
       return;
     }
     listed = of;
-    fill(operation, of ? "All operations" : "Choose a service first", [], chosen);
+    fill(operation, of ? "All operations" : "Select a service first", [], chosen);
     operation.disabled = !of && !chosen;
     const found = of ? await known.operations(of) : [];
     if (found.length && service.value === of) fill(operation, "All operations", found, operation.value);
   };
 
-  fill(operation, "Choose a service first", [], "");
+  fill(operation, "Select a service first", [], "");
   operation.disabled = true;
   addRow();
   // Heard before the form hears of it.
@@ -153,7 +153,7 @@ function checkDurations(...controls) {
   for (const control of controls) {
     const text = control.value.trim();
     const isWrong = text !== "" && !isDuration(text);
-    control.setCustomValidity(isWrong ? "Write a number and a unit: 1.5ms, 200us, 2s." : "");
+    control.setCustomValidity(isWrong ? "Enter a duration such as 200us, 1.5ms or 2s." : "");
     control.setAttribute("aria-invalid", String(isWrong));
   }
 }
@@ -170,10 +170,10 @@ function conditionRow(condition, known, range, remove) {
   const isNil = condition?.value === "nil";
   const sign = isNil ? `${condition?.operator} nil` : (condition?.operator ?? "=");
   const name = textField({ name: "field", placeholder: "http.route", value: condition?.field ?? "", "aria-label": "Attribute" });
-  const operator = h("select", { name: "operator", "aria-label": "Comparison" },
+  const operator = h("select", { name: "operator", "aria-label": "Operator" },
     ...COMPARISONS.map(([value, label]) => h("option", { value, selected: value === sign }, label)));
   const value = textField({ name: "value", placeholder: "value", value: condition && !isNil ? typedOf(condition) : "", "aria-label": "Value" });
-  const button = h("button", { type: "button", class: "remove", "aria-label": "Remove the condition", onclick: remove }, "×");
+  const button = h("button", { type: "button", class: "remove", "aria-label": "Remove filter", onclick: remove }, "×");
   const showValue = () => (value.hidden = operator.value.endsWith("nil"));
   operator.addEventListener("input", showValue);
   showValue();

@@ -39,8 +39,8 @@ export function searchForm(page, search, known) {
   const beyond = h(
     "p",
     { class: "beyond", role: "status", hidden: true },
-    "The fields above cannot show this query. ",
-    h("button", { type: "button", class: "link", onclick: () => replace("{ }") }, "Start again"),
+    "This query cannot be shown in the query builder. ",
+    h("button", { type: "button", class: "link", onclick: () => replace("{ }") }, "Reset query"),
   );
   const asDrafted = (/** @type {Partial<Search>} */ more = {}) => searchUrl({ ...search, query: editor.query, ...more });
   const tabs = [["traces", "Traces"], ["spans", "Spans"]].map(([show, label]) => ({
@@ -121,7 +121,7 @@ function recent(search, signal) {
   const details = h(
     "details",
     { class: "recent" },
-    h("summary", {}, "Recent"),
+    h("summary", {}, "Query history"),
     h("ul", {}, ...queries.map((query) => h("li", {}, h("a", { class: "mono", href: searchUrl({ ...search, query, sort: "" }), "data-nav": true }, outside(query))))),
   );
   for (const type of ["pointerdown", "focusin"]) {

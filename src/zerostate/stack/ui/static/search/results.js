@@ -77,7 +77,7 @@ export function resultList(page, search, found, colour, narrow) {
   const more = h("button", { type: "button", class: "more" });
   const order = h(
     "select",
-    { "aria-label": "Order" },
+    { "aria-label": "Sort order" },
     h("option", { value: "" }, "Newest first"),
     ...form.orders.map(({ name, label }) => h("option", { value: name, selected: name === search.sort }, `${label} first`)),
   );
@@ -99,10 +99,10 @@ export function resultList(page, search, found, colour, narrow) {
     chart.replaceChildren(scatterChart(items.map(form.point), colour, narrow, page.navigate));
     const count = plural(items.length, form.noun);
     const isCut = next !== "" || (isByLength && items.length >= limit);
-    said.textContent = isCut ? `The ${isByLength ? "longest" : "newest"} ${count}` : count;
-    if (isPartial) said.append(". Some may be missing, as the search took too long: choose a shorter time.");
+    said.textContent = isCut ? `${isByLength ? "Longest" : "Newest"} ${count}` : count;
+    if (isPartial) said.append(". Search timed out; results may be incomplete. Narrow the time range.");
     more.hidden = !isCut || (isByLength && items.length >= MAX_PAGE_SIZE);
-    more.textContent = `Show ${Math.min(items.length, MAX_PAGE_SIZE)} more`;
+    more.textContent = `Load ${Math.min(items.length, MAX_PAGE_SIZE)} more`;
   };
   order.addEventListener("change", () => {
     const isOther = isByLength || order.value === "longest";

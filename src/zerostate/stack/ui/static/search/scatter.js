@@ -46,7 +46,7 @@ const OTHER_SHAPE = "M2 0A2 2 0 1 1 -2 0A2 2 0 1 1 2 0";
  * @param {(url: string) => void} navigate
  */
 export function scatterChart(points, colour, onSelect, navigate) {
-  const canvas = h("canvas", { role: "img", "aria-label": "Durations over time. The list below has the same results." });
+  const canvas = h("canvas", { role: "img", "aria-label": "Scatter plot of duration over time. The results are also listed below." });
   const link = h("a", { class: "scatter-link", "data-nav": true, tabindex: -1, "aria-hidden": "true", draggable: "false", hidden: true });
   const area = h("i", { class: "scatter-area", hidden: true });
   const tip = h("div", { class: "scatter-tip", hidden: true, "aria-hidden": "true" });
@@ -193,10 +193,10 @@ function legend(services, points, colour) {
   return h(
     "figcaption",
     { class: "scatter-legend" },
-    ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), outside(name, "", "root missing"))),
+    ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), outside(name, "", "Root span missing"))),
     services.length > shown.length && h("span", {}, mark(OTHER_SHAPE, "svc-none"), `${services.length - shown.length} more services`),
-    points.some(({ isError }) => isError) && h("span", {}, mark(SHAPES[0], "with-errors"), "outlined: with errors"),
-    h("small", {}, "Drag over an area to search in it"),
+    points.some(({ isError }) => isError) && h("span", {}, mark(SHAPES[0], "with-errors"), "Errors (outlined)"),
+    h("small", {}, "Drag to filter by time and duration"),
   );
 }
 

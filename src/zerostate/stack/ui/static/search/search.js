@@ -23,10 +23,10 @@ import { isMetrics } from "./tokens.js";
 
 /** @type {Key[]} */
 export const KEYS = [
-  ["Enter", "Search, from the TraceQL field"],
-  ["Shift Enter", "Begin another line there"],
-  ["Ctrl Space", "List what could be written next"],
-  ["↓", "Choose one of these"],
+  ["Enter", "Run the query"],
+  ["Shift Enter", "Insert a new line"],
+  ["Ctrl Space", "Show suggestions"],
+  ["↓", "Select a suggestion"],
 ];
 
 /** Entries of the browser's history whose results are kept for whoever comes back. */
@@ -37,7 +37,7 @@ const kept = new Map();
 
 /** @param {Page} page */
 export async function show(page) {
-  setTitle("Search");
+  setTitle("Traces");
   const early = takeEarly(page);
   const services = early?.services ?? getServices(page.signal);
   // Whoever waits for them tells why they are missing.
@@ -49,11 +49,11 @@ export async function show(page) {
   // Asked before anything is drawn, which takes as long as many an answer.
   const answered = answer(page, search, services, early?.found);
   // What was found before stays until there is something else.
-  const before = page.view.querySelector(".results")?.childNodes ?? [h("p", { class: "loading" }, "Searching …")];
+  const before = page.view.querySelector(".results")?.childNodes ?? [h("p", { class: "loading" }, "Searching…")];
   const results = h("div", { class: "results", "data-testid": "results", "aria-busy": "true", inert: true }, ...before);
   const form = searchForm(page, search, known);
-  const files = h("p", { class: "note" }, h("a", { href: "/import", "data-nav": true }, "Open trace files"));
-  page.view.replaceChildren(h("h1", { class: "visually-hidden" }, "Search"), form.element, results, files);
+  const files = h("p", { class: "note" }, h("a", { href: "/import", "data-nav": true }, "Import traces"));
+  page.view.replaceChildren(h("h1", { class: "visually-hidden" }, "Traces"), form.element, results, files);
   form.restoreFocus();
   try {
     results.replaceChildren(await answered);

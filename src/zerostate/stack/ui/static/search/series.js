@@ -38,13 +38,13 @@ export function seriesView(page, search, series, problem) {
   }));
   const open = (/** @type {number} */ startMs, /** @type {number} */ endMs) =>
     page.navigate(behind(search, [], { startMs, endMs, lookback: "" }));
-  const title = series.length > MAX_LINES ? `The highest ${MAX_LINES} of ${series.length} series` : plural(series.length, "series").replace(/s$/, "");
+  const title = series.length > MAX_LINES ? `Top ${MAX_LINES} of ${series.length} series` : plural(series.length, "series").replace(/s$/, "");
   const chart = timeChart({ title, timesS: times.map((ms) => ms / 1000), series: named, format, heightPx: 260, onSelect: open });
   return h(
     "div",
     { class: "series" },
-    problem && h("p", { class: "results-said", role: "status" }, `Incomplete: ${problem}.`),
-    h("div", { class: "card" }, chart, h("p", { class: "hint" }, "Click a point, or drag over a stretch, for the traces behind it.")),
+    problem && h("p", { class: "results-said", role: "status" }, `Partial results: ${problem}.`),
+    h("div", { class: "card" }, chart, h("p", { class: "hint" }, "Click a point or drag across a range to view traces.")),
     h("div", { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Series" }, table(search, ordered, format)),
   );
 }
@@ -63,7 +63,7 @@ function labelText([name, value]) {
   // A text tells by itself what it is; a number does not.
   const text = unquoted(value);
   if (text) return text;
-  return value === "nil" ? `without ${name}` : `${name} = ${value}`;
+  return value === "nil" ? `${name} not set` : `${name} = ${value}`;
 }
 
 /**
@@ -117,11 +117,11 @@ function table(search, series, format) {
       {},
       h("th", { scope: "row", class: `svc-${at}` }, at < MAX_LINES && h("i", { class: "dot" }), outside(nameOf(one))),
       ...[Math.min(...values), mean, Math.max(...values), values.at(-1) ?? 0].map((value) => h("td", { class: "n" }, format(value))),
-      h("td", {}, h("a", { href: behind(search, one.labels, search.range), "data-nav": true }, "Traces"),
+      h("td", {}, h("a", { href: behind(search, one.labels, search.range), "data-nav": true }, "View traces"),
         ...one.traceIds.slice(0, 3).flatMap((id) => [" ", h("a", { class: "mono", href: `/trace/${encodeURIComponent(id)}`, "data-nav": true }, shortId(id))])),
     );
   });
-  const names = ["Series", "Lowest", "Mean", "Highest", "Last", "Examples"];
+  const names = ["Series", "Min", "Mean", "Max", "Last", "Exemplars"];
   const head = h("tr", {}, ...names.map((name, at) => h("th", { scope: "col", class: at && at < 5 ? "n" : "" }, name)));
   return h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows));
 }

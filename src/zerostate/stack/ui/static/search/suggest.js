@@ -27,14 +27,14 @@ const MAX_SUGGESTIONS = 50;
 
 /** @type {[string, string][]} */
 const COMPARISONS = [
-  ["=", "equal"],
-  ["!=", "not equal"],
-  [">", "greater"],
-  [">=", "at least"],
-  ["<", "less"],
-  ["<=", "at most"],
-  ["=~", "regular expression for the whole text"],
-  ["!~", "not that regular expression"],
+  ["=", "equals"],
+  ["!=", "does not equal"],
+  [">", "greater than"],
+  [">=", "greater than or equal"],
+  ["<", "less than"],
+  ["<=", "less than or equal"],
+  ["=~", "matches regex (fully anchored)"],
+  ["!~", "does not match regex"],
 ];
 
 /** @type {[string, string][]} */
@@ -46,30 +46,30 @@ const LOGIC = [
 
 /** @type {[string, string][]} The caret goes to "…". */
 const STAGES = [
-  ["rate()", "spans a second, as a chart"],
-  ["count_over_time()", "spans, as a chart"],
-  ["quantile_over_time(duration, .5, .95, .99)", "percentiles, as a chart"],
-  ["histogram_over_time(duration)", "how many took how long, as a chart"],
-  ["avg_over_time(…)", "average, as a chart"],
-  ["max_over_time(…)", "as a chart"],
-  ["min_over_time(…)", "as a chart"],
-  ["sum_over_time(…)", "as a chart"],
-  ["count() > …", "traces with more such spans"],
-  ["avg(duration) > …", "traces whose spans take longer"],
+  ["rate()", "spans per second"],
+  ["count_over_time()", "span count over time"],
+  ["quantile_over_time(duration, .5, .95, .99)", "percentiles over time"],
+  ["histogram_over_time(duration)", "duration histogram over time"],
+  ["avg_over_time(…)", "average over time"],
+  ["max_over_time(…)", "maximum over time"],
+  ["min_over_time(…)", "minimum over time"],
+  ["sum_over_time(…)", "sum over time"],
+  ["count() > …", "filter traces by matching span count"],
+  ["avg(duration) > …", "filter traces by average span duration"],
   ["max(duration) > …", ""],
   ["sum(…) > …", ""],
-  ["by(…)", "spans grouped by a value"],
-  ["select(…)", "show this value of each span"],
+  ["by(…)", "group spans by a field"],
+  ["select(…)", "include a field in the results"],
 ];
 
 /** @type {[string, string][]} */
 const RELATIONS = [
-  ["|", "count, measure or chart these spans"],
-  [">> { … }", "spans anywhere below these"],
-  ["> { … }", "their direct children"],
-  ["<< { … }", "spans above these"],
-  ["&& { … }", "traces that have both"],
-  ["->> { … }", "spans that these link to"],
+  ["|", "pipe to an aggregate or metrics function"],
+  [">> { … }", "descendants"],
+  ["> { … }", "direct children"],
+  ["<< { … }", "ancestors"],
+  ["&& { … }", "traces that match both spansets"],
+  ["->> { … }", "linked spans"],
 ];
 
 /** Words after which a parenthesis holds fields. */
@@ -142,7 +142,7 @@ export function suggestions(place, { fields, values }) {
     value: () => values.map((text) => ({ text })),
     logic: () => listed(LOGIC),
     stage: () => listed(STAGES),
-    spans: () => [{ text: "{ … }", hint: "spans that meet a condition" }],
+    spans: () => [{ text: "{ … }", hint: "span selector" }],
     after: () => listed(RELATIONS),
     none: () => [],
   };

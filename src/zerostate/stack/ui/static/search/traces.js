@@ -78,7 +78,7 @@ function traceRow(summary, longestNs, colour) {
   // A root that has arrived always has a service, though perhaps no name.
   const root = summary.rootServiceName
     ? [outside(summary.rootOperationName ?? "", "root-name"), outside(summary.rootServiceName, "root-service")]
-    : [h("span", { class: "root-name absent" }, "root span missing")];
+    : [h("span", { class: "root-name absent" }, "Root span missing")];
   const [ownNs, wholeNs] = [requestNs(summary), lengthNs(summary)];
   const wentOn = wholeNs > ownNs * WENT_ON;
   return h(
@@ -92,7 +92,7 @@ function traceRow(summary, longestNs, colour) {
     h(
       "span",
       { class: "counts" },
-      wentOn && h("span", { title: "With what went on after the request" }, `${duration(wholeNs)} in all`),
+      wentOn && h("span", { title: "Trace duration, including work after the root span ended" }, `${duration(wholeNs)} total`),
       h("span", {}, plural(summary.spanCount, "span")),
       ...marks(summary),
     ),
@@ -143,7 +143,7 @@ function marks(summary) {
   const found = [];
   if (summary.errorSpanCount > 0) found.push(h("span", { class: "mark error" }, plural(summary.errorSpanCount, "error")));
   if (summary.orphanSpanCount > 0) {
-    const title = "Spans whose parent has not arrived";
+    const title = "Spans with a missing parent";
     found.push(h("span", { class: "mark orphan", title }, plural(summary.orphanSpanCount, "orphan")));
   }
   return found;

@@ -88,8 +88,8 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
     const near = partOf(range, mostMs, region);
     const conditions = [`duration >= ${duration(region.leastUs)}`, `duration < ${duration(region.mostUs)}`];
     return {
-      titles: ["Selected", "Others"],
-      sets: ["the selected spans", "the others"],
+      titles: ["Selection", "Baseline"],
+      sets: ["selected spans", "the baseline"],
       conditions,
       times: region,
       params: {
@@ -106,8 +106,8 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
     // Percentiles are exact to 1 %.
     const conditions = [`duration >= ${duration(history.p95 * 0.99)}`];
     return {
-      titles: ["Slow", "Others"],
-      sets: [`the spans that took ${time(history.p95)} or longer`, "the others"],
+      titles: ["Slow", "Baseline"],
+      sets: [`slow spans (≥ ${time(history.p95)})`, "the baseline"],
       conditions,
       times,
       params: { ...among, selection: spansWith(...conditions) },
@@ -115,8 +115,8 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
   }
   if (choice === "errors") {
     return {
-      titles: ["Failed", "Others"],
-      sets: ["the failed spans", "the others"],
+      titles: ["Errors", "Baseline"],
+      sets: ["error spans", "the baseline"],
       conditions: ["status = error"],
       times,
       params: { ...among, selection: "{ status = error }" },
@@ -126,8 +126,8 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
     const latest = partOf(range, Math.min(mostMs / 2, DAY_MS));
     const [start, end] = [seconds(latest.startMs), seconds(latest.endMs)];
     return {
-      titles: ["Now", "A day earlier"],
-      sets: ["the spans of this time", "those of a day earlier"],
+      titles: ["Current", "Previous day"],
+      sets: ["current spans", "the previous day's"],
       conditions: [],
       times: latest,
       params: { q, start, end, baselineStart: seconds(latest.startMs - DAY_MS), baselineEnd: seconds(latest.endMs - DAY_MS) },
@@ -137,7 +137,7 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
   const [newer, older] = versions.map((version) => equals("resource.service.version", version));
   return {
     titles: [versions[0], versions[1]],
-    sets: [`the spans of version ${versions[0]}`, `those of ${versions[1]}`],
+    sets: [`spans in version ${versions[0]}`, `spans in ${versions[1]}`],
     conditions: [newer],
     times,
     params: { ...among, q: spansWith(...scope, `(${newer} || ${older})`), selection: spansWith(newer) },
@@ -179,5 +179,5 @@ export function plainName(attribute) {
  * @returns {[string, string]}
  */
 export function headline({ selection, baseline }, { sets }) {
-  return [`${share(selection.share)} of ${sets[0]} have `, `; of ${sets[1]}, it is ${share(baseline.share)}.`];
+  return [`${share(selection.share)} of ${sets[0]} have `, `, compared with ${share(baseline.share)} of ${sets[1]}.`];
 }

@@ -35,14 +35,14 @@ export function historyCharts(page, steps, history, conditions) {
       onSelect: open(() => ""),
     }),
     timeChart({
-      title: "Errors",
+      title: "Error rate",
       timesS,
-      series: [{ label: "failed", values: values((point) => point.errorRatio), colour: "--bad" }],
+      series: [{ label: "errors", values: values((point) => point.errorRatio), colour: "--bad" }],
       format: share,
       onSelect: open(() => "status = error"),
     }),
     timeChart({
-      title: "Durations",
+      title: "Latency",
       timesS,
       series: [
         { label: "p99", values: values((point) => point.p99), colour: "--warn" },
@@ -57,6 +57,6 @@ export function historyCharts(page, steps, history, conditions) {
     "div",
     {},
     h("div", { class: "cards service-charts" }, ...charts.map((chart) => h("section", { class: "card" }, chart))),
-    h("p", { class: "service-hint charts-hint" }, "Select a point, or drag over a time, to open its traces."),
+    h("p", { class: "service-hint charts-hint" }, "Click a point or drag across a range to view traces."),
   );
 }

@@ -28,12 +28,12 @@ export function differences(question, { selection, baseline, attributes, operati
     "p",
     { class: "service-hint" },
     h("a", { href: traces([]), "data-nav": true }, plural(selection.spans, "span")),
-    `, compared with ${plural(baseline.spans, "other")}`,
+    ` vs. ${plural(baseline.spans, "baseline span")}`,
   );
   const changed = operations?.length ? changes(question, operations) : null;
   if (!telling.length) {
     const isFew = Math.min(selection.spans, baseline.spans) < LEAST_SPANS;
-    return h("div", {}, h("p", {}, isFew ? "There are too few spans to compare." : "No attribute tells them apart."), counts, changed);
+    return h("div", {}, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts, changed);
   }
   const first = telling[0].values[0];
   const [before, after] = headline(first, question);
@@ -54,7 +54,7 @@ export function differences(question, { selection, baseline, attributes, operati
       ),
     ),
     changed,
-    same.length ? h("p", { class: "service-hint" }, "Says the same as the selection: ", ...same.flatMap(({ attribute }, index) => [index ? ", " : "", outside(plainName(attribute))])) : null,
+    same.length ? h("p", { class: "service-hint" }, "Redundant attributes: ", ...same.flatMap(({ attribute }, index) => [index ? ", " : "", outside(plainName(attribute))])) : null,
   );
 }
 

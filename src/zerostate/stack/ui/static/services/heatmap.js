@@ -24,11 +24,11 @@ const BOTTOM_PX = 24;
 export function heatMap({ steps, history, selected, onSelect }) {
   const heat = heatOf(steps, history);
   const counts = new Map(heat.cells.map(({ column, row, count }) => [`${column} ${row}`, count]));
-  const words = `How long ${plural(history.calls, "span")} took over time: from ${time(history.bounds[0])} to ${time(history.bounds[heat.rows])}, half of them up to ${time(history.p50)}.`;
+  const words = `Latency heatmap of ${plural(history.calls, "span")}: ${time(history.bounds[0])} to ${time(history.bounds[heat.rows])}, median ${time(history.p50)}.`;
   const canvas = h("canvas", { role: "img", "aria-label": words });
   const frame = h("div", { class: "heat-selection", hidden: true });
   const holder = h("div", { class: "heat" }, canvas, frame);
-  const told = h("p", { class: "service-hint heat-told" }, "Drag over a part of the map to see what its spans have in common.");
+  const told = h("p", { class: "service-hint heat-told" }, "Drag to select a region and compare its attributes with the baseline.");
   const stepMs = steps.stepMin * 60_000;
 
   const plot = () => ({ width: holder.clientWidth - LEFT_PX, height: HEIGHT_PX - BOTTOM_PX });

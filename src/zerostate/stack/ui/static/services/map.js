@@ -45,7 +45,7 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
   const content = svg("g", {}, ...lines, ...boxes);
   const frame = svg(
     "svg",
-    { class: `map ${drawing.isDense ? "dense" : ""}`, height: frameSize.height, tabindex: 0, role: "group", "aria-label": "Service map. Arrow keys move it, plus and minus zoom." },
+    { class: `map ${drawing.isDense ? "dense" : ""}`, height: frameSize.height, tabindex: 0, role: "group", "aria-label": "Service map. Use the arrow keys to pan, plus and minus to zoom." },
     svg("defs", {}, arrow("arrow"), arrow("arrow-bad")),
     content,
   );
@@ -62,7 +62,7 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
     { class: "map-controls" },
     h("button", { type: "button", "aria-label": "Zoom in", onclick: () => view.zoom(1.3) }, "+"),
     h("button", { type: "button", "aria-label": "Zoom out", onclick: () => view.zoom(1 / 1.3) }, "−"),
-    h("button", { type: "button", onclick: () => view.set(fitting(drawing, { ...frameSize, width: frame.clientWidth })) }, "Show all"),
+    h("button", { type: "button", onclick: () => view.set(fitting(drawing, { ...frameSize, width: frame.clientWidth })) }, "Fit to view"),
   );
   return {
     element: h("div", { class: "map-frame" }, frame, controls),
@@ -102,10 +102,10 @@ function arrow(id) {
  * @param {string} href
  */
 function nodeOf({ name, type, sums, x, y, width, height }, { isDense }, isFocus, href) {
-  const shown = cut(visible(name) || "no name", isDense ? 20 : sums?.errors ? 12 : 18);
+  const shown = cut(visible(name) || "unnamed", isDense ? 20 : sums?.errors ? 12 : 18);
   const isFailing = Boolean(sums && sums.errors);
   const figures = sums ? `${rate(sums.callsPerSecond)} · p95 ${time(sums.p95)}` : TYPES[type];
-  const words = `${cut(visible(name) || "no name", 300)}, ${sums ? `${figures}, ${share(sums.errorRatio)} errors` : figures}`;
+  const words = `${cut(visible(name) || "unnamed", 300)}, ${sums ? `${figures}, ${share(sums.errorRatio)} errors` : figures}`;
   const [left, middle] = [x - width / 2, isDense ? y + 4 : y - 4];
   return svg(
     "a",

@@ -94,15 +94,15 @@ export function relatedOperations(page, scope, range) {
         times.then(async (part) => ({ part, found: await added(spans, part, page.signal) })),
         ({ part, found }) => [
           found.length ? table(title, found, range, isBelow) : h("p", { class: "service-hint" }, nothing),
-          part.startMs > range.startMs ? h("p", { class: "service-hint" }, `Since ${moment(part.startMs)}; before that, there are too many spans to relate them all.`) : "",
+          part.startMs > range.startMs ? h("p", { class: "service-hint" }, `Limited to spans since ${moment(part.startMs)}: the full range contains too many spans.`) : "",
         ],
       ),
     );
   return h(
     "div",
     { class: "cards" },
-    card("Called by", callers, "Nobody calls it: its traces begin here.", false),
-    card("What it waits for and starts", callees, "It does everything in one span.", true),
+    card("Upstream callers", callers, "No upstream callers: this is a root operation.", false),
+    card("Downstream calls", callees, "No downstream calls.", true),
   );
 }
 
@@ -131,7 +131,7 @@ function table(label, found, range, isBelow) {
       { key: "spans", title: "Spans", isNumber: true, by: ({ spans }) => spans, cell: ({ spans }) => number(spans) },
       { key: "mean", title: "Mean", isNumber: true, by: ({ us, spans }) => us / (spans || 1), cell: ({ us, spans }) => time(us / (spans || 1)) },
       ...(isBelow
-        ? [{ key: "time", title: "Share of time", isNumber: true, by: (/** @type {Related} */ { us }) => us, cell: (/** @type {Related} */ { us }) => share(us / total) }]
+        ? [{ key: "time", title: "% of time", isNumber: true, by: (/** @type {Related} */ { us }) => us, cell: (/** @type {Related} */ { us }) => share(us / total) }]
         : []),
     ],
   });

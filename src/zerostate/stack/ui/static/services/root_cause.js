@@ -27,10 +27,10 @@ const STEPS = 40;
 
 /** @type {[Choice, string][]} */
 const CHOICES = [
-  ["slow", "Slow and normal"],
-  ["errors", "Failed and successful"],
-  ["day", "Now and a day earlier"],
-  ["versions", "Two versions"],
+  ["slow", "Slow vs. normal"],
+  ["errors", "Errors vs. successes"],
+  ["day", "Day over day"],
+  ["versions", "By version"],
 ];
 
 /**
@@ -49,7 +49,7 @@ export async function longestTime(signal, effort = 1) {
 
 /** @param {Times} times The part of the range that was compared. */
 export function onlyPart({ startMs, endMs }) {
-  return h("p", { class: "service-hint" }, `There are too many spans to look at each of them: only those from ${moment(startMs)} to ${moment(endMs)} are compared.`);
+  return h("p", { class: "service-hint" }, `Comparison limited to ${moment(startMs)} – ${moment(endMs)}: the full range contains too many spans.`);
 }
 
 /**
@@ -59,7 +59,7 @@ export function onlyPart({ startMs, endMs }) {
  */
 function lookAt({ operation, kind, p50, p95 }, { service }, range) {
   const href = withParams(new URL(serviceUrl({ service, operation, kind }, range), location.href), { compare: "slow" });
-  return h("p", {}, "The cause may be in a step of these calls. ", h("a", { href, "data-nav": true }, outside(operation)), ` varies most: ${time(p50)} at p50, ${time(p95)} at p95.`);
+  return h("p", {}, "The cause may be in a child operation. ", h("a", { href, "data-nav": true }, outside(operation)), ` has the widest latency spread: p50 ${time(p50)}, p95 ${time(p95)}.`);
 }
 
 /**
@@ -77,7 +77,7 @@ export function comparison(page, { scope, range, history, receives, choose }) {
   const region = readRegion(url.searchParams);
   const choice = choiceOf(url.searchParams, history);
   const conditions = conditionsOf(scope, receives);
-  const tabs = [...(region ? [/** @type {[Choice, string]} */ (["region", "Selected and others"])] : []), ...CHOICES].map(([key, title]) => {
+  const tabs = [...(region ? [/** @type {[Choice, string]} */ (["region", "Selection vs. baseline"])] : []), ...CHOICES].map(([key, title]) => {
     const href = withParams(url, { compare: key === "region" ? "" : key, version: "", with: "" });
     const onclick = (/** @type {Event} */ event) => {
       const { ctrlKey, metaKey, shiftKey } = /** @type {MouseEvent} */ (event);
@@ -101,11 +101,11 @@ export function comparison(page, { scope, range, history, receives, choose }) {
   return h(
     "div",
     { class: "why" },
-    h("nav", { class: "tabs", "aria-label": "What to compare" }, ...tabs),
+    h("nav", { class: "tabs", "aria-label": "Comparison" }, ...tabs),
     part(page, answer(), ({ step, versions, pair, figures, question, found, isPart }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
       pair ? versionTable(pair, figures) : "",
-      question && found ? differences(question, found, conditions) : h("p", { class: "service-hint" }, "Its spans have only one version in this time, or none: set the resource attribute service.version."),
+      question && found ? differences(question, found, conditions) : h("p", { class: "service-hint" }, "Fewer than two versions in this time range. Versions come from the service.version resource attribute."),
       step ? lookAt(step, scope, range) : "",
       isPart && question ? onlyPart(question.times) : "",
     ]),

@@ -34,7 +34,7 @@ export function show(page) {
   const scope = { service: params.get("name") ?? "", operation: params.get("operation") ?? undefined, kind: params.get("kind") ?? undefined };
   setTitle(scope.operation ? `${scope.operation} · ${scope.service}` : scope.service);
   if (!scope.service) {
-    page.view.replaceChildren(notice("error", "No service is named", h("p", {}, "Choose one from ", h("a", { href: "/services", "data-nav": true }, "all services"), ".")));
+    page.view.replaceChildren(notice("error", "No service selected", h("p", {}, "Select one from ", h("a", { href: "/services", "data-nav": true }, "the service list"), ".")));
     return;
   }
   const range = readRange(params, Date.now());
@@ -61,7 +61,7 @@ function head(page, { service, operation }, range) {
     h(
       "div",
       {},
-      h("nav", { class: "service-path", "aria-label": "Where this is" }, ...path.flatMap((link) => [link, " / "])),
+      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, ...path.flatMap((link) => [link, " / "])),
       h("h1", {}, outside(operation ?? service)),
     ),
     rangePicker(page, range),
@@ -76,7 +76,7 @@ function head(page, { service, operation }, range) {
  * @param {History} sums
  */
 function drawn(page, scope, range, steps, sums) {
-  if (!sums.calls) return [notice("empty", "Nothing ran in this time", h("p", {}, "Choose a longer time above."))];
+  if (!sums.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
   // Without an operation, the stack counts the calls received, or all spans if there are none.
   const receives = scope.operation !== undefined || sums.receivesCalls;
   const conditions = conditionsOf(scope, receives);
@@ -101,7 +101,7 @@ function drawn(page, scope, range, steps, sums) {
     h(
       "section",
       { class: "card" },
-      h("h2", {}, "Durations, and why some differ"),
+      h("h2", {}, "Latency distribution"),
       heat.element,
       why,
     ),
@@ -127,9 +127,9 @@ function figures(scope, range, sums, conditions) {
     figure("p50", time(sums.p50)),
     figure("p95", time(sums.p95)),
     figure("p99", time(sums.p99)),
-    sums.slowest ? figure("Slowest", time(sums.slowest.duration), `/trace/${sums.slowest.traceID}?span=${sums.slowest.spanID}`) : null,
+    sums.slowest ? figure("Max", time(sums.slowest.duration), `/trace/${sums.slowest.traceID}?span=${sums.slowest.spanID}`) : null,
     scope.operation === undefined &&
-      h("div", {}, h("dt", {}, "Neighbours"), h("dd", {}, h("a", { class: "service-figure", href: withParams(new URL("/services", location.href), { focus: nodeId("service", scope.service), ...rangeParams(range) }), "data-nav": true }, "On the map"))),
+      h("div", {}, h("dt", {}, "Dependencies"), h("dd", {}, h("a", { class: "service-figure", href: withParams(new URL("/services", location.href), { focus: nodeId("service", scope.service), ...rangeParams(range) }), "data-nav": true }, "View map"))),
   );
 }
 

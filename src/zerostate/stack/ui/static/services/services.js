@@ -40,8 +40,8 @@ function drawn(page, range, found) {
   if (!found.services.length) {
     return notice(
       "empty",
-      "No service sent spans in this time",
-      h("p", {}, "Choose a longer time above. If nothing has sent spans yet, ", h("code", {}, doctor(location.origin)), " says why."),
+      "No services in this time range",
+      h("p", {}, "Try a wider range. If no spans have arrived yet, run ", h("code", {}, doctor(location.origin)), " to diagnose the problem."),
     );
   }
   const params = page.url.searchParams;
@@ -53,7 +53,7 @@ function drawn(page, range, found) {
     node.id === focus?.id && node.type === "service" ? serviceUrl({ service: node.name }, range) : withParams(page.url, { focus: node.id, q: "" });
   const map = serviceMap(graph, { range, widthPx: page.view.clientWidth - 42, focus: focus?.id ?? "", href });
   const tables = h("div", { class: "service-tables" });
-  const search = h("input", { type: "search", placeholder: "Find a service", "aria-label": "Find a service", autocomplete: "off", value: params.get("q") ?? "" });
+  const search = h("input", { type: "search", placeholder: "Filter services", "aria-label": "Filter services", autocomplete: "off", value: params.get("q") ?? "" });
   const seek = () => {
     map.seek(search.value);
     tables.replaceChildren(tablesOf(page, range, found, graph, search.value));
@@ -72,8 +72,8 @@ function drawn(page, range, found) {
     {},
     h(
       "section",
-      { class: "card map-card", "aria-label": "Map" },
-      h("div", { class: "map-head" }, search, focus ? focusHead(page, range, focus) : h("p", { class: "service-hint" }, "Select a service to see only it and its neighbours.")),
+      { class: "card map-card", "aria-label": "Service map" },
+      h("div", { class: "map-head" }, search, focus ? focusHead(page, range, focus) : h("p", { class: "service-hint" }, "Select a service to focus on its callers and dependencies.")),
       map.element,
       legend(graph),
     ),
@@ -91,8 +91,8 @@ function focusHead(page, range, focus) {
     "p",
     { class: "map-focus" },
     h("strong", {}, outside(focus.name)),
-    " and its neighbours",
-    focus.type === "service" && h("a", { href: serviceUrl({ service: focus.name }, range), "data-nav": true }, "Open this service"),
+    " with callers and dependencies",
+    focus.type === "service" && h("a", { href: serviceUrl({ service: focus.name }, range), "data-nav": true }, "Service details"),
     h("a", { href: withParams(page.url, { focus: "" }), "data-nav": true }, "Show all services"),
   );
 }
@@ -103,15 +103,15 @@ function legend({ edges }) {
   /** @type {[string, string][]} */
   const names = [
     ["plain", "request"],
-    ["messaging", "message"],
-    ["external", "to what sends no spans"],
+    ["messaging", "messaging"],
+    ["external", "uninstrumented"],
   ];
   const shown = names.filter(([style]) => styles.has(style));
   return h(
     "p",
     { class: "map-legend" },
     ...shown.map(([style, name]) => h("span", { class: `map-key ${style}` }, name)),
-    h("span", {}, "Lines: calls, and the 95th percentile of their durations"),
+    h("span", {}, "Edge labels: request rate · p95 latency"),
   );
 }
 

@@ -18,11 +18,11 @@ import { sortedTable } from "./table.js";
 /** What connections are called where readers see them. */
 const CONNECTIONS = {
   request: "request",
-  messaging: "message",
+  messaging: "messaging",
   database: "database",
   external: "external",
-  publish: "message to a topic",
-  consume: "message from a topic",
+  publish: "publish",
+  consume: "consume",
 };
 
 /**
@@ -77,8 +77,8 @@ export function trendColumns(steps) {
   /** @type {(row: T) => (Point | null)[]} */
   const points = (row) => filled(steps, row.points ?? []).at;
   return [
-    { key: "rate-trend", title: "Rate over time", cell: (row) => trend(points(row).map((one) => one?.callsPerSecond ?? 0), "Rate", rate) },
-    { key: "p95-trend", title: "p95 over time", cell: (row) => trend(points(row).map((one) => one?.p95 ?? null), "95th percentile", time) },
+    { key: "rate-trend", title: "Rate trend", cell: (row) => trend(points(row).map((one) => one?.callsPerSecond ?? 0), "Rate", rate) },
+    { key: "p95-trend", title: "p95 trend", cell: (row) => trend(points(row).map((one) => one?.p95 ?? null), "95th percentile", time) },
   ];
 }
 
@@ -89,7 +89,7 @@ export function trendColumns(steps) {
  */
 function trend(values, what, format) {
   const known = values.filter((value) => value !== null);
-  return sparkline(values, known.length ? `${what} from ${format(Math.min(...known))} to ${format(Math.max(...known))}` : `${what}: nothing`);
+  return sparkline(values, known.length ? `${what} from ${format(Math.min(...known))} to ${format(Math.max(...known))}` : `${what}: no data`);
 }
 
 /**
@@ -138,7 +138,7 @@ export function callsTable(calls, range) {
         by: ({ server }) => server,
         cell: ({ server, connection }) => end(server, ENDS[connection][1] === "service"),
       },
-      { key: "connection", title: "By", by: ({ connection }) => connection, cell: ({ connection }) => CONNECTIONS[connection] },
+      { key: "connection", title: "Type", by: ({ connection }) => connection, cell: ({ connection }) => CONNECTIONS[connection] },
       ...figureColumns(
         (/** @type {Call} */ call) => ({ ...call, ...durationsOf(call) }),
         (call, ...more) => tracesUrl(callQuery(call, more.length > 0), range),

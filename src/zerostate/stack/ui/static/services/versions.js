@@ -57,7 +57,7 @@ export function versionPicker(url, versions, pair, choose) {
       ...versions.map((version) => h("option", { value: version, selected: version === chosen }, cut(visible(version), 40))),
     ),
   );
-  return h("p", { class: "why-versions" }, "Version ", selects[0], " and version ", selects[1]);
+  return h("p", { class: "why-versions" }, "Version ", selects[0], " vs. ", selects[1]);
 }
 
 /**

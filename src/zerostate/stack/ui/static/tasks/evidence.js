@@ -13,12 +13,12 @@ const RECEIPT_FIELDS = ["outcome", "exit_code", "trap", "engine_version", "start
 /** @param {Task} task */
 export function receiptCard({ receipt }) {
   const title = h("h2", {}, "Receipt ", h("small", {}, "signed by the executor"));
-  if (!receipt) return h("section", { class: "card" }, title, h("p", { class: "hint" }, "No validly signed receipt is in the trace."));
+  if (!receipt) return h("section", { class: "card" }, title, h("p", { class: "hint" }, "The trace contains no receipt with a valid signature."));
   const rows = RECEIPT_FIELDS.filter((name) => receipt[name]).map((name) => {
     const value = receipt[name];
     if (name === "started_unix_ns") return row("Started", h("span", {}, dateTime(BigInt(value))));
     if (!name.endsWith("sha256")) return row(figureLabel(name), outside(value));
-    return hashRow(name === "sha256" ? "SHA-256 of the receipt" : `SHA-256 of the ${name.split("_")[0]}`, value);
+    return hashRow(name === "sha256" ? "Receipt SHA-256" : figureLabel(name), value);
   });
   return h("section", { class: "card" }, title, h("dl", { class: "fields" }, ...rows.flat()));
 }
@@ -26,7 +26,7 @@ export function receiptCard({ receipt }) {
 /** @param {Task} task */
 export function paymentCard({ payment, settlement, price }) {
   const title = h("h2", {}, "Payment ", h("small", {}, "signed by both peers"));
-  const none = price === "0" ? "This task costs nothing." : "No validly signed payment is in the trace.";
+  const none = price === "0" ? "This task is free." : "The trace contains no payment with valid signatures.";
   return h(
     "section",
     { class: "card" },
@@ -35,9 +35,9 @@ export function paymentCard({ payment, settlement, price }) {
       ? h(
           "dl",
           { class: "fields" },
-          ...row("Paid for this task", h("strong", {}, grouped(payment.amount))),
-          ...row("Paid in the channel so far", h("span", {}, `${grouped(payment.paidInChannel)} of ${grouped(payment.deposit)}`)),
-          ...row("State", h("span", {}, `number ${grouped(payment.nonce)}`)),
+          ...row("Amount", h("strong", {}, grouped(payment.amount))),
+          ...row("Channel total", h("span", {}, `${grouped(payment.paidInChannel)} of ${grouped(payment.deposit)}`)),
+          ...row("Nonce", h("span", {}, grouped(payment.nonce))),
           ...hashRow("Channel", payment.channelId),
         )
       : h("p", { class: "hint" }, none),
@@ -45,12 +45,12 @@ export function paymentCard({ payment, settlement, price }) {
       ? h(
           "dl",
           { class: "fields" },
-          ...row("Settled", h("span", {}, ...settlement.traceIds.flatMap((id, index) => [index ? ", " : "", h("a", { href: `/trace/${id}`, "data-nav": true }, index ? "the other side's trace" : "trace of the settlement")]))),
+          ...row("Settlement", h("span", {}, ...settlement.traceIds.flatMap((id, index) => [index ? ", " : "", h("a", { href: `/trace/${id}`, "data-nav": true }, index ? "Counterparty trace" : "Settlement trace")]))),
           ...settlement.blocks.flatMap((block) => row("Block", outside(block))),
           ...settlement.transactions.flatMap((tx) => hashRow("Transaction", tx)),
         )
-      : payment && h("p", { class: "hint" }, "The channel is open: many tasks are settled on the blockchain at once, later."),
-    settlement && h("p", { class: "hint" }, "The settlement is what spans claim; ", h("code", {}, "zerostate trace verify --chain URL"), " asks the blockchain."),
+      : payment && h("p", { class: "hint" }, "The channel is still open. Its payments are settled on-chain later, in one batch."),
+    settlement && h("p", { class: "hint" }, "Settlement data is self-reported in spans. Run ", h("code", {}, "zerostate trace verify --chain URL"), " to verify it on-chain."),
   );
 }
 

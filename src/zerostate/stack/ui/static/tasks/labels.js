@@ -21,17 +21,17 @@ import { bytes, duration } from "../base/format.js";
 export const JUDGEMENTS = {
   confirmed: { label: "Confirmed", mark: "good" },
   contradicts: { label: "Contradicted", mark: "error" },
-  unchecked: { label: "Cannot be checked", mark: "quiet" },
+  unchecked: { label: "Unverified", mark: "quiet" },
 };
 
 /** @type {Record<State, {label: string, mark: string, title: string}>} */
 export const STATES = {
-  running: { label: "Running", mark: "warn", title: "The requester has yet to end it" },
-  unfinished: { label: "Unfinished", mark: "warn", title: "No end of it has arrived for a quarter of an hour" },
-  failed: { label: "Failed", mark: "error", title: "It ended with an error" },
-  cancelled: { label: "Cancelled", mark: "quiet", title: "The requester called it off" },
-  done: { label: "Done", mark: "good", title: "It ended well; no payment is proven" },
-  paid: { label: "Paid", mark: "good", title: "It ended well, and both peers signed its payment" },
+  running: { label: "Running", mark: "warn", title: "The task is in progress" },
+  unfinished: { label: "Unfinished", mark: "warn", title: "No completion recorded for 15 minutes" },
+  failed: { label: "Failed", mark: "error", title: "The task ended with an error" },
+  cancelled: { label: "Cancelled", mark: "quiet", title: "Cancelled by the requester" },
+  done: { label: "Completed", mark: "good", title: "Succeeded; no verified payment" },
+  paid: { label: "Paid", mark: "good", title: "Succeeded; payment signed by both peers" },
 };
 
 /** What most readers look for, in this order. */
@@ -50,18 +50,18 @@ const LABELS = {
   wall_time_ns: "Wall time",
   cpu_time_ns: "CPU time",
   fuel_used: "Fuel",
-  memory_peak_bytes: "Memory, at most",
-  input_bytes: "Bytes in",
-  output_bytes: "Bytes out",
-  price: "Price, in the smallest unit",
+  memory_peak_bytes: "Peak memory",
+  input_bytes: "Input size",
+  output_bytes: "Output size",
+  price: "Price (base units)",
   trace_id: "Trace",
   task_id: "Task",
   guild_id: "Guild",
-  run_unix_ns: "When it ran",
-  receipt_verified: "The payer found the receipt right",
-  payment_verified: "Payer and payee found the payment right",
+  run_unix_ns: "Execution timestamp",
+  receipt_verified: "Receipt verified by payer",
+  payment_verified: "Payment verified by both peers",
   channel_id: "Channel",
-  nonce: "Number of the channel's state",
+  nonce: "Channel nonce",
 };
 
 /** @param {string} name Of a figure. */
@@ -107,17 +107,17 @@ export function splitFigures(figures) {
 
 /** @type {Record<string, string>} */
 const STAGES = {
-  "guild.create": "The guild forms",
-  "guild.send_message": "An executor is asked",
-  "task.result": "The task runs elsewhere",
-  "payment.flow": "The task is paid",
-  "p2p.message.receipt_witness": "A witness sees the receipt",
-  "execution.manifest.validate": "Check the manifest",
-  "execution.wasm.compile": "Compile the module",
-  "execution.wasm.instantiate": "Give it memory",
-  "execution.wasm.execute": "Run it",
-  "execution.resources.measure": "Measure what it used",
-  "execution.receipt.generate": "Sign the receipt",
+  "guild.create": "Guild formation",
+  "guild.send_message": "Executor request",
+  "task.result": "Remote execution",
+  "payment.flow": "Payment",
+  "p2p.message.receipt_witness": "Receipt witnessing",
+  "execution.manifest.validate": "Validate manifest",
+  "execution.wasm.compile": "Compile",
+  "execution.wasm.instantiate": "Instantiate",
+  "execution.wasm.execute": "Execute",
+  "execution.resources.measure": "Measure resources",
+  "execution.receipt.generate": "Sign receipt",
 };
 
 /** @param {string} name Of a span. */
@@ -127,11 +127,11 @@ export function stageLabel(name) {
 
 /** @type {Record<string, string>} */
 const WARNINGS = {
-  high_memory_usage: "Memory came close to its limit",
-  approaching_timeout: "The run came close to its time limit",
-  approaching_fuel_limit: "Fuel came close to its limit",
-  approaching_output_limit: "The output came close to its limit",
-  "wasm.stderr_written": "The module wrote to standard error",
+  high_memory_usage: "Memory usage near limit",
+  approaching_timeout: "Execution time near limit",
+  approaching_fuel_limit: "Fuel usage near limit",
+  approaching_output_limit: "Output size near limit",
+  "wasm.stderr_written": "Module wrote to stderr",
 };
 
 /** @param {string} name Of an event. */

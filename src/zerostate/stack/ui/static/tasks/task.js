@@ -21,7 +21,7 @@ const MAX_VALUE_CHARS = 26;
 export async function show(page) {
   const traceId = decodeURIComponent(page.url.pathname.split("/")[2] ?? "");
   setTitle("Task");
-  page.view.replaceChildren(h("p", { class: "loading" }, "Loading the task …"));
+  page.view.replaceChildren(h("p", { class: "loading" }, "Loading task…"));
   let task;
   try {
     task = await getTask(traceId, page.signal);
@@ -30,9 +30,9 @@ export async function show(page) {
     page.view.replaceChildren(
       notice(
         "empty",
-        "There is no such task",
-        h("p", {}, `The stack says: ${error.message}.`),
-        h("p", {}, h("a", { href: "/tasks", "data-nav": true }, "All tasks"), " · ", h("a", { href: `/trace/${encodeURIComponent(traceId)}`, "data-nav": true }, "Look for a trace with this id")),
+        "Task not found",
+        h("p", {}, `Server response: ${error.message}.`),
+        h("p", {}, h("a", { href: "/tasks", "data-nav": true }, "All tasks"), " · ", h("a", { href: `/trace/${encodeURIComponent(traceId)}`, "data-nav": true }, "Open as trace")),
       ),
     );
     return;
@@ -51,25 +51,25 @@ export async function show(page) {
 /** @param {Task} task */
 function head(task) {
   const state = STATES[task.state];
-  const took = task.durationNano === null ? null : ` · took ${duration(Number(task.durationNano))}`;
+  const took = task.durationNano === null ? null : ` · Duration: ${duration(Number(task.durationNano))}`;
   return h(
     "div",
     { class: "view-head task-head" },
     h("h1", {}, outside(task.program ?? "", "", "Task"), " ", h("span", { class: `mark ${state.mark}`, title: state.title }, state.label)),
-    h("a", { class: "button", href: `/trace/${task.traceId}`, "data-nav": true }, "Open the trace"),
-    h("p", {}, peerName(task.requester), " asked ", peerName(task.executor), " · ", h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))), took, task.price && ` · price ${grouped(task.price)}`),
+    h("a", { class: "button", href: `/trace/${task.traceId}`, "data-nav": true }, "View trace"),
+    h("p", {}, "Requester: ", peerName(task.requester), " · Executor: ", peerName(task.executor), " · ", h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))), took, task.price && ` · Price: ${grouped(task.price)}`),
     task.error && h("p", { class: "task-error" }, h("strong", {}, outside(task.error.type, "", "error")), " ", outside(task.error.message, "", "")),
   );
 }
 
 /** @type {Record<string, string>} What each verdict of the stack means. */
 const MEANINGS = {
-  verified: "Signed as claimed, and paid as signed.",
-  differs: "Not everybody says the same about this task.",
-  "no evidence": "Nobody signed for what the spans claim.",
-  unpaid: "Signed as claimed, but no signed payment covers its price.",
-  forged: "Something in this trace looks like evidence and is not validly signed.",
-  conflicting: "Two pieces of evidence, both validly signed, cannot both be true.",
+  verified: "Spans, receipt and payment match.",
+  differs: "Evidence conflicts.",
+  "no evidence": "No signed evidence supports the spans.",
+  unpaid: "The receipt matches the spans, but no signed payment covers the price.",
+  forged: "The trace contains evidence with an invalid signature.",
+  conflicting: "Two validly signed records contradict each other.",
 };
 
 /** @param {Task} task */
@@ -81,12 +81,12 @@ function verdictCard(task) {
     { class: `card verdict ${task.judgement}`, "data-testid": "verdict" },
     h("h2", {}, h("span", { class: `mark ${mark}` }, label), " ", MEANINGS[task.verdict] ?? task.verdict),
     task.reasons.length > 0 && h("ul", { class: "reasons" }, ...task.reasons.map((reason) => h("li", {}, outside(reason)))),
-    figuresTable(main, task, "What the task used and cost"),
-    others.length > 0 && h("details", {}, h("summary", {}, `${others.length} more values were compared`), figuresTable(others, task, "Other values")),
+    figuresTable(main, task, "Resource usage and cost"),
+    others.length > 0 && h("details", {}, h("summary", {}, `${others.length} more fields compared`), figuresTable(others, task, "Other fields")),
     h(
       "p",
       { class: "hint" },
-      "The stack checked every signature itself. Spans are only claims. Check it yourself: ",
+      "Span values are self-reported; the server verified all signatures. To verify independently: ",
       h("code", {}, `zerostate trace verify ${task.traceId.slice(0, 12)}`),
     ),
   );
@@ -98,7 +98,7 @@ function verdictCard(task) {
  * @param {string} caption
  */
 function figuresTable(figures, task, caption) {
-  const columns = ["Value", "Spans claim", "Receipt signs", "Channel paid", "Verdict"];
+  const columns = ["Field", "Spans", "Receipt", "Payment", "Verdict"];
   return h(
     "div",
     { class: "scroll", tabindex: 0, role: "region", "aria-label": caption },
@@ -119,7 +119,7 @@ function figuresTable(figures, task, caption) {
 function figureRow(figure, task) {
   const { label, mark } = JUDGEMENTS[figure.judgement];
   const said = [figure.claimed, ...[figure.signed, figure.paid].map((one) => (one === null ? [] : [one]))];
-  const columns = ["Spans claim", "Receipt signs", "Channel paid"];
+  const columns = ["Spans", "Receipt", "Payment"];
   // What a forged receipt or payment says is shown, but nobody signed it.
   const isProven = [true, task.receipt !== null, task.payment !== null];
   return h(
@@ -128,7 +128,7 @@ function figureRow(figure, task) {
     h("th", { scope: "row" }, figureLabel(figure.name)),
     ...said.map((values, index) => {
       const isForged = values.length > 0 && !isProven[index];
-      return h("td", { "data-label": columns[index], class: isForged ? "unproven" : "" }, ...cells(figure.name, values), isForged && h("small", {}, " not signed"));
+      return h("td", { "data-label": columns[index], class: isForged ? "unproven" : "" }, ...cells(figure.name, values), isForged && h("small", {}, " invalid signature"));
     }),
     h("td", { class: "why" }, h("span", { class: `mark ${mark}` }, label), figure.why && h("small", {}, " ", outside(figure.why))),
   );

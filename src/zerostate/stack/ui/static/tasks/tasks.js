@@ -34,7 +34,7 @@ export function show(page) {
       const older = nextPageToken && address("/tasks", { ...Object.fromEntries(params), ...rangeParams({ ...range, lookback: "" }), lookback: "", page: nextPageToken });
       return [
         ...filtered(page, tasks),
-        h("p", { class: "pages" }, older && h("a", { href: older, "data-nav": true }, "Older tasks"), partial && " The search took too long: there may be more."),
+        h("p", { class: "pages" }, older && h("a", { href: older, "data-nav": true }, "Older tasks"), partial && " Search timed out; results may be incomplete."),
       ];
     }),
   );
@@ -44,11 +44,11 @@ export function show(page) {
 function empty(lookback) {
   return notice(
     "empty",
-    "No tasks in this time",
-    h("p", {}, "Tasks are programs that peers of ZeroState's own network run for each other: signed, paid, and traced from end to end."),
-    h("p", {}, "To run a first one on this machine: ", h("code", {}, "zerostate demo"), ". It opens a page of its own."),
-    h("p", {}, "You only trace your own services? Then you need nothing here."),
-    lookback !== "30d" && h("p", {}, h("a", { href: "/tasks?lookback=30d", "data-nav": true }, "Look at the last 30 days")),
+    "No tasks in this time range",
+    h("p", {}, "Tasks are programs that ZeroState peers execute for each other, with signed receipts, payments and end-to-end traces."),
+    h("p", {}, "To run an example locally, use ", h("code", {}, "zerostate demo"), ". The demo starts a separate web UI."),
+    h("p", {}, "Tracing your own services does not require tasks."),
+    lookback !== "30d" && h("p", {}, h("a", { href: "/tasks?lookback=30d", "data-nav": true }, "Show the last 30 days")),
   );
 }
 
@@ -63,7 +63,7 @@ function filtered(page, tasks) {
   const params = page.url.searchParams;
   const state = choice("state", "Any state", Object.entries(STATES).map(([key, { label }]) => [key, label]), params.get("state"));
   const verdict = choice("verdict", "Any verdict", Object.entries(JUDGEMENTS).map(([key, { label }]) => [key, label]), params.get("verdict"));
-  const text = h("input", { type: "search", name: "q", placeholder: "Program, peer or id", "aria-label": "Filter by program, peer or id", value: params.get("q") ?? "" });
+  const text = h("input", { type: "search", name: "q", placeholder: "Program, peer or ID", "aria-label": "Filter by program, peer or ID", value: params.get("q") ?? "" });
   const count = h("p", { class: "task-count", role: "status" });
   const apply = () => {
     const wanted = { state: state.value, verdict: verdict.value, q: text.value.trim() };
@@ -81,7 +81,7 @@ function filtered(page, tasks) {
     }
     history.replaceState(null, "", url);
   };
-  const controls = h("form", { class: "task-filter", role: "search", "aria-label": "Filter the tasks" }, state, verdict, text, count);
+  const controls = h("form", { class: "task-filter", role: "search", "aria-label": "Filter tasks" }, state, verdict, text, count);
   controls.addEventListener("input", apply);
   controls.addEventListener("submit", (event) => event.preventDefault());
   apply();

@@ -15,7 +15,7 @@ export function stagesCard(task) {
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, "What happened"),
+    h("h2", {}, "Timeline"),
     h("ol", { class: "stages" }, ...task.stages.map((one, index) => stage(task, one, Math.max(0, starts[index]), total))),
     ...task.limits.filter(({ used }) => used !== null).map(limit),
     task.warnings.length > 0 &&
@@ -23,7 +23,7 @@ export function stagesCard(task) {
         "ul",
         { class: "warnings" },
         ...task.warnings.map(({ name, ratio, text }) =>
-          h("li", {}, h("span", { class: "mark warn" }, "Note"), ` ${warningLabel(name)}`, ratio !== null && `: ${Math.round(ratio * 100)}%`, text && h("pre", {}, text)),
+          h("li", {}, h("span", { class: "mark warn" }, "Warning"), ` ${warningLabel(name)}`, ratio !== null && `: ${Math.round(ratio * 100)}%`, text && h("pre", {}, text)),
         ),
       ),
   );
@@ -55,57 +55,57 @@ function limit({ name, used, limit: most }) {
     "p",
     { class: "limit" },
     h("span", {}, figureLabel(name)),
-    h("meter", { min: 0, max: 1, high: 0.8, value: Math.min(1, ratio), "aria-label": `${figureLabel(name)}, used of its limit` }),
+    h("meter", { min: 0, max: 1, high: 0.8, value: Math.min(1, ratio), "aria-label": `${figureLabel(name)}: usage against limit` }),
     h("small", {}, `${figureValue(name, used ?? "")} of ${figureValue(name, most)}`),
   );
 }
 
 /** @param {Task} task */
 export function guildCard({ guild, executor }) {
-  if (!guild) return h("section", { class: "card" }, h("h2", {}, "Guild"), h("p", { class: "hint" }, "No span mentions a guild."));
+  if (!guild) return h("section", { class: "card" }, h("h2", {}, "Guild"), h("p", { class: "hint" }, "No guild recorded."));
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, "Guild ", h("small", {}, "the peers that formed for this task")),
+    h("h2", {}, "Guild ", h("small", {}, "peers assembled for this task")),
     h(
       "table",
       { class: "data" },
       h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Member"), h("th", { scope: "col" }, "Role"))),
       h("tbody", {}, ...guild.members.map((member) => h("tr", {}, h("td", {}, peerName(member)), h("td", {}, member.role)))),
     ),
-    h("p", { class: "hint" }, "Wanted: ", outside(guild.capabilities.join(", "), "", "nothing in particular")),
+    h("p", { class: "hint" }, "Required capabilities: ", outside(guild.capabilities.join(", "), "", "none")),
     h(
       "p",
       { class: "hint" },
-      guild.candidates !== null && `${plural(guild.candidates, "member")} could run it`,
-      guild.bids !== null && `, ${guild.bids} bid`,
-      guild.asked !== null && `, ${guild.asked} ${guild.asked === 1 ? "was" : "were"} asked`,
+      guild.candidates !== null && plural(guild.candidates, "candidate"),
+      guild.bids !== null && `, ${plural(guild.bids, "bid")}`,
+      guild.asked !== null && `, ${plural(guild.asked, "request")} sent`,
       ". ",
-      executor && h("span", {}, "It ran on ", peerName(executor), "."),
+      executor && h("span", {}, "Executed by ", peerName(executor), "."),
     ),
     ...guild.declined.map(({ peer, error }) => h("p", {}, h("span", { class: "mark warn" }, "Declined"), " ", peerName(peer), ": ", outside(error))),
   );
 }
 
-const PATHS = { gossip: "by gossip", direct: "directly", relayed: "through a relay" };
+const PATHS = { gossip: "gossip", direct: "direct", relayed: "relayed" };
 
 /** @param {Task} task */
 export function messagesCard({ messages, traceId }) {
-  const columns = ["Message", "From", "To", "Way", "Size", "Time"];
+  const columns = ["Message", "From", "To", "Route", "Size", "Duration"];
   const count = (/** @type {Message["path"]} */ path) => messages.filter((one) => one.path === path).length;
   const ways = /** @type {Message["path"][]} */ (["direct", "relayed", "gossip"]).filter(count).map((path) => `${count(path)} ${PATHS[path]}`);
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, "Network ", h("small", {}, messages.length ? `${plural(messages.length, "message")}: ${ways.join(", ")}` : "no span mentions a message")),
+    h("h2", {}, "Messages ", h("small", {}, messages.length ? `${plural(messages.length, "message")}: ${ways.join(", ")}` : "none recorded")),
     messages.length > 0 &&
       h(
         "div",
-        { class: "scroll", tabindex: 0, role: "region", "aria-label": "Messages of the task" },
+        { class: "scroll", tabindex: 0, role: "region", "aria-label": "Task messages" },
         h(
           "table",
           { class: "data messages blocks" },
-          h("thead", {}, h("tr", {}, ...columns.map((name) => h("th", { scope: "col", class: name === "Size" || name === "Time" ? "n" : "" }, name)))),
+          h("thead", {}, h("tr", {}, ...columns.map((name) => h("th", { scope: "col", class: name === "Size" || name === "Duration" ? "n" : "" }, name)))),
           h("tbody", {}, ...messages.map((one) => messageRow(one, traceId))),
         ),
       ),
@@ -117,7 +117,7 @@ export function messagesCard({ messages, traceId }) {
  * @param {string} traceId
  */
 function messageRow(one, traceId) {
-  const to = one.to ? peerName(one.to) : h("span", {}, "everybody");
+  const to = one.to ? peerName(one.to) : h("span", {}, "broadcast");
   const reached = one.receivers === null ? null : h("a", { href: spreadOf(one), "data-nav": true }, `reached ${plural(one.receivers, "peer")}`);
   return h(
     "tr",
@@ -125,9 +125,9 @@ function messageRow(one, traceId) {
     h("th", { scope: "row" }, h("a", { href: `/trace/${traceId}?span=${one.spanId}`, "data-nav": true }, outside(one.type))),
     h("td", { "data-label": "From" }, peerName(one.from)),
     h("td", { "data-label": "To" }, to),
-    h("td", { "data-label": "Way" }, PATHS[one.path], one.relay && h("span", {}, ": ", peerName(one.relay)), reached && ", ", reached, one.attempts > 1 && `, sent ${one.attempts} times`, " ", one.error && h("span", { class: "mark error" }, outside(one.error))),
+    h("td", { "data-label": "Route" }, PATHS[one.path], one.relay && h("span", {}, " via ", peerName(one.relay)), reached && ", ", reached, one.attempts > 1 && `, ${one.attempts} attempts`, " ", one.error && h("span", { class: "mark error" }, outside(one.error))),
     h("td", { class: "n", "data-label": "Size" }, one.bytes === null ? "–" : bytes(one.bytes)),
-    h("td", { class: "n", "data-label": "Time" }, duration(Number(one.durationNano))),
+    h("td", { class: "n", "data-label": "Duration" }, duration(Number(one.durationNano))),
   );
 }
 

@@ -29,7 +29,7 @@ const MAX_ROWS = 400;
 const MAX_NAMED = 3;
 const WORTH_NAMING = 0.05;
 
-const TEXTS = { new: "new", gone: "gone", slower: "slower", faster: "faster", alike: "" };
+const TEXTS = { new: "added", gone: "removed", slower: "slower", faster: "faster", alike: "" };
 
 /** @param {Page} page Its address names the traces `a` and `b`; without `b`, a usual one is chosen. */
 export async function show(page) {
@@ -40,7 +40,7 @@ export async function show(page) {
     page.view.replaceChildren(askForTraces(page));
     return;
   }
-  page.view.replaceChildren(h("p", { class: "loading" }, "Reading the traces …"));
+  page.view.replaceChildren(h("p", { class: "loading" }, "Loading traces…"));
   try {
     const [here, services] = await Promise.all([read(a, page), getServices(page.signal).catch(() => [])]);
     const others = await candidates(here, page);
@@ -55,7 +55,7 @@ export async function show(page) {
     const colour = serviceColours([...services, ...here.services.keys(), ...there.services.keys()]);
     page.view.replaceChildren(...drawn(page, here, there, others, colour));
   } catch (error) {
-    if (!page.signal.aborted) page.view.replaceChildren(failure(error, page, "The traces could not be compared"));
+    if (!page.signal.aborted) page.view.replaceChildren(failure(error, page, "Failed to compare traces"));
   }
 }
 
@@ -88,7 +88,7 @@ async function candidates(trace, page) {
 /** @param {Page} page */
 function askForTraces(page) {
   const fields = ["a", "b"].map((name, at) =>
-    h("label", {}, at ? "With (empty: a usual one) " : "Trace id ", h("input", { name, class: "mono", spellcheck: "false", required: !at })),
+    h("label", {}, at ? "Baseline trace ID (optional) " : "Trace ID ", h("input", { name, class: "mono", spellcheck: "false", required: !at })),
   );
   const form = h("form", { class: "pair-form" }, ...fields, h("button", { type: "submit", class: "primary" }, "Compare"));
   form.addEventListener("submit", (event) => {
@@ -96,7 +96,7 @@ function askForTraces(page) {
     const given = new FormData(form);
     page.navigate(address("/compare", { a: String(given.get("a")).trim(), b: String(given.get("b")).trim() }));
   });
-  return h("section", { class: "card" }, h("h1", {}, "Compare two traces"), form);
+  return h("section", { class: "card" }, h("h1", {}, "Compare traces"), form);
 }
 
 /**
@@ -104,9 +104,9 @@ function askForTraces(page) {
  * @param {Page} page
  */
 function alone(trace, page) {
-  const text = "No other trace with the same root operation was stored within an hour of it. Name one yourself.";
-  const back = h("a", { href: `/trace/${trace.traceId}`, "data-nav": true }, "Back to the trace");
-  return [askForTraces(page), notice("empty", "Nothing to compare with", h("p", {}, text), h("p", {}, back))];
+  const text = "No other trace has the same root operation within one hour of this trace. Enter a baseline trace ID.";
+  const back = h("a", { href: `/trace/${trace.traceId}`, "data-nav": true }, "Back to trace");
+  return [askForTraces(page), notice("empty", "No baseline trace found", h("p", {}, text), h("p", {}, back))];
 }
 
 /**
@@ -120,9 +120,9 @@ function drawn(page, here, there, others, colour) {
   const [whole, other] = [operationsOf(here), operationsOf(there)];
   const differences = differencesOf(whole, other);
   const name = titleSpan(here)?.name ?? "";
-  const swap = h("a", { href: address("/compare", { a: there.traceId, b: here.traceId }), "data-nav": true }, "Swap them");
+  const swap = h("a", { href: address("/compare", { a: there.traceId, b: here.traceId }), "data-nav": true }, "Swap");
   const head = h("header", { class: "view-head" }, h("h1", {}, "Compare ", outside(name)), swap);
-  const pair = h("div", { class: "cards pair" }, card("This trace", here), card("Compared with", there, chooser(page, here, there, others)));
+  const pair = h("div", { class: "cards pair" }, card("This trace", here), card("Baseline", there, chooser(page, here, there, others)));
   return [head, pair, h("p", { class: "where", "data-testid": "difference" }, ...summary(here, there, differences)), table(differences, here, there, colour)];
 }
 
@@ -157,9 +157,9 @@ function chooser(page, here, there, others) {
     return h("option", { value: one.traceId, selected: one.traceId === there.traceId }, label);
   });
   if (!others.some((one) => one.traceId === there.traceId)) {
-    options.unshift(h("option", { value: there.traceId, selected: true }, `${shortId(there.traceId)}, chosen by id`));
+    options.unshift(h("option", { value: there.traceId, selected: true }, `${shortId(there.traceId)} (selected by ID)`));
   }
-  const choose = h("select", { "aria-label": "Other traces with the same root" }, ...options);
+  const choose = h("select", { "aria-label": "Baseline trace" }, ...options);
   choose.addEventListener("change", () => page.navigate(address("/compare", { a: here.traceId, b: choose.value })));
   return choose;
 }
@@ -171,12 +171,12 @@ function chooser(page, here, there, others) {
  */
 function summary(here, there, differences) {
   const moreNs = here.durationNs - there.durationNs;
-  const text = moreNs ? difference(moreNs, there.durationNs) : "as long";
+  const text = moreNs ? difference(moreNs, there.durationNs) : "the same time";
   const most = [...differences]
     .filter((one) => one.moreSelfNs * moreNs > 0 && Math.abs(one.moreSelfNs) >= WORTH_NAMING * Math.abs(moreNs))
     .sort((a, b) => Math.abs(b.moreSelfNs) - Math.abs(a.moreSelfNs))
     .slice(0, MAX_NAMED);
-  const parts = most.flatMap((one, at) => [at ? ", " : ", mostly in ", outside(one.name), " of ", outside(one.service), ` (${signed(one.moreSelfNs)})`]);
+  const parts = most.flatMap((one, at) => [at ? ", " : ", mostly due to ", outside(one.service), ": ", outside(one.name), ` (${signed(one.moreSelfNs)})`]);
   return ["This trace took ", h("b", {}, text), ...parts, "."];
 }
 
@@ -187,7 +187,7 @@ function summary(here, there, differences) {
 function difference(moreNs, thanNs) {
   const times = thanNs ? moreNs / thanNs + 1 : 0;
   // Nobody can picture 5,421%.
-  if (times >= 3) return `${duration(moreNs)} longer (${number(Math.round(times))} times as long)`;
+  if (times >= 3) return `${duration(moreNs)} longer (${number(Math.round(times))}×)`;
   const share = thanNs ? ` (${percent(Math.abs(moreNs) / thanNs)})` : "";
   return `${duration(Math.abs(moreNs))}${share} ${moreNs > 0 ? "longer" : "shorter"}`;
 }
@@ -202,7 +202,7 @@ const signed = (ns) => (ns ? `${ns > 0 ? "+" : "−"}${duration(Math.abs(ns))}` 
  * @param {(service: string) => string} colour
  */
 function table(differences, here, there, colour) {
-  const titles = ["Change", "This trace", "Compared with", "Difference", "In self time"];
+  const titles = ["Change", "This trace", "Baseline", "Duration diff", "Self time diff"];
   const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), ...titles.map((one, at) => h("th", { scope: "col", class: at ? "n" : "" }, one)));
   const rows = differences.slice(0, MAX_ROWS).map((one) => {
     const name = h("th", { scope: "row" }, h("i", { class: `dot ${colour(one.service)}` }), outside(one.name), " ", outside(one.service, "aside"));
@@ -223,7 +223,7 @@ function table(differences, here, there, colour) {
     "div",
     { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Differences by operation" },
     h("table", { class: "data differences blocks" }, h("thead", {}, head), h("tbody", {}, ...rows)),
-    rest > 0 && h("p", { class: "note" }, `${plural(rest, "further operation")} not shown.`),
+    rest > 0 && h("p", { class: "note" }, `${plural(rest, "more operation")} not shown.`),
   );
 }
 
@@ -232,8 +232,8 @@ function marks({ change, here, there }) {
   const [failsHere, failsThere] = [Boolean(here?.errorCount), Boolean(there?.errorCount)];
   return [
     TEXTS[change] && h("span", { class: `mark ${change}` }, TEXTS[change]),
-    failsHere && !failsThere && h("span", { class: "mark error" }, "failed"),
-    here && failsThere && !failsHere && h("span", { class: "mark faster" }, "did not fail"),
+    failsHere && !failsThere && h("span", { class: "mark error" }, "new error"),
+    here && failsThere && !failsHere && h("span", { class: "mark faster" }, "no error"),
   ];
 }
 

@@ -40,19 +40,19 @@ const WARNINGS_KEY = "@jaeger@warnings";
 export function spanDetail(shown, listener) {
   const { trace, span, colour } = shown;
   const close = h("button", { type: "button", class: "close", "aria-label": "Close details", onclick: listener.onClose }, "×");
-  const rest = h("div", { "aria-busy": "true" }, h("p", { class: "aside" }, "Reading attributes and events …"));
+  const rest = h("div", { "aria-busy": "true" }, h("p", { class: "aside" }, "Loading attributes and events…"));
   const logs = h("div");
   shown.logs.then((answer) => logs.replaceChildren(...logsPart(trace, span, answer)), () => {});
   shown.contents
     .then((contents) => rest.replaceChildren(...contentsParts(trace, span, contents, logs, listener.onSelect)))
-    .catch((error) => rest.replaceChildren(h("p", { class: "field-error" }, `Its contents could not be read: ${error.message}`)))
+    .catch((error) => rest.replaceChildren(h("p", { class: "field-error" }, `Failed to load span details: ${error.message}`)))
     .finally(() => rest.removeAttribute("aria-busy"));
   const linkedFrom = h("div");
   shown.links.then((links) => linkedFrom.replaceChildren(...linksTo(span, links)), () => {});
   return h(
     "aside",
     { class: `detail ${colour}`, "data-testid": "span-detail", "data-span-id": span.spanId, "aria-label": "Span details" },
-    h("header", {}, h("h2", {}, h("i", { class: "stripe" }), longText(span.name, "no name")), close),
+    h("header", {}, h("h2", {}, h("i", { class: "stripe" }), longText(span.name, "unnamed")), close),
     facts(shown, listener.onSelect),
     rest,
     linkedFrom,
@@ -93,7 +93,7 @@ function logsPart(trace, span, { logs, nextPageToken }) {
   const startNs = sentStart(trace, span);
   const time = (/** @type {Log} */ log) => signed(Number(nanos(log.timeUnixNano) - startNs));
   const list = logList(logs, { time, hasService: false, link: () => false });
-  const all = h("a", { href: `/trace/${trace.traceId}?view=logs`, "data-nav": true }, nextPageToken ? "More, and those of the whole trace" : "Logs of the whole trace");
+  const all = h("a", { href: `/trace/${trace.traceId}?view=logs`, "data-nav": true }, nextPageToken ? "More in trace logs" : "View trace logs");
   const part = section("Logs", h("div", { class: "span-logs" }, list, all), logs.length);
   return part ? [part] : [];
 }
@@ -110,12 +110,12 @@ function facts({ trace, span, path }, onSelect) {
   add("Kind", span.kind);
   add("Status", h("span", { class: span.status === "ERROR" ? "mark error" : "" }, span.status));
   add("Start", `+${duration(span.offsetNs)}`, h("small", {}, dateTime(trace.startNs + BigInt(span.offsetNs))));
-  if (span.clockOffsetNs) add("Clock", clockText(trace, span));
+  if (span.clockOffsetNs) add("Clock skew", clockText(trace, span));
   add("Duration", duration(span.durationNs));
-  if (span.children.length) add("Self time", duration(selfNs(span)), h("small", {}, "without its children"));
+  if (span.children.length) add("Self time", duration(selfNs(span)), h("small", {}, "excluding children"));
   const onPathNs = lengthNs(path);
-  if (onPathNs) add("Held up", `the trace for ${duration(onPathNs)}`, h("small", {}, percent(onPathNs / trace.durationNs)));
-  add("Span id", h("span", { class: "mono" }, span.spanId), copyButton(span.spanId, "span id"));
+  if (onPathNs) add("Critical path", duration(onPathNs), h("small", {}, percent(onPathNs / trace.durationNs)));
+  add("Span ID", h("span", { class: "mono" }, span.spanId), copyButton(span.spanId, "span ID"));
   if (span.parentSpanId) add("Parent", parentLink(trace, span.parentSpanId, onSelect));
   return list;
 }
@@ -126,7 +126,7 @@ function facts({ trace, span, path }, onSelect) {
  */
 function clockText(trace, span) {
   const off = `${duration(Math.abs(span.clockOffsetNs))} ${span.clockOffsetNs > 0 ? "behind" : "ahead"}`;
-  return `${off}${trace.isAsSent ? "; its times are shown as sent" : ", which is corrected here"}`;
+  return `${off}${trace.isAsSent ? " (not adjusted)" : " (adjusted)"}`;
 }
 
 /** @param {KeyValue[]} resource */
@@ -147,7 +147,7 @@ function processLine(resource) {
  */
 function parentLink(trace, parentId, onSelect) {
   const parent = trace.bySpanId.get(parentId);
-  if (!parent) return h("span", { class: "absent" }, h("span", { class: "mono" }, parentId), " (never arrived)");
+  if (!parent) return h("span", { class: "absent" }, h("span", { class: "mono" }, parentId), " (missing)");
   const button = h("button", { type: "button", class: "link", onclick: () => onSelect(parentId) });
   button.append(outside(parent.name));
   return button;
@@ -197,7 +197,7 @@ function exceptionItem(attributes) {
  */
 function eventItem(trace, span, event) {
   const sinceSpan = Number(nanos(event.timeUnixNano) - sentStart(trace, span));
-  const title = `${duration(sinceSpan + span.offsetNs)} after the trace's start`;
+  const title = `${duration(sinceSpan + span.offsetNs)} after trace start`;
   return h(
     "li",
     { class: "event" },
@@ -242,6 +242,6 @@ function linksTo(span, links) {
 function dropped(raw) {
   const { droppedAttributesCount: a = 0, droppedEventsCount: e = 0, droppedLinksCount: l = 0 } = raw;
   if (!a && !e && !l) return null;
-  const text = `Dropped by the sender's limits: ${plural(a, "attribute")}, ${plural(e, "event")}, ${plural(l, "link")}.`;
+  const text = `Dropped by SDK limits: ${plural(a, "attribute")}, ${plural(e, "event")}, ${plural(l, "link")}.`;
   return h("p", { class: "dropped" }, text);
 }

@@ -53,9 +53,9 @@ export const COLUMNS = /** @type {const} */ ([
   ["selfNs", "Self time"],
   ["spanCount", "Spans"],
   ["errorCount", "Errors"],
-  ["minNs", "Shortest"],
+  ["minNs", "Min"],
   ["medianNs", "Median"],
-  ["maxNs", "Longest"],
+  ["maxNs", "Max"],
   ["totalNs", "Total"],
 ]);
 

@@ -14,14 +14,14 @@ const MAX_SPANS_AS_TEXT = 500;
 export function draw({ page, trace }) {
   const { traceId } = trace;
   const forms = [
-    [`/api/v3/traces/${traceId}`, `trace-${traceId}.otlp.json`, "OTLP JSON", "for the OpenTelemetry Collector and everything that reads OTLP"],
-    [`/api/traces/${traceId}`, `trace-${traceId}.jaeger.json`, "Jaeger JSON", "for Jaeger's page (Upload) and tools made for it"],
+    [`/api/v3/traces/${traceId}`, `trace-${traceId}.otlp.json`, "OTLP JSON", "for the OpenTelemetry Collector and other OTLP tools"],
+    [`/api/traces/${traceId}`, `trace-${traceId}.jaeger.json`, "Jaeger JSON", "for the Jaeger UI (Upload) and compatible tools"],
   ];
   const links = forms.map(([href, download, name, use]) => h("li", {}, h("a", { href, download }, `Download ${name}`), " ", h("span", { class: "aside" }, use)));
-  const again = h("p", { class: "note" }, "Both can be opened again on the ", h("a", { href: "/import", "data-nav": true }, "page for files"), ", or with ", h("code", {}, "zerostate trace import FILE"), ".");
-  const files = h("section", { class: "card" }, h("h2", {}, "Files"), h("ul", { class: "files" }, ...links), again);
+  const again = h("p", { class: "note" }, "Both formats can be loaded on the ", h("a", { href: "/import", "data-nav": true }, "import page"), " or with ", h("code", {}, "zerostate trace import FILE"), ".");
+  const files = h("section", { class: "card" }, h("h2", {}, "Export"), h("ul", { class: "files" }, ...links), again);
   if (trace.spans.length > MAX_SPANS_AS_TEXT) {
-    const text = `With ${plural(trace.spans.length, "span")} the text is too long to be read here.`;
+    const text = `This trace is too large to preview (${plural(trace.spans.length, "span")}).`;
     return { nodes: [files, h("p", { class: "note" }, text)] };
   }
   const body = part(page, getJson(forms[0][0], page.signal), (answer) => {

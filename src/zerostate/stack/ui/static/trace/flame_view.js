@@ -17,12 +17,12 @@ const MAX_LEVELS = 80;
 /** Narrower frames have no room for a text. */
 const MIN_TEXT_PX = 28;
 
-const HELP = "Click a frame, or press Enter on it, to zoom in; Escape zooms out; arrow keys move.";
+const HELP = "Click a frame or press Enter to zoom in, Escape to zoom out, and the arrow keys to navigate.";
 
 /** @param {Shown} shown */
 export function draw({ page, trace, colour }) {
   const whole = operationsOf(trace);
-  if (!whole.totalNs) return { nodes: [notice("empty", "No time to draw", h("p", {}, "All spans of this trace took no time at all."))] };
+  if (!whole.totalNs) return { nodes: [notice("empty", "No flame graph available", h("p", {}, "All spans in this trace have zero duration."))] };
   const canvas = h("canvas", { class: "flame", tabindex: 0, role: "img", "aria-label": `Flame graph of the trace. ${HELP}` });
   const told = h("div", { class: "flame-told", role: "status" });
   let top = whole;
@@ -78,14 +78,14 @@ export function draw({ page, trace, colour }) {
   /** @param {Operation} operation */
   function describe(operation) {
     const share = `${duration(operation.totalNs)} (${percent(operation.totalNs / whole.totalNs)})`;
-    const overlap = whole.totalNs > trace.durationNs ? "; spans that ran at the same time are added up" : "";
-    if (!operation.parent) return [h("b", {}, "The whole trace"), ` ${share} of work in ${plural(trace.spans.length, "span")}${overlap}`];
+    const overlap = whole.totalNs > trace.durationNs ? "; concurrent spans are summed" : "";
+    if (!operation.parent) return [h("b", {}, "Total"), ` ${share} across ${plural(trace.spans.length, "span")}${overlap}`];
     const href = address(`/trace/${trace.traceId}`, { span: operation.longest?.spanId });
     return [
-      h("b", {}, outside(operation.name)), " of ", outside(operation.service),
-      ` ${share} of work, itself ${duration(operation.selfNs)}, in ${plural(operation.spanCount, "span")}`,
+      outside(operation.service), ": ", h("b", {}, outside(operation.name)),
+      ` · total ${share}, self ${duration(operation.selfNs)}, ${plural(operation.spanCount, "span")}`,
       operation.errorCount ? `, ${plural(operation.errorCount, "error")}` : "",
-      ". ", h("a", { href, "data-nav": true }, operation.spanCount > 1 ? "See the longest" : "See it in the timeline"),
+      ". ", h("a", { href, "data-nav": true }, operation.spanCount > 1 ? "View longest span" : "View in timeline"),
     ];
   }
 
@@ -142,7 +142,7 @@ export function draw({ page, trace, colour }) {
     themes.disconnect();
   });
   told.append(...describe(whole));
-  return { nodes: [told, canvas, h("p", { class: "note" }, `${HELP} A red line marks errors. `, h("a", { href: address(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " has the times as a table.")] };
+  return { nodes: [told, canvas, h("p", { class: "note" }, `${HELP} A red line marks errors. `, h("a", { href: address(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " shows the same data as a table.")] };
 }
 
 /**
@@ -155,7 +155,7 @@ export function draw({ page, trace, colour }) {
  */
 function write(context, operation, x, y, length, colour) {
   context.fillStyle = colour;
-  const name = operation.parent ? visible(operation.name.slice(0, 200)) || "no name" : "The whole trace";
+  const name = operation.parent ? visible(operation.name.slice(0, 200)) || "unnamed" : "Total";
   const roomPx = length - 10;
   const errors = operation.errorCount ? ` · ${plural(operation.errorCount, "error")}` : "";
   let text = operation.parent ? `${name} · ${duration(operation.durationNs)}${errors}` : name;

@@ -43,9 +43,9 @@ export function head(shown) {
   const named = h(
     "div",
     {},
-    h("h1", {}, title, root && outside(root.service, "title-service"), !isWhole && h("span", { class: "mark orphan" }, "root span missing")),
+    h("h1", {}, title, root && outside(root.service, "title-service"), !isWhole && h("span", { class: "mark orphan" }, "Root span missing")),
     h("p", { class: "trace-id-line" }, h("span", { class: "mono", "data-testid": "trace-id" }, trace.traceId),
-      copyButton(trace.traceId, "trace id"), ...ways(trace)),
+      copyButton(trace.traceId, "trace ID"), ...ways(trace)),
   );
   return h(
     "header",
@@ -66,7 +66,7 @@ export function head(shown) {
 function ways(trace) {
   const isTask = trace.spans.some((span) => span.name === TASK_SPAN);
   return [
-    isTask && h("a", { href: `/task/${trace.traceId}`, "data-nav": true }, "Task, receipt and payment"),
+    isTask && h("a", { href: `/task/${trace.traceId}`, "data-nav": true }, "Task details"),
     h("a", { href: address("/compare", { a: trace.traceId }), "data-nav": true }, "Compare"),
   ];
 }
@@ -82,7 +82,7 @@ function facts(trace, root) {
     { class: "head-facts" },
     fact("Start", dateTime(trace.startNs)),
     wentOn ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs)) : null,
-    fact(wentOn ? "With what followed" : "Duration", duration(trace.durationNs)),
+    fact(wentOn ? "Total duration" : "Duration", duration(trace.durationNs)),
     fact("Services", number(trace.services.size)),
     fact("Depth", number(trace.depth)),
     fact("Spans", number(trace.spans.length)),
@@ -114,12 +114,12 @@ function whereTimeWent({ trace, path }) {
       const { span, spanCount, ns } = wait;
       const href = address(`/trace/${trace.traceId}`, { span: span.spanId });
       const name = h("a", { href, "data-nav": true }, outside(span.name));
-      const many = spanCount > 1 ? ` (${plural(spanCount, "span")})` : "";
-      line.append(h("b", {}, percent(wait.share)), " of the time went to ", name, " of ", outside(span.service), `${many}: ${duration(ns)}.`);
+      const many = spanCount > 1 ? `, ${plural(spanCount, "span")}` : "";
+      line.append("Critical path: ", h("b", {}, percent(wait.share)), ` (${duration(ns)}${many}) in `, outside(span.service), ": ", name, ".");
       const waitedNs = idleNs(trace, found);
       if (waitedNs <= ns) return;
       const share = percent(waitedNs / trace.durationNs);
-      line.prepend(h("span", {}, `For ${share} of the time the trace only waited, such as for a message in a queue. `));
+      line.prepend(h("span", {}, `Idle time: ${share} (for example, queueing). `));
     },
     () => {},
   );
@@ -131,19 +131,19 @@ function whereItFailed({ page, trace, path }) {
   const span = errorOrigin(trace);
   if (!span) return null;
   const href = address(`/trace/${trace.traceId}`, { span: span.spanId });
-  const ending = h("span", {}, ".");
+  const ending = h("span");
   // After the path, so that the first picture of a large trace does not wait for it.
   path
     .then(() => getContents(trace, span, page.signal))
     .then(({ raw }) => {
-      if (raw.status?.message) ending.replaceChildren(": ", outside(cut(raw.status.message, MAX_MESSAGE_CHARS)));
+      if (raw.status?.message) ending.replaceChildren(" – ", outside(cut(raw.status.message, MAX_MESSAGE_CHARS)));
     })
     // The sentence is complete without the message.
     .catch(() => {});
   const name = h("a", { href, "data-nav": true }, outside(cut(span.name, MAX_TITLE_CHARS)));
   const root = titleSpan(trace);
-  const start = root && !root.parentSpanId && root.status !== "ERROR" ? "The root span did not fail, but an " : "An ";
-  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, start, h("b", {}, "error"), " began in ", name, " of ", outside(span.service), ending);
+  const note = root && !root.parentSpanId && root.status !== "ERROR" ? " (root span succeeded)" : "";
+  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, h("b", {}, "Error"), ` origin${note} in `, outside(span.service), ": ", name, ending);
 }
 
 /** @param {Shown} shown */
@@ -151,15 +151,15 @@ function clocks({ page, trace }) {
   if (!trace.clocks.length) return null;
   const named = trace.clocks.slice(0, MAX_CLOCKS).map(({ host, offset, spanCount }) => {
     const off = `${duration(Math.abs(offset))} ${offset > 0 ? "behind" : "ahead"}`;
-    return h("li", {}, "The clock of ", outside(host), ` seems to be ${off} (${plural(spanCount, "span")})`);
+    return h("li", {}, "Estimated clock skew: ", outside(host), ` is ${off} (${plural(spanCount, "span")})`);
   });
   const rest = trace.clocks.length - named.length;
-  if (rest > 0) named.push(h("li", {}, `and ${plural(rest, "other clock")}`));
+  if (rest > 0) named.push(h("li", {}, `and ${plural(rest, "more host")}`));
   const url = new URL(page.url);
   if (trace.isAsSent) url.searchParams.delete("times");
   else url.searchParams.set("times", "sent");
-  const other = h("a", { href: url.pathname + url.search, "data-nav": true }, trace.isAsSent ? "Correct them" : "Show times as sent");
-  const said = trace.isAsSent ? "Times are shown as sent." : "Times are corrected by as much.";
+  const other = h("a", { href: url.pathname + url.search, "data-nav": true }, trace.isAsSent ? "Adjust for skew" : "Show raw timestamps");
+  const said = trace.isAsSent ? "Showing raw timestamps." : "Timestamps are adjusted.";
   return h("div", { class: "clocks", "data-testid": "clocks" }, h("ul", {}, ...named), h("p", {}, `${said} `, other));
 }
 
@@ -174,7 +174,7 @@ function linkedTraces({ page, links }) {
       );
     })
     .catch((error) => {
-      if (!page.signal.aborted) target.append(h("p", { class: "field-error" }, `Linked traces could not be read: ${error.message}`));
+      if (!page.signal.aborted) target.append(h("p", { class: "field-error" }, `Failed to load linked traces: ${error.message}`));
     });
   return target;
 }
@@ -189,7 +189,7 @@ function linkList(title, links) {
   const traces = [...new Map(links.map((link) => [link.traceId, link])).values()];
   const items = traces.slice(0, MAX_LINKS).map((link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-    const absent = link.spanNames.length ? "root span missing" : "not stored here";
+    const absent = link.spanNames.length ? "Root span missing" : "Trace not found";
     const name = link.rootServiceName ? outside(link.rootOperationName) : absent;
     return h(
       "li",

@@ -34,20 +34,20 @@ export function take(files, navigate) {
 
 /** @param {Page} page */
 export function show(page) {
-  setTitle("Open trace files");
+  setTitle("Import traces");
   const results = h("ul", { class: "imported", "aria-live": "polite" });
   const input = h("input", { type: "file", multiple: true });
   const open = (/** @type {File[]} */ files) => void openAll(files, results, page);
   input.addEventListener("change", () => open([...(input.files ?? [])]));
   page.view.replaceChildren(
-    h("header", { class: "view-head" }, h("h1", {}, "Open trace files")),
+    h("header", { class: "view-head" }, h("h1", {}, "Import traces")),
     h(
       "section",
       { class: "card drop" },
-      h("label", {}, "Drop files anywhere on the page, or choose them", input),
-      h("p", { class: "note" }, "OTLP as JSON or protobuf, Jaeger JSON and Zipkin JSON, also packed with gzip or zstd, ",
-        "up to 64 MiB unpacked. For larger files, use ", h("code", {}, "zerostate trace import FILE"),
-        ". Their traces are stored with the others, and kept just as long."),
+      h("label", {}, "Drop files anywhere on the page, or browse", input),
+      h("p", { class: "note" }, "Supported formats: OTLP (JSON or protobuf), Jaeger JSON and Zipkin JSON, optionally gzip- or zstd-compressed, ",
+        "up to 64 MiB uncompressed. For larger files, use ", h("code", {}, "zerostate trace import FILE"),
+        ". Imported traces follow the normal retention policy."),
     ),
     results,
   );
@@ -65,7 +65,7 @@ export function show(page) {
  */
 async function openAll(files, results, page) {
   for (const file of files) {
-    const line = h("li", { class: "card", "data-testid": "imported-file" }, outside(file.name), " is being read …");
+    const line = h("li", { class: "card", "data-testid": "imported-file" }, outside(file.name), ": importing…");
     results.prepend(line);
     try {
       const found = await send(file, page.signal);
@@ -102,8 +102,8 @@ function described(file, { format, spanCount, leftOut, traceCount, traceIds }) {
   const links = traceIds.map((id) => h("li", {}, h("a", { href: `/trace/${id}`, "data-nav": true, class: "mono" }, shortId(id))));
   const rest = traceCount - traceIds.length;
   return [
-    h("p", {}, outside(file.name), ` (${format || "nothing"}): ${plural(spanCount, "span")} of ${plural(traceCount, "trace")} stored`),
-    ...leftOut.map(({ count, what, because }) => h("p", { class: "field-error" }, `${plural(count, what)} left out: ${because}`)),
-    h("ul", { class: "chips" }, ...links, rest > 0 && h("li", {}, `and ${plural(rest, "more")}`)),
+    h("p", {}, outside(file.name), ` (${format || "empty"}): ${plural(spanCount, "span")} in ${plural(traceCount, "trace")} imported`),
+    ...leftOut.map(({ count, what, because }) => h("p", { class: "field-error" }, `${plural(count, what)} skipped: ${because}`)),
+    h("ul", { class: "chips" }, ...links, rest > 0 && h("li", {}, `and ${plural(rest, "more trace")}`)),
   ];
 }

@@ -37,7 +37,7 @@ export function draw({ page, trace }) {
 function nothing() {
   return notice(
     "empty",
-    "Nothing was logged in this trace",
-    h("p", {}, "Programs that send their logs here, with the trace\u2019s id in them, are found on this page. Many do so with ", h("code", {}, "OTEL_LOGS_EXPORTER=otlp"), "."),
+    "No logs for this trace",
+    h("p", {}, "Log records that carry this trace ID appear here. In many SDKs, you can enable log export with ", h("code", {}, "OTEL_LOGS_EXPORTER=otlp"), "."),
   );
 }

@@ -30,7 +30,7 @@ export class Overview {
     this.onZoom = onZoom;
     this.element = h(
       "div",
-      { class: "overview", title: "Drag over a stretch of time to zoom in; double-click to see all" },
+      { class: "overview", title: "Drag to zoom in; double-click to reset" },
       this.#canvas,
       this.#shown,
     );

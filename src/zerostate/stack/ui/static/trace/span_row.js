@@ -20,7 +20,7 @@ const MARGIN_PX = 12;
 /** Between a bar's end and its label. */
 const LABEL_GAP_PX = 8;
 
-const MISSING = "This span never arrived: its process may have died, or has not sent it yet.";
+const MISSING = "Span not received: it has not been exported yet, or its process crashed.";
 
 /** @typedef {{part: Part, durationNs: number, path: Stretch[] | undefined}} Scale */
 
@@ -154,7 +154,7 @@ function write(element, text) {
 function writeName(element, name) {
   element.title = shownName(name);
   element.classList.toggle("nothing", !name);
-  write(element, element.title || "no name");
+  write(element, element.title || "unnamed");
 }
 
 /** Narrower gaps than this share of the track nobody sees. */

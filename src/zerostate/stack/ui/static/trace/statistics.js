@@ -37,14 +37,14 @@ export function draw(shown) {
   const attribute = h("input", {
     list: "attribute-names", placeholder: "http.request.method", spellcheck: "false", "aria-label": "Attribute", value: isKnown ? "" : by,
   });
-  const form = h("form", { class: "by-attribute" }, attribute, names, h("button", { type: "submit" }, "By attribute"));
+  const form = h("form", { class: "by-attribute" }, attribute, names, h("button", { type: "submit" }, "Group by attribute"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     if (attribute.value.trim()) go(attribute.value.trim());
   });
   attribute.addEventListener("focus", () => void suggest(names, page.signal), { once: true });
   const table = part(page, keys(shown, by), (keyOf) => [figuresTable(shown, by, figuresOf(trace.spans, keyOf))]);
-  return { nodes: [h("div", { class: "by-line" }, h("nav", { class: "chips", "aria-label": "Figures by" }, ...tabs), form), table] };
+  return { nodes: [h("div", { class: "by-line" }, h("nav", { class: "chips", "aria-label": "Group by" }, ...tabs), form), table] };
 }
 
 /**
@@ -116,9 +116,9 @@ function figuresTable({ page, trace, colour }, by, figures) {
   const rest = figures.length - MAX_ROWS;
   return h(
     "div",
-    { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Figures" },
+    { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Span statistics" },
     h("table", { class: "data span-figures" }, h("thead", {}, head), h("tbody", {}, ...sorted(figures, column, isAscending).slice(0, MAX_ROWS).map(row))),
-    rest > 0 && h("p", { class: "note" }, `${plural(rest, "further row")} not shown: sort by another column to see them.`),
+    rest > 0 && h("p", { class: "note" }, `${plural(rest, "more row")} not shown: sort by another column to see them.`),
   );
 }
 
@@ -131,5 +131,5 @@ function nameOf(by, { key, longest }, colour) {
   const dot = h("i", { class: `dot ${colour(longest.service)}` });
   if (by === "service") return [dot, outside(longest.service)];
   if (by === "operation") return [dot, outside(longest.name), " ", outside(longest.service, "aside")];
-  return [outside(key, "", "without it")];
+  return [outside(key, "", "not set")];
 }

@@ -61,7 +61,7 @@ export class Timeline {
     this.#places = new Int32Array(trace.spans.length + trace.roots.length);
     const name = h("div", { class: "cell name", role: "columnheader" }, "Span");
     const ruler = h("div", { class: "ruler", role: "row", "aria-rowindex": 1 }, name, this.#ticks);
-    this.element = h("div", { class: "grid", role: "treegrid", "aria-label": "Spans of the trace" }, ruler, this.#body);
+    this.element = h("div", { class: "grid", role: "treegrid", "aria-label": "Trace spans" }, ruler, this.#body);
     this.#body.addEventListener("click", (event) => this.#onClick(event));
     this.#body.addEventListener("keydown", (event) => this.#onKey(event));
     this.element.addEventListener("wheel", (event) => this.#onWheel(event), { passive: false });

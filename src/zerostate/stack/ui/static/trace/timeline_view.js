@@ -57,7 +57,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   function jump(spanId) {
     const span = trace.bySpanId.get(spanId);
     if (span) show(span);
-    else message.textContent = `Span ${spanId} is not in this trace: it has not arrived, or its process died before it was sent.`;
+    else message.textContent = `Span ${spanId} not found in this trace: it has not been exported yet, or its process crashed.`;
   }
   /** @param {Span} span */
   function show(span, focus = true) {
@@ -75,7 +75,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   function keep(next) {
     filter = next;
     const fits = fitting(trace, filter, path);
-    message.textContent = fits?.size === 0 ? "No span fits these filters." : "";
+    message.textContent = fits?.size === 0 ? "No spans match these filters." : "";
     timeline.keep(fits && withAncestors(fits));
     remember({ service: null, only: null }, filterParams(filter));
   }
@@ -114,7 +114,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
       if (every.size > found.size) mark(every);
       search.tell(every.size, true);
     } catch (error) {
-      if (!until.aborted) message.textContent = `Values could not be searched: ${error instanceof Error ? error.message : error}`;
+      if (!until.aborted) message.textContent = `Attribute search failed: ${error instanceof Error ? error.message : error}`;
     }
   }
   /** @param {1 | -1} by */

@@ -31,7 +31,7 @@ export function legend(trace, colour, filter, onFilter) {
     return h("li", {}, chip);
   });
   const rest = chips.splice(MAX_SERVICES);
-  const list = h("ul", { class: "chips", "data-testid": "service-legend", "aria-label": "Show only these services" }, ...chips);
+  const list = h("ul", { class: "chips", "data-testid": "service-legend", "aria-label": "Filter by service" }, ...chips);
   if (rest.length) {
     const more = h("li", {}, h("button", { type: "button", class: "chip", onclick: () => more.replaceWith(...rest) }, `${rest.length} more`));
     list.append(more);
@@ -41,7 +41,7 @@ export function legend(trace, colour, filter, onFilter) {
   errors.disabled = !trace.errorCount && !isErrors;
   const path = toggleButton("chip", isOnPath, (isOn) => ((isOnPath = isOn), change()));
   path.append(h("i", { class: "path-key" }), "Critical path only");
-  path.title = "Spans that the end of the trace waited for; the time in which it did is underlined";
+  path.title = "Spans that determine the trace duration; their critical path segments are underlined";
   return h("div", { class: "legend-line" }, list, h("span", { class: "chips" }, errors, path));
 }
 
@@ -75,7 +75,7 @@ function toggleButton(className, isOn, onChange) {
  * @returns {Finder}
  */
 export function finder(text, { onSearch, onStep }) {
-  const input = h("input", { type: "search", value: text, placeholder: "Find names and values", "aria-label": "Find in this trace" });
+  const input = h("input", { type: "search", value: text, placeholder: "Find in trace", "aria-label": "Find in trace" });
   const told = h("output", { class: "find-count" });
   const step = (/** @type {1 | -1} */ by, /** @type {string} */ label, /** @type {string} */ sign) =>
     h("button", { type: "button", "aria-label": label, title: label, onclick: () => onStep(by) }, sign);
@@ -112,11 +112,11 @@ export function zoomButtons(part, onZoom) {
     h("button", { type: "button", "aria-label": label, title: label, onclick: () => onZoom(next()) }, sign);
   return h(
     "span",
-    { class: "tools", role: "group", "aria-label": "Time shown" },
-    button("Earlier (,)", "‹", () => moved(part(), -0.25)),
+    { class: "tools", role: "group", "aria-label": "Zoom" },
+    button("Pan left (,)", "‹", () => moved(part(), -0.25)),
     button("Zoom out (-)", "−", () => scaled(part(), 2)),
     button("Zoom in (+)", "+", () => scaled(part(), 0.5)),
-    button("Later (.)", "›", () => moved(part(), 0.25)),
-    button("All of the trace (0)", "All", () => WHOLE),
+    button("Pan right (.)", "›", () => moved(part(), 0.25)),
+    button("Reset zoom (0)", "Reset", () => WHOLE),
   );
 }

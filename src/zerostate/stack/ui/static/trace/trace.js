@@ -35,7 +35,7 @@ const TABS = {
   flame: ["Flame graph", () => import("./flame_view.js")],
   logs: ["Logs", () => import("./logs_view.js")],
   statistics: ["Statistics", () => import("./statistics.js")],
-  files: ["Files", () => import("./files.js")],
+  files: ["Export", () => import("./files.js")],
 };
 
 /** How long another tab shows what was read; more of the trace may arrive. */
@@ -50,18 +50,18 @@ let last = null;
 
 /** @type {Key[]} */
 export const KEYS = [
-  ["↑ ↓", "Go to another span"],
-  ["← →", "Fold and unfold"],
-  ["Enter", "Show a span's details; Escape closes them"],
-  ["+ -", "Zoom in and out; 0 shows all"],
-  [", .", "Move to an earlier or later time"],
+  ["↑ ↓", "Previous or next span"],
+  ["← →", "Collapse or expand"],
+  ["Enter", "Open span details (Escape to close)"],
+  ["+ -", "Zoom in or out (0 to reset)"],
+  [", .", "Pan left or right"],
 ];
 
 /** @param {Page} page Its path ends in the first digits of a trace id, or all; the address gets all of them. */
 export async function show(page) {
   const id = parseTraceId(page.url.pathname.split("/")[2]);
   if (!id) {
-    page.view.replaceChildren(notice("error", "This is not a trace id", h("p", {}, "A trace id has up to 32 hex digits.")));
+    page.view.replaceChildren(notice("error", "Invalid trace ID", h("p", {}, "Expected 1 to 32 hex digits.")));
     return;
   }
   const { traceId } = id;
@@ -69,7 +69,7 @@ export async function show(page) {
   if (!isOpen || performance.now() - (last?.atMs ?? 0) > REUSE_MS) last = null;
   if (!isOpen) {
     setTitle(`Trace ${shortId(traceId)}`);
-    page.view.replaceChildren(h("p", { class: "loading" }, "Reading the trace …"));
+    page.view.replaceChildren(h("p", { class: "loading" }, "Loading trace…"));
   }
   const view = page.url.searchParams.get("view") ?? "";
   const loading = (TABS[view] ?? TABS[""])[1]();
@@ -123,7 +123,7 @@ function drawTrace(page, view, draw) {
     return h("a", { href, "data-nav": true, "aria-current": name === view && "page" }, label);
   });
   const { nodes, start } = draw(shown);
-  page.view.replaceChildren(head(shown), h("nav", { class: "tabs", "aria-label": "Views of the trace" }, ...tabs), ...nodes);
+  page.view.replaceChildren(head(shown), h("nav", { class: "tabs", "aria-label": "Trace views" }, ...tabs), ...nodes);
   start?.();
 }
 
@@ -134,18 +134,18 @@ function drawTrace(page, view, draw) {
  * @param {bigint} oldest
  */
 function failure(error, page, traceId, oldest) {
-  const retry = h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Try again");
+  const retry = h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Retry");
   const id = h("p", { class: "mono" }, traceId);
   if (error instanceof ApiError && error.status === 404) {
-    const reach = oldest ? ` Stored traces go back to ${minute(oldest)}.` : "";
-    const text = `It has not arrived yet, or was older than traces are kept.${reach} Check the id, or look at the `;
-    const search = h("a", { href: "/search", "data-nav": true }, "newest traces");
-    return notice("error", "No such trace is stored", id, h("p", {}, text, search, "."), retry);
+    const reach = oldest ? ` The oldest stored trace is from ${minute(oldest)}.` : "";
+    const text = `The trace has not arrived yet or has expired.${reach} Check the ID, or browse `;
+    const search = h("a", { href: "/search", "data-nav": true }, "recent traces");
+    return notice("error", "Trace not found", id, h("p", {}, text, search, "."), retry);
   }
   const message = error instanceof Error ? error.message : String(error);
   if (error instanceof ApiError && error.candidates) {
     const links = error.candidates.map((each) => h("li", {}, h("a", { href: `/trace/${each}`, "data-nav": true, class: "mono" }, each)));
-    return notice("error", `Several trace ids begin with ${traceId}`, h("ul", {}, ...links));
+    return notice("error", `Multiple traces match the prefix ${traceId}`, h("ul", {}, ...links));
   }
-  return notice("error", "The trace could not be read", id, h("p", {}, message), retry);
+  return notice("error", "Failed to load trace", id, h("p", {}, message), retry);
 }
