@@ -1,5 +1,5 @@
 // @ts-check
-// The router: every view has an address, and the address is all that a view reads.
+// Client-side router. Each view derives its entire state from the URL.
 
 /** @import { Key } from "./base/keyboard.js" */
 /** @import { Page } from "./base/page.js" */
@@ -9,9 +9,8 @@ import { listenForKeys } from "./base/keyboard.js";
 import { failure } from "./base/page.js";
 
 /**
- * Views by their path. `src/zerostate/stack/ui/routes.py` serves the same paths. A view is
- * loaded when it is first shown; it draws into `page.view`. `KEYS` are keys that it listens
- * for, to be listed for the reader.
+ * Lazily loaded views by path; `src/zerostate/stack/ui/routes.py` serves the same paths. A view
+ * renders into `page.view` and may export `KEYS` for the keyboard shortcuts dialog.
  *
  * @type {[RegExp, () => Promise<{show: (page: Page) => unknown, KEYS?: Key[]}>][]}
  */
@@ -76,9 +75,9 @@ async function showDamage(signal) {
   banner.hidden = !warnings.length;
 }
 
-/** @param {string} url Of this origin. */
+/** @param {string} url A same-origin URL. */
 function navigate(url) {
-  // Looking at the same address again must not need two steps back.
+  // Reloading the current URL must not add a history entry.
   if (new URL(url, location.href).href === location.href) history.replaceState(null, "", url);
   else history.pushState(null, "", url);
   void render();
@@ -91,7 +90,7 @@ document.addEventListener("click", (event) => {
   const plain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
   if (!link || !plain || event.defaultPrevented) return;
   event.preventDefault();
-  // A link in a chart is an SVG element, whose href is no string.
+  // Chart links are SVG elements, whose href property is not a string.
   navigate(link.getAttribute("href") ?? "/");
 });
 
@@ -113,7 +112,7 @@ const showKeys = listenForKeys({
 });
 document.getElementById("show-keys")?.addEventListener("click", showKeys);
 
-// A trace file may be dropped onto any view.
+// Every view accepts dropped trace files.
 document.addEventListener("dragover", (event) => {
   if (event.dataTransfer?.types.includes("Files")) event.preventDefault();
 });

@@ -1,6 +1,6 @@
 // @ts-check
-// Light or dark, as the system has it unless somebody chose. A classic script in the head,
-// because a module would run after the page was drawn in the other colours.
+// Theme selection; follows the system preference by default. This is a classic script in the head
+// because a module would run after first paint and flash the wrong theme.
 "use strict";
 
 (() => {
@@ -12,7 +12,7 @@
     try {
       return localStorage.getItem(KEY) ?? "";
     } catch {
-      // Storage may be switched off: the choice then lasts as long as the page.
+      // Storage may be disabled; the selection then lasts until reload.
       return "";
     }
   }

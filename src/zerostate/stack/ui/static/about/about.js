@@ -1,5 +1,5 @@
 // @ts-check
-// The stack itself: where it is reached, what it holds, what it did not store, its settings.
+// Status view: endpoints, storage, ingestion counters and configuration.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { About, Books } from "./labels.js" */
@@ -11,7 +11,7 @@ import { doctor, grpcReachedAs, reachedAs } from "../home/commands.js";
 import { droppedSpans } from "./dropped.js";
 import { accessTo, exports, keptFor, losses, space } from "./labels.js";
 
-/** Free space below which the reader is warned. */
+/** Threshold for the low disk space warning. */
 const LITTLE_FREE_BYTES = 1e9;
 
 /** @param {Page} page */
@@ -118,7 +118,7 @@ function received(books) {
 }
 
 /**
- * A card with names and values; those without a value are left out.
+ * Render a card of name/value pairs, omitting null values.
  *
  * @param {string} title
  * @param {[string, Node | string | null][]} rows
@@ -136,7 +136,7 @@ function facts(title, rows, ...rest) {
 }
 
 /**
- * @param {string} option Where it is set.
+ * @param {string} option The flag or environment variable that sets it.
  * @param {string | number | null} value
  */
 function setting(option, value) {

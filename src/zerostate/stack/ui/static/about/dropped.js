@@ -1,17 +1,17 @@
 // @ts-check
-// The last spans that pipelines left out or lost, for whoever misses one.
+// Table of the spans most recently dropped by pipelines.
 
 /** @import { DroppedSpan } from "./labels.js" */
 import { h, outside } from "../base/dom.js";
 import { minute } from "../base/format.js";
 import { whyDropped } from "./labels.js";
 
-/** Rows that are there at once; the others come when asked for. */
+/** Rows rendered before "Show more" is clicked. */
 const FIRST_ROWS = 20;
 
 /**
- * @param {DroppedSpan[]} spans The latest first.
- * @returns {Node[]} Nothing if there are none: most stacks keep all spans.
+ * @param {DroppedSpan[]} spans Newest first.
+ * @returns {Node[]} Empty if no spans were dropped.
  */
 export function droppedSpans(spans) {
   if (!spans.length) return [];
@@ -51,7 +51,7 @@ function row(span) {
     h("td", { "data-label": "Service" }, outside(span.service)),
     h("td", { "data-label": "Reason" }, outside(whyDropped(span))),
     h("td", { "data-label": "Time" }, minute(BigInt(span.timeNs))),
-    // Other spans of the trace may have been kept.
+    // Other spans of the trace may still be stored.
     h("td", { "data-label": "Trace" }, h("a", { href: `/trace/${span.traceId}`, "data-nav": true }, span.traceId.slice(0, 16))),
   );
 }

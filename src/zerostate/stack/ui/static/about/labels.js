@@ -1,15 +1,16 @@
 // @ts-check
-// What the stack's counters and settings mean, and what to do about them. Pure.
+// Labels and remediation advice for the Status view. Pure.
 
 import { number, plural } from "../base/format.js";
 
 /**
- * @typedef {object} Books What became of spans and requests since the stack started.
+ * @typedef {object} Books Span and request counters since startup.
  * @property {number} receivedSpans
  * @property {number} storedSpans
  * @property {number} queuedSpans
  * @property {Record<string, number>} droppedSpans By reason.
- * @property {Record<string, number>} sampledOutSpans Those of them left out on purpose, by component.
+ * @property {Record<string, number>} sampledOutSpans The subset of dropped spans that was sampled
+ *   out, by component.
  * @property {Record<string, number>} refusedRequests By reason.
  * @property {Record<string, number>} unstoredItems By signal.
  * @property {number} storedLogs
@@ -47,21 +48,21 @@ import { number, plural } from "../base/format.js";
  * @property {{usedBytes: number, freeBytes: number, totalBytes: number} | null} disk
  * @property {Settings} settings
  *
- * @typedef {object} DroppedSpan A span that a pipeline did not hand on.
+ * @typedef {object} DroppedSpan A span that a pipeline did not forward.
  * @property {string} traceId
  * @property {string} spanId
  * @property {string} name
  * @property {string} service
- * @property {string} component Who left it out or lost it.
+ * @property {string} component The component that dropped it.
  * @property {string} reason
  * @property {number} timeNs
  *
  * @typedef {object} Port
  * @property {string} purpose
  * @property {number} number
- * @property {boolean} exposed Whether other machines can reach it.
+ * @property {boolean} exposed Whether the port is reachable from other hosts.
  * @property {boolean} encrypted
- * @property {"none" | "token" | "certificate" | "bearertokenauth"} protection What clients must show.
+ * @property {"none" | "token" | "certificate" | "bearertokenauth"} protection Required authentication.
  *
  * @typedef {object} Loss
  * @property {number} count
@@ -70,7 +71,7 @@ import { number, plural } from "../base/format.js";
  * @property {string} advice
  */
 
-/** @type {Record<string, [string, string]>} Why, and what to do. */
+/** @type {Record<string, [string, string]>} Description and advice by reason. */
 const DROPPED = {
   malformed_ids: ["malformed trace or span ID", "Find the client in the server log and upgrade its OpenTelemetry SDK."],
   store_unavailable: ["storage unavailable", "Free up disk space or check the database. Clients retry automatically."],
@@ -91,7 +92,7 @@ const REFUSED = {
 };
 
 /**
- * Why a span was dropped.
+ * Describe why a span was dropped.
  *
  * @param {DroppedSpan} span
  */
@@ -100,8 +101,8 @@ export function whyDropped({ component, reason }) {
 }
 
 /**
- * What became of the spans that exporters were given. Nothing if only this stack has them, for
- * which the other counts tell.
+ * Summarise each exporter's counters. Empty if the local store is the only exporter, because the
+ * ingestion counters already cover it.
  *
  * @param {Pick<Books, "exporters">} books
  * @returns {[string, string][]} Name and counts.
@@ -124,7 +125,7 @@ const SHOWN = {
 };
 
 /**
- * Who reaches a port, and what they must show.
+ * Describe a port's exposure, authentication and encryption.
  *
  * @param {Port} port
  */
@@ -137,7 +138,7 @@ export function accessTo({ number, exposed, encrypted, protection }) {
 const ITEMS = { logs: "log record", metrics: "data point" };
 
 /**
- * Everything that came and is not stored, and what to do about it.
+ * List all received data that was not stored, with a reason and advice.
  *
  * @param {Books} books
  * @returns {Loss[]}
@@ -168,7 +169,7 @@ export function losses({ droppedSpans, sampledOutSpans, refusedRequests, unstore
 
 /**
  * @param {number} seconds
- * @returns {string} In whole days, if they are: "7 days", "12 hours".
+ * @returns {string} For example "7 days" or "12 hours".
  */
 export function keptFor(seconds) {
   const [size, noun] = seconds >= 172_800 ? [86_400, "days"] : seconds >= 7200 ? [3600, "hours"] : [60, "minutes"];
@@ -176,7 +177,7 @@ export function keptFor(seconds) {
 }
 
 /**
- * Disk space as disks and `--max-disk` have it, in powers of ten: "20 GB".
+ * Format a size in decimal units, like `--max-disk`: "20 GB".
  *
  * @param {number} count In bytes.
  */

@@ -1,5 +1,5 @@
 // @ts-check
-// Rules, what they measure, and the alerts that they have now.
+// Alerts view: rules with their current values and active alerts.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Alert, Rule } from "./labels.js" */

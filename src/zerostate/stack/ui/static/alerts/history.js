@@ -1,5 +1,5 @@
 // @ts-check
-// What a rule measured in the last day, and when it fired: computed from the stored spans.
+// A rule's values and firing episodes over the last 24 hours, computed from stored spans.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Rule } from "./labels.js" */
@@ -11,7 +11,7 @@ import { part } from "../base/page.js";
 import { address, rangeParams } from "../base/timerange.js";
 import { ownLabels, valueFormat } from "./labels.js";
 
-/** Times that it fired, of which is told. */
+/** Maximum number of episodes listed. */
 const SHOWN = 20;
 
 /** @typedef {{startsAt: string, endsAt: string | null, value: number, labels: Record<string, string>}} Episode */
@@ -34,7 +34,7 @@ export function history(page, rule) {
 /**
  * @param {Page} page
  * @param {Rule} rule
- * @param {[number, number | null][]} points Time in ns, and value.
+ * @param {[number, number | null][]} points Pairs of timestamp (ns) and value.
  */
 function chart(page, rule, points) {
   return timeChart({
@@ -51,7 +51,8 @@ function chart(page, rule, points) {
 }
 
 /**
- * The traces that values between two times tell of: each is about the time before it.
+ * Return the search URL for a range of evaluations. Each evaluation covers the preceding window, so
+ * the range is extended backwards.
  *
  * @param {Rule} rule
  * @param {number} fromMs

@@ -1,13 +1,13 @@
 // @ts-check
-// The query API of this origin. Shapes: Jaeger's api_v3, and /api/zs of our own.
+// Client for the same-origin query API: Jaeger's api_v3 and /api/zs.
 
 /**
  * @typedef {{name: string, spanCount: number, errorSpanCount: number}} SummaryService
  * @typedef {object} Summary
  * @property {string} traceId
- * @property {string} [rootServiceName] Absent when the root has not arrived.
+ * @property {string} [rootServiceName] Absent if the root span is missing.
  * @property {string} [rootOperationName]
- * @property {string} [rootDurationNano] Where it was asked for.
+ * @property {string} [rootDurationNano] Present only if requested.
  * @property {string} minStartTimeUnixNano
  * @property {string} maxEndTimeUnixNano
  * @property {number} spanCount
@@ -17,21 +17,21 @@
  *
  * @typedef {object} TraceLink
  * @property {string} traceId The other trace.
- * @property {string} spanId The span of the other trace that links, or is linked to.
+ * @property {string} spanId The source or target span in the other trace.
  * @property {"in" | "out"} direction "in": the other trace links to this one.
- * @property {string[]} ownSpanIds The spans of this trace at this end.
- * @property {string} rootServiceName Empty when the root has not arrived.
+ * @property {string[]} ownSpanIds The linked spans in this trace.
+ * @property {string} rootServiceName Empty if the root span is missing.
  * @property {string} rootOperationName
  * @property {string[]} spanNames Empty when the other trace is not stored.
  */
 
-/** Longest wait for an answer: a trace of the largest size takes a few seconds. */
+/** Request timeout. The largest traces take a few seconds to load. */
 const TIMEOUT_MS = 30_000;
 
-/** The API refused, or could not be reached. */
+/** An error response or a network failure. */
 export class ApiError extends Error {
   /**
-   * @param {number} status HTTP status; 0 when there was no answer at all.
+   * @param {number} status HTTP status, or 0 if there was no response.
    * @param {string} message
    * @param {{position?: number, candidates?: string[]}} [fields] The offset of a syntax
    *   error in code points, and the trace ids that match an ambiguous prefix.
@@ -61,7 +61,7 @@ export async function getJson(path, signal) {
     const wait = late.aborted ? ` within ${TIMEOUT_MS / 1000} s` : "";
     throw new ApiError(0, `No response from the server${wait}.`);
   }
-  // The token was revoked, or the stack started again. Its document asks for another one.
+  // The token was revoked or the server restarted. Reloading shows the sign-in page.
   if (response.status === 401) location.reload();
   if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status), errorFields(text, response));
   try {
@@ -72,7 +72,7 @@ export async function getJson(path, signal) {
 }
 
 /**
- * The structured fields of an error: in Jaeger's envelopes, or in a header on Tempo's routes.
+ * Extract an error's structured fields from a Jaeger envelope, or from a header on Tempo routes.
  *
  * @param {string} text
  * @param {Response} response
@@ -89,7 +89,7 @@ function errorFields(text, response) {
 }
 
 /**
- * The message in an error body: Jaeger's v3 and legacy envelopes, else the text.
+ * Extract the message from a Jaeger v3 or legacy error envelope, falling back to the raw body.
  *
  * @param {string} text
  * @param {number} status
@@ -100,7 +100,7 @@ export function errorMessage(text, status) {
     const message = body?.error?.message ?? body?.errors?.[0]?.msg ?? body?.message;
     if (typeof message === "string") return message;
   } catch {
-    // Not JSON: the text itself is what there is.
+    // Not JSON; use the raw body.
   }
   return text.trim().slice(0, 300) || `HTTP status ${status}`;
 }
@@ -115,8 +115,7 @@ export async function getServices(signal) {
 }
 
 /**
- * How far back the stored spans go. Only says more about an answer that is there: nothing
- * where it cannot be had.
+ * Fetch the start time of the oldest stored span. Best effort: never rejects.
  *
  * @param {AbortSignal} signal
  * @returns {Promise<bigint>} The earliest start in ns since the Unix epoch; 0n if unknown.
@@ -129,7 +128,7 @@ export async function getOldest(signal) {
 /**
  * @param {string} service
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} Sorted, each once.
+ * @returns {Promise<string[]>} Sorted and deduplicated.
  */
 export async function getOperations(service, signal) {
   const query = new URLSearchParams({ service });

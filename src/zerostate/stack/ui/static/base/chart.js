@@ -1,5 +1,5 @@
 // @ts-check
-// Charts over time. Everything in them can be had as a table, too.
+// Time series charts and sparklines. Each chart has an equivalent data table.
 
 import uPlot from "../vendor/uplot/uPlot.esm.js";
 import { canvasColour } from "./colours.js";
@@ -8,8 +8,8 @@ import { h, svg } from "./dom.js";
 const DAY_S = 86_400;
 
 /**
- * How times are written below a chart, by the distance between two in seconds; and what is
- * added where a year, a day or a minute begins. The columns are uPlot's.
+ * Time axis label formats by tick interval in seconds, with the suffixes added at year, day and
+ * minute boundaries. The columns are defined by uPlot.
  *
  * @type {uPlot.Axis.Values}
  */
@@ -22,9 +22,9 @@ const TIMES = [
 /**
  * @typedef {object} Series
  * @property {string} label
- * @property {(number | null)[]} values One for each time; null where there is none.
+ * @property {(number | null)[]} values One per timestamp; null for gaps.
  * @property {string} [colour] A custom property of base.css.
- * @property {string} [className] Where that is set, if not everywhere: "svc-3".
+ * @property {string} [className] The class that defines the property, if it is not global: "svc-3".
  *
  * @typedef {object} ChartOptions
  * @property {string} title
@@ -33,8 +33,8 @@ const TIMES = [
  * @property {(value: number) => string} format
  * @property {number} [heightPx]
  * @property {boolean} [isBars] Draw columns instead of lines.
- * @property {(fromMs: number, toMs: number) => void} [onSelect] The reader clicked a point
- *   in time (which gets the length of a step) or dragged over a stretch.
+ * @property {(fromMs: number, toMs: number) => void} [onSelect] Called with the dragged range, or
+ *   with one step for a click.
  */
 
 /** @param {ChartOptions} options */
@@ -102,7 +102,7 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
 }
 
 /**
- * Points without neighbours: no line would show them.
+ * Return the indices of points without neighbours, which a line would not show.
  *
  * @param {uPlot} plot
  * @param {number} series
@@ -114,7 +114,7 @@ function isolated(plot, series) {
 }
 
 /**
- * The same values for those who read no picture, made when it is opened.
+ * Build the accessible data table for a chart. Rows are rendered on first expansion.
  *
  * @param {string} title
  * @param {number[]} timesS
@@ -136,10 +136,10 @@ function valuesTable(title, timesS, series, format) {
 }
 
 /**
- * A line the height of text, for a cell of a table.
+ * Render an inline chart for a table cell.
  *
  * @param {(number | null)[]} values
- * @param {string} label What a screen reader says: the trend in words.
+ * @param {string} label Description of the trend for screen readers.
  * @param {string} [className]
  */
 export function sparkline(values, label, className = "") {
@@ -152,7 +152,7 @@ export function sparkline(values, label, className = "") {
     if (value !== null) {
       const y = height - 2 - (value / top) * (height - 4);
       path += `${isOn ? "L" : "M"}${(at * step).toFixed(1)} ${y.toFixed(1)}`;
-      // A single point between gaps would have no length.
+      // An isolated point would be a zero-length path.
       if (!isOn && (values[at + 1] ?? null) === null) path += "h3";
     }
     isOn = value !== null;

@@ -1,12 +1,11 @@
 // @ts-check
-// Colours of services, and colours as a canvas needs them.
+// Service colours, and theme colours resolved for canvas drawing.
 
-/** Colours in base.css. */
+/** Number of service colours in base.css. */
 const PALETTE_SIZE = 12;
 
 /**
- * A colour number for each service, the same on every view as long as the set of
- * services is the same.
+ * Assign a colour to each service. The assignment is stable for a given set of services.
  *
  * @param {Iterable<string>} services
  * @returns {(service: string) => string} The CSS class that sets `--service`.
@@ -18,10 +17,10 @@ export function serviceColours(services) {
 }
 
 /**
- * A colour of the current theme, for a canvas.
+ * Resolve a CSS custom property to a colour in the current theme.
  *
  * @param {string} property A custom property of base.css: "--accent".
- * @param {string} [className] Where it is set, if not everywhere: "svc-3".
+ * @param {string} [className] The class that defines the property, if it is not global: "svc-3".
  */
 export function canvasColour(property, className = "") {
   const probe = document.createElement("i");

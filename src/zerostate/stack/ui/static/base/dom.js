@@ -1,6 +1,6 @@
 // @ts-check
-// The one way to make elements. Text from spans only ever becomes a text node or the
-// value of a harmless attribute: nothing here, or anywhere, parses it as markup.
+// DOM construction helpers. Untrusted text only ever becomes a text node or the value of a safe
+// attribute; the UI never parses it as markup.
 
 import { cut, visible } from "./format.js";
 
@@ -8,8 +8,8 @@ import { cut, visible } from "./format.js";
 /** @typedef {string | number | boolean | null | undefined | EventListener} Prop */
 
 /**
- * Make an element. A property that starts with "on" is an event listener, every other
- * one an attribute; `false`, `null` and `undefined` leave it out.
+ * Create an HTML element. Properties that start with "on" become event listeners and the rest
+ * attributes; `false`, `null` and `undefined` are omitted.
  *
  * @template {keyof HTMLElementTagNameMap} T
  * @param {T} tag
@@ -22,7 +22,7 @@ export function h(tag, props = {}, ...children) {
 }
 
 /**
- * Make an element of a drawing.
+ * Create an SVG element.
  *
  * @param {string} tag
  * @param {Record<string, Prop>} [props] As in `h`.
@@ -52,22 +52,22 @@ function filled(element, props, children) {
   return element;
 }
 
-/** @returns {Promise<void>} Resolves once the reader sees what is in the document now. */
+/** @returns {Promise<void>} Resolves after the next paint. */
 export function painted() {
-  // A tab in the background has no frames.
+  // Background tabs get no animation frames.
   if (document.hidden) return Promise.resolve();
   return new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
 }
 
-/** Longest name that is drawn, in characters; more is no name that anybody reads. */
+/** Longer names are truncated. */
 const MAX_NAME_CHARS = 300;
 
 /**
- * A name from outside, set apart so that right-to-left text in it cannot reorder ours.
+ * Render an untrusted name, isolated so that right-to-left text cannot reorder its surroundings.
  *
  * @param {string} text
  * @param {string} [className]
- * @param {string} [absent] What to say when it is empty.
+ * @param {string} [absent] Placeholder for an empty string.
  */
 export function outside(text, className = "", absent = "unnamed") {
   if (!text) return h("span", { class: `${className} nothing` }, absent);
@@ -76,18 +76,18 @@ export function outside(text, className = "", absent = "unnamed") {
 }
 
 /**
- * @param {string} text A name from outside.
- * @returns {string} What to put into a `bdi` element for it.
+ * @param {string} text An untrusted name.
+ * @returns {string} The escaped and truncated name, for a `bdi` element.
  */
 export function shownName(text) {
   return cut(visible(text), MAX_NAME_CHARS);
 }
 
 /**
- * A button that copies `text`, which stands just before it; says so for a moment.
+ * Create a button that copies `text`. Place it directly after the element that shows the text.
  *
  * @param {string} text
- * @param {string} what Name of the thing, for screen readers.
+ * @param {string} what Description of the text, for screen readers.
  */
 export function copyButton(text, what) {
   const button = h("button", { type: "button", class: "copy", "aria-label": `Copy ${what}` }, "Copy");
@@ -110,13 +110,13 @@ async function copied(text) {
     await navigator.clipboard.writeText(text);
     return true;
   } catch {
-    // Plain http off loopback has no clipboard: leave that to the reader.
+    // The Clipboard API requires HTTPS or loopback; the user must copy manually.
     return false;
   }
 }
 
 /**
- * A message in place of content: what is so, and what to do about it.
+ * Render an empty state or error message in place of content.
  *
  * @param {"empty" | "error"} kind
  * @param {string} title

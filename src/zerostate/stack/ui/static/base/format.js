@@ -1,5 +1,5 @@
 // @ts-check
-// Numbers, times, ids and text from outside, for people. Pure.
+// Human-readable formatting of numbers, times, IDs and untrusted text. Pure.
 
 /** @type {[string, number][]} Unit and its length in nanoseconds, longest first. */
 const UNITS = [
@@ -12,7 +12,8 @@ const UNITS = [
 ];
 
 /**
- * Three digits and the unit that fits: "1.24 ms"; from a minute up, two whole units.
+ * Format a duration with three significant digits ("1.24 ms"), or as two integer units from one
+ * minute up.
  *
  * @param {number} ns
  */
@@ -27,7 +28,7 @@ export function duration(ns) {
 }
 
 /**
- * How much later than something else, or earlier.
+ * Format a time offset with its sign.
  *
  * @param {number} ns
  */
@@ -37,7 +38,7 @@ export function signed(ns) {
 
 /** @param {number} count */
 export function number(count) {
-  // A page's first toLocaleString takes longer than drawing a list of results.
+  // The first toLocaleString call takes longer than rendering a list of results.
   return Number.isSafeInteger(count) ? String(count).replace(/\B(?=(\d{3})+$)/g, ",") : count.toLocaleString("en-US");
 }
 
@@ -56,7 +57,7 @@ export function percent(share) {
 }
 
 /**
- * How often, in the unit that fits: "12.3/s", "8.2/min", "3/h".
+ * Format a rate with a suitable unit: "12/s", "8.2/min", "3/h".
  *
  * @param {number} perSecond
  */
@@ -67,14 +68,14 @@ export function rate(perSecond) {
 
 /**
  * @param {number} count
- * @param {string} noun Singular; "s" is put to it.
+ * @param {string} noun Singular form; the plural appends "s".
  */
 export function plural(count, noun) {
   return `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 /**
- * Local date and time with milliseconds.
+ * Format a local date and time with milliseconds.
  *
  * @param {bigint} ns Since the Unix epoch.
  */
@@ -88,7 +89,7 @@ export function dateTime(ns) {
 }
 
 /**
- * The local date and time, to the minute.
+ * Format a local date and time to the minute.
  *
  * @param {bigint} ns Since the Unix epoch.
  */
@@ -97,7 +98,7 @@ export function minute(ns) {
 }
 
 /**
- * How long ago, in one unit.
+ * Format a relative time in a single unit.
  *
  * @param {bigint} ns Since the Unix epoch.
  * @param {number} nowMs
@@ -112,8 +113,7 @@ export function ago(ns, nowMs) {
 }
 
 /**
- * As much of a trace id as tells it from its neighbours. The zeros before a 64-bit id, as
- * Zipkin and others have them, are left out.
+ * Abbreviate a trace ID, skipping the zero padding of 64-bit IDs such as Zipkin's.
  *
  * @param {string} traceId
  */
@@ -122,8 +122,8 @@ export function shortId(traceId) {
 }
 
 /**
- * What nobody sees, or what reorders the text around it: control and format characters,
- * but not the joiners and selectors that scripts and emoji need.
+ * Invisible and text-reordering characters: control and format characters, except the joiners and
+ * selectors that scripts and emoji need.
  */
 const UNSEEN =
   /(?![\u200c\u200d\p{Variation_Selector}\u{e0020}-\u{e007f}])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu;
@@ -132,8 +132,8 @@ const UNSEEN =
 const NAMED = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /**
- * A name from outside, on one line and with nothing hidden in it: control characters
- * are written out, blanks at the ends are drawn.
+ * Escape an untrusted name for single-line display. Control characters and leading or trailing
+ * whitespace become visible.
  *
  * @param {string} text
  */
@@ -142,7 +142,7 @@ export function visible(text) {
 }
 
 /**
- * A value from outside. Its lines, tabs and blanks stay, unless there is nothing else.
+ * Escape an untrusted value, preserving whitespace unless the value contains nothing else.
  *
  * @param {string} text
  */
@@ -162,21 +162,20 @@ function escaped(char) {
 /**
  * @param {string} text
  * @param {number} maxChars
- * @returns {string} At most that many characters, the last one "…" when there were more.
+ * @returns {string} At most `maxChars` characters, ending in "…" if truncated.
  */
 export function cut(text, maxChars) {
   if (text.length <= maxChars) return text;
-  // Half of an emoji is no character.
+  // Do not split a surrogate pair.
   return `${text.slice(0, maxChars - 1).replace(/[\ud800-\udbff]$/, "")}…`;
 }
 
 /**
- * The trace (and perhaps span) that somebody pasted: hex digits, a traceparent (W3C
- * Trace Context, section 3.2), or the address of a trace page. The first digits of an
- * id are enough; whoever looks the trace up completes them.
+ * Parse a trace ID and optional span ID from hex digits, a traceparent (W3C Trace Context, section
+ * 3.2) or a trace URL. A prefix is accepted; the query API resolves it.
  *
  * @param {string} text
- * @returns {{traceId: string, spanId: string | null} | null} null: none of these.
+ * @returns {{traceId: string, spanId: string | null} | null} null if the text is invalid.
  */
 export function parseTraceId(text) {
   const line = text.trim().toLowerCase();

@@ -1,9 +1,9 @@
 // @ts-check
-// Keys that work on every view, and the dialog that lists them with those of the view.
+// Global keyboard shortcuts and the shortcuts dialog.
 
 import { h } from "./dom.js";
 
-/** @typedef {[string, string]} Key What to press, with blanks between several keys, and what it does. */
+/** @typedef {[string, string]} Key Space-separated keys and their description. */
 
 /** Views by the letter after "g". */
 /** @type {Record<string, [string, string]>} */
@@ -18,14 +18,14 @@ const PLACES = {
   i: ["/about", "Status"],
 };
 
-/** How long after "g" its letter counts, in milliseconds. */
+/** Timeout for the second key of a "g" sequence. */
 const SEQUENCE_MS = 1500;
 
 /**
  * @param {object} options
  * @param {(url: string) => void} options.navigate
- * @param {() => HTMLElement | null} options.searchField What "/" goes to.
- * @param {() => Key[]} options.viewKeys Keys of the view that is shown.
+ * @param {() => HTMLElement | null} options.searchField Returns the field that "/" focuses.
+ * @param {() => Key[]} options.viewKeys Returns the current view's shortcuts.
  * @returns {() => void} Opens the dialog.
  */
 export function listenForKeys({ navigate, searchField, viewKeys }) {
@@ -40,7 +40,7 @@ export function listenForKeys({ navigate, searchField, viewKeys }) {
     else if (event.key === "/") searchField()?.focus();
     else if (event.key === "?") showKeys();
     else return;
-    // The key must not be typed into what has the focus now.
+    // Keep the key from being typed into the newly focused field.
     event.preventDefault();
   });
   return showKeys;

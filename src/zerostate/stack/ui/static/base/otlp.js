@@ -1,6 +1,6 @@
 // @ts-check
-// OTLP/JSON (opentelemetry-proto, trace/v1 and common/v1) as it comes from the API.
-// Every field may be absent: proto3 JSON leaves defaults out. int64 comes as a string.
+// OTLP/JSON types and decoding (opentelemetry-proto, trace/v1 and common/v1). Any field may be
+// absent because proto3 JSON omits defaults. int64 values are strings.
 
 /**
  * @typedef {object} AnyValue
@@ -81,7 +81,7 @@ export function nanos(value) {
 
 /**
  * @param {AnyValue | undefined} value
- * @returns {{type: string, text: string}} What to show, and the type's name.
+ * @returns {{type: string, text: string}} The type name and display text.
  */
 export function readable(value) {
   if (value?.stringValue !== undefined) return { type: "string", text: value.stringValue };
@@ -98,7 +98,7 @@ export function readable(value) {
 
 /**
  * @param {AnyValue | undefined} value
- * @returns {unknown} Something JSON can print; bytes become hex digits.
+ * @returns {unknown} A JSON-serialisable value; bytes become hex.
  */
 function plain(value) {
   if (value?.arrayValue) return (value.arrayValue.values ?? []).map(plain);
@@ -125,7 +125,7 @@ function hex(base64) {
 /**
  * @param {KeyValue[] | undefined} attributes
  * @param {string} key
- * @returns {string | null} The readable value, null when absent.
+ * @returns {string | null} The display text, or null if the key is absent.
  */
 export function attribute(attributes, key) {
   const found = attributes?.find((kv) => kv.key === key);

@@ -1,24 +1,24 @@
 // @ts-check
-// What every view is given, and how it reads and reports.
+// View context and shared loading and error states.
 
 import { ApiError } from "./api.js";
 import { h, notice } from "./dom.js";
 
 /**
  * @typedef {object} Page
- * @property {HTMLElement} view Where to draw.
- * @property {URL} url All that a view knows about what to show.
- * @property {AbortSignal} signal Aborted when the reader goes elsewhere.
- * @property {(url: string) => void} navigate To another address of this page.
+ * @property {HTMLElement} view The container to render into.
+ * @property {URL} url The complete state of the view.
+ * @property {AbortSignal} signal Aborted on navigation.
+ * @property {(url: string) => void} navigate Navigates within the UI.
  */
 
-/** @param {string} name Of the view, or of what it shows. */
+/** @param {string} name The name of the view or its subject. */
 export function setTitle(name) {
   document.title = `${name} · ZeroState`;
 }
 
 /**
- * Why a view, or a part of it, is not there, and what to do.
+ * Render an error notice with a retry button.
  *
  * @param {unknown} error
  * @param {Page} page
@@ -37,8 +37,7 @@ export function failure(error, page, title = "Request failed") {
 }
 
 /**
- * A part of a view that comes when its data does. The other parts do not wait for it, and
- * it alone fails.
+ * Render a section when its data arrives. Sections load and fail independently.
  *
  * @template T
  * @param {Page} page

@@ -1,12 +1,12 @@
 // @ts-check
-// Peers of the network: a name and an id of 52 characters each.
+// Display of peer names and their 52-character IDs.
 
 import { h, outside } from "./dom.js";
 
 /** @typedef {{peerId: string, service?: string | null}} Peer */
 
 /**
- * As much of a peer id as tells it from others: its end, since all begin alike.
+ * Abbreviate a peer ID to its suffix, since all IDs share a prefix.
  *
  * @param {string} peerId
  */
@@ -15,7 +15,7 @@ export function shortPeer(peerId) {
 }
 
 /**
- * The name that the peer sends its spans under, and the end of its id.
+ * Render a peer's service name and abbreviated ID.
  *
  * @param {Peer | null | undefined} peer
  */

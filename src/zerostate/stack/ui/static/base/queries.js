@@ -1,11 +1,11 @@
 // @ts-check
-// Addresses of the traces behind a figure. Pure.
+// Search URLs for drilling down from a metric to its traces. Pure.
 
 /** @import { TimeRange } from "./timerange.js" */
 import { address, rangeParams } from "./timerange.js";
 
 /**
- * A text as TraceQL writes it.
+ * Quote a string as a TraceQL literal.
  *
  * @param {string} text
  */
@@ -14,10 +14,11 @@ export function quoted(text) {
 }
 
 /**
- * The search for traces that have a span of which all `conditions` are true.
+ * Return the search URL for traces with a span that matches all `conditions`.
  *
  * @param {TimeRange} range
- * @param {...(string | false | null | undefined)} conditions In TraceQL; false ones are left out.
+ * @param {...(string | false | null | undefined)} conditions TraceQL conditions; falsy entries are
+ *   skipped.
  */
 export function tracesWith(range, ...conditions) {
   return address("/search", { traceql: `{ ${conditions.filter(Boolean).join(" && ")} }`, ...rangeParams(range) });

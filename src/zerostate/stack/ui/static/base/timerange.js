@@ -1,6 +1,6 @@
 // @ts-check
-// The time that a view looks at: in its address either `lookback=1h`, which moves on, or
-// `start=…&end=…`, which stays.
+// Time ranges and the range picker. A URL has either a relative range (`lookback=1h`) or an
+// absolute one (`start=…&end=…`).
 
 /** @import { Page } from "./page.js" */
 import { h, painted } from "./dom.js";
@@ -19,7 +19,7 @@ export const DEFAULT_LOOKBACK = "1h";
  * @typedef {object} TimeRange
  * @property {number} startMs Since the Unix epoch.
  * @property {number} endMs
- * @property {string} lookback One of `LOOKBACKS`; empty when both ends are fixed.
+ * @property {string} lookback A key of `LOOKBACKS`; empty for an absolute range.
  */
 
 /**
@@ -38,7 +38,7 @@ export function readRange(params, nowMs) {
 
 /**
  * @param {TimeRange} range
- * @returns {Record<string, string>} What to put into an address, for `readRange`.
+ * @returns {Record<string, string>} URL parameters for `readRange`.
  */
 export function rangeParams({ startMs, endMs, lookback }) {
   if (lookback) return { lookback };
@@ -46,7 +46,7 @@ export function rangeParams({ startMs, endMs, lookback }) {
 }
 
 /**
- * An address of this page with other parameters. Those without a value are left out.
+ * Build a URL, omitting empty parameters.
  *
  * @param {string} path
  * @param {Record<string, string | number | null | undefined>} params
@@ -60,8 +60,7 @@ export function address(path, params) {
 }
 
 /**
- * Controls for the range, with the time zone beside them. A change opens the same view at
- * the other range.
+ * Render the time range picker and time zone. A change reloads the view with the new range.
  *
  * @param {Page} page
  * @param {TimeRange} range
@@ -81,8 +80,8 @@ export function rangePicker(page, range) {
     ...LOOKBACKS.map(([key, label]) => h("option", { value: key, selected: key === range.lookback }, `Last ${label}`)),
     h("option", { value: "", selected: fixed }, "Custom range"),
   );
-  // Fields for dates and the name of the time zone make the browser load its locale data. That
-  // takes as long as drawing a view, which should not wait for it.
+  // Date inputs and the time zone name load the browser's locale data, which takes as long as
+  // rendering a view, so both are deferred.
   const fields = h("span", { class: "range-ends", hidden: true });
   const showEnds = () => {
     if (fields.hidden) fields.append(...endFields(range, go));
@@ -120,7 +119,7 @@ function endFields(range, go) {
 
 /**
  * @param {number} atMs
- * @returns {string} As `datetime-local` wants it.
+ * @returns {string} The value for a `datetime-local` input.
  */
 export function localTime(atMs) {
   const date = new Date(atMs);

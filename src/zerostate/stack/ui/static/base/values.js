@@ -1,19 +1,19 @@
 // @ts-check
-// Attributes and other long lists and texts from outside, the first part of each at first.
+// Attribute tables, long lists and long strings, truncated with a "show more" button.
 
 /** @import { KeyValue } from "./otlp.js" */
 import { h, outside, shownName } from "./dom.js";
 import { cut, plural, visibleLines } from "./format.js";
 import { readable } from "./otlp.js";
 
-/** Characters of a value shown before the reader asks for the rest. */
+/** Characters shown before a value is expanded. */
 const MAX_VALUE_CHARS = 300;
 
-/** Attributes, events or links shown before the reader asks for the rest. */
+/** Attributes, events or links rendered per batch. */
 export const MAX_ITEMS = 200;
 
 /**
- * A part that can be folded; null if it has nothing in it.
+ * Render a collapsible section, or return null if it is empty.
  *
  * @param {string} title
  * @param {Node} content
@@ -41,7 +41,7 @@ export function attributeTable(attributes) {
   return table;
 }
 
-/** @param {string} key Wraps after its dots and underscores rather than within a word. */
+/** @param {string} key Wraps after dots and underscores instead of mid-word. */
 function keyOf(key) {
   const element = outside(key, "", "empty key");
   if (key) element.replaceChildren(...shownName(key).split(/(?<=[._])/).flatMap((part) => [part, h("wbr")]));
@@ -79,8 +79,8 @@ function fillInSteps(parent, items, draw) {
 }
 
 /**
- * @param {string} text From outside.
- * @param {string} [absent] What to say when it is empty.
+ * @param {string} text Untrusted text.
+ * @param {string} [absent] Placeholder for an empty string.
  */
 export function longText(text, absent = "empty") {
   if (!text) return h("span", { class: "nothing" }, absent);

@@ -1,5 +1,5 @@
 // @ts-check
-// What the home view asks the API.
+// API requests for the Overview.
 
 /** @import { ResourceSpans } from "../base/otlp.js" */
 /** @import { Summary } from "../base/api.js" */
@@ -8,13 +8,13 @@
 import { getJson, getSummaries } from "../base/api.js";
 import { kindsOf, othersThan } from "./model.js";
 
-/** Failed spans that are looked at. */
+/** Number of error spans fetched. */
 export const FAILED_SPANS = 100;
 
-/** Traces that are looked at for the newest of each kind. */
+/** Traces fetched per round to find the newest of each root operation. */
 const NEWEST_TRACES = 100;
 
-/** Rounds in which what is frequent is left out to find the rest. */
+/** Maximum requests; each one excludes the frequent operations found so far. */
 const ROUNDS = 3;
 
 /**
@@ -39,7 +39,7 @@ export async function getOperationSums(range, signal) {
 /**
  * @param {TimeRange} range
  * @param {AbortSignal} signal
- * @returns {Promise<ResourceSpans[]>} One span each, the newest first.
+ * @returns {Promise<ResourceSpans[]>} One span per entry, newest first.
  */
 export async function getFailedSpans(range, signal) {
   const query = searchParams(range, "{ status = error }", FAILED_SPANS);
@@ -47,11 +47,11 @@ export async function getFailedSpans(range, signal) {
 }
 
 /**
- * The newest traces by what they began with. If few operations fill the first answer, the
- * others are asked for by themselves.
+ * Fetch recent traces grouped by root operation. If a few operations fill a response, the next
+ * request excludes them.
  *
  * @param {TimeRange} range
- * @param {number} wanted Kinds of traces that are enough.
+ * @param {number} wanted Stop once this many groups are found.
  * @param {AbortSignal} signal
  * @returns {Promise<Kind[]>}
  */

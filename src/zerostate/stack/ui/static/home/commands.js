@@ -1,12 +1,12 @@
 // @ts-check
-// Commands that send a trace to this stack. Pure.
+// Onboarding snippets that send a trace to this stack. Pure.
 
 /**
- * The address of the receiver as the reader's machine reaches it: a stack that listens for
- * other machines does not know by which name they call it.
+ * Return the receiver URL as seen from the browser. A server that accepts remote connections does
+ * not know its public hostname.
  *
- * @param {string} address As the stack says it: "http://127.0.0.1:4318".
- * @param {string} hostname Where the reader found this page.
+ * @param {string} address The URL reported by the server: "http://127.0.0.1:4318".
+ * @param {string} hostname The hostname of the web UI.
  */
 export function reachedAs(address, hostname) {
   if (["127.0.0.1", "localhost", "[::1]"].includes(hostname)) return address;
@@ -16,7 +16,7 @@ export function reachedAs(address, hostname) {
 }
 
 /**
- * The same for OTLP over gRPC, whose address has a scheme only if it is encrypted.
+ * Return the OTLP/gRPC endpoint as seen from the browser. It has a scheme only with TLS.
  *
  * @param {string} address
  * @param {string} hostname
@@ -26,20 +26,20 @@ export function grpcReachedAs(address, hostname) {
   return new URL(reachedAs(`http://${address}`, hostname)).host;
 }
 
-/** Where commands look for a stack by themselves. */
+/** The CLI's default stack URL. */
 const USUAL_PAGE = "http://127.0.0.1:16686";
 
 /**
- * @param {string} origin Of this page.
- * @returns {string} What finds out why spans do not arrive here.
+ * @param {string} origin The origin of the web UI.
+ * @returns {string} The `zerostate doctor` command for this stack.
  */
 export function doctor(origin) {
   return `zerostate doctor${origin === USUAL_PAGE ? "" : ` --url ${origin}`}`;
 }
 
 /**
- * @param {string} address Of the receiver, without a path.
- * @param {number} nowMs When the example's span began.
+ * @param {string} address The receiver URL, without a path.
+ * @param {number} nowMs Start time of the example span.
  * @param {boolean} [needsToken]
  * @returns {{title: string, text: string, hint: string}[]}
  */

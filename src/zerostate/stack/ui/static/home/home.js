@@ -1,5 +1,5 @@
 // @ts-check
-// What goes on: services, errors, newest traces, slow operations and tasks of one time.
+// Overview: services, errors, recent traces, slow operations and tasks in a time range.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -35,7 +35,7 @@ export async function show(page) {
   const [start, end] = [range.startMs, range.endMs].map((ms) => new Date(ms).toISOString());
   const tasks = getTasks(new URLSearchParams({ start, end, limit: String(TASKS) }), signal);
   const taskCard = card("Recent tasks", allLink("/tasks", range), part(page, tasks, (found) => drawTasks(found.tasks, look)));
-  // Most people trace services of their own, and have no use for it.
+  // Hidden unless there are tasks; most users only trace their own services.
   taskCard.hidden = true;
   void tasks.then((found) => (taskCard.hidden = !found.tasks.length)).catch(() => (taskCard.hidden = false));
 
@@ -82,7 +82,7 @@ export async function show(page) {
 
 /**
  * @param {string} title
- * @param {HTMLElement | null} link To more of it.
+ * @param {HTMLElement | null} link Link to the full view.
  * @param {HTMLElement} content
  */
 function card(title, link, content) {

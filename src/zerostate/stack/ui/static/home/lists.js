@@ -1,5 +1,5 @@
 // @ts-check
-// The lists of the home view.
+// Lists and tables of the Overview.
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -16,17 +16,17 @@ import { JUDGEMENTS, STATES } from "../tasks/labels.js";
 /**
  * @typedef {object} Look
  * @property {TimeRange} range
- * @property {(service: string) => string} colour The class of a service's colour.
+ * @property {(service: string) => string} colour Returns the CSS class for a service's colour.
  * @property {number} nowMs
  */
 
-/** Failures that are shown. */
+/** Maximum error groups listed. */
 const FAILURES = 8;
 
 /**
  * @param {Failure[]} failures
  * @param {Look} look
- * @param {boolean} isPart Whether more spans failed than were counted.
+ * @param {boolean} isPart Whether the counts are lower bounds.
  */
 export function drawFailures(failures, { range, colour, nowMs }, isPart) {
   if (!failures.length) return [h("p", { class: "nothing" }, "No errors in this time range.")];
@@ -135,7 +135,7 @@ export function drawTasks(tasks, { nowMs }) {
 }
 
 /**
- * The first cell of a row, with the colour of its service.
+ * Render a row header with its service colour.
  *
  * @param {string} colour
  * @param {...Node} name

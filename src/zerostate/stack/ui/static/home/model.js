@@ -1,5 +1,5 @@
 // @ts-check
-// What the home view makes of the API's answers. Pure.
+// Grouping and ranking of API responses for the Overview. Pure.
 
 /** @import { ResourceSpans } from "../base/otlp.js" */
 /** @import { Summary } from "../base/api.js" */
@@ -15,22 +15,21 @@ import { quoted } from "../base/queries.js";
  * @property {number} p50
  * @property {number} p95
  *
- * @typedef {Sums & {start: number}} Point Its start is in microseconds since the Unix epoch.
- * @typedef {Sums & {service: string, spans?: Sums, points: Point[]}} Service `spans` is there
- *   when it received no calls: what its own spans add up to.
+ * @typedef {Sums & {start: number}} Point `start` is in microseconds since the Unix epoch.
+ * @typedef {Sums & {service: string, spans?: Sums, points: Point[]}} Service `spans` aggregates all of a service's spans and is present only if it received no requests.
  * @typedef {Sums & {service: string, operation: string, kind: string}} Operation
  */
 
-/** Least part of a client's time that the server which it calls is taken to need. */
+/** Minimum ratio of server to client latency for two operations to count as the same call. */
 const SERVER_SHARE = 0.8;
 
-/** Points of a small chart, at most: more cannot be told apart. */
+/** Maximum points per sparkline. */
 const MAX_POINTS = 45;
 const STEPS_MINUTES = [1, 2, 5, 10, 30, 60, 240, 720, 1440];
 
 /**
- * @param {number} lengthMs Of the range.
- * @returns {number} Minutes between two points of a small chart.
+ * @param {number} lengthMs Length of the time range.
+ * @returns {number} Sparkline step in minutes.
  */
 export function stepMinutes(lengthMs) {
   const least = lengthMs / 60_000 / MAX_POINTS;
@@ -38,8 +37,8 @@ export function stepMinutes(lengthMs) {
 }
 
 /**
- * Values at equal distances. Where nothing was called, the rate is 0 and there is no other
- * value. A last step that is not over is left out, for its rate would seem to fall.
+ * Align points to a regular grid. Steps without calls get a rate of 0 and null for other values. An
+ * incomplete final step is dropped because its rate would appear to fall.
  *
  * @param {Point[]} points
  * @param {{start: number, end: number, stepMinutes: number}} grid Times in microseconds.
@@ -57,7 +56,7 @@ export function onGrid(points, { start, end, stepMinutes: step }) {
 }
 
 /**
- * The services that somebody should look at first: those that fail, then the busiest.
+ * Sort services by error count, then by request count.
  *
  * @param {Service[]} services
  */
@@ -67,9 +66,9 @@ export function byUrgency(services) {
 }
 
 /**
- * The slowest operations by what 95 of 100 calls do not exceed. A client span is left out if
- * another service seems to have the other end of its calls, as a database has not.
- * Internal work that many services do is listed for the slowest of them.
+ * Return the slowest operations by p95. A client operation is skipped if another service appears to
+ * have the matching server operation, so database calls remain. An internal operation shared by
+ * several services is listed only for the slowest.
  *
  * @param {Operation[]} operations
  * @param {number} count
@@ -90,22 +89,22 @@ export function slowest(operations, count) {
 }
 
 /**
- * @typedef {object} Failure Spans that failed alike.
+ * @typedef {object} Failure A group of error spans with the same service, operation and message.
  * @property {string} service
  * @property {string} operation
  * @property {string} message Empty when the span has none.
- * @property {boolean} isStatus Whether that is the message of its status.
- * @property {string} traceId Of the newest one.
+ * @property {boolean} isStatus Whether `message` is the span status message.
+ * @property {string} traceId Trace of the newest span.
  * @property {string} spanId
  * @property {bigint} atNs
  * @property {number} count
  */
 
 /**
- * Failed spans, the newest first, as what failed: one entry for each service, operation and
- * message. A span whose child failed too only passes the error on.
+ * Group error spans by service, operation and message, newest first. Spans with a failed child only
+ * propagate the error and are skipped.
  *
- * @param {ResourceSpans[]} found One span each, the newest first.
+ * @param {ResourceSpans[]} found One span per entry, newest first.
  * @returns {Failure[]}
  */
 export function failures(found) {
@@ -141,15 +140,15 @@ export function failures(found) {
 }
 
 /**
- * @typedef {object} Kind Traces that begin with the same operation, in whichever service:
- *   every peer has its heartbeat.
- * @property {string | undefined} operation Absent when no root has arrived.
- * @property {Summary[]} traces The newest first.
+ * @typedef {object} Kind Traces with the same root operation, across services (every peer sends
+ *   heartbeats, for example).
+ * @property {string | undefined} operation Undefined if the root span is missing.
+ * @property {Summary[]} traces Newest first.
  */
 
 /**
- * @param {Summary[]} summaries The newest first.
- * @returns {Kind[]} In the order of their newest traces.
+ * @param {Summary[]} summaries Newest first.
+ * @returns {Kind[]} Ordered by each group's newest trace.
  */
 export function kindsOf(summaries) {
   /** @type {Map<string | undefined, Kind>} */
@@ -163,12 +162,12 @@ export function kindsOf(summaries) {
   return [...kinds.values()];
 }
 
-/** Length of such a query, at most, in characters: what is left out first matters most. */
+/** Query length limit. The most frequent operations are excluded first. */
 const MAX_QUERY_CHARS = 2000;
 
 /**
- * A search for the traces that begin with none of these, so that what runs all the time,
- * such as heartbeats, does not hide the rest.
+ * Build a query that excludes frequent root operations, such as heartbeats, so that they do not
+ * crowd out other traces.
  *
  * @param {Kind[]} kinds
  */

@@ -1,5 +1,5 @@
 // @ts-check
-// What a stack without traces shows: how to send the first one.
+// Onboarding view, shown until the first trace arrives.
 
 /** @import { Page } from "../base/page.js" */
 import { getJson, getServices } from "../base/api.js";
@@ -7,7 +7,7 @@ import { copyButton, h } from "../base/dom.js";
 import { part } from "../base/page.js";
 import { commands, doctor, grpcReachedAs, reachedAs } from "./commands.js";
 
-/** How often it looks whether a trace has come, in milliseconds. */
+/** Interval between checks for the first trace. */
 const LOOK_EACH_MS = 2000;
 
 /** @param {Page} page */
@@ -40,7 +40,7 @@ async function waitForTrace(page) {
   while (!page.signal.aborted) {
     await new Promise((done) => setTimeout(done, LOOK_EACH_MS));
     if (page.signal.aborted || document.hidden) continue;
-    // A stack that is being restarted will answer again.
+    // Keep polling if the server is restarting.
     const services = await getServices(page.signal).catch(() => []);
     if (services.length && !page.signal.aborted) page.navigate(page.url.href);
   }

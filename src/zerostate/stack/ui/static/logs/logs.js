@@ -1,5 +1,5 @@
 // @ts-check
-// What programs logged: a search, how much there was over time, and the newest lines.
+// Logs view: search form, volume chart and log records.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Answer } from "./rows.js" */
@@ -67,7 +67,7 @@ function form(page, search) {
     submit();
   });
   for (const select of [service, lowest]) select.addEventListener("change", submit);
-  // A new time keeps what was changed and not searched for yet.
+  // Changing the time range preserves unsubmitted edits.
   const picker = rangePicker({ ...page, get url() { return new URL(logsUrl(drafted()), location.href); } }, search.range);
   return [h("div", { class: "view-head" }, h("h1", {}, "Logs"), picker), element];
 }
@@ -81,7 +81,7 @@ function field(label, control) {
 }
 
 /**
- * @param {readonly (readonly [string, string])[]} given Values, and what they are called.
+ * @param {readonly (readonly [string, string])[]} given Value/label pairs.
  * @param {string} chosen
  */
 function options(given, chosen) {
@@ -92,7 +92,7 @@ function options(given, chosen) {
 const COLOURS = /** @type {Record<string, string>} */ ({ ERROR: "--bad", FATAL: "--bad", WARN: "--warn" });
 
 /**
- * How much was logged over time: a stretch that is chosen becomes the time that is shown.
+ * Render the log volume chart. Selecting a range zooms the view to it.
  *
  * @param {Page} page
  * @param {LogSearch} search
@@ -112,7 +112,7 @@ function volume(page, search, params) {
       timeChart({
         title: "Log volume",
         timesS: Array.from({ length: steps }, (_, step) => startS + (step * stepNanos) / 1e9),
-        // Each is drawn over the one before it, so that the worst stand in front.
+        // Later series are drawn on top, so the highest severity stays visible.
         series: [
           { label: "All", values: sum(() => true), colour: "--line-strong" },
           { label: "Warnings and errors", values: sum(isBad), colour: "--warn" },

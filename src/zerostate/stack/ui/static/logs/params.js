@@ -1,5 +1,5 @@
 // @ts-check
-// What the address and the fields of a search for logs mean. Pure.
+// Log search parameters and log record formatting. Pure.
 
 /** @import { KeyValue, AnyValue, Scope } from "../base/otlp.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -7,7 +7,7 @@ import { readable } from "../base/otlp.js";
 import { address, rangeParams, readRange } from "../base/timerange.js";
 
 /**
- * @typedef {object} Log A log record, as the API tells it.
+ * @typedef {object} Log A log record from the API.
  * @property {string} service
  * @property {string} timeUnixNano
  * @property {number} severityNumber
@@ -21,15 +21,15 @@ import { address, rangeParams, readRange } from "../base/timerange.js";
  * @property {Scope} scope
  * @property {number} [droppedAttributesCount]
  *
- * @typedef {object} LogSearch What is looked for.
+ * @typedef {object} LogSearch
  * @property {string} words
  * @property {string} service
- * @property {string} severity The lowest, in small letters; empty for all.
- * @property {string} attributes `key=value`, several with blanks between them.
+ * @property {string} severity Minimum severity in lower case; empty for all.
+ * @property {string} attributes Space-separated `key=value` pairs.
  * @property {TimeRange} range
  */
 
-/** Severities, the least first: what they are called, and the look of their mark. */
+/** Severity names and badge styles, in ascending order. */
 const SEVERITIES = /** @type {const} */ ([
   ["TRACE", "quiet"],
   ["DEBUG", "quiet"],
@@ -39,7 +39,7 @@ const SEVERITIES = /** @type {const} */ ([
   ["FATAL", "error"],
 ]);
 
-/** What can be chosen as the lowest severity. */
+/** Options for the minimum severity filter. */
 export const LOWEST = /** @type {const} */ ([
   ["", "All levels"],
   ["debug", "Debug and above"],
@@ -50,10 +50,10 @@ export const LOWEST = /** @type {const} */ ([
 ]);
 
 /**
- * How severe a log record is. The number decides; some senders have a text only.
+ * Return a record's severity from its number, falling back to its text.
  *
  * @param {Pick<Log, "severityNumber" | "severityText">} log
- * @returns {{label: string, mark: string}} An empty label if nobody said.
+ * @returns {{label: string, mark: string}} The label is empty if the record has no severity.
  */
 export function severity({ severityNumber, severityText = "" }) {
   const known = SEVERITIES[Math.floor((severityNumber - 1) / 4)];
@@ -64,7 +64,7 @@ export function severity({ severityNumber, severityText = "" }) {
 }
 
 /**
- * What was said; for an event without a body its name.
+ * Return a record's body, or its event name if it has no body.
  *
  * @param {Pick<Log, "body" | "eventName">} log
  */
@@ -73,7 +73,7 @@ export function said({ body, eventName = "" }) {
 }
 
 /**
- * The same on one line: of several lines the first, of a structure all.
+ * Return a one-line summary: the first line of a string, or a structured body in full.
  *
  * @param {Pick<Log, "body" | "eventName">} log
  */
@@ -85,7 +85,7 @@ export function saidInShort(log) {
 }
 
 /**
- * @param {URLSearchParams} params Of the page's address.
+ * @param {URLSearchParams} params URL parameters of the view.
  * @param {number} nowMs
  * @returns {LogSearch}
  */
@@ -102,7 +102,7 @@ export function readSearch(params, nowMs) {
 
 /**
  * @param {LogSearch} search
- * @returns {string} The address of its results.
+ * @returns {string} The URL of the search.
  */
 export function logsUrl({ range, ...fields }) {
   return address("/logs", { ...fields, ...rangeParams(range) });
@@ -110,7 +110,7 @@ export function logsUrl({ range, ...fields }) {
 
 /**
  * @param {LogSearch} search
- * @returns {Record<string, string>} What the API is asked.
+ * @returns {Record<string, string>} Query parameters for the API.
  */
 export function apiParams({ attributes, range, ...fields }) {
   const pairs = readPairs(attributes);
@@ -123,7 +123,7 @@ export function apiParams({ attributes, range, ...fields }) {
 }
 
 /**
- * Attributes as people write them: `http.route=/pay user.name="Ada L"`.
+ * Parse attribute filters such as `http.route=/pay user.name="Ada L"`.
  *
  * @param {string} text
  * @returns {[string, string][]}
@@ -134,7 +134,7 @@ export function readPairs(text) {
 }
 
 /**
- * Why attributes cannot be looked for as they stand; empty if they can.
+ * Validate attribute filters. Return an error message, or an empty string if they are valid.
  *
  * @param {string} text
  */

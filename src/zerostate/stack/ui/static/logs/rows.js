@@ -1,5 +1,5 @@
 // @ts-check
-// Log records as lines, each of which opens to show all of it.
+// Expandable log record rows.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Log } from "./params.js" */
@@ -12,23 +12,23 @@ import { address } from "../base/timerange.js";
 import { attributeTable, longText, section } from "../base/values.js";
 import { said, saidInShort, severity } from "./params.js";
 
-/** Characters of what was said that a line has; the rest is seen when it is open. */
+/** Message length limit for a collapsed row. */
 const MAX_LINE_CHARS = 400;
 
 /**
  * @typedef {{logs: Log[], nextPageToken?: string, partial?: boolean}} Answer
  *
- * @typedef {object} Told What a list says of its records.
- * @property {(log: Log) => string} [time] The time, if not the date and time.
- * @property {boolean} [hasService] Whether the service is in each line.
- * @property {(log: Log) => Node | false} [link] Leads on; by default to the span.
+ * @typedef {object} Told
+ * @property {(log: Log) => string} [time] Formats the timestamp; defaults to date and time.
+ * @property {boolean} [hasService] Whether to show the service column.
+ * @property {(log: Log) => Node | false} [link] Renders the row's link; defaults to its span.
  */
 
 /**
- * A page of a search, and a button for the next one.
+ * Render a page of results with a "Load more" button.
  *
  * @param {Page} page
- * @param {Record<string, string>} params What the API was asked.
+ * @param {Record<string, string>} params Query parameters of the request.
  * @param {Answer} answer
  * @param {Told} [told]
  * @returns {Node[]}

@@ -1,16 +1,16 @@
 // @ts-check
-// `/api/zs/network`: connections between peers, and the way of gossip.
+// Client for `/api/zs/network`: peer connections and gossip propagation.
 
 /** @import { Peer } from "../base/peers.js" */
 import { getJson } from "../base/api.js";
 
 /**
- * @typedef {object} Check One answered health check.
- * @property {string} by Who checked.
+ * @typedef {object} Check A successful health check.
+ * @property {string} by The checking peer.
  * @property {string} atUnixNano
  * @property {string} traceId
  * @property {number | null} roundTripNano
- * @property {number | null} clockOffsetNano The other's clock, less that of who checked.
+ * @property {number | null} clockOffsetNano Remote clock minus the checking peer's clock.
  * @property {number | null} clockErrorNano
  *
  * @typedef {object} Connection
@@ -21,7 +21,7 @@ import { getJson } from "../base/api.js";
  * @property {string | null} closeReason
  * @property {string | null} relay
  * @property {number} failedChecks
- * @property {Check[]} checks The last one of each peer.
+ * @property {Check[]} checks The latest check by each peer.
  *
  * @typedef {object} Message
  * @property {string} messageId
@@ -36,15 +36,15 @@ import { getJson } from "../base/api.js";
  * @property {Peer} peer
  * @property {Peer | null} forwarder
  * @property {number | null} hops
- * @property {number} afterNano Since the author signed the message.
- * @property {number | null} clockErrorNano null: the clocks were never compared.
+ * @property {number} afterNano Time since the author signed the message.
+ * @property {number | null} clockErrorNano null if the clock skew is unknown.
  * @property {string} traceId
  * @property {string} spanId
  *
  * @typedef {object} Arrivals
  * @property {number | null} halfAfterNano
  * @property {number | null} allAfterNano
- * @property {Arrival[]} arrivals The first come first.
+ * @property {Arrival[]} arrivals In order of arrival.
  * @property {Peer[]} notSeenAt
  *
  * @typedef {Message & Arrivals} Spread
@@ -62,7 +62,7 @@ export function getNetwork(range, signal) {
 /**
  * @param {URLSearchParams} range
  * @param {AbortSignal} signal
- * @returns {Promise<Message[]>} The newest first.
+ * @returns {Promise<Message[]>} Newest first.
  */
 export async function getMessages(range, signal) {
   const { messages } = await getJson(`/api/zs/network/messages?${range}`, signal);

@@ -1,5 +1,5 @@
 // @ts-check
-// How one gossip message spread, and which messages there are to choose from.
+// Gossip propagation card: a message selector and per-peer delivery latency.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Arrival, Message, Spread } from "./api.js" */

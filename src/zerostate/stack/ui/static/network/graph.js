@@ -1,5 +1,5 @@
 // @ts-check
-// Peers and their connections, drawn. The table below has the same in words.
+// Peer topology graph. The connections table is its accessible equivalent.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Peer } from "../base/peers.js" */
@@ -9,14 +9,14 @@ import { cut, duration, visible } from "../base/format.js";
 import { shortPeer } from "../base/peers.js";
 import { HEIGHT, WIDTH, places } from "./layout.js";
 
-/** Peers that are drawn: more are a ball of wool. */
+/** Larger graphs are unreadable and are not drawn. */
 const MAX_DRAWN = 40;
 
 /**
  * @param {Page} page
  * @param {Peer[]} peers
  * @param {Connection[]} connections
- * @param {string | null} chosen The peer whose connections stand out.
+ * @param {string | null} chosen The peer whose connections are highlighted.
  */
 export function graph(page, peers, connections, chosen) {
   if (peers.length > MAX_DRAWN) return h("p", { class: "hint" }, `The graph is limited to ${MAX_DRAWN} peers. See the connections table.`);
@@ -40,7 +40,7 @@ function line(one, at, chosen) {
   const [from, to] = one.peers.map((peer) => at.get(peer));
   if (!from || !to) return [];
   const over = one.relay ? at.get(one.relay) : null;
-  // A curve that comes by the relay, halfway.
+  // Bend the edge so that its midpoint passes near the relay.
   const bend = over && `${beyond(over.x, from.x, to.x)} ${beyond(over.y, from.y, to.y)}`;
   const path = `M${from.x} ${from.y}${bend ? `Q${bend} ` : "L"}${to.x} ${to.y}`;
   const isPale = !one.isOpen || (chosen !== null && !one.peers.includes(chosen));

@@ -1,17 +1,17 @@
 // @ts-check
-// Where the peers of a network stand in its drawing. Pure.
+// Circular layout for the peer graph. Pure.
 
 /** @typedef {{x: number, y: number, anchor: "start" | "middle" | "end"}} Place */
 
 export const WIDTH = 640;
 export const HEIGHT = 400;
 
-/** Room for names beside the ring, in units of the drawing. */
+/** Margins for labels, in SVG units. */
 const [MARGIN_X, MARGIN_Y] = [150, 44];
 
 /**
- * Peers on a ring, so that every connection can be seen. Who has most neighbours in common
- * stands side by side.
+ * Place peers on a ring so that every edge is visible, with connected peers adjacent where
+ * possible.
  *
  * @param {string[]} peers
  * @param {{peers: [string, string]}[]} connections

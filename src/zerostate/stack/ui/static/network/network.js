@@ -1,5 +1,5 @@
 // @ts-check
-// The peer network: who is connected with whom, and how gossip spreads.
+// Network view: peer connections and gossip propagation.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Peer } from "../base/peers.js" */
@@ -32,7 +32,7 @@ export function show(page) {
       part(page, network, ({ peers, connections }) => [connections.length ? graphCard(page, peers, connections) : empty()]),
       gossipCard(page, times),
     ),
-    // That it failed is told once, above.
+    // The graph card above already reports a failure.
     part(
       page,
       network.catch(() => null),
@@ -140,7 +140,7 @@ function connectionRow(one, known) {
 }
 
 /**
- * Whose clock is ahead, if that is more than the measurement's error.
+ * Describe the clock skew if it exceeds the measurement error.
  *
  * @param {Check | null} check
  * @param {Map<string, Peer>} known

@@ -1,5 +1,5 @@
 // @ts-check
-// What the search page asks the stack.
+// API requests for trace search.
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { AnyValue, KeyValue, OtlpSpan, ResourceSpans } from "../base/otlp.js" */
@@ -10,39 +10,39 @@ import { quoted } from "../base/queries.js";
 import { literals } from "./suggest.js";
 import { attributeField, unquoted } from "./tokens.js";
 
-/** Past now that is searched too: clocks of other machines may be ahead. */
+/** Relative ranges extend this far into the future to allow for clock skew. */
 const SKEW_MS = 60_000;
 
-/** Selects the spans that begin a trace. */
+/** Selects root spans. */
 const ROOTS = '{ span:parentID = "" }';
 
-/** Values that are offered for a field. */
+/** Maximum autocomplete values per field. */
 const MAX_VALUES = 200;
 
-/** The newest part of a range, in which they are looked for first, for a quick answer. */
+/** Autocomplete searches this much of the most recent data first, for a fast response. */
 const VALUES_MS = 3_600_000;
 
 /**
  * @template T
- * @typedef {object} Found A page of results, the newest first.
+ * @typedef {object} Found A page of results, newest first.
  * @property {T[]} items
- * @property {string} next What the next page is asked with; empty when there is none.
- * @property {boolean} isPartial The search took too long and may have missed some. Damaged
- *   files, which come with `warnings`, have a banner instead.
+ * @property {string} next Token for the next page; empty on the last page.
+ * @property {boolean} isPartial The search timed out and may be incomplete. Results affected by
+ *   corrupt files carry `warnings` and get a banner instead.
  */
 
 /**
  * @typedef {object} FoundSpan
  * @property {OtlpSpan} span
  * @property {string} service
- * @property {KeyValue[]} resource Its attributes.
+ * @property {KeyValue[]} resource Resource attributes.
  */
 
 /**
  * @typedef {object} Asked
- * @property {string} query In TraceQL.
+ * @property {string} query TraceQL query.
  * @property {TimeRange} range
- * @property {string} [sort] "longest": the longest of all; others: the newest.
+ * @property {string} [sort] "longest" sorts on the server; any other value fetches the newest.
  */
 
 /**
@@ -65,12 +65,12 @@ function parameters({ query, range: { startMs, endMs, lookback }, sort }, limit,
 /**
  * @param {Asked} asked
  * @param {number} limit
- * @param {string} next Of the page before; empty for the first.
+ * @param {string} next Page token; empty for the first page.
  * @param {AbortSignal} signal
  * @returns {Promise<Found<Summary>>}
  */
 export async function findTraces(asked, limit, next, signal) {
-  // The longest of all are requests, not what went on after them.
+  // Without a query, rank by root span duration so that trailing asynchronous work is ignored.
   const isAll = asked.sort === "longest" && !asked.query.trim();
   const params = parameters(isAll ? { ...asked, query: ROOTS } : asked, limit, next);
   params.set("query.rootDuration", "true");
@@ -81,7 +81,7 @@ export async function findTraces(asked, limit, next, signal) {
 /**
  * @param {Asked} asked
  * @param {number} limit
- * @param {string} next Of the page before; empty for the first.
+ * @param {string} next Page token; empty for the first page.
  * @param {AbortSignal} signal
  * @returns {Promise<Found<FoundSpan>>}
  */
@@ -103,9 +103,9 @@ function spansOf({ resource, scopeSpans }) {
 
 /**
  * @typedef {object} FoundSeries
- * @property {[string, string][]} labels Fields and their values, as TraceQL writes both.
- * @property {Map<number, number>} values By the start of their step, in ms.
- * @property {string[]} traceIds Of some of the traces behind it.
+ * @property {[string, string][]} labels Field names and values in TraceQL syntax.
+ * @property {Map<number, number>} values Keyed by step start in ms.
+ * @property {string[]} traceIds Exemplar trace IDs.
  */
 
 /**
@@ -134,7 +134,7 @@ function literal(value) {
 
 /**
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} The attributes that spans have, as TraceQL names them.
+ * @returns {Promise<string[]>} Stored attribute names in TraceQL syntax.
  */
 export async function getFields(signal) {
   const { scopes } = await getJson("/tempo/api/v2/search/tags", signal);
@@ -145,14 +145,13 @@ export async function getFields(signal) {
 
 /**
  * @param {string} field
- * @param {string} query Its values are those of the spans that this selects, as far as it is
- *   finished.
+ * @param {string} query A possibly incomplete query that restricts the spans considered.
  * @param {TimeRange} range
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} As TraceQL writes them.
+ * @returns {Promise<string[]>} TraceQL literals.
  */
 export async function getValues(field, query, { startMs, endMs }, signal) {
-  // The API knows attributes by their plain names.
+  // The API expects unquoted attribute names.
   const name = field.replace(/^(\w*)\.(".*")$/s, (_, scope, text) => `${scope}.${unquoted(text)}`);
   const path = `/tempo/api/v2/search/tag/${encodeURIComponent(name)}/values`;
   const params = new URLSearchParams({ limit: String(MAX_VALUES), end: String(Math.ceil(endMs / 1000)) });
@@ -166,14 +165,14 @@ export async function getValues(field, query, { startMs, endMs }, signal) {
 }
 
 /**
- * The position of a syntax error in the query.
+ * Return the position of a syntax error in the query.
  *
  * @param {unknown} error
  * @param {string} query
- * @returns {number} In characters from the start of the query; -1 if it is about no place in it.
+ * @returns {number} Offset into the query, or -1 if the error has no position.
  */
 export function placeOf(error, query) {
   if (!(error instanceof ApiError) || error.position === undefined) return -1;
-  // The stack counts code points, browsers count UTF-16 code units.
+  // The server counts code points; browsers count UTF-16 code units.
   return [...query].slice(0, error.position).join("").length;
 }

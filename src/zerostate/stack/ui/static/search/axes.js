@@ -1,5 +1,5 @@
 // @ts-check
-// Where points of a chart stand: time to the right, duration upwards by its logarithm. Pure.
+// Scatter plot scales: linear time on the x axis, logarithmic duration on the y axis. Pure.
 
 /**
  * @typedef {object} Axes
@@ -7,7 +7,7 @@
  * @property {number} toMs
  * @property {number} minNs
  * @property {number} maxNs
- * @property {number} width In pixels, as `height`.
+ * @property {number} width In pixels, like `height`.
  * @property {number} height
  *
  * @typedef {{atMs: number, durationNs: number}} Place
@@ -16,7 +16,7 @@
 /** Space around the outermost points, in pixels. */
 const MARGIN = 10;
 
-/** Durations below this are drawn at it: there is no logarithm of nothing. */
+/** Shorter durations are clamped to this value, since log(0) is undefined. */
 const LEAST_NS = 100;
 
 const [SECOND, MINUTE, HOUR, DAY] = [1000, 60_000, 3_600_000, 86_400_000];
@@ -31,7 +31,7 @@ const STEPS_MS = [
  * @param {Place[]} points At least one.
  * @param {number} width
  * @param {number} height
- * @returns {Axes} That show all points.
+ * @returns {Axes} Axes that contain all points.
  */
 export function axesOf(points, width, height) {
   let [fromMs, toMs, minNs, maxNs] = [Infinity, -Infinity, Infinity, LEAST_NS];
@@ -41,7 +41,7 @@ export function axesOf(points, width, height) {
     minNs = Math.min(minNs, Math.max(durationNs, LEAST_NS));
     maxNs = Math.max(maxNs, durationNs);
   }
-  // A single point stands in the middle.
+  // Centre a single point.
   if (toMs - fromMs < 0.001) [fromMs, toMs] = [fromMs - SECOND, toMs + SECOND];
   if (maxNs < minNs * 1.5) [minNs, maxNs] = [minNs / 2, maxNs * 2];
   return { fromMs, toMs, minNs, maxNs, width, height };
@@ -59,7 +59,7 @@ export function pixelOf({ fromMs, toMs, minNs, maxNs, width, height }, { atMs, d
 }
 
 /**
- * The reverse of `pixelOf`.
+ * Invert `pixelOf`.
  *
  * @param {Axes} axes
  * @param {number} x
@@ -72,15 +72,15 @@ export function placeOfPixel({ fromMs, toMs, minNs, maxNs, width, height }, x, y
   return { atMs: fromMs + right * (toMs - fromMs), durationNs: minNs * (maxNs / minNs) ** up };
 }
 
-/** Round numbers from 1 to 10, ever more of them. */
+/** Tick mantissas from 1 to 10, from coarse to fine. */
 const ROUND = [[1], [1, 2, 5], [1, 1.5, 2, 3, 4, 5, 7], Array.from({ length: 90 }, (_, at) => 1 + at / 10)];
 
-/** Least height between two lines, in pixels. */
+/** Minimum spacing between grid lines, in pixels. */
 const LINE = 24;
 
 /**
  * @param {Axes} axes
- * @returns {number[]} Round durations within them, a few.
+ * @returns {number[]} Round durations within the axis range.
  */
 export function durationTicks({ minNs, maxNs, height }) {
   /** @type {number[]} */
@@ -98,7 +98,7 @@ export function durationTicks({ minNs, maxNs, height }) {
 
 /**
  * @param {Axes} axes
- * @param {number} offsetMs What local time is ahead of UTC.
+ * @param {number} offsetMs Local UTC offset.
  * @returns {{atMs: number, label: string}[]}
  */
 export function timeTicks({ fromMs, toMs, width }, offsetMs) {
@@ -118,7 +118,7 @@ export function timeTicks({ fromMs, toMs, width }, offsetMs) {
  * @param {number} x
  * @param {number} y
  * @param {number} reach In pixels.
- * @returns {number} Which is next to a place; -1 if none is within reach.
+ * @returns {number} Index of the nearest point, or -1 if none is within `reach`.
  */
 export function nearest(pixels, x, y, reach) {
   let [best, least] = [-1, reach * reach];

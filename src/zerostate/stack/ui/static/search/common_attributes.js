@@ -1,5 +1,5 @@
 // @ts-check
-// What the spans that were found have in common, and others lack.
+// "Common attributes" panel: compares matching spans with a baseline.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
@@ -13,19 +13,19 @@ import { spansWith } from "../services/queries.js";
 import { longestTime, onlyPart } from "../services/root_cause.js";
 import { SERVICE, readConditions } from "./conditions.js";
 
-/** Fields that say which work a span did. Failed payments are compared with other payments. */
+/** Fields that define the baseline, so that failed payments are compared with other payments. */
 const WORK = [SERVICE, "name", "kind"];
 
-/** All services together have more spans than one, and more attributes, each counted by itself. */
+/** Relative cost of an unscoped comparison, which covers more spans and more attributes. */
 const EFFORT_OF_ALL = 5;
 
-/** Fields that other spans decide, by which single spans cannot be chosen. */
+/** Fields that depend on other spans and so cannot select individual spans. */
 const OF_TRACES = /^(trace|root|childCount|nestedSet)/;
 
 /**
  * @param {string} query
- * @returns {{among: string[], selection: string[]} | null} Conditions of all spans that are
- *   compared, and of those found; null if the query cannot be taken apart like this.
+ * @returns {{among: string[], selection: string[]} | null} Conditions for the population and for
+ *   the selection; null if the query cannot be split.
  */
 export function comparedBy(query) {
   const conditions = readConditions(query) ?? [];
@@ -39,9 +39,10 @@ export function comparedBy(query) {
 /**
  * @param {Page} page
  * @param {Search} search
- * @param {number} newestMs When the newest result began. If there are too many spans, those
- *   around it are compared.
- * @returns {HTMLElement | null} Computed when it is opened: it takes a second.
+ * @param {number} newestMs Start time of the newest result. If the range has too many spans, only a
+ *   window around it is compared.
+ * @returns {HTMLElement | null} The comparison runs on first expansion, because it takes about a
+ *   second.
  */
 export function inCommon(page, { query, range }, newestMs) {
   const compared = comparedBy(query);

@@ -1,6 +1,5 @@
 // @ts-check
-// Suggestions below a text field, chosen with the arrow keys and Enter, or the mouse: the
-// combobox pattern, whose focus stays in the field.
+// Autocomplete list for a text field. Follows the ARIA combobox pattern: focus stays in the field.
 
 /** @import { Suggestion } from "./suggest.js" */
 import { h, outside } from "../base/dom.js";
@@ -8,26 +7,26 @@ import { h, outside } from "../base/dom.js";
 /**
  * @typedef {object} Offer
  * @property {Suggestion[]} found
- * @property {number} from Where a suggestion goes into the text.
+ * @property {number} from Start of the text that a suggestion replaces.
  * @property {number} to
  *
  * @typedef {HTMLInputElement | HTMLTextAreaElement} Control
  */
 
-/** How long somebody types on before suggestions are looked up. */
+/** Debounce delay for suggestions. */
 const PAUSE_MS = 60;
 
 let count = 0;
 
 /**
- * Give a field suggestions.
+ * Attach autocomplete to a field.
  *
  * @param {Control} control
  * @param {(text: string, caret: number) => Promise<Offer>} offer
  * @param {object} options
- * @param {(from: number) => number} [options.leftOf] How far from the left a place in the text is.
+ * @param {(from: number) => number} [options.leftOf] Returns the x offset of a text position.
  * @param {() => void} [options.onChosen]
- * @returns {HTMLElement} To put behind the field, in a positioned element.
+ * @returns {HTMLElement} Insert after the field, inside a positioned element.
  */
 export function completion(control, offer, { leftOf = () => 0, onChosen = () => {} } = {}) {
   const id = `suggestions-${(count += 1)}`;
@@ -40,7 +39,7 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
 
   control.setAttribute("aria-autocomplete", "list");
   control.setAttribute("aria-controls", id);
-  // A field of several lines cannot have the role.
+  // A textarea cannot have the combobox role.
   const isCombobox = control instanceof HTMLInputElement;
   if (isCombobox) control.setAttribute("role", "combobox");
 
@@ -66,7 +65,7 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
   /** @param {Suggestion} chosen */
   const choose = ({ text, back = 0 }) => {
     const { from } = shown;
-    // A blank that is there already is not written again, but one stays before a brace.
+    // Reuse an existing space, except before a closing brace.
     const to = shown.to + Number(text.endsWith(" ") && /^ [^}]/.test(control.value.slice(shown.to)));
     control.setRangeText(text, from, to, "end");
     const caret = from + text.length - back;
@@ -82,7 +81,7 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
     if (number !== asked) return;
     const caret = control.selectionStart ?? control.value.length;
     const next = await offer(control.value, caret);
-    // Somebody typed on, or left.
+    // Discard stale suggestions after further input or loss of focus.
     if (number !== asked || document.activeElement !== control) return;
     if (!next.found.length) {
       close();
@@ -123,7 +122,7 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
  */
 function option({ text, label = text, hint }, id, choose) {
   const element = h("li", { role: "option", id, "aria-selected": "false" }, outside(label, "mono"), hint && h("small", {}, hint));
-  // Before the field loses the focus.
+  // mousedown fires before the field loses focus.
   element.addEventListener("mousedown", (event) => {
     event.preventDefault();
     choose();

@@ -1,5 +1,5 @@
 // @ts-check
-// Queries that a form can show: conditions on one span, all of which must hold. Pure.
+// Query builder model: a conjunction of conditions on a single span. Pure.
 
 /** @import { Token } from "./tokens.js" */
 import { quoted } from "../base/queries.js";
@@ -7,15 +7,15 @@ import { attributeField, spoken, tokens, unquoted } from "./tokens.js";
 
 /**
  * @typedef {object} Condition
- * @property {string} field As TraceQL names it: "span.http.route", "duration".
+ * @property {string} field TraceQL field: "span.http.route", "duration".
  * @property {string} operator One of `OPERATORS`.
- * @property {string} value As TraceQL writes it: "\"GET /\"", "5ms".
+ * @property {string} value TraceQL literal: "\"GET /\"", "5ms".
  */
 
 export const SERVICE = "resource.service.name";
 export const OPERATORS = ["=", "!=", "<", "<=", ">", ">=", "=~", "!~"];
 
-/** What each of these fields is one of. */
+/** Allowed values of the enum fields. */
 /** @type {Record<string, string[]>} */
 export const WORDS = {
   status: ["error", "ok", "unset"],
@@ -26,7 +26,7 @@ const LONG_NAME = /^span:(name|kind|status|statusMessage|duration|childCount)$/;
 const SIZE = /^-?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?$/;
 const DURATION = /^(\d+(\.\d*)?(ns|us|µs|μs|ms|s|m|h|d|w))+$/;
 
-/** @type {[string, string][]} What every span has, the most wanted first. */
+/** @type {[string, string][]} Intrinsic fields and their hints, most used first. */
 export const INTRINSICS = [
   ["name", "span name"],
   ["status", "error, ok or unset"],
@@ -49,7 +49,7 @@ export const INTRINSICS = [
   ["nestedSetParent", "negative for root spans"],
 ];
 
-/** Fields whose values are text, also where that spells something else. */
+/** String fields, whose values are quoted even if they look like another type. */
 const TEXTS = [SERVICE, "name", "statusMessage", "rootName", "rootServiceName", "event:name", "instrumentation:name"];
 
 /** @param {string} text */
@@ -57,10 +57,10 @@ export const isDuration = (text) => DURATION.test(text);
 
 /**
  * @param {string} query
- * @returns {Condition[] | null} null: it says more than a list of conditions.
+ * @returns {Condition[] | null} null if the query is not a simple conjunction.
  */
 export function readConditions(query) {
-  // Writing the conditions again would lose a comment.
+  // Reserialising the conditions would lose comments.
   if (tokens(query).some(({ kind }) => kind === "comment")) return null;
   const rest = spoken(query);
   if (!rest.length) return [];
@@ -77,7 +77,7 @@ export function readConditions(query) {
 }
 
 /**
- * @param {Token[]} rest What comes next, which is taken away.
+ * @param {Token[]} rest Remaining tokens; consumed in place.
  * @returns {Condition | null}
  */
 function taken(rest) {
@@ -86,7 +86,7 @@ function taken(rest) {
   if (!field || !isField) return null;
   const name = field.text.replace(LONG_NAME, "$1");
   if (!rest.length || rest[0].text === "&&") {
-    // An attribute alone is one that is true.
+    // A bare attribute means `= true`.
     return field.kind === "attribute" ? { field: name, operator: "=", value: "true" } : null;
   }
   const operator = /** @type {Token} */ (rest.shift()).text;
@@ -105,8 +105,8 @@ export function writeConditions(conditions) {
 }
 
 /**
- * What somebody typed for a value, as TraceQL writes it: text that looks like a number is
- * one, unless it is in quotes or the field holds text.
+ * Convert user input to a TraceQL literal. Numeric input stays numeric unless it is quoted or the
+ * field is a string field.
  *
  * @param {string} field
  * @param {string} operator
@@ -121,7 +121,7 @@ export function literalOf(field, operator, typed) {
 }
 
 /**
- * The reverse of `literalOf`.
+ * Invert `literalOf`.
  *
  * @param {Condition} condition
  */
@@ -131,11 +131,11 @@ export function typedOf({ field, operator, value }) {
 }
 
 /**
- * Where attributes of a name are, as TraceQL names them.
+ * Return the scoped TraceQL fields for an attribute name.
  *
  * @param {string} name
- * @param {string[]} known The attributes that spans have.
- * @returns {string[]} At least one; ".name" stands for the span and its resource.
+ * @param {string[]} known Stored attribute names.
+ * @returns {string[]} Never empty; ".name" covers both span and resource.
  */
 export function placesOf(name, known) {
   const has = (/** @type {string} */ scope) => known.includes(attributeField(scope, name));
@@ -144,11 +144,11 @@ export function placesOf(name, known) {
 }
 
 /**
- * The field that somebody means who need not know TraceQL: "http.route" is ".http.route".
+ * Resolve user input to a TraceQL field: "http.route" becomes ".http.route".
  *
  * @param {string} typed
  * @param {string[]} known
- * @returns {string} Empty when nothing was typed.
+ * @returns {string} Empty for empty input.
  */
 export function fieldOf(typed, known) {
   const text = typed.trim();

@@ -1,12 +1,12 @@
 // @ts-check
-// The field for TraceQL: coloured, with suggestions, and with errors where they are.
+// TraceQL editor with syntax highlighting, autocomplete and inline errors.
 
 /** @import { Offer } from "./completion.js" */
 import { h } from "../base/dom.js";
 import { completion } from "./completion.js";
 import { tokens } from "./tokens.js";
 
-/** Longest query that is coloured, in characters; a longer one is slow to type in. */
+/** Longer queries are not highlighted, to keep typing responsive. */
 const MAX_COLOURED_CHARS = 20_000;
 
 /**
@@ -38,9 +38,9 @@ export function queryEditor({ offer, onInput, onSubmit }) {
       const isWrong = wrongAt >= start && wrongAt < start + text.length && kind !== "blank";
       return kind === "blank" ? text : h("span", { class: `t-${kind}${isWrong ? " t-here" : ""}` }, text);
     });
-    // What is missing is missing at the end.
+    // Mark an unexpected end of input.
     const end = wrongAt >= query.trimEnd().length && wrongAt >= 0 && h("span", { class: "t-here" }, " ");
-    // A last line without text would have no height.
+    // The zero-width space gives an empty last line its height.
     colours.replaceChildren(...(parts.length ? drawn : [query]), ...(end ? [end] : []), "\u200b");
   };
 
@@ -99,7 +99,7 @@ export function queryEditor({ offer, onInput, onSubmit }) {
     },
     /**
      * @param {string} message
-     * @param {number} at In characters from the start of the query; -1: nowhere.
+     * @param {number} at Offset into the query, or -1 for no position.
      */
     fail(message, at) {
       setProblem(message, at);

@@ -1,5 +1,5 @@
 // @ts-check
-// What to do about a search that found nothing.
+// Empty states for trace search, with suggested alternatives.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
@@ -14,10 +14,10 @@ import { readConditions, writeConditions } from "./conditions.js";
 import { spanPoint } from "./spans.js";
 import { spansBehind } from "./tokens.js";
 
-/** How far back a query is tried that has to look at whole traces, which takes long. */
+/** Lookback limit for queries that must evaluate entire traces, which is slow. */
 const MAX_SLOW_MS = 86_400_000;
 
-/** How far around the newest match a search for it goes, in ms. */
+/** Margin around the most recent match in the suggested time range. */
 const AROUND_MS = 5 * 60_000;
 
 export function noSpansYet() {
@@ -46,7 +46,7 @@ export function noMatch(page, search) {
 }
 
 /**
- * Searches that do find something: at another time, or with one condition less.
+ * Suggest searches that have results: another time range, or one condition fewer.
  *
  * @param {Page} page
  * @param {Search} search

@@ -1,5 +1,5 @@
 // @ts-check
-// Fields for those conditions that most searches are made of.
+// Query builder: form fields for the most common conditions.
 
 /** @import { Offer } from "./completion.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -14,7 +14,7 @@ import { INTRINSICS, SERVICE, WORDS, fieldOf, isDuration, literalOf, typedOf, wr
 import { fitting } from "./suggest.js";
 import { unquoted } from "./tokens.js";
 
-/** Longest name in a list to choose from, in characters. */
+/** Longer option labels are truncated. */
 const MAX_OPTION_CHARS = 80;
 
 /** @type {[string, string][]} */
@@ -56,7 +56,7 @@ export function conditionFields(known, range, onChange) {
   fill(status, "Any", WORDS.status, "");
   fill(service, "All services", [], "");
   void known.services().then((found) => fill(service, "All services", found, service.value));
-  /** How the durations are compared, which a query may have chosen. */
+  /** Operators for min and max duration; a parsed query may override them. */
   let signs = [">=", "<="];
   /** @type {string[]} */
   let names = [];
@@ -81,7 +81,7 @@ export function conditionFields(known, range, onChange) {
   };
   const changed = () => {
     checkDurations(shortest, longest);
-    // There is always room for one more.
+    // Always keep one empty row at the end.
     if (!rows.lastElementChild || readRow(rows.lastElementChild, names).length) addRow();
     onChange(conditions());
   };
@@ -103,14 +103,14 @@ export function conditionFields(known, range, onChange) {
   fill(operation, "Select a service first", [], "");
   operation.disabled = true;
   addRow();
-  // Heard before the form hears of it.
+  // Runs before the event bubbles to the fieldset.
   service.addEventListener("input", () => void listOperations(""));
   element.addEventListener("input", changed);
   return {
     element,
     /** @param {Condition[]} all */
     show(all) {
-      // While somebody types, most keys change nothing here.
+      // Most keystrokes leave the conditions unchanged.
       if (writeConditions(all) === writeConditions(conditions())) return;
       const rest = [...all];
       /** @type {(field: string, signs: string[], isFitting: (text: string) => boolean) => Condition | null} */
@@ -159,7 +159,7 @@ function checkDurations(...controls) {
 }
 
 /**
- * A condition on any field, or room for one.
+ * Render an attribute filter row, empty if `condition` is undefined.
  *
  * @param {Condition | undefined} condition
  * @param {Known} known
@@ -196,7 +196,7 @@ function conditionRow(condition, known, range, remove) {
 /**
  * @param {Element} row
  * @param {string[]} names
- * @returns {Condition[]} One, or none if something is missing.
+ * @returns {Condition[]} One condition, or none if the row is incomplete.
  */
 function readRow(row, names) {
   const [name, operator, value] = ["field", "operator", "value"].map(
@@ -225,7 +225,7 @@ function labelled(label, control, className) {
 
 /**
  * @param {HTMLSelectElement} control
- * @param {string} value Added if it is not there.
+ * @param {string} value Added as an option if missing.
  */
 function choose(control, value) {
   control.value = value;
@@ -234,7 +234,7 @@ function choose(control, value) {
 
 /**
  * @param {HTMLSelectElement} control
- * @param {string} all What stands for no choice.
+ * @param {string} all Label of the empty option.
  * @param {string[]} names
  * @param {string} chosen Kept even when it is not among `names`.
  */

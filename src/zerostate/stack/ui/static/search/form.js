@@ -1,5 +1,5 @@
 // @ts-check
-// Everything above the results: conditions in fields, the same as TraceQL, and the time.
+// Search form: query builder, TraceQL editor and time range.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
@@ -15,7 +15,7 @@ import { recentSearches } from "./recent.js";
 import { placeAt, suggestions } from "./suggest.js";
 import { isMetrics } from "./tokens.js";
 
-/** Whether somebody searched from the editor, and goes on there. */
+/** Whether the last search was submitted from the editor, which then regains focus. */
 let isEditing = false;
 
 /**
@@ -57,7 +57,7 @@ export function searchForm(page, search, known) {
     const conditions = readConditions(query);
     beyond.hidden = conditions !== null;
     fields.element.disabled = conditions === null;
-    // What cannot be shown leaves the fields as they are, dimmed, as it may be half a word.
+    // The query may be half-typed, so the builder is disabled but keeps its values.
     if (conditions) fields.show(conditions);
   };
   const replace = (/** @type {string} */ query) => {
@@ -70,7 +70,7 @@ export function searchForm(page, search, known) {
     isEditing = document.activeElement?.id === "traceql";
     page.navigate(url);
   };
-  // A new time keeps what was changed and not searched for yet.
+  // Changing the time range preserves unsubmitted edits.
   const drafted = { ...page, get url() { return new URL(asDrafted(), location.href); }, navigate: submit };
   const element = h(
     "form",
@@ -105,7 +105,7 @@ export function searchForm(page, search, known) {
 async function offer(text, caret, search, known) {
   const place = placeAt(text, caret);
   const fields = place.wanted === "field" ? await known.fields() : [];
-  // Values of those spans that meet what comes before.
+  // Suggest only values of spans that match the preceding conditions.
   const before = text.slice(0, place.from);
   const values = place.wanted === "value" && place.field ? await known.values(place.field, before, search.range) : [];
   return { found: suggestions(place, { fields, values }), from: place.from, to: place.to };

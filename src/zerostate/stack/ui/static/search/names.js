@@ -1,28 +1,27 @@
 // @ts-check
-// What stored spans have, for lists to choose from. Such a list is a convenience: without an
-// answer it is empty, and the search itself reports what is wrong.
+// Cached service, operation and attribute names for autocomplete. Failed requests yield empty
+// lists; the search itself reports errors.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getOperations } from "../base/api.js";
 import { getFields, getValues } from "./api.js";
 
-/** Longest parameter that the query API takes, in characters. */
+/** Parameter length limit of the query API. */
 const MAX_PARAMETER_CHARS = 4096;
 
 /**
  * @typedef {object} Known
  * @property {() => Promise<string[]>} services
  * @property {(service: string) => Promise<string[]>} operations
- * @property {() => Promise<string[]>} fields Attributes as TraceQL names them.
- * @property {(field: string, query: string, range: TimeRange) => Promise<string[]>} values As
- *   TraceQL writes them, of spans that a query selects.
+ * @property {() => Promise<string[]>} fields Attribute names in TraceQL syntax.
+ * @property {(field: string, query: string, range: TimeRange) => Promise<string[]>} values TraceQL literals from the spans that match `query`.
  */
 
 /**
  * @param {Page} page
  * @param {Promise<string[]>} services
- * @returns {Known} That asks each question once.
+ * @returns {Known} Sends each distinct request once.
  */
 export function storedNames({ signal }, services) {
   /** @type {Map<string, Promise<string[]>>} */
@@ -37,7 +36,7 @@ export function storedNames({ signal }, services) {
     operations: (service) =>
       once(`operations ${service}`, async () => {
         const found = await getOperations(service, signal);
-        // A longer name could not be searched for.
+        // Longer names cannot be queried.
         return found.filter((name) => name.length <= MAX_PARAMETER_CHARS);
       }),
     fields: () => once("fields", () => getFields(signal)),

@@ -1,6 +1,6 @@
 // @ts-check
-// The search in the address that a tab opens with. This module and its imports come in a small
-// script at the top of the document, so that the stack searches while the browser loads the rest.
+// Prefetch of the initial search. This module and its imports load in a small script at the top of
+// the document, so the query runs while the browser loads the rest.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
@@ -18,20 +18,20 @@ let early = ask();
 
 /** @returns {Early | null} */
 function ask() {
-  // What tags mean depends on the attributes that are stored.
+  // Resolving legacy tags requires the list of stored attributes.
   if (opened.pathname !== "/search" || hasTags(opened.searchParams)) return null;
   const search = readSearch(opened.searchParams, [], Date.now());
   if (isMetrics(search.query)) return null;
   const found = (search.show === "spans" ? findSpans : findTraces)(search, search.limit, "", asking.signal);
   const services = getServices(asking.signal);
-  // The view reports a failure, once it is there.
+  // The view reports failures once it has loaded.
   for (const answer of [found, services]) answer.catch(() => {});
   return { search, found, services };
 }
 
 /**
  * @param {Page} page
- * @returns {Early | null} What was asked for its address already; only the first time.
+ * @returns {Early | null} The prefetched requests if the URL matches; null on later calls.
  */
 export function takeEarly({ url, signal }) {
   const taken = url.href === opened.href ? early : null;

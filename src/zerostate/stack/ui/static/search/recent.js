@@ -1,5 +1,5 @@
 // @ts-check
-// The queries that somebody searched for on this machine, the last one first.
+// Query history in localStorage, most recent first.
 
 const KEY = "zerostate.searches";
 const MAX_SEARCHES = 12;
@@ -10,7 +10,7 @@ export function recentSearches() {
     const found = JSON.parse(localStorage.getItem(KEY) ?? "[]");
     return Array.isArray(found) ? found.filter((one) => typeof one === "string") : [];
   } catch {
-    // Storage can be switched off, and somebody else may have written there.
+    // Storage may be disabled or contain invalid data.
     return [];
   }
 }
@@ -21,6 +21,6 @@ export function remember(query) {
     const others = recentSearches().filter((one) => one !== query);
     localStorage.setItem(KEY, JSON.stringify([query, ...others].slice(0, MAX_SEARCHES)));
   } catch {
-    // As above.
+    // Storage may be disabled or full.
   }
 }

@@ -1,5 +1,5 @@
 // @ts-check
-// What a search found: how many, as points and as a list, with more to load.
+// Search results: count, scatter plot and paginated list.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
@@ -17,7 +17,7 @@ import { SPAN_ORDERS, askedFields, spanLengthNs, spanPoint, spanRows, spanTable 
 import { TRACE_ORDERS, requestNs, tracePoint, traceRows } from "./traces.js";
 
 /**
- * One of the forms that results have.
+ * Adapter for a result type: traces or spans.
  *
  * @template T
  * @typedef {object} Form
@@ -55,7 +55,7 @@ const SPANS = {
   length: spanLengthNs,
 };
 
-/** Rows that are drawn first: they fill the window below form and chart. */
+/** Rows rendered before first paint; enough to fill the viewport. */
 const FIRST_ROWS = 15;
 
 /** @param {Search} search */
@@ -92,7 +92,7 @@ export function resultList(page, search, found, colour, narrow) {
     const sorted = chosen ? [...items].sort((a, b) => chosen.size(b) - chosen.size(a)) : items;
     return form.rows(sorted.slice(from, to), search, colour, Math.max(...items.map(form.length)));
   };
-  /** @param {number} [rowCount] All unless given. */
+  /** @param {number} [rowCount] Defaults to all rows. */
   const draw = (rowCount) => {
     const { items, next, isPartial } = found;
     body.replaceChildren(...rows(0, rowCount));
@@ -107,7 +107,7 @@ export function resultList(page, search, found, colour, narrow) {
   order.addEventListener("change", () => {
     const isOther = isByLength || order.value === "longest";
     search.sort = order.value;
-    // The longest may be others than these, which are the newest.
+    // Sorting by duration happens on the server and may select different results.
     if (isOther) {
       page.navigate(searchUrl(search));
       return;
@@ -123,7 +123,7 @@ export function resultList(page, search, found, colour, narrow) {
         const added = await form.find(search, size, found.next, page.signal);
         Object.assign(found, added, { items: [...found.items, ...added.items], isPartial: found.isPartial || added.isPartial });
       } else {
-        // By length there are no pages.
+        // Results sorted by duration are not paginated; raise the limit instead.
         limit = Math.min(2 * size, MAX_PAGE_SIZE);
         Object.assign(found, await form.find(search, limit, "", page.signal));
       }

@@ -1,6 +1,5 @@
 // @ts-check
-// What was found as points: when it began, and how long it took. Everything in it is in the
-// list below, too.
+// Scatter plot of results by start time and duration. The result list is its accessible equivalent.
 
 /** @import { Colour } from "./traces.js" */
 import { canvasColour } from "../base/colours.js";
@@ -10,7 +9,7 @@ import { axesOf, durationTicks, nearest, pixelOf, placeOfPixel, timeTicks } from
 
 /**
  * @typedef {object} Point
- * @property {string} href Where it leads.
+ * @property {string} href Link target.
  * @property {number} atMs
  * @property {number} durationNs
  * @property {string} service
@@ -23,12 +22,12 @@ import { axesOf, durationTicks, nearest, pixelOf, placeOfPixel, timeTicks } from
 const HEIGHT = 130;
 const BELOW = 20;
 const LEFT = 58;
-/** How far from a point a click still means it, in pixels. */
+/** Hit radius around a point, in pixels. */
 const REACH = 12;
-/** Movements up to this are a click, in pixels. */
+/** Pointer movement up to this many pixels counts as a click. */
 const STILL = 4;
 
-/** Shapes of services, 10 pixels wide around 0; the commonest service gets the first. */
+/** Marker paths, 10 pixels wide and centred on 0, assigned to services by frequency. */
 const SHAPES = [
   "M4 0A4 4 0 1 1 -4 0A4 4 0 1 1 4 0",
   "M-4 -4H4V4H-4Z",
@@ -42,7 +41,7 @@ const OTHER_SHAPE = "M2 0A2 2 0 1 1 -2 0A2 2 0 1 1 2 0";
 /**
  * @param {Point[]} points At least one.
  * @param {Colour} colour
- * @param {(area: Area) => void} onSelect The reader dragged over an area.
+ * @param {(area: Area) => void} onSelect Called with the dragged area.
  * @param {(url: string) => void} navigate
  */
 export function scatterChart(points, colour, onSelect, navigate) {
@@ -74,7 +73,7 @@ export function scatterChart(points, colour, onSelect, navigate) {
       service,
       { fill: canvasColour("--service", colour(service)), path: new Path2D(shapeOf(service)) },
     ]));
-    // Errors are the last, so that none is hidden.
+    // Draw errors last so that they stay visible.
     for (const isError of [false, true]) {
       for (const [at, point] of points.entries()) {
         const look = looks.get(point.service);
@@ -96,7 +95,7 @@ export function scatterChart(points, colour, onSelect, navigate) {
     const box = holder.getBoundingClientRect();
     return [event.clientX - box.left - LEFT, event.clientY - box.top];
   };
-  /** @type {number[] | null} Where the reader began to drag. */
+  /** @type {number[] | null} Start of the current drag. */
   let began = null;
   let isDragging = false;
 
@@ -125,12 +124,12 @@ export function scatterChart(points, colour, onSelect, navigate) {
     }
     began = null;
     area.hidden = true;
-    // The click that ends a drag comes after this.
+    // The click event that ends a drag fires after pointerup.
     setTimeout(() => (isDragging = false));
   });
   canvas.addEventListener("click", (event) => {
     const [x, y] = placeOf(event);
-    // A finger is less exact than a mouse, which finds the link below it.
+    // Use a larger radius for touch; mouse clicks hit the hover link instead.
     const at = nearest(pixels, x, y, 2 * REACH);
     if (!isDragging && at >= 0) navigate(points[at].href);
   });
@@ -158,7 +157,7 @@ export function scatterChart(points, colour, onSelect, navigate) {
 
 /**
  * @param {string[]} names
- * @returns {string[]} Each once, the commonest first.
+ * @returns {string[]} Distinct names, most frequent first.
  */
 function byCount(names) {
   /** @type {Map<string, number>} */
@@ -169,7 +168,7 @@ function byCount(names) {
 
 /**
  * @param {HTMLElement} area
- * @param {number[]} one Corner, from the left of the axes and the top.
+ * @param {number[]} one A corner, relative to the plot area.
  * @param {number[]} other
  */
 function showArea(area, one, other) {
@@ -182,7 +181,7 @@ function showArea(area, one, other) {
 }
 
 /**
- * @param {string[]} services The commonest first.
+ * @param {string[]} services Most frequent first.
  * @param {Point[]} points
  * @param {Colour} colour
  */
@@ -222,7 +221,7 @@ function drawAxes(context, axes) {
     const x = LEFT + Math.round(pixelOf(axes, { atMs, durationNs: axes.minNs })[0]) + 0.5;
     context.moveTo(x, 0);
     context.lineTo(x, HEIGHT);
-    // A label at the edge would be cut.
+    // Skip labels that would be clipped at the edge.
     if (x > LEFT + 16 && x < LEFT + axes.width - 20) context.fillText(label, x, HEIGHT + BELOW / 2 + 1);
   }
   context.stroke();

@@ -1,5 +1,5 @@
 // @ts-check
-// The search page: a form, and what it finds.
+// Traces view: search form and results.
 
 /** @import { Key } from "../base/keyboard.js" */
 /** @import { Page } from "../base/page.js" */
@@ -29,7 +29,7 @@ export const KEYS = [
   ["↓", "Select a suggestion"],
 ];
 
-/** Entries of the browser's history whose results are kept for whoever comes back. */
+/** Number of history entries whose results are cached for back navigation. */
 const MAX_KEPT = 20;
 
 /** @type {Map<string, Found<any>>} */
@@ -40,15 +40,15 @@ export async function show(page) {
   setTitle("Traces");
   const early = takeEarly(page);
   const services = early?.services ?? getServices(page.signal);
-  // Whoever waits for them tells why they are missing.
+  // The consumers of this promise report the error.
   services.catch(() => {});
   const known = storedNames(page, services);
   const fields = hasTags(page.url.searchParams) ? await known.fields() : [];
   if (page.signal.aborted) return;
   const search = early?.search ?? readSearch(page.url.searchParams, fields, Date.now());
-  // Asked before anything is drawn, which takes as long as many an answer.
+  // Start the request first: rendering the form takes as long as a typical response.
   const answered = answer(page, search, services, early?.found);
-  // What was found before stays until there is something else.
+  // Keep the previous results visible until new ones arrive.
   const before = page.view.querySelector(".results")?.childNodes ?? [h("p", { class: "loading" }, "Searching…")];
   const results = h("div", { class: "results", "data-testid": "results", "aria-busy": "true", inert: true }, ...before);
   const form = searchForm(page, search, known);
@@ -72,14 +72,14 @@ export async function show(page) {
  * @param {Page} page
  * @param {Search} search
  * @param {Promise<string[]>} known All services.
- * @param {Promise<Found<any>>} [asked] The first page, if it has been asked for.
+ * @param {Promise<Found<any>>} [asked] The prefetched first page, if any.
  * @returns {Promise<HTMLElement>}
  */
 async function answer(page, search, known, asked) {
   if (isMetrics(search.query)) {
     const { series, problem } = await findSeries(search.query, search.range, page.signal);
     if (!series.length) return noMatch(page, search);
-    // The library of charts is slow to start, and other searches do without it.
+    // The chart library is slow to initialise, so load it only for metrics queries.
     const { seriesView } = await import("./series.js");
     return seriesView(page, search, series, problem);
   }
@@ -90,7 +90,7 @@ async function answer(page, search, known, asked) {
 }
 
 /**
- * The newest results, or those that this entry of the browser's history showed already.
+ * Fetch the first page, or return the results cached for this history entry.
  *
  * @param {Page} page
  * @param {Search} search
@@ -109,7 +109,7 @@ async function firstPage(page, search, asked) {
 }
 
 /**
- * The search for what lies in an area of the chart.
+ * Return the search URL for an area of the scatter plot.
  *
  * @param {Search} search
  * @param {Area} area
@@ -123,7 +123,7 @@ function within(search, { fromMs, toMs, minNs, maxNs }) {
   }));
   const own = readConditions(search.query);
   const kept = own?.filter((one) => one.field !== field || !/^[<>]/.test(one.operator));
-  // The spans that matched may begin later than their trace, but not after its end.
+  // Matching spans may start after their trace starts, but not after it ends.
   const lastMs = search.show === "spans" ? toMs : toMs + maxNs / 1e6;
   const query = kept ? writeConditions([...kept, ...ends]) : `${search.query} | ${writeConditions(ends)}`;
   return searchUrl({ ...search, query, range: { startMs: Math.floor(fromMs), endMs: Math.ceil(lastMs) + 1, lookback: "" } });

@@ -1,5 +1,5 @@
 // @ts-check
-// What a query computes, as a chart and as a table whose rows lead to the traces behind them.
+// Metrics query results: a chart and a table with links to traces.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
@@ -10,20 +10,19 @@ import { duration, plural, shortId } from "../base/format.js";
 import { searchUrl } from "./url_state.js";
 import { spansBehind, spoken, unquoted } from "./tokens.js";
 
-/** Most lines that can be told apart; a table has the others. */
+/** Maximum series in the chart; the table lists the rest. */
 const MAX_LINES = 10;
 
-/** Most rows of the table. */
 const MAX_ROWS = 200;
 
-/** Labels that functions make, which are no fields of spans. */
+/** Synthetic labels added by metrics functions; these are not span fields. */
 const MADE = ["__name__", "p", "__bucket", "__meta_type"];
 
 /**
  * @param {Page} page
  * @param {Search} search
  * @param {FoundSeries[]} series Not empty.
- * @param {string} problem What is missing.
+ * @param {string} problem Reason why the results are partial, if they are.
  */
 export function seriesView(page, search, series, problem) {
   const format = unitOf(search.query);
@@ -60,14 +59,14 @@ function nameOf({ labels }) {
 /** @param {[string, string]} label */
 function labelText([name, value]) {
   if (name === "p") return `p${Number((Number(value) * 100).toPrecision(6))}`;
-  // A text tells by itself what it is; a number does not.
+  // A string value is self-explanatory; other types need the label name.
   const text = unquoted(value);
   if (text) return text;
   return value === "nil" ? `${name} not set` : `${name} = ${value}`;
 }
 
 /**
- * How to write the values of a query.
+ * Return the value formatter for a metrics query.
  *
  * @param {string} query
  * @returns {(value: number) => string}
@@ -85,7 +84,7 @@ export function unitOf(query) {
 }
 
 /**
- * The address of the traces that a series is computed from.
+ * Return the search URL for the traces that contribute to a series.
  *
  * @param {Search} search
  * @param {FoundSeries["labels"]} labels
@@ -105,7 +104,7 @@ function behind(search, labels, range) {
 
 /**
  * @param {Search} search
- * @param {FoundSeries[]} series The highest first.
+ * @param {FoundSeries[]} series Sorted by peak value, descending.
  * @param {(value: number) => string} format
  */
 function table(search, series, format) {

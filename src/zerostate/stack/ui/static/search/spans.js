@@ -1,5 +1,5 @@
 // @ts-check
-// Spans that were found, as a table with what the query asks about.
+// Span results table, with a column for each attribute in the query.
 
 /** @import { FoundSpan } from "./api.js" */
 /** @import { Point } from "./scatter.js" */
@@ -11,7 +11,7 @@ import { SERVICE } from "./conditions.js";
 import { spoken, unquoted } from "./tokens.js";
 import { began, meter } from "./traces.js";
 
-/** Most attributes with a column of their own. */
+/** Maximum number of attribute columns. */
 const MAX_COLUMNS = 4;
 
 export const SPAN_ORDERS = [{ name: "longest", label: "Longest", size: spanLengthNs }];
@@ -40,10 +40,10 @@ export function spanPoint(found) {
 }
 
 /**
- * The attributes that a query is about, which get columns.
+ * Return the attributes that a query references.
  *
  * @param {string} query
- * @returns {string[]} As TraceQL names them.
+ * @returns {string[]} Field names in TraceQL syntax.
  */
 export function askedFields(query) {
   const names = spoken(query).flatMap(({ kind, text }) => (kind === "attribute" && text !== SERVICE ? [text] : []));
@@ -74,7 +74,7 @@ export function valueOf({ span, resource }, field) {
   return null;
 }
 
-/** @param {string[]} fields With columns of their own. */
+/** @param {string[]} fields Attribute columns. */
 export function spanTable(fields) {
   const body = h("tbody");
   const head = h(

@@ -1,6 +1,5 @@
 // @ts-check
-// What could be written next at a place in a query. Pure, apart from the names and values
-// of stored spans, which it is given.
+// Context-aware TraceQL suggestions. Pure; the caller supplies stored names and values.
 
 /** @import { Token } from "./tokens.js" */
 import { quoted } from "../base/queries.js";
@@ -8,21 +7,20 @@ import { INTRINSICS, WORDS } from "./conditions.js";
 import { spoken, tokens, unquoted } from "./tokens.js";
 
 /**
- * @typedef {object} Place What somebody is writing.
+ * @typedef {object} Place The completion context at the caret.
  * @property {"field" | "operator" | "value" | "logic" | "stage" | "spans" | "after" | "none"} wanted
- * @property {string} written What of it is there already.
- * @property {number} from Where that begins.
- * @property {number} to Where it ends.
- * @property {string} field That the value belongs to; empty for others.
+ * @property {string} written The prefix typed so far.
+ * @property {number} from Start of the text to replace.
+ * @property {number} to End of the text to replace.
+ * @property {string} field The field being compared when `wanted` is "value"; otherwise empty.
  *
  * @typedef {object} Suggestion
- * @property {string} text What takes the place of what is written.
- * @property {string} [label] How it is listed, if not as it is.
+ * @property {string} text Replacement text.
+ * @property {string} [label] Display text; defaults to `text`.
  * @property {string} [hint]
- * @property {number} [back] How far before its end the caret goes.
+ * @property {number} [back] Caret offset from the end of the inserted text.
  */
 
-/** Most suggestions at once: more are no choice. */
 const MAX_SUGGESTIONS = 50;
 
 /** @type {[string, string][]} */
@@ -44,7 +42,7 @@ const LOGIC = [
   ["}", ""],
 ];
 
-/** @type {[string, string][]} The caret goes to "…". */
+/** @type {[string, string][]} "…" marks the caret position. */
 const STAGES = [
   ["rate()", "spans per second"],
   ["count_over_time()", "span count over time"],
@@ -72,10 +70,10 @@ const RELATIONS = [
   ["->> { … }", "linked spans"],
 ];
 
-/** Words after which a parenthesis holds fields. */
+/** Functions whose arguments are fields. */
 const OF_FIELDS = /^(by|select|avg|min|max|sum|\w+_over_time)$/;
 
-/** What can stand in an attribute's name, or a word, up to the caret. */
+/** The partial attribute name or keyword before the caret. */
 const WRITTEN = /[^\s{}()=~!<>&|^,"`]*$/;
 
 /**
@@ -88,12 +86,12 @@ export function placeAt(query, caret) {
   const last = before.at(-1);
   const isOpen = last?.kind === "string" && unquoted(last.text) === null;
   const from = isOpen ? last.start : caret - (WRITTEN.exec(query.slice(0, caret))?.[0].length ?? 0);
-  // What goes on behind the caret is replaced as well.
+  // Also replace the rest of the token after the caret.
   const here = from < caret ? tokens(query).find(({ start, text }) => start <= from && start + text.length > from) : null;
   const goesOn = here && /^(attribute|word|string)$/.test(here.kind) && unquoted(here.text) !== null === isOpen;
   const to = goesOn ? Math.max(caret, here.start + here.text.length) : caret;
   const { wanted, field } = wantedAfter(before.filter(({ start }) => start < from));
-  // Right behind a word it is not known yet whether that is done.
+  // Directly after a word, the word may still be incomplete.
   const isEarly = from === caret && /\S$/.test(query.slice(0, caret)) && ["operator", "logic", "after"].includes(wanted);
   return { wanted: isEarly ? "none" : wanted, field, from, to, written: query.slice(from, caret) };
 }
@@ -103,7 +101,7 @@ export function placeAt(query, caret) {
  * @returns {{wanted: Place["wanted"], field: string}}
  */
 function wantedAfter(before) {
-  /** @type {string[]} What is open: "{", "(", or the function that a parenthesis belongs to. */
+  /** @type {string[]} Stack of open brackets: "{", "(", or a function name. */
   const open = [];
   for (const [at, { text }] of before.entries()) {
     if (text === "{") open.push("{");
@@ -130,7 +128,7 @@ function wantedAfter(before) {
 
 /**
  * @param {Place} place
- * @param {{fields: string[], values: string[]}} stored What spans have; values as TraceQL writes them.
+ * @param {{fields: string[], values: string[]}} stored Stored attribute names and TraceQL literals.
  * @returns {Suggestion[]}
  */
 export function suggestions(place, { fields, values }) {
@@ -148,7 +146,7 @@ export function suggestions(place, { fields, values }) {
   };
   return fitting(all[place.wanted](), place.written).map(({ text, hint }) => {
     const gap = text.indexOf("…");
-    // A blank after it, so that what comes next can be suggested at once.
+    // Append a space so that the next token can be suggested immediately.
     return gap < 0
       ? { text: place.wanted === "value" || text === "}" ? text : `${text} `, label: text, hint }
       : { text: text.replace("…", ""), label: text, hint, back: text.length - 1 - gap };
@@ -158,7 +156,7 @@ export function suggestions(place, { fields, values }) {
 /**
  * @param {Suggestion[]} all
  * @param {string} written
- * @returns {Suggestion[]} Those with it in them, first those that begin with it.
+ * @returns {Suggestion[]} Suggestions that contain `written`, prefix matches first.
  */
 export function fitting(all, written) {
   const wanted = bare(written);
@@ -167,7 +165,7 @@ export function fitting(all, written) {
   for (const one of all) {
     const text = bare(one.text);
     const at = text.indexOf(wanted);
-    // Attributes are looked for by their own name as well as by that of their scope.
+    // Rank a match after a scope separator just below a prefix match.
     if (at >= 0 && text !== wanted) ranks[at === 0 ? 0 : /[.:]/.test(text[at - 1]) ? 1 : 2].push(one);
   }
   return ranks.flat().slice(0, MAX_SUGGESTIONS);
@@ -180,8 +178,8 @@ function bare(text) {
 
 /**
  * @param {string} field
- * @param {{type: string, value: string}[]} found What Tempo's API answers.
- * @returns {string[]} As TraceQL writes them.
+ * @param {{type: string, value: string}[]} found Tag values from the Tempo API.
+ * @returns {string[]} TraceQL literals.
  */
 export function literals(field, found) {
   if (WORDS[field]) return WORDS[field];

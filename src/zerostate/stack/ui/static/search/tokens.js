@@ -1,18 +1,18 @@
 // @ts-check
-// The words and signs of TraceQL, also of queries that somebody is still writing. Pure.
+// Error-tolerant TraceQL tokeniser. Pure.
 
 /**
  * @typedef {"blank" | "comment" | "duration" | "number" | "attribute" | "word" | "string" | "operator" | "wrong"} Kind
  * @typedef {object} Token
  * @property {Kind} kind
  * @property {string} text
- * @property {number} start Of its first character in the query.
+ * @property {number} start Offset into the query.
  */
 
-/** What an attribute's name consists of; in quotes it may hold anything. */
+/** One element of an attribute name; quoted parts may contain any character. */
 const NAME = String.raw`(?:[^\s{}()=~!<>&\|^,"]|"(?:[^"\\]|\\.)*(?:"|$))`;
 
-// Unlike the stack's own tokens, quotes may be open and names empty: more is to come.
+// Unlike the server's lexer, this accepts unterminated strings and empty names.
 const TOKEN = new RegExp(
   [
     String.raw`(?<blank>\s+)`,
@@ -30,7 +30,7 @@ const TOKEN = new RegExp(
 
 /**
  * @param {string} query
- * @returns {Token[]} They add up to the query.
+ * @returns {Token[]} Tokens whose texts concatenate to the query.
  */
 export function tokens(query) {
   return [...query.matchAll(TOKEN)].map((found) => {
@@ -42,13 +42,13 @@ export function tokens(query) {
 
 /**
  * @param {string} query
- * @returns {Token[]} Without blanks and comments.
+ * @returns {Token[]} Tokens other than whitespace and comments.
  */
 export function spoken(query) {
   return tokens(query).filter(({ kind }) => kind !== "blank" && kind !== "comment");
 }
 
-/** Functions that make series of spans. */
+/** TraceQL metrics functions. */
 export const MEASURES = [
   "rate",
   "count_over_time",
@@ -63,7 +63,7 @@ export const MEASURES = [
 
 /**
  * @param {Token} token
- * @returns {boolean} Whether it makes metrics of the query; no field has such a name.
+ * @returns {boolean} Whether the token is a metrics function; no field shares these names.
  */
 const isMeasure = ({ kind, text }) => kind === "word" && MEASURES.includes(text);
 
@@ -73,7 +73,7 @@ export function isMetrics(query) {
 }
 
 /**
- * What selects the spans behind the first series of a metrics query.
+ * Return the span selector of the first series in a metrics query.
  *
  * @param {string} query
  */
@@ -82,7 +82,7 @@ export function spansBehind(query) {
   const measure = found.findIndex(isMeasure);
   if (measure < 1) return measure < 0 ? query : "{ }";
   let [depth, first] = [0, 0];
-  // Back to the parenthesis that the measure stands in, if it does.
+  // Scan back to the enclosing parenthesis, if any.
   for (let at = measure - 1; at >= 0 && !first; at -= 1) {
     if (found[at].text === ")") depth += 1;
     else if (found[at].text === "(" && depth-- === 0) first = found[at].start + 1;
@@ -91,13 +91,13 @@ export function spansBehind(query) {
 }
 
 /**
- * @param {string} literal In double or back quotes.
- * @returns {string | null} null: not a whole text.
+ * @param {string} literal A double-quoted or backquoted literal.
+ * @returns {string | null} null if the literal is invalid or unterminated.
  */
 export function unquoted(literal) {
   if (/^`[^`]*`$/.test(literal)) return literal.slice(1, -1);
   try {
-    // Line breaks and tabs may stand for themselves.
+    // TraceQL allows literal newlines and tabs; JSON does not.
     const text = JSON.parse(literal.replace(/[\n\r\t]/g, (char) => JSON.stringify(char).slice(1, -1)));
     return typeof text === "string" ? text : null;
   } catch {
@@ -106,9 +106,9 @@ export function unquoted(literal) {
 }
 
 /**
- * An attribute as a query names it.
+ * Format an attribute as a TraceQL field.
  *
- * @param {string} scope "span", "resource" …; empty: of the span or its resource.
+ * @param {string} scope "span", "resource", etc.; empty for an unscoped attribute.
  * @param {string} name
  */
 export function attributeField(scope, name) {

@@ -1,24 +1,24 @@
 // @ts-check
-// Traces that were found, as a list.
+// Trace result list.
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { Point } from "./scatter.js" */
 import { h, outside } from "../base/dom.js";
 import { ago, dateTime, duration, minute, number, plural, shortId } from "../base/format.js";
 
-/** From how many times as long as its request on a trace has both durations told. */
+/** Show the total duration too if it exceeds the root span's by this factor. */
 const WENT_ON = 1.05;
 
-/** Services named in one row; a wider trace says how many more there are. */
+/** Maximum service chips per row; the rest are counted. */
 const MAX_CHIPS = 12;
 
 /**
  * @typedef {(service: string) => string} Colour
  *
  * @typedef {object} Order
- * @property {string} name In addresses.
+ * @property {string} name Value of the `sort` URL parameter.
  * @property {string} label
- * @property {(summary: Summary) => number} size The largest comes first.
+ * @property {(summary: Summary) => number} size Sort key, descending.
  */
 
 /** @type {Order[]} */
@@ -35,7 +35,7 @@ export function lengthNs(summary) {
 
 /**
  * @param {Summary} summary
- * @returns {number} How long the request took that the trace is about, without what went on after it.
+ * @returns {number} The root span's duration, falling back to the trace's.
  */
 export function requestNs(summary) {
   return Number(summary.rootDurationNano ?? lengthNs(summary));
@@ -62,7 +62,7 @@ export function tracePoint(summary) {
 /**
  * @param {Summary[]} summaries
  * @param {Colour} colour
- * @param {number} longestNs Of all that are shown.
+ * @param {number} longestNs Longest duration among the listed traces.
  */
 export function traceRows(summaries, colour, longestNs) {
   return summaries.map((summary) => traceRow(summary, longestNs, colour));
@@ -75,7 +75,7 @@ export function traceRows(summaries, colour, longestNs) {
  */
 function traceRow(summary, longestNs, colour) {
   const start = BigInt(summary.minStartTimeUnixNano);
-  // A root that has arrived always has a service, though perhaps no name.
+  // A root span always has a service, but its name may be empty.
   const root = summary.rootServiceName
     ? [outside(summary.rootOperationName ?? "", "root-name"), outside(summary.rootServiceName, "root-service")]
     : [h("span", { class: "root-name absent" }, "Root span missing")];
@@ -99,11 +99,11 @@ function traceRow(summary, longestNs, colour) {
   );
 }
 
-/** Up to here, how long ago it was says more than the time. */
+/** Start times more recent than this are shown as relative times. */
 const RECENT_MS = 3_600_000;
 
 /**
- * When something began, as short as it can be understood.
+ * Format a start time in the shortest unambiguous form.
  *
  * @param {bigint} ns Since the Unix epoch.
  * @param {number} nowMs

@@ -1,5 +1,5 @@
 // @ts-check
-// What the address of the search page says, also one that was saved long ago. Pure.
+// Search state in the URL, including legacy and Jaeger parameters. Pure.
 
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Condition } from "./conditions.js" */
@@ -7,10 +7,10 @@ import { quoted } from "../base/queries.js";
 import { address, rangeParams, readRange } from "../base/timerange.js";
 import { SERVICE, placesOf, readConditions, writeConditions } from "./conditions.js";
 
-/** Results of a page unless the address says otherwise. */
+/** Default page size. */
 export const PAGE_SIZE = 100;
 
-/** Most results of a page that the stack sends. */
+/** The server's page size limit. */
 export const MAX_PAGE_SIZE = 1500;
 
 /** One `key=value`; either side may be quoted, as in logfmt. */
@@ -18,7 +18,7 @@ const TAG = /\s*(?:"((?:[^"\\]|\\.)*)"|([^\s"=]+))=(?:"((?:[^"\\]|\\.)*)"|([^\s"
 
 /**
  * @typedef {object} Search
- * @property {string} query In TraceQL.
+ * @property {string} query TraceQL query.
  * @property {"traces" | "spans"} show
  * @property {string} sort
  * @property {number} limit
@@ -26,8 +26,8 @@ const TAG = /\s*(?:"((?:[^"\\]|\\.)*)"|([^\s"=]+))=(?:"((?:[^"\\]|\\.)*)"|([^\s"
  */
 
 /**
- * @param {URLSearchParams} params Of the page's address.
- * @param {string[]} known The attributes that spans have, as TraceQL names them.
+ * @param {URLSearchParams} params URL parameters of the view.
+ * @param {string[]} known Stored attribute names in TraceQL syntax.
  * @param {number} nowMs
  * @returns {Search}
  */
@@ -43,7 +43,7 @@ export function readSearch(params, known, nowMs) {
 }
 
 /**
- * Times as Jaeger's page writes them, in microseconds, made those of this page.
+ * Convert the Jaeger UI's microsecond timestamps to ISO 8601.
  *
  * @param {URLSearchParams} params
  */
@@ -76,8 +76,8 @@ export function hasTags(params) {
 }
 
 /**
- * The query of an address: `traceql`, and what `service`, `operation`, `tags`,
- * `minDuration` and `maxDuration` ask of the same span.
+ * Build the query from `traceql` and the legacy parameters `service`, `operation`, `tags`,
+ * `minDuration` and `maxDuration`, which all apply to the same span.
  *
  * @param {URLSearchParams} params
  * @param {string[]} known
@@ -93,7 +93,7 @@ function readQuery(params, known) {
   if (text("minDuration")) add("duration", ">=", text("minDuration"));
   if (text("maxDuration")) add("duration", "<=", text("maxDuration"));
   const { tags, rest } = readTags(params.get("tags") ?? "");
-  // What nobody can understand is in the query all the same, where the stack says so.
+  // Pass unparsable text through so that the server reports a syntax error.
   const others = rest ? [rest] : [];
   for (const [key, value] of tags) {
     const places = tagConditions(key, value, known);
@@ -114,10 +114,10 @@ const plain = ({ field, operator, value }) => `${field} ${operator} ${value}`;
 
 /**
  * @param {string} text `key=value` pairs.
- * @returns {{tags: [string, string][], rest: string}} And what is none.
+ * @returns {{tags: [string, string][], rest: string}} Parsed tags and the unparsed remainder.
  */
 function readTags(text) {
-  // As Jaeger's own page writes them.
+  // The Jaeger UI encodes tags as JSON.
   if (text.startsWith("{")) return { tags: readJson(text), rest: "" };
   /** @type {[string, string][]} */
   const tags = [];
@@ -151,7 +151,7 @@ function unescaped(text) {
   return text.replace(/\\(.)/gs, (_, char) => ESCAPES[char] ?? char);
 }
 
-/** What Jaeger shows as tags without their being attributes. */
+/** Jaeger tags that map to intrinsic fields. */
 /** @type {Record<string, string>} */
 const SHOWN = {
   "span.kind": "kind",
@@ -162,13 +162,13 @@ const SHOWN = {
 };
 
 /**
- * A tag could be anywhere: on a span, its resource, its events or its links. Looks in all
- * places where there are such attributes.
+ * Translate a Jaeger tag into a condition for each scope (span, resource, event or link) that has
+ * an attribute with this key.
  *
  * @param {string} key
  * @param {string} value
  * @param {string[]} known
- * @returns {Condition[]} One of which must hold.
+ * @returns {Condition[]} Alternatives, to be joined with `||`.
  */
 function tagConditions(key, value, known) {
   const isSpelled = /^(-?\d+(\.\d+)?|true|false)$/.test(value);

@@ -1,5 +1,5 @@
 // @ts-check
-// What to compare with what to learn why something is slow or fails. Pure.
+// Selection and baseline definitions for attribute comparisons. Pure.
 
 /** @import { History } from "./data.js" */
 /** @import { Region } from "./heat.js" */
@@ -10,13 +10,13 @@ import { duration, equals, spansWith } from "./queries.js";
 /** @typedef {{startMs: number, endMs: number}} Times */
 
 /**
- * Two sets of spans.
+ * A comparison between two sets of spans.
  *
  * @typedef {object} Question
- * @property {[string, string]} titles What the sets are called above a column.
- * @property {[string, string]} sets The same in a sentence.
- * @property {string[]} conditions What selects it among the spans of the page, and where its traces are looked for.
- * @property {Times} times Of the first set.
+ * @property {[string, string]} titles Column headings for the selection and the baseline.
+ * @property {[string, string]} sets Names of the two sets for use in a sentence.
+ * @property {string[]} conditions Conditions that define the selection within the view's scope.
+ * @property {Times} times Time range of the selection.
  * @property {Record<string, string>} params For `/api/zs/compare`.
  */
 
@@ -26,11 +26,11 @@ import { duration, equals, spansWith } from "./queries.js";
 
 const DAY_MS = 86_400_000;
 
-/** Share of failed spans from which on they are looked at before slow ones. */
+/** From this error ratio up, the default comparison is errors instead of slow spans. */
 const WORTH_A_LOOK = 0.01;
 
 /**
- * @param {URLSearchParams} params Of the page.
+ * @param {URLSearchParams} params URL parameters of the view.
  * @param {History} history
  * @returns {Choice}
  */
@@ -42,8 +42,8 @@ export function choiceOf(params, { errorRatio }) {
 }
 
 /**
- * The step of a service's calls whose slow runs take longest beyond its usual ones, if they
- * take at least twice as long.
+ * Return the child operation with the largest p95 - p50 among those whose p95 is at least twice
+ * their p50.
  *
  * @template {{kind: string, p50: number, p95: number}} Step
  * @param {Step[]} operations
@@ -55,11 +55,11 @@ export function mostVarying(operations) {
 }
 
 /**
- * A part of a range that is short enough to look at each span in it.
+ * Narrow a time range to a window short enough to scan every span.
  *
  * @param {Times} range
  * @param {number} mostMs
- * @param {Times} [about] What has to be in it; else it is the newest part.
+ * @param {Times} [about] A range that the window must contain; defaults to the end of `range`.
  * @returns {Times}
  */
 export function partOf(range, mostMs, about = { startMs: range.endMs, endMs: range.endMs }) {
@@ -71,13 +71,13 @@ export function partOf(range, mostMs, about = { startMs: range.endMs, endMs: ran
 /**
  * @param {Choice} choice
  * @param {object} given
- * @param {string[]} given.scope Conditions of the spans that the page is about.
+ * @param {string[]} given.scope Conditions that select the view's spans.
  * @param {Times} given.range
- * @param {number} given.mostMs Longest time in which each span can be looked at.
+ * @param {number} given.mostMs Longest window that can be scanned.
  * @param {History} given.history
  * @param {Region | null} given.region
- * @param {[string, string] | null} given.versions The new and the old one.
- * @returns {Question | null} Nothing if something is missing.
+ * @param {[string, string] | null} given.versions The new and the old version.
+ * @returns {Question | null} null if a required region or version pair is missing.
  */
 export function questionOf(choice, { scope, range, mostMs, history, region, versions }) {
   const q = spansWith(...scope);
@@ -103,7 +103,7 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
     };
   }
   if (choice === "slow") {
-    // Percentiles are exact to 1 %.
+    // Percentiles are accurate to 1%.
     const conditions = [`duration >= ${duration(history.p95 * 0.99)}`];
     return {
       titles: ["Slow", "Baseline"],
@@ -159,11 +159,11 @@ function seconds(atMs) {
  * @property {{spans: number}} selection
  * @property {{spans: number}} baseline
  * @property {Difference[]} attributes
- * @property {Change[]} [operations] Only when two times are compared.
+ * @property {Change[]} [operations] Present only when two time ranges are compared.
  */
 
 /**
- * An attribute's name without the kind of thing that it belongs to.
+ * Strip the scope prefix from an attribute name.
  *
  * @param {string} attribute "resource.cloud.region"
  */
@@ -172,7 +172,7 @@ export function plainName(attribute) {
 }
 
 /**
- * What tells most, in a sentence around an attribute and its value.
+ * Return the parts of the headline before and after the top attribute and value.
  *
  * @param {ValueShares} found
  * @param {Question} question

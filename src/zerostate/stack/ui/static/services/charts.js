@@ -1,5 +1,5 @@
 // @ts-check
-// Rate, errors and percentiles over time. Each point leads to its traces.
+// Rate, error and latency charts with drill-down to traces.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { History, Point } from "./data.js" */
@@ -15,7 +15,7 @@ import { filled } from "./steps.js";
  * @param {Page} page
  * @param {Steps} steps
  * @param {History} history
- * @param {string[]} conditions What selects the spans.
+ * @param {string[]} conditions Conditions that select the spans.
  */
 export function historyCharts(page, steps, history, conditions) {
   const { timesS, at } = filled(steps, history.points);

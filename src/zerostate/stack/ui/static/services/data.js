@@ -1,5 +1,5 @@
 // @ts-check
-// What the stack adds up about services. Times in answers are in microseconds.
+// Client for the service metrics API. Times in responses are in microseconds.
 
 /** @import { Scope } from "./queries.js" */
 /** @import { Steps } from "./steps.js" */
@@ -11,7 +11,7 @@ import { getJson } from "../base/api.js";
  * @property {number} errors
  * @property {number} callsPerSecond
  * @property {number} errorRatio
- * @property {number} total All durations together.
+ * @property {number} total Sum of all durations.
  * @property {number} p50
  * @property {number} p95
  * @property {number} p99
@@ -21,7 +21,7 @@ import { getJson } from "../base/api.js";
  *
  * @typedef {object} ServiceOnly
  * @property {string} service
- * @property {Sums} [spans] All of its spans, if it received no calls.
+ * @property {Sums} [spans] Metrics over all spans, if the service received no requests.
  * @property {Point[]} [points]
  * @typedef {Sums & ServiceOnly} Service
  *
@@ -48,22 +48,22 @@ import { getJson } from "../base/api.js";
  * @typedef {object} HistoryOnly
  * @property {number} start
  * @property {number} end
- * @property {boolean} receivesCalls Whether these are calls that were received.
+ * @property {boolean} receivesCalls Whether the metrics cover incoming requests only.
  * @property {Slowest | null} slowest
- * @property {number[]} bounds Of the rows of a heat map: one more than there are rows.
- * @property {(Point & {counts: number[]})[]} points Those that have spans.
+ * @property {number[]} bounds Heatmap bucket boundaries; one more than the number of rows.
+ * @property {(Point & {counts: number[]})[]} points Non-empty steps only.
  * @typedef {Sums & HistoryOnly} History
  */
 
 /**
- * @param {string} name Of the endpoint.
+ * @param {string} name Endpoint name.
  * @param {Steps} steps
  * @param {Record<string, string | undefined>} params
  * @param {AbortSignal} signal
  * @returns {Promise<any>}
  */
 function ask(name, { startMs, endMs, stepMin }, params, signal) {
-  // The stack takes whole minutes, also the one that the end is in.
+  // The server includes the entire minute that contains `end`.
   const query = new URLSearchParams({ start: `${startMs * 1000}`, end: `${Math.floor(endMs * 1000) - 1}`, step: `${stepMin}m` });
   // An operation may have an empty name.
   for (const [key, value] of Object.entries(params)) if (value !== undefined) query.set(key, value);
@@ -73,7 +73,7 @@ function ask(name, { startMs, endMs, stepMin }, params, signal) {
 /**
  * @param {Steps} steps
  * @param {AbortSignal} signal
- * @param {string} [service] Only this one, and its calls.
+ * @param {string} [service] Restricts the graph to this service and its calls.
  * @returns {Promise<Graph>}
  */
 export function getGraph(steps, signal, service) {

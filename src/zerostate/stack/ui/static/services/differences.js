@@ -1,5 +1,5 @@
 // @ts-check
-// How two sets of spans differ, as a sentence and as tables.
+// Rendering of attribute comparisons: a headline and tables.
 
 /** @import { Change, Comparison, Difference, Question, Then } from "./causes.js" */
 import { h, outside } from "../base/dom.js";
@@ -8,10 +8,10 @@ import { headline, plainName } from "./causes.js";
 import { share, time } from "./figures.js";
 import { equals, spansWith, tracesUrl } from "./queries.js";
 
-/** Attributes shown, values of each, and operations. */
+/** Display limits for attributes, values per attribute and operations. */
 const MOST = { attributes: 8, values: 3, operations: 20 };
 
-/** Of fewer spans, whatever they have in common may be chance. */
+/** With fewer spans, shared attributes may be coincidental. */
 const LEAST_SPANS = 3;
 
 /**
@@ -88,7 +88,7 @@ function bar(ratio, className) {
 }
 
 /**
- * What became of each operation between two times.
+ * Render per-operation changes between two time ranges.
  *
  * @param {Question} question
  * @param {Change[]} operations

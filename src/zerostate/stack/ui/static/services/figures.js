@@ -1,5 +1,5 @@
 // @ts-check
-// Shares of errors and durations as all views of services write them. Pure.
+// Ratio, duration and timestamp formatting for the service views. Pure.
 
 import { duration, minute } from "../base/format.js";
 

@@ -1,5 +1,5 @@
 // @ts-check
-// Who calls whom, as nodes and edges. Pure.
+// Service dependency graph model. Pure.
 
 /** @import { Call, Connection, Graph, Service, Sums } from "./data.js" */
 
@@ -10,7 +10,7 @@
  * @property {string} id
  * @property {string} name
  * @property {NodeType} type
- * @property {Sums | null} sums Nothing for those that send no spans.
+ * @property {Sums | null} sums null for uninstrumented nodes.
  *
  * @typedef {object} GraphEdge
  * @property {string} from
@@ -29,7 +29,7 @@ export function nodeId(type, name) {
 }
 
 /**
- * What a service does, measured by the calls that it received, or else by its own spans.
+ * Return a service's request metrics, or its span metrics if it received no requests.
  *
  * @param {Service} service
  * @returns {Sums}
@@ -38,7 +38,7 @@ export function sumsOf(service) {
   return service.spans ?? service;
 }
 
-/** @type {Record<Connection, [NodeType, NodeType]>} What is at both ends of a connection. */
+/** @type {Record<Connection, [NodeType, NodeType]>} Source and target node types by connection type. */
 export const ENDS = {
   request: ["service", "service"],
   messaging: ["service", "service"],
@@ -49,7 +49,7 @@ export const ENDS = {
 };
 
 /**
- * Messages whose way through a topic is known need no second line past it.
+ * Drop direct messaging edges that duplicate a path through a topic.
  *
  * @param {Call[]} calls
  * @returns {Call[]}
@@ -65,7 +65,7 @@ function withoutShortcuts(calls) {
 }
 
 /**
- * How long calls took for whoever waits for them: for messages, that is who handles them.
+ * Return a call's latency percentiles: the client's, or the consumer's for messaging.
  *
  * @param {Call} call
  * @returns {{p50: number, p95: number, p99: number}}
@@ -87,7 +87,7 @@ export function graphOf({ services, calls }) {
   }
   /** @type {(type: NodeType, name: string) => string} */
   const known = (type, name) => {
-    // A service that was called, but not with its trace's context, is still that service.
+    // A call without context propagation looks external; map it to the known service.
     const wanted = type === "external" && nodes.has(nodeId("service", name)) ? "service" : type;
     const id = nodeId(wanted, name);
     if (!nodes.has(id)) nodes.set(id, { id, name, type: wanted, sums: null });
@@ -101,7 +101,7 @@ export function graphOf({ services, calls }) {
 }
 
 /**
- * The part of a graph that is one node and whoever it calls or is called by.
+ * Return the subgraph of a node and its direct neighbours.
  *
  * @param {ServiceGraph} graph
  * @param {string} id
@@ -118,7 +118,7 @@ export function around({ nodes, edges }, id) {
 
 /**
  * @param {string} name
- * @param {string} sought In any case; nothing finds everything.
+ * @param {string} sought Case-insensitive substring; empty matches everything.
  */
 export function fits(name, sought) {
   return name.toLowerCase().includes(sought.trim().toLowerCase());

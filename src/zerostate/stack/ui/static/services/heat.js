@@ -1,12 +1,12 @@
 // @ts-check
-// Where things are in a heat map, and what a reader selected in it. Pure.
+// Heatmap geometry and selection state. Pure.
 
 /** @import { History } from "./data.js" */
 /** @import { Steps } from "./steps.js" */
 import { LENGTHS_MIN } from "./steps.js";
 
 /**
- * Part of a heat map: a time, and durations.
+ * A heatmap selection: a time range and a duration range.
  *
  * @typedef {object} Region
  * @property {number} startMs
@@ -19,8 +19,8 @@ import { LENGTHS_MIN } from "./steps.js";
  * @typedef {object} Heat
  * @property {number} columns
  * @property {number} rows
- * @property {number} most Spans in the fullest cell.
- * @property {{column: number, row: number, count: number}[]} cells Those that have spans.
+ * @property {number} most Highest cell count.
+ * @property {{column: number, row: number, count: number}[]} cells Non-empty cells only.
  */
 
 /**
@@ -42,7 +42,7 @@ export function heatOf({ startMs, endMs, stepMin }, { bounds, points }) {
 }
 
 /**
- * The region between two corners that are cells.
+ * Return the region spanned by two corner cells.
  *
  * @param {Steps} steps
  * @param {number[]} bounds
@@ -84,11 +84,11 @@ export function regionParams({ startMs, endMs, leastUs, mostUs }) {
 }
 
 /**
- * Round durations to write beside the rows, at most as many as there is room for.
+ * Return round durations for the y axis, about `room` at most.
  *
  * @param {number[]} bounds
  * @param {number} room
- * @returns {{us: number, row: number}[]} `row` is where it is, with a fraction.
+ * @returns {{us: number, row: number}[]} `row` is a fractional row index.
  */
 export function durationTicks(bounds, room) {
   const [low, high] = [bounds[0], bounds[bounds.length - 1]];
@@ -106,7 +106,7 @@ export function durationTicks(bounds, room) {
 }
 
 /**
- * Round times of the reader's clock to write below the columns.
+ * Return round local times for the x axis.
  *
  * @param {Steps} steps
  * @param {number} room

@@ -1,5 +1,5 @@
 // @ts-check
-// A heat map: how many spans took how long, when. Drag over a part of it to select that.
+// Latency heatmap with drag selection.
 
 /** @import { History } from "./data.js" */
 /** @import { Region } from "./heat.js" */
@@ -61,9 +61,9 @@ export function heatMap({ steps, history, selected, onSelect }) {
     }
     pen.fillStyle = canvasColour("--accent");
     for (const { column, row, count } of heat.cells) {
-      // A single slow span has to be seen beside thousands of fast ones.
+      // A log scale keeps a single slow span visible next to thousands of fast ones.
       pen.globalAlpha = 0.22 + 0.78 * (Math.log(count + 1) / Math.log(heat.most + 1));
-      // Whole pixels leave no seams between neighbours.
+      // Round to whole pixels to avoid seams between cells.
       const [left, right] = [column, column + 1].map((at) => Math.round(LEFT_PX + at * cellWidth));
       const [top, bottom] = [row + 1, row].map((at) => Math.round(height - at * cellHeight));
       pen.fillRect(left, top, Math.max(1, right - left), Math.max(1, bottom - top));
@@ -138,7 +138,7 @@ export function heatMap({ steps, history, selected, onSelect }) {
 
 /**
  * @param {number} atMs
- * @param {number} lengthMs Of all that is shown.
+ * @param {number} lengthMs Length of the displayed range.
  */
 function tickText(atMs, lengthMs) {
   const day = { month: /** @type {const} */ ("short"), day: /** @type {const} */ ("numeric") };

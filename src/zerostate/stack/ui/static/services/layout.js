@@ -1,5 +1,5 @@
 // @ts-check
-// Where the nodes and edges of a service map go. Pure.
+// Service map layout. Pure.
 
 /** @import { GraphEdge, GraphNode, ServiceGraph } from "./graph.js" */
 import { Graph, layout } from "../vendor/dagre/dagre.esm.js";
@@ -7,19 +7,19 @@ import { Graph, layout } from "../vendor/dagre/dagre.esm.js";
 /**
  * @typedef {{x: number, y: number}} Place
  * @typedef {{width: number, height: number}} Size
- * @typedef {GraphNode & Place & Size} PlacedNode `x` and `y` are its middle.
- * @typedef {GraphEdge & Place & {points: Place[]}} PlacedEdge `x` and `y` are those of its label.
+ * @typedef {GraphNode & Place & Size} PlacedNode `x` and `y` are its centre.
+ * @typedef {GraphEdge & Place & {points: Place[]}} PlacedEdge `x` and `y` locate its label.
  * @typedef {Size & {nodes: PlacedNode[], edges: PlacedEdge[], isDense: boolean, isAcross: boolean}} Drawing
  */
 
-/** More nodes than these are drawn as names only, more edges without their figures. */
+/** Larger graphs show node names only and omit edge labels. */
 const MAX_DETAILED = { nodes: 30, edges: 45 };
 
 /**
- * From left to right or from top to bottom: whichever can be drawn larger.
+ * Lay out the graph left to right or top to bottom, whichever allows the larger scale.
  *
  * @param {ServiceGraph} graph
- * @param {Size} box What it is to fit into.
+ * @param {Size} box Available space.
  * @returns {Drawing}
  */
 export function drawingOf(graph, box) {
@@ -52,7 +52,7 @@ function placed({ nodes, edges }, direction, isDense) {
   graph.setGraph({ rankdir: direction, marginx: 12, marginy: 12, ...spacing });
   for (const id of nodes.keys()) graph.setNode(id, { ...size });
   for (const { from, to, call } of edges) {
-    // A service that calls itself needs no line, only its place in the table.
+    // Self-calls appear only in the table.
     if (from !== to) graph.setEdge(from, to, { ...label, labelpos: "c" }, call.connection);
   }
   layout(graph);
@@ -62,7 +62,8 @@ function placed({ nodes, edges }, direction, isDense) {
     const found = graph.edge(edge.from, edge.to, edge.call.connection);
     const [from, to] = [graph.node(edge.from), graph.node(edge.to)];
     const way = Math.sign(isAcross ? to.x - from.x : to.y - from.y);
-    // Ranks of labels and of nodes alternate. A line runs straight through each, and bends between them.
+    // Label ranks and node ranks alternate. An edge runs straight through each rank and bends
+    // between ranks.
     const between = found.points.slice(1, -1).flatMap((/** @type {Place} */ { x, y }, /** @type {number} */ at) => {
       const rank = at % 2 ? size : label;
       return [-way / 2, way / 2].map((part) => (isAcross ? { x: x + part * rank.width, y } : { x, y: y + part * rank.height }));
@@ -80,8 +81,8 @@ function placed({ nodes, edges }, direction, isDense) {
 }
 
 /**
- * Where a line to or from a place meets a node: on the side that faces the place. A line to
- * any other side could pass behind the nodes next to it.
+ * Return the point where an edge attaches to a node, on the side facing `place`. An edge to any
+ * other side could pass behind adjacent nodes.
  *
  * @param {Place & Size} node
  * @param {Place} place
@@ -89,17 +90,18 @@ function placed({ nodes, edges }, direction, isDense) {
  * @returns {Place}
  */
 function facing({ x, y, width, height }, place, isAcross) {
-  // Lines from different places stay apart, and off the corners.
+  // Spread the attachment points apart and keep them off the corners.
   const aside = (/** @type {number} */ away, /** @type {number} */ side) => (Math.tanh(away / (3 * side)) * side) / 3;
   if (isAcross) return { x: x + (Math.sign(place.x - x) * width) / 2, y: y + aside(place.y - y, height) };
   return { x: x + aside(place.x - x, width), y: y + (Math.sign(place.y - y) * height) / 2 };
 }
 
 /**
- * A smooth line that meets each of its points: they avoid the nodes, and one has the label.
+ * Return a smooth SVG path through all points, which avoid the nodes and include the label
+ * position.
  *
  * @param {Place[]} points
- * @param {boolean} isAcross Whether it runs from side to side, not up or down.
+ * @param {boolean} isAcross Whether the layout is horizontal.
  */
 export function curve(points, isAcross) {
   const at = (/** @type {number} */ x, /** @type {number} */ y) => `${x.toFixed(1)} ${y.toFixed(1)}`;

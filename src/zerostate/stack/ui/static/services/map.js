@@ -1,5 +1,5 @@
 // @ts-check
-// The service map: who calls whom, how often, how well and how fast.
+// Service map with request rate, errors and latency per node and edge.
 
 /** @import { Call } from "./data.js" */
 /** @import { ServiceGraph } from "./graph.js" */
@@ -12,17 +12,17 @@ import { curve, drawingOf } from "./layout.js";
 import { callQuery, tracesUrl } from "./queries.js";
 import { fitting, movable, showing } from "./zoom.js";
 
-/** Below this, names cannot be read: a larger map is moved about instead. */
+/** Minimum legible scale; larger maps are panned instead of shrunk. */
 const LEAST_SCALE = 0.72;
 const MAX_HEIGHT_PX = 620;
 
-/** What the figures of a call say in words. */
+/** Captions for nodes without metrics. */
 const TYPES = { service: "service", database: "database", external: "external", topic: "topic" };
 
 /**
  * @typedef {object} ServiceMap
  * @property {HTMLElement} element
- * @property {(sought: string) => void} seek Marks the nodes whose names contain a text.
+ * @property {(sought: string) => void} seek Highlights nodes whose name contains a string.
  */
 
 /**
@@ -30,8 +30,8 @@ const TYPES = { service: "service", database: "database", external: "external", 
  * @param {object} options
  * @param {{startMs: number, endMs: number}} options.range
  * @param {number} options.widthPx
- * @param {string} options.focus The id of the node in the middle of it, if there is one.
- * @param {(node: PlacedNode) => string} options.href Where a node leads.
+ * @param {string} options.focus ID of the focused node, if any.
+ * @param {(node: PlacedNode) => string} options.href Returns a node's link target.
  * @returns {ServiceMap}
  */
 export function serviceMap(graph, { range, widthPx, focus, href }) {
@@ -73,7 +73,7 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
       frame.classList.toggle("seeking", Boolean(sought.trim()));
       const first = drawing.nodes.find(({ name }) => sought.trim() && fits(name, sought));
       const isCut = drawing.width * scale > widthPx + 1 || drawing.height * scale > frameSize.height + 1;
-      // The map may not be on the page yet.
+      // The map may not be attached to the document yet.
       const width = frame.clientWidth || widthPx;
       if (first && isCut) view.set({ scale: 1, x: width / 2 - first.x, y: frameSize.height / 2 - first.y });
     },
@@ -82,7 +82,7 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
 
 /**
  * @param {Call} call
- * @returns {string} The class that its line has on the map, and in the legend.
+ * @returns {string} The CSS class of the edge and its legend entry.
  */
 export function lineStyle({ connection }) {
   if (connection === "external") return "external";
@@ -122,7 +122,7 @@ function nodeOf({ name, type, sums, x, y, width, height }, { isDense }, isFocus,
 /**
  * @param {PlacedEdge} edge
  * @param {Drawing} drawing
- * @param {number} most Calls a second of the busiest edge.
+ * @param {number} most Calls per second on the busiest edge.
  * @param {{startMs: number, endMs: number}} range
  */
 function edgeOf({ call, points, x, y }, { isDense, isAcross }, most, range) {
@@ -133,7 +133,7 @@ function edgeOf({ call, points, x, y }, { isDense, isAcross }, most, range) {
   const className = `map-edge ${lineStyle(call)} ${isFailing ? "failing" : ""}`;
   const line = svg("path", { d: curve(points, isAcross), "marker-end": `url(#arrow${isFailing ? "-bad" : ""})` });
   line.style.setProperty("stroke-width", `${width.toFixed(2)}px`);
-  // The same links are in the table of calls, for keyboards and screen readers.
+  // Keyboard and screen reader users get the same links in the connections table.
   return svg(
     "a",
     { class: className, href: tracesUrl(callQuery(call, isFailing), range), "data-nav": true, tabindex: -1, "aria-hidden": "true" },
@@ -146,9 +146,9 @@ function edgeOf({ call, points, x, y }, { isDense, isAcross }, most, range) {
 }
 
 /**
- * A line of text that hides the line it is about.
+ * Render an edge label on an opaque background.
  *
- * @param {number} x Its middle.
+ * @param {number} x Centre of the label.
  * @param {number} y
  * @param {string} text
  * @param {string} [className]
@@ -164,7 +164,7 @@ function label(x, y, text, className = "") {
 }
 
 /**
- * While a node is pointed at or has the keyboard, only what it calls and is called by stands out.
+ * Dim everything but a node's neighbours while it is hovered or focused.
  *
  * @param {Drawing} drawing
  * @param {SVGElement[]} lines

@@ -1,15 +1,15 @@
 // @ts-check
-// The traces behind a figure: conditions in TraceQL, and addresses of the search. Pure.
+// TraceQL conditions and search URLs for the service views. Pure.
 
 /** @import { Call } from "./data.js" */
 import { quoted } from "../base/queries.js";
 import { address } from "../base/timerange.js";
 
-/** Fields whose values are words of TraceQL, not text. */
+/** Enum fields, whose values are not quoted. */
 const WORDS = new Set(["status", "kind", "span:status", "span:kind"]);
 
 /**
- * Which spans a page is about.
+ * The spans that a view covers.
  *
  * @typedef {object} Scope
  * @property {string} service
@@ -18,8 +18,8 @@ const WORDS = new Set(["status", "kind", "span:status", "span:kind"]);
  */
 
 /**
- * @param {...(string | false | null | undefined)} conditions Those that are missing are left out.
- * @returns {string} What selects spans that meet them all.
+ * @param {...(string | false | null | undefined)} conditions Falsy entries are skipped.
+ * @returns {string} A span selector that matches all conditions.
  */
 export function spansWith(...conditions) {
   const given = conditions.filter(Boolean);
@@ -33,8 +33,8 @@ export function ofService(service) {
 
 /**
  * @param {Scope} scope
- * @param {boolean} [receives] Whether the service has spans of calls that it received: only
- *   they count, unless an operation is named.
+ * @param {boolean} [receives] Whether the service has server or consumer spans. If so, only those
+ *   are selected unless an operation is given.
  * @returns {string[]} Conditions, for `spansWith`.
  */
 export function conditionsOf({ service, operation, kind }, receives = true) {
@@ -46,7 +46,7 @@ export function conditionsOf({ service, operation, kind }, receives = true) {
 }
 
 /**
- * @param {string} field As the API names it: "resource.cloud.region".
+ * @param {string} field Scoped field name: "resource.cloud.region".
  * @param {string | number} value
  */
 export function equals(field, value) {
@@ -60,10 +60,10 @@ export function duration(us) {
 }
 
 /**
- * What finds the calls between two services.
+ * Build the query for calls between two services.
  *
  * @param {Call} call
- * @param {boolean} [failed] Only those that failed.
+ * @param {boolean} [failed] Select only failed calls.
  */
 export function callQuery({ client, server, connection }, failed = false) {
   const error = failed && "status = error";
@@ -83,7 +83,7 @@ export function callQuery({ client, server, connection }, failed = false) {
 }
 
 /**
- * The search for traces in a time.
+ * Return the search URL for a query and an absolute time range.
  *
  * @param {string} traceql
  * @param {{startMs: number, endMs: number}} range

@@ -1,5 +1,5 @@
 // @ts-check
-// Who calls an operation, and what it spends its time on.
+// Upstream callers and downstream calls of an operation.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Times } from "./causes.js" */
@@ -15,13 +15,13 @@ import { conditionsOf, spansWith } from "./queries.js";
 import { sortedTable } from "./table.js";
 import { longestTime } from "./root_cause.js";
 
-/** Relating spans takes this many times as long as looking at each. */
+/** Cost of a structural query relative to a plain scan. */
 const EFFORT = 5;
 
 const CALLS = "{ kind = client || kind = producer }";
-/** Such a call was not made by any other span, as those of browsers. */
+/** Calls that are root spans, such as requests from browsers. */
 const BEGINS = "{ (kind = client || kind = producer) && nestedSetParent < 0 }";
-/** Spans that say whom they called, and who sends no spans. */
+/** Spans that name an uninstrumented peer. */
 const NAMES_ITS_PEER = "span.db.system.name != nil || span.db.system != nil || span.peer.service != nil";
 
 /**
@@ -30,13 +30,14 @@ const NAMES_ITS_PEER = "span.db.system.name != nil || span.db.system != nil || s
  * @property {string} operation
  * @property {string} kind
  * @property {number} spans
- * @property {number} us All of their durations.
+ * @property {number} us Sum of their durations.
  */
 
 /**
- * A client span only stands between the two, so what is on its other side counts.
+ * Build the caller and callee queries. They skip intermediate client and producer spans and select
+ * the span on the other side.
  *
- * @param {string} operation What selects its spans.
+ * @param {string} operation Span selector for the operation.
  * @returns {{callers: string, callees: string}}
  */
 export function relatives(operation) {

@@ -1,5 +1,5 @@
 // @ts-check
-// Why is it slow? Which attributes tell some spans from the rest.
+// Root cause panel: finds the attributes that distinguish a selection from its baseline.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -19,10 +19,10 @@ import { conditionsOf } from "./queries.js";
 import { stepsOf } from "./steps.js";
 import { chosenVersions, versionFigures, versionPicker, versionTable, versionsOf } from "./versions.js";
 
-/** Spans that can be looked at one by one in about a second. */
+/** Number of spans that can be scanned in about a second. */
 const SPANS_AT_ONCE = 1_500_000;
 
-/** So many steps cover a range closely; only their sums are used. */
+/** Enough steps to approximate the range; only their totals are used. */
 const STEPS = 40;
 
 /** @type {[Choice, string][]} */
@@ -34,10 +34,10 @@ const CHOICES = [
 ];
 
 /**
- * How long a time may be so that all spans in it can be looked at.
+ * Estimate the longest time window in which every span can be scanned.
  *
  * @param {AbortSignal} signal
- * @param {number} [effort] How many times as long as usual each of them takes.
+ * @param {number} [effort] Cost per span relative to a plain scan.
  * @returns {Promise<number>} In ms.
  */
 export async function longestTime(signal, effort = 1) {
@@ -69,7 +69,7 @@ function lookAt({ operation, kind, p50, p95 }, { service }, range) {
  * @param {TimeRange} given.range
  * @param {History} given.history
  * @param {boolean} given.receives See `conditionsOf`.
- * @param {(url: string) => void} given.choose Shows another comparison.
+ * @param {(url: string) => void} given.choose Switches to another comparison.
  * @returns {HTMLElement}
  */
 export function comparison(page, { scope, range, history, receives, choose }) {

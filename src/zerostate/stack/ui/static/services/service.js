@@ -1,5 +1,5 @@
 // @ts-check
-// One service, or one of its operations: how it does, and why.
+// Detail view of a service or operation.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -77,7 +77,7 @@ function head(page, { service, operation }, range) {
  */
 function drawn(page, scope, range, steps, sums) {
   if (!sums.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
-  // Without an operation, the stack counts the calls received, or all spans if there are none.
+  // Without an operation, the server counts incoming requests, or all spans if there are none.
   const receives = scope.operation !== undefined || sums.receivesCalls;
   const conditions = conditionsOf(scope, receives);
   const why = h("div");

@@ -1,5 +1,5 @@
 // @ts-check
-// All services: a map of who calls whom, and the same as tables.
+// Services view: the service map and its tables.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -17,7 +17,7 @@ import { serviceUrl, withParams } from "./urls.js";
 import { stepsOf } from "./steps.js";
 import { callsTable, servicesTable } from "./tables.js";
 
-/** Points of the small charts. */
+/** Points per sparkline. */
 const POINTS = 40;
 
 /** @param {Page} page */
@@ -119,7 +119,7 @@ function legend({ edges }) {
  * @param {Page} page
  * @param {TimeRange} range
  * @param {Graph} found
- * @param {ServiceGraph} graph What of it the map shows.
+ * @param {ServiceGraph} graph The subgraph shown on the map.
  * @param {string} sought
  */
 function tablesOf(page, range, found, graph, sought) {

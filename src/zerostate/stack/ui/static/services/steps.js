@@ -1,28 +1,29 @@
 // @ts-check
-// A range of time in steps for charts. Pure.
+// Division of a time range into chart steps. Pure.
 
 /** @import { Point } from "./data.js" */
 
 const MINUTE_MS = 60_000;
 
-/** Lengths of a step, in minutes: those that clocks and calendars have. */
+/** Step lengths in minutes, aligned with clock units. */
 export const LENGTHS_MIN = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440];
 
-/** A step that has hardly begun says nothing about rates. */
+/** A shorter partial step gives an unreliable rate. */
 const LEAST_S = 20;
 
 /**
  * @typedef {object} Steps
- * @property {number} startMs A whole minute.
+ * @property {number} startMs Aligned to a minute.
  * @property {number} endMs
  * @property {number} stepMin
  */
 
 /**
- * Steps that end with a range: the newest one is as long as the others, but for seconds.
+ * Divide a range into steps aligned with its end, so that the last step is complete to within a
+ * minute.
  *
  * @param {{startMs: number, endMs: number}} range
- * @param {number} points About how many there may be.
+ * @param {number} points Approximate maximum number of steps.
  * @returns {Steps}
  */
 export function stepsOf({ startMs, endMs }, points) {
@@ -34,7 +35,8 @@ export function stepsOf({ startMs, endMs }, points) {
 }
 
 /**
- * When each step begins, and what there is at it. Rates are of the time that has passed.
+ * Return each step's start time and point, with null for gaps. Rates use the elapsed part of a
+ * step.
  *
  * @template {Point} T
  * @param {Steps} steps

@@ -1,19 +1,19 @@
 // @ts-check
-// Tables that sort by any column. The order is in the address.
+// Sortable tables. The sort order is stored in the URL.
 
 import { h } from "../base/dom.js";
 import { plural } from "../base/format.js";
 
-/** Rows drawn at first: more would make the page slow, and nobody reads them all. */
+/** Rows rendered initially; more would slow down the view. */
 const MAX_ROWS = 50;
 
 /**
  * @template T
  * @typedef {object} Column
- * @property {string} key In the address.
+ * @property {string} key Identifies the column in the URL.
  * @property {string} title
  * @property {(row: T) => (Node | string)} cell
- * @property {(row: T) => string | number} [by] What to sort by; without it, nobody can.
+ * @property {(row: T) => string | number} [by] Sort key; omit for an unsortable column.
  * @property {boolean} [isNumber]
  */
 
@@ -36,12 +36,12 @@ export function sorted(rows, by, isFalling) {
 /**
  * @template T
  * @param {object} options
- * @param {string} options.label What a screen reader calls the table.
- * @param {string} options.param Of the address: `sort=-p95` is the largest first.
- * @param {Column<T>[]} options.columns The first one names the row.
+ * @param {string} options.label Accessible name of the table.
+ * @param {string} options.param URL parameter for the order; `sort=-p95` is descending.
+ * @param {Column<T>[]} options.columns The first column is the row header.
  * @param {T[]} options.rows
- * @param {string} options.first The order unless the address says otherwise.
- * @param {string} [options.noun] What a row is.
+ * @param {string} options.first Default sort order.
+ * @param {string} [options.noun] Singular noun for a row.
  */
 export function sortedTable({ label, param, columns, rows, first, noun = "row" }) {
   const body = h("tbody");

@@ -1,5 +1,5 @@
 // @ts-check
-// Services and the calls between them as tables.
+// Service and connection tables.
 
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Call, Point, Service, Sums } from "./data.js" */
@@ -15,7 +15,7 @@ import { callQuery, conditionsOf, spansWith, tracesUrl } from "./queries.js";
 import { filled } from "./steps.js";
 import { sortedTable } from "./table.js";
 
-/** What connections are called where readers see them. */
+/** Display names of connection types. */
 const CONNECTIONS = {
   request: "request",
   messaging: "messaging",
@@ -26,11 +26,12 @@ const CONNECTIONS = {
 };
 
 /**
- * Rate, errors and percentiles, each leading to the traces behind it.
+ * Return the rate, error and percentile columns, with links to traces.
  *
  * @template T
  * @param {(row: T) => Sums} sums
- * @param {(row: T, ...conditions: string[]) => string} traces Address of the traces that meet more conditions.
+ * @param {(row: T, ...conditions: string[]) => string} traces Builds the search URL with additional
+ *   conditions.
  * @returns {Column<T>[]}
  */
 export function figureColumns(sums, traces) {
@@ -67,7 +68,7 @@ export function figureColumns(sums, traces) {
 }
 
 /**
- * Small charts of the rate and the 95th percentile.
+ * Return the rate and p95 sparkline columns.
  *
  * @template {{points?: Point[]}} T
  * @param {Steps} steps

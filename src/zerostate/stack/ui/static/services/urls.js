@@ -1,12 +1,12 @@
 // @ts-check
-// Addresses of the pages about services. Pure.
+// URLs of the service views. Pure.
 
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Scope } from "./queries.js" */
 import { rangeParams } from "../base/timerange.js";
 
 /**
- * The page about a service, or about one of its operations.
+ * Return the URL of a service or operation.
  *
  * @param {Scope} scope
  * @param {TimeRange} range
@@ -22,8 +22,8 @@ export function serviceUrl({ service, operation, kind }, range) {
 
 /**
  * @param {URL} url
- * @param {Record<string, string | number>} params What to change; empty ones go.
- * @returns {string} The same place with other parameters.
+ * @param {Record<string, string | number>} params Parameters to set; an empty value removes one.
+ * @returns {string} The path and updated query string.
  */
 export function withParams(url, params) {
   const query = new URLSearchParams(url.searchParams);

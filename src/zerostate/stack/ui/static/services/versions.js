@@ -1,5 +1,5 @@
 // @ts-check
-// Two versions of a service side by side.
+// Side-by-side comparison of two service versions.
 
 /** @import { Question, Times } from "./causes.js" */
 import { getJson } from "../base/api.js";
@@ -18,7 +18,7 @@ const VERSION = "resource.service.version";
  * @param {string[]} conditions
  * @param {Times} range
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} Sorted, the newest first as far as numbers tell.
+ * @returns {Promise<string[]>} In descending natural order.
  */
 export async function versionsOf(params, conditions, range, signal) {
   const query = new URLSearchParams({

@@ -1,20 +1,20 @@
 // @ts-check
-// Moving about in a drawing that is larger than its frame.
+// Pan and zoom for an SVG drawing.
 
 /** @import { Size } from "./layout.js" */
 
-/** @typedef {{scale: number, x: number, y: number}} View Where the drawing's corner is in the frame. */
+/** @typedef {{scale: number, x: number, y: number}} View `x` and `y` are the drawing's origin in the frame. */
 
 const MIN_SCALE = 0.1;
 const MAX_SCALE = 4;
 const STEP_PX = 60;
 
 /**
- * The whole drawing in the middle of its frame, but no larger than it was made.
+ * Fit and centre the drawing in its frame without enlarging it.
  *
  * @param {Size} content
  * @param {Size} frame
- * @param {number} [least] No smaller than this: then it begins at its left, in the middle.
+ * @param {number} [least] Minimum scale. A drawing that overflows is left-aligned.
  * @returns {View}
  */
 export function fitting(content, frame, least = 0) {
@@ -28,12 +28,12 @@ export function fitting(content, frame, least = 0) {
 }
 
 /**
- * A place in the middle, as far as the drawing reaches; what fits into the frame stays.
+ * Pan to centre a point, clamped to the drawing's bounds. Axes that already fit are unchanged.
  *
  * @param {View} view
  * @param {Size} content
  * @param {Size} frame
- * @param {{x: number, y: number}} place In the drawing.
+ * @param {{x: number, y: number}} place In drawing coordinates.
  * @returns {View}
  */
 export function showing({ scale, x, y }, content, frame, place) {
@@ -45,7 +45,7 @@ export function showing({ scale, x, y }, content, frame, place) {
 /**
  * @param {View} view
  * @param {number} factor
- * @param {{x: number, y: number}} about What stays where it is.
+ * @param {{x: number, y: number}} about The fixed point of the zoom.
  * @returns {View}
  */
 export function zoomed(view, factor, about) {
@@ -55,11 +55,11 @@ export function zoomed(view, factor, about) {
 }
 
 /**
- * Let a reader move and zoom a drawing: by dragging, with two fingers, with Ctrl and the
- * wheel, with arrow keys, + and -. The wheel alone scrolls the page.
+ * Enable pan and zoom by drag, pinch, Ctrl+wheel, arrow keys, + and -. The wheel alone scrolls the
+ * page.
  *
  * @param {SVGElement} frame
- * @param {SVGElement} drawing What is in it.
+ * @param {SVGElement} drawing The content of the frame.
  * @returns {{set: (view: View) => void, zoom: (factor: number) => void}}
  */
 export function movable(frame, drawing) {
@@ -97,7 +97,7 @@ export function movable(frame, drawing) {
     const old = fingers.size === 2 ? spread() : null;
     fingers.set(event.pointerId, now);
     movedPx += Math.hypot(now.x - before.x, now.y - before.y);
-    // Only now: a click has to reach the link that it is on.
+    // Capture only once dragging starts, so that clicks still reach links.
     if (movedPx > 4 && !frame.hasPointerCapture(event.pointerId)) frame.setPointerCapture(event.pointerId);
     if (old) {
       const { length, about } = spread();

@@ -1,5 +1,5 @@
 // @ts-check
-// `/api/zs/tasks`: tasks of the peer network.
+// Client for `/api/zs/tasks`: tasks of the peer network.
 
 /** @import { Peer } from "../base/peers.js" */
 /** @import { Figure, Judgement, State } from "./labels.js" */
@@ -13,7 +13,7 @@ import { getJson } from "../base/api.js";
  * @property {State} state
  * @property {{type: string, message: string} | null} error
  * @property {string} startTimeUnixNano
- * @property {string | null} durationNano null while it runs.
+ * @property {string | null} durationNano null while the task is running.
  * @property {Peer | null} requester
  * @property {Peer | null} executor
  * @property {string | null} price null without a signed receipt.
@@ -23,7 +23,7 @@ import { getJson } from "../base/api.js";
  * @typedef {object} Stage
  * @property {string} name
  * @property {string} spanId
- * @property {boolean} isPhase Of the run, at the executor.
+ * @property {boolean} isPhase Whether this is an execution phase on the executor.
  * @property {string} service
  * @property {string} startTimeUnixNano
  * @property {string} durationNano
@@ -46,7 +46,7 @@ import { getJson } from "../base/api.js";
  * @property {Peer | null} to
  * @property {Peer | null} relay
  * @property {string | null} messageId
- * @property {number | null} receivers Of gossip.
+ * @property {number | null} receivers Set for gossip messages only.
  * @property {number | null} bytes
  * @property {string} startTimeUnixNano
  * @property {string} durationNano

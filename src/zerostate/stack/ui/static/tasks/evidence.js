@@ -1,5 +1,5 @@
 // @ts-check
-// What was signed about a task: its receipt, its payment, and the end of the channel.
+// Signed evidence for a task: receipt, payment and channel settlement.
 
 /** @import { Task } from "./api.js" */
 import { copyButton, h, outside } from "../base/dom.js";
@@ -7,7 +7,7 @@ import { dateTime } from "../base/format.js";
 import { shortPeer } from "../base/peers.js";
 import { figureLabel, grouped } from "./labels.js";
 
-/** Fields of a receipt that the table above does not show, in this order. */
+/** Receipt fields that the verdict table omits, in display order. */
 const RECEIPT_FIELDS = ["outcome", "exit_code", "trap", "engine_version", "started_unix_ns", "module_sha256", "input_sha256", "output_sha256", "sha256"];
 
 /** @param {Task} task */

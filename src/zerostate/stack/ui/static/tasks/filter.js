@@ -1,11 +1,11 @@
 // @ts-check
-// Which tasks a reader wants to see. Pure.
+// Task list filter. Pure.
 
 /** @import { TaskSummary } from "./api.js" */
 
 /**
  * @param {TaskSummary} task
- * @param {{state: string, verdict: string, q: string}} wanted Empty: any.
+ * @param {{state: string, verdict: string, q: string}} wanted Empty values match any task.
  */
 export function matches(task, { state, verdict, q }) {
   if (state && task.state !== state) return false;

@@ -1,5 +1,5 @@
 // @ts-check
-// What the numbers and names of a task are called, and how they are written. Pure.
+// Labels and value formatting for tasks. Pure.
 
 import { bytes, duration } from "../base/format.js";
 
@@ -7,14 +7,14 @@ import { bytes, duration } from "../base/format.js";
  * @typedef {"confirmed" | "contradicts" | "unchecked"} Judgement
  * @typedef {"running" | "unfinished" | "failed" | "cancelled" | "done" | "paid"} State
  *
- * @typedef {object} Figure One number, and who says what about it.
+ * @typedef {object} Figure One field, with its value from each source of evidence.
  * @property {string} name
  * @property {string[]} claimed
  * @property {string | null} signed
  * @property {string | null} paid
  * @property {string | null} settled
  * @property {Judgement} judgement
- * @property {string} why Empty where it is confirmed.
+ * @property {string} why Empty if confirmed.
  */
 
 /** @type {Record<Judgement, {label: string, mark: string}>} */
@@ -34,7 +34,7 @@ export const STATES = {
   paid: { label: "Paid", mark: "good", title: "Succeeded; payment signed by both peers" },
 };
 
-/** What most readers look for, in this order. */
+/** Fields that are always shown, in display order. */
 export const MAIN_FIGURES = [
   "wall_time_ns",
   "cpu_time_ns",
@@ -64,16 +64,16 @@ const LABELS = {
   nonce: "Channel nonce",
 };
 
-/** @param {string} name Of a figure. */
+/** @param {string} name Field name. */
 export function figureLabel(name) {
   const words = name.replaceAll("_", " ").replace("sha256", "SHA-256");
   return LABELS[name] ?? words.charAt(0).toUpperCase() + words.slice(1);
 }
 
 /**
- * A value with its unit. What is no number stays as it is: it comes from outside.
+ * Format a value with its unit. Values are untrusted; non-numeric ones are returned unchanged.
  *
- * @param {string} name Of a figure.
+ * @param {string} name Field name.
  * @param {string} value
  */
 export function figureValue(name, value) {
@@ -85,7 +85,7 @@ export function figureValue(name, value) {
 }
 
 /**
- * @param {string} digits However many.
+ * @param {string} digits An integer of any length.
  */
 export function grouped(digits) {
   return BigInt(digits).toLocaleString("en-US");
@@ -93,8 +93,8 @@ export function grouped(digits) {
 
 /**
  * @param {Figure[]} figures
- * @returns {{main: Figure[], others: Figure[]}} Others that contradict are among the main
- *   ones: nobody should have to look for them.
+ * @returns {{main: Figure[], others: Figure[]}} Contradicted fields are always in `main`, so they
+ *   are never collapsed.
  */
 export function splitFigures(figures) {
   const main = MAIN_FIGURES.flatMap((name) => figures.filter((one) => one.name === name));
@@ -120,7 +120,7 @@ const STAGES = {
   "execution.receipt.generate": "Sign receipt",
 };
 
-/** @param {string} name Of a span. */
+/** @param {string} name Span name. */
 export function stageLabel(name) {
   return STAGES[name] ?? name;
 }
@@ -134,7 +134,7 @@ const WARNINGS = {
   "wasm.stderr_written": "Module wrote to stderr",
 };
 
-/** @param {string} name Of an event. */
+/** @param {string} name Event name. */
 export function warningLabel(name) {
   return WARNINGS[name] ?? name;
 }

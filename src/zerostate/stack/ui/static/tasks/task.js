@@ -1,5 +1,5 @@
 // @ts-check
-// One task: what its spans claim, against what was signed and paid.
+// Task detail view: compares span values with the signed receipt and payment.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Task } from "./api.js" */
@@ -14,7 +14,7 @@ import { guildCard, messagesCard, stagesCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
 import { JUDGEMENTS, STATES, figureLabel, figureValue, grouped, splitFigures } from "./labels.js";
 
-/** Longest value in the table; the whole one is in its title. */
+/** Longer values are truncated; the tooltip has the full value. */
 const MAX_VALUE_CHARS = 26;
 
 /** @param {Page} page */
@@ -62,7 +62,7 @@ function head(task) {
   );
 }
 
-/** @type {Record<string, string>} What each verdict of the stack means. */
+/** @type {Record<string, string>} Description of each verdict. */
 const MEANINGS = {
   verified: "Spans, receipt and payment match.",
   differs: "Evidence conflicts.",
@@ -120,7 +120,7 @@ function figureRow(figure, task) {
   const { label, mark } = JUDGEMENTS[figure.judgement];
   const said = [figure.claimed, ...[figure.signed, figure.paid].map((one) => (one === null ? [] : [one]))];
   const columns = ["Spans", "Receipt", "Payment"];
-  // What a forged receipt or payment says is shown, but nobody signed it.
+  // Values from a forged receipt or payment are shown, but flagged.
   const isProven = [true, task.receipt !== null, task.payment !== null];
   return h(
     "tr",

@@ -12,7 +12,6 @@ import { getTasks } from "./api.js";
 import { matches } from "./filter.js";
 import { JUDGEMENTS, STATES, grouped } from "./labels.js";
 
-/** Tasks of one page. */
 const PAGE_SIZE = 100;
 
 /** @param {Page} page */
@@ -53,7 +52,7 @@ function empty(lookback) {
 }
 
 /**
- * The table, and controls that leave rows out; what they say stands in the address.
+ * Render the task table with its filters, which are stored in the URL.
  *
  * @param {Page} page
  * @param {TaskSummary[]} tasks

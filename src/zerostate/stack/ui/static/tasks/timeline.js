@@ -1,5 +1,5 @@
 // @ts-check
-// How a task went: its stages, its guild, and the way of its messages.
+// Timeline, guild and message cards of a task.
 
 /** @import { Message, Stage, Task } from "./api.js" */
 import { h, outside } from "../base/dom.js";
@@ -32,7 +32,7 @@ export function stagesCard(task) {
 /**
  * @param {Task} task
  * @param {Stage} one
- * @param {number} startNs Since the task began.
+ * @param {number} startNs Offset from the start of the task.
  * @param {number} totalNs
  */
 function stage(task, one, startNs, totalNs) {
@@ -131,7 +131,7 @@ function messageRow(one, traceId) {
   );
 }
 
-/** Time around a message in which peers look like they did then. */
+/** Margin around a message for the time range of the linked Network view. */
 const AROUND_MS = 600_000;
 
 /** @param {Message} one */

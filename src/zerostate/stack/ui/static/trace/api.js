@@ -1,5 +1,5 @@
 // @ts-check
-// The calls that only the views of traces need.
+// API requests for the trace views.
 
 /** @import { KeyValue, OtlpSpan, ResourceSpans, Scope } from "../base/otlp.js" */
 /** @import { Answer } from "../logs/rows.js" */
@@ -9,38 +9,38 @@ import { kindName, nanos } from "../base/otlp.js";
 import { idsOf, sentStart } from "./model.js";
 
 /**
- * @typedef {object} Outline A trace by column: one value for each span, ordered by start.
+ * @typedef {object} Outline A trace in columnar form: one value per span, ordered by start.
  * @property {string} traceId
- * @property {string} startTimeUnixNano Of the first span.
+ * @property {string} startTimeUnixNano Start of the earliest span.
  * @property {string[]} services
  * @property {string[]} names
  * @property {string} spanIds 16 hex digits each.
- * @property {(number | string)[]} parent Its place here, -1 for a root, or the id of a span
- *   that is not here.
- * @property {number[]} service Its place in `services`.
- * @property {number[]} name Its place in `names`.
+ * @property {(number | string)[]} parent Index of the parent, -1 for a root, or the ID of a missing
+ *   parent.
+ * @property {number[]} service Index into `services`.
+ * @property {number[]} name Index into `names`.
  * @property {number[]} kind
  * @property {number[]} status
- * @property {number[]} start In nanoseconds since the first span's, as sent.
+ * @property {number[]} start Nanoseconds since the earliest span, without skew adjustment.
  * @property {number[]} duration In nanoseconds.
- * @property {Record<number, string>} storedIds Ids as sent, where they are others.
- * @property {Record<number, number>} clockOffset Nanoseconds to add to times, where a clock
- *   was off.
+ * @property {Record<number, string>} storedIds Original span IDs, where they differ.
+ * @property {Record<number, number>} clockOffset Clock skew adjustment in nanoseconds, by span
+ *   index.
  * @property {Clock[]} clocks
  *
- * @typedef {object} Clock One that was off.
- * @property {string} host Or the service, where no host is named.
- * @property {number} offset Nanoseconds that were added to its times.
+ * @typedef {object} Clock A skewed clock.
+ * @property {string} host Host name, falling back to the service name.
+ * @property {number} offset Adjustment in nanoseconds.
  * @property {number} spanCount
  *
- * @typedef {object} PathColumns What the end of the trace waited for, segment by segment.
+ * @typedef {object} PathColumns Critical path segments in columnar form.
  * @property {string} startTimeUnixNano
- * @property {number[]} span Its place in `spanIds`.
+ * @property {number[]} span Index into `spanIds`.
  * @property {number[]} start
  * @property {number[]} duration
  * @property {string} spanIds
  *
- * @typedef {{raw: OtlpSpan, resource: KeyValue[], scope: Scope}} Contents All of a span.
+ * @typedef {{raw: OtlpSpan, resource: KeyValue[], scope: Scope}} Contents The complete span data.
  */
 
 /**
@@ -67,7 +67,7 @@ export const getPath = (traceId, signal) => getJson(address(traceId, "critical-p
  * @param {string} traceId
  * @param {string} text
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} Ids of the spans that mention a text anywhere.
+ * @returns {Promise<string[]>} IDs of the spans that contain `text` in any field.
  */
 export async function getMentions(traceId, text, signal) {
   const query = new URLSearchParams({ text });
@@ -96,7 +96,7 @@ export async function getContents(trace, span, signal) {
   const body = await getJson(address(trace.traceId, `spans/${span.storedId}`), signal);
   const found = [...contentsOf(body.result?.resourceSpans ?? [])];
   const startNs = sentStart(trace, span);
-  // A client and a server, or what was sent wrongly, may share an id.
+  // IDs may be shared by a client/server pair or by malformed spans.
   const wanted = found.find(({ raw }) => nanos(raw.startTimeUnixNano) === startNs && kindName(raw.kind) === span.kind);
   return wanted ?? found[0];
 }
@@ -105,7 +105,7 @@ export async function getContents(trace, span, signal) {
  * @param {Trace} trace
  * @param {Span} span
  * @param {AbortSignal} signal
- * @returns {Promise<Answer>} What was logged in a span, the first lines.
+ * @returns {Promise<Answer>} The first page of the span's logs.
  */
 export function getLogs(trace, span, signal) {
   const query = new URLSearchParams({ traceId: trace.traceId, spanId: span.storedId, order: "oldest" });

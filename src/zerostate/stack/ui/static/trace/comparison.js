@@ -1,5 +1,5 @@
 // @ts-check
-// Two traces side by side: what is new, gone, slower or faster.
+// Trace comparison view: added, removed, slower and faster operations.
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { Page } from "../base/page.js" */
@@ -16,22 +16,21 @@ import { alike, differencesOf, summaryNs, usual } from "./differences.js";
 import { buildTrace, titleSpan } from "./model.js";
 import { operationsOf } from "./operations.js";
 
-/** How long before a trace others may have been, to be compared with. */
+/** Baseline candidates must start within this interval of the trace. */
 const LOOKBACK_MS = 3_600_000;
 
-/** Traces among which the median is looked for. */
+/** Maximum number of baseline candidates. */
 const MAX_CANDIDATES = 200;
 
-/** Rows of the table. */
 const MAX_ROWS = 400;
 
-/** Operations named as the largest differences, and the part of all that one must be. */
+/** The summary names at most this many operations, each with at least this share of the difference. */
 const MAX_NAMED = 3;
 const WORTH_NAMING = 0.05;
 
 const TEXTS = { new: "added", gone: "removed", slower: "slower", faster: "faster", alike: "" };
 
-/** @param {Page} page Its address names the traces `a` and `b`; without `b`, a usual one is chosen. */
+/** @param {Page} page URL parameters `a` and `b` are the trace IDs; `b` defaults to a typical trace. */
 export async function show(page) {
   const params = page.url.searchParams;
   const [a, b] = ["a", "b"].map((name) => parseTraceId(params.get(name) ?? "")?.traceId);
@@ -146,7 +145,7 @@ function card(title, trace, more = null) {
  * @param {Page} page
  * @param {Trace} here
  * @param {Trace} there
- * @param {Summary[]} others The shortest first.
+ * @param {Summary[]} others Shortest first.
  */
 function chooser(page, here, there, others) {
   if (!others.length) return null;
@@ -186,7 +185,7 @@ function summary(here, there, differences) {
  */
 function difference(moreNs, thanNs) {
   const times = thanNs ? moreNs / thanNs + 1 : 0;
-  // Nobody can picture 5,421%.
+  // A factor is easier to read than a percentage such as 5,421%.
   if (times >= 3) return `${duration(moreNs)} longer (${number(Math.round(times))}×)`;
   const share = thanNs ? ` (${percent(Math.abs(moreNs) / thanNs)})` : "";
   return `${duration(Math.abs(moreNs))}${share} ${moreNs > 0 ? "longer" : "shorter"}`;
@@ -238,7 +237,7 @@ function marks({ change, here, there }) {
 }
 
 /**
- * @param {string} title Of its column.
+ * @param {string} title Column title.
  * @param {Trace} trace
  * @param {{durationNs: number, spanCount: number, longest: Span | null} | undefined} operation
  */

@@ -1,5 +1,5 @@
 // @ts-check
-// Everything about one span.
+// Span details panel.
 
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { KeyValue, OtlpEvent, OtlpSpan } from "../base/otlp.js" */
@@ -17,18 +17,18 @@ import { sentStart } from "./model.js";
 import { lengthNs } from "./path.js";
 import { selfNs } from "./self_time.js";
 
-/** The attribute in which the query API says what it has found wrong with a span. */
+/** The attribute in which the query API reports warnings about a span. */
 const WARNINGS_KEY = "@jaeger@warnings";
 
 /**
- * @typedef {object} Shown What is known of a span before its contents come.
+ * @typedef {object} Shown Inputs of the panel; the promises resolve after it is first rendered.
  * @property {Trace} trace
  * @property {Span} span
  * @property {string} colour
- * @property {Stretch[] | undefined} path When it held up the trace.
- * @property {Promise<TraceLink[]>} links Between the trace and others.
+ * @property {Stretch[] | undefined} path The span's critical path segments.
+ * @property {Promise<TraceLink[]>} links Links between this trace and others.
  * @property {Promise<Contents>} contents
- * @property {Promise<Answer>} logs What was logged in it.
+ * @property {Promise<Answer>} logs The span's log records.
  *
  * @typedef {{onClose: () => void, onSelect: (spanId: string) => void}} Listener
  */
@@ -154,7 +154,7 @@ function parentLink(trace, parentId, onSelect) {
 }
 
 /**
- * What went wrong, first: the status and every recorded exception.
+ * Render the error status and all recorded exceptions.
  *
  * @param {Span} span
  * @param {OtlpSpan} raw

@@ -1,30 +1,30 @@
 // @ts-check
-// What two traces do differently. Pure.
+// Structural diff of two traces. Pure.
 
 /** @import { Operation } from "./operations.js" */
 /** @import { Summary } from "../base/api.js" */
 
-/** A difference by less than this share is none: no two runs take the same time. */
+/** Relative changes below this threshold are treated as noise. */
 const MIN_CHANGE = 0.1;
 
 /**
  * @typedef {"new" | "gone" | "slower" | "faster" | "alike"} Change
  *
- * @typedef {object} Difference An operation at the same place in both traces.
+ * @typedef {object} Difference An operation at the same tree position in both traces.
  * @property {string} name
  * @property {string} service
  * @property {number} depth
- * @property {Operation | undefined} here In the trace that is looked at.
- * @property {Operation | undefined} there In the one that it is compared with.
- * @property {number} moreNs How much longer its spans took here.
- * @property {number} moreSelfNs How much longer it took itself.
+ * @property {Operation | undefined} here The operation in the inspected trace.
+ * @property {Operation | undefined} there The operation in the baseline trace.
+ * @property {number} moreNs Duration minus the baseline's.
+ * @property {number} moreSelfNs Self time minus the baseline's.
  * @property {Change} change
  */
 
 /**
- * @param {Operation} here The whole trace.
+ * @param {Operation} here Root of the operation tree.
  * @param {Operation} there
- * @returns {Difference[]} As a tree from top to bottom, the largest differences first.
+ * @returns {Difference[]} In pre-order, with the largest differences first among siblings.
  */
 export function differencesOf(here, there) {
   /** @type {Difference[]} */
@@ -40,7 +40,7 @@ export function differencesOf(here, there) {
 /**
  * @param {Operation | undefined} here
  * @param {Operation | undefined} there
- * @returns {Difference[]} The largest last.
+ * @returns {Difference[]} Sorted by absolute difference, ascending.
  */
 function below(here, there) {
   const [own, others] = [here?.children ?? new Map(), there?.children ?? new Map()];
@@ -51,7 +51,7 @@ function below(here, there) {
 
 /**
  * @param {Operation | undefined} here
- * @param {Operation | undefined} there At least one of them is there.
+ * @param {Operation | undefined} there At least one of `here` and `there` is defined.
  * @returns {Difference}
  */
 function difference(here, there) {
@@ -78,11 +78,11 @@ function changeOf(here, there) {
 export const summaryNs = (trace) => Number(BigInt(trace.maxEndTimeUnixNano) - BigInt(trace.minStartTimeUnixNano));
 
 /**
- * The trace that one is compared with unless the reader chooses: of median length among
- * those that called the same services and did not fail, as far as there are any.
+ * Pick the default baseline: the trace of median duration, preferring traces with the same services
+ * and no errors.
  *
- * @param {Summary[]} others The shortest first.
- * @param {Map<string, unknown>} services Of the one.
+ * @param {Summary[]} others Shortest first.
+ * @param {Map<string, unknown>} services Services of the inspected trace.
  * @returns {Summary | undefined}
  */
 export function usual(others, services) {
@@ -92,11 +92,11 @@ export function usual(others, services) {
 }
 
 /**
- * Traces to compare one with.
+ * Return the baseline candidates for a trace.
  *
  * @param {Summary[]} traces
- * @param {{traceId: string, service: string, name: string}} root Of the one.
- * @returns {Summary[]} Others with the same root, the shortest first.
+ * @param {{traceId: string, service: string, name: string}} root Root of the inspected trace.
+ * @returns {Summary[]} Other traces with the same root, shortest first.
  */
 export function alike(traces, { traceId, service, name }) {
   return traces

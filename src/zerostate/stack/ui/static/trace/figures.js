@@ -1,5 +1,5 @@
 // @ts-check
-// Figures about groups of spans. Pure.
+// Aggregate statistics for groups of spans. Pure.
 
 /** @import { Span } from "./model.js" */
 import { selfNs } from "./self_time.js";
@@ -48,7 +48,7 @@ export function figuresOf(spans, keyOf) {
   });
 }
 
-/** Columns by which the figures can be sorted. */
+/** Sortable columns. */
 export const COLUMNS = /** @type {const} */ ([
   ["selfNs", "Self time"],
   ["spanCount", "Spans"],

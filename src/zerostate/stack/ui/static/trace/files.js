@@ -1,5 +1,5 @@
 // @ts-check
-// The trace as files, and as the text that is in them.
+// Export tab: trace downloads and a JSON preview.
 
 /** @import { Shown } from "./trace.js" */
 import { getJson } from "../base/api.js";
@@ -7,7 +7,7 @@ import { copyButton, h } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { part } from "../base/page.js";
 
-/** Larger traces are for files: a browser takes seconds to lay out that much text. */
+/** Larger traces get no preview, because laying out the text takes seconds. */
 const MAX_SPANS_AS_TEXT = 500;
 
 /** @param {Shown} shown */

@@ -1,5 +1,5 @@
 // @ts-check
-// Which spans of a trace are looked at. Pure.
+// Span filters and text search within a trace. Pure.
 
 /** @import { CriticalPath } from "./path.js" */
 /** @import { Span, Trace, TreeNode } from "./model.js" */
@@ -7,9 +7,9 @@ import { rowsOf } from "./model.js";
 
 /**
  * @typedef {object} Filter
- * @property {string[]} services Only these; all if there are none.
- * @property {boolean} isErrors Only spans that failed.
- * @property {boolean} isOnPath Only spans that held up the trace.
+ * @property {string[]} services Services to show; empty for all.
+ * @property {boolean} isErrors Show only error spans.
+ * @property {boolean} isOnPath Show only spans on the critical path.
  */
 
 /**
@@ -27,7 +27,7 @@ export function readFilter(params) {
 
 /**
  * @param {Filter} filter
- * @returns {[string, string][]} What `readFilter` reads.
+ * @returns {[string, string][]} URL parameters for `readFilter`.
  */
 export function filterParams({ services, isErrors, isOnPath }) {
   /** @type {[string, string][]} */
@@ -41,7 +41,7 @@ export function filterParams({ services, isErrors, isOnPath }) {
  * @param {Trace} trace
  * @param {Filter} filter
  * @param {CriticalPath} path
- * @returns {Set<Span> | null} The spans that fit; null if there is no filter.
+ * @returns {Set<Span> | null} The matching spans; null if no filter is active.
  */
 export function fitting(trace, { services, isErrors, isOnPath }, path) {
   if (!services.length && !isErrors && !isOnPath) return null;
@@ -58,7 +58,7 @@ export function fitting(trace, { services, isErrors, isOnPath }, path) {
 
 /**
  * @param {Iterable<TreeNode>} spans
- * @returns {Set<TreeNode>} They and all that is above them, so that they keep their place.
+ * @returns {Set<TreeNode>} The spans and their ancestors, which preserves the tree structure.
  */
 export function withAncestors(spans) {
   /** @type {Set<TreeNode>} */
@@ -72,7 +72,7 @@ export function withAncestors(spans) {
 /**
  * @param {Trace} trace
  * @param {string} text
- * @returns {Set<Span>} Spans with the text in their name or that of their service.
+ * @returns {Set<Span>} Spans whose name or service contains `text`.
  */
 export function named(trace, text) {
   const wanted = text.toLowerCase();
@@ -89,7 +89,7 @@ export function named(trace, text) {
 /**
  * @param {Trace} trace
  * @param {Set<Span>} spans
- * @returns {Span[]} From the top of the tree to its bottom.
+ * @returns {Span[]} The spans in pre-order.
  */
 export function inTreeOrder(trace, spans) {
   if (!spans.size) return [];

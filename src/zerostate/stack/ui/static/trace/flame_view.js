@@ -1,5 +1,5 @@
 // @ts-check
-// A flame graph: operations below those that called them, as wide as the time they took.
+// Flame graph tab. Frame width is proportional to total time.
 
 /** @import { Frame, Operation } from "./operations.js" */
 /** @import { Shown } from "./trace.js" */
@@ -11,10 +11,10 @@ import { framesOf, operationsOf } from "./operations.js";
 
 const FRAME_PX = 22;
 
-/** Levels drawn at once; deeper ones come into sight with a click. */
+/** Maximum levels drawn; zooming in reveals deeper ones. */
 const MAX_LEVELS = 80;
 
-/** Narrower frames have no room for a text. */
+/** Narrower frames have no label. */
 const MIN_TEXT_PX = 28;
 
 const HELP = "Click a frame or press Enter to zoom in, Escape to zoom out, and the arrow keys to navigate.";
@@ -35,7 +35,7 @@ export function draw({ page, trace, colour }) {
     const context = canvas.getContext("2d");
     if (!width || !context) return;
     frames = framesOf(top, { minShare: 0.5 / width, maxLevels: MAX_LEVELS });
-    // Those above the top stand one below the other, too, but only the nearest are of use.
+    // Show only the three nearest ancestors of the zoomed frame.
     const skipped = Math.max(0, top.depth - 3);
     frames = frames.filter(({ operation }) => operation.depth >= skipped);
     const levels = Math.max(...frames.map(({ operation }) => operation.depth)) - skipped + 1;
@@ -50,7 +50,7 @@ export function draw({ page, trace, colour }) {
     const [surface, text, quiet, bad] = ["--surface", "--text", "--raised", "--bad"].map((one) => canvasColour(one));
     for (const { operation, from, to } of frames) {
       const [x, y, length] = [from * width, (operation.depth - skipped) * FRAME_PX, (to - from) * width];
-      // What the top was called from is there to go back to.
+      // Ancestors are dimmed; clicking one zooms out.
       const isAbove = operation.depth < top.depth;
       context.globalAlpha = isAbove ? 0.35 : 1;
       context.fillStyle = colours.get(operation.service) ?? quiet;
@@ -109,7 +109,7 @@ export function draw({ page, trace, colour }) {
   });
   canvas.addEventListener("click", (event) => {
     const operation = frameAt(event);
-    // A second click on what fills the width goes back.
+    // Clicking the zoomed frame again zooms out.
     if (operation) zoom(operation === top && top.parent ? top.parent : operation);
   });
   canvas.addEventListener("keydown", (event) => {
@@ -127,7 +127,7 @@ export function draw({ page, trace, colour }) {
     else if (event.key === "Escape") zoom(top.parent ?? top);
     else if (event.key in next) {
       const to = next[event.key];
-      // What is not in sight cannot be chosen without a zoom.
+      // Only visible frames can be selected.
       if (to && frames.some(({ operation }) => operation === to)) choose(to);
     } else return;
     event.preventDefault();

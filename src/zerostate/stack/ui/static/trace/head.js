@@ -1,5 +1,5 @@
 // @ts-check
-// The head of a trace: what it did, where its time went, what it is linked with.
+// Trace header: summary, critical path, error origin, clock skew and linked traces.
 
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { Span, Trace } from "./model.js" */
@@ -12,25 +12,25 @@ import { getContents } from "./api.js";
 import { errorOrigin, titleSpan } from "./model.js";
 import { idleNs, longestWait } from "./path.js";
 
-/** Linked traces listed; a settlement may link to thousands of tasks. */
+/** Maximum linked traces listed; a settlement may link to thousands of tasks. */
 const MAX_LINKS = 100;
 
-/** Linked traces that are in sight without a click. */
+/** Lists with up to this many links start expanded. */
 const OPEN_LINKS = 3;
 
-/** Clocks that are named. */
+/** Maximum skewed clocks listed. */
 const MAX_CLOCKS = 3;
 
-/** Share of a trace after its root from which on both are told. */
+/** Show both root and total duration if this share of the trace lies outside the root span. */
 const WENT_ON = 0.05;
 
-/** Longest name in the browser's tab, in characters. */
+/** Length limit for the document title. */
 const MAX_TITLE_CHARS = 80;
 
-/** Longest message of an error in the head, in characters. */
+/** Length limit for the error message in the header. */
 const MAX_MESSAGE_CHARS = 160;
 
-/** Of the peer network: the root of a task's trace. */
+/** Name of the root span of a peer network task. */
 const TASK_SPAN = "task.run";
 
 /** @param {Shown} shown */
@@ -59,7 +59,7 @@ export function head(shown) {
 }
 
 /**
- * Other views of the same trace.
+ * Render links to other views of the trace.
  *
  * @param {Trace} trace
  */
@@ -101,7 +101,7 @@ function fact(term, value, className = "") {
 }
 
 /**
- * One sentence, which comes with the critical path.
+ * Render the critical path summary once the path has loaded.
  *
  * @param {Shown} shown
  */
@@ -132,13 +132,13 @@ function whereItFailed({ page, trace, path }) {
   if (!span) return null;
   const href = address(`/trace/${trace.traceId}`, { span: span.spanId });
   const ending = h("span");
-  // After the path, so that the first picture of a large trace does not wait for it.
+  // Fetch after the critical path so that the first paint of a large trace is not delayed.
   path
     .then(() => getContents(trace, span, page.signal))
     .then(({ raw }) => {
       if (raw.status?.message) ending.replaceChildren(" – ", outside(cut(raw.status.message, MAX_MESSAGE_CHARS)));
     })
-    // The sentence is complete without the message.
+    // The message is optional.
     .catch(() => {});
   const name = h("a", { href, "data-nav": true }, outside(cut(span.name, MAX_TITLE_CHARS)));
   const root = titleSpan(trace);
@@ -185,7 +185,7 @@ function linkedTraces({ page, links }) {
  */
 function linkList(title, links) {
   if (!links.length) return [];
-  // Several spans of one trace may be linked: that is one trace to list.
+  // List each trace once, even if several of its spans are linked.
   const traces = [...new Map(links.map((link) => [link.traceId, link])).values()];
   const items = traces.slice(0, MAX_LINKS).map((link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;

@@ -1,5 +1,5 @@
 // @ts-check
-// Trace files, opened from the page: the stack stores what is in them.
+// Import view: uploads trace files to the store.
 
 /** @import { Page } from "../base/page.js" */
 import { ApiError, errorMessage } from "../base/api.js";
@@ -17,7 +17,7 @@ import { setTitle } from "../base/page.js";
  */
 
 /**
- * Files that were dropped onto another view, until this one shows them.
+ * Files dropped on another view, held until this view is shown.
  *
  * @type {File[]}
  */
@@ -57,7 +57,7 @@ export function show(page) {
 }
 
 /**
- * One after the other; a single trace is opened at once.
+ * Import files sequentially. A single file with a single trace opens that trace.
  *
  * @param {File[]} files
  * @param {HTMLElement} results

@@ -1,5 +1,5 @@
 // @ts-check
-// What was logged during the trace, in the order of time.
+// Logs tab: the trace's log records in chronological order.
 
 /** @import { Log } from "../logs/params.js" */
 /** @import { Shown } from "./trace.js" */

@@ -1,6 +1,6 @@
 // @ts-check
-// A trace as a tree. Pure. Strangers write spans, so that ids may repeat, parents may form
-// rings and trees may be deep: nothing here recurses.
+// Span tree model. Pure. Spans are untrusted: IDs may repeat, parents may form cycles and trees may
+// be very deep, so nothing here recurses.
 
 /** @import { Clock, Outline } from "./api.js" */
 import { kindName, statusName } from "../base/otlp.js";
@@ -12,7 +12,7 @@ const ID_DIGITS = 16;
  * @property {"span"} type
  * @property {number} key Unique in the trace, even when span ids repeat.
  * @property {string} spanId
- * @property {string} storedId The same, unless a client and a server share it.
+ * @property {string} storedId Equal to `spanId` unless a client and a server span share an ID.
  * @property {string} parentSpanId Empty for a root.
  * @property {string} name
  * @property {string} service
@@ -20,18 +20,17 @@ const ID_DIGITS = 16;
  * @property {"UNSET" | "OK" | "ERROR"} status
  * @property {number} offsetNs Since the trace's start.
  * @property {number} durationNs
- * @property {number} clockOffsetNs How far its clock was behind.
+ * @property {number} clockOffsetNs Clock skew adjustment.
  * @property {number} depth 0 for a root.
  * @property {TreeNode | null} parent
  * @property {Span[]} children Ordered by start.
  *
- * @typedef {object} MissingParent Stands for a span that others name as their parent
- *   and that has not arrived.
+ * @typedef {object} MissingParent Placeholder for a parent span that was not received.
  * @property {"missing"} type
  * @property {number} key
  * @property {string} spanId
- * @property {number} offsetNs Of its first child.
- * @property {number} durationNs To the end of its last child.
+ * @property {number} offsetNs Offset of its first child.
+ * @property {number} durationNs Extends to the end of its last child.
  * @property {0} depth
  * @property {null} parent
  * @property {Span[]} children
@@ -42,23 +41,22 @@ const ID_DIGITS = 16;
  * @property {string} traceId
  * @property {TreeNode[]} roots Ordered by start.
  * @property {Span[]} spans Ordered by start.
- * @property {Map<string, Span>} bySpanId The first of each id.
- * @property {Map<string, number>} services Spans of each service.
+ * @property {Map<string, Span>} bySpanId The first span with each ID.
+ * @property {Map<string, number>} services Span count by service.
  * @property {bigint} startNs
  * @property {number} durationNs
  * @property {number} depth
  * @property {number} errorCount
  * @property {number} orphanCount
- * @property {Clock[]} clocks Those that were off.
- * @property {boolean} isAsSent Whether times are as sent all the same.
+ * @property {Clock[]} clocks Skewed clocks.
+ * @property {boolean} isAsSent Whether clock skew adjustment is disabled.
  *
  * @typedef {{node: TreeNode, expanded: boolean}} Row
  */
 
 /**
  * @param {Outline} outline
- * @param {{isAsSent?: boolean}} [options] Whether times stay as they were sent, though
- *   clocks were off.
+ * @param {{isAsSent?: boolean}} [options] `isAsSent` disables clock skew adjustment.
  * @returns {Trace}
  */
 export function buildTrace(outline, { isAsSent = false } = {}) {
@@ -95,7 +93,7 @@ export function buildTrace(outline, { isAsSent = false } = {}) {
 /**
  * @param {Trace} trace
  * @param {Span} span
- * @returns {bigint} When the span began, by its own clock.
+ * @returns {bigint} The span's start time without skew adjustment.
  */
 export function sentStart(trace, span) {
   return trace.startNs + BigInt(span.offsetNs - (trace.isAsSent ? 0 : span.clockOffsetNs));
@@ -141,8 +139,8 @@ function byStart(a, b) {
 }
 
 /**
- * Hang every span under its parent, and the orphans of each absent parent under one
- * node that stands for it. A ring of parents is cut at its first span.
+ * Attach each span to its parent, and orphans to one placeholder per missing parent. A parent cycle
+ * is broken by making one of its spans a root.
  *
  * @param {Span[]} spans Ordered by start.
  * @param {Map<string, Span>} bySpanId
@@ -197,14 +195,14 @@ function standIn(orphan, key) {
 }
 
 /**
- * Would hanging `span` under `node` close a ring? Chains only grow here, so that the
- * walk ends: parents are set once, and never to a descendant.
+ * Return whether attaching `span` to `node` would create a cycle. The walk terminates because
+ * parents are set once and never to a descendant.
  *
  * @param {Span} span
  * @param {TreeNode | null} node
  */
 function isAncestor(span, node) {
-  // Nothing hangs below a span without children, so it closes a ring only with itself.
+  // A span without children can only form a cycle with itself.
   if (span.children.length === 0) return span === node;
   for (let at = node; at; at = at.parent) if (at === span) return true;
   return false;
@@ -212,7 +210,7 @@ function isAncestor(span, node) {
 
 /**
  * @param {string} joined
- * @returns {string[]} The span ids that the API gives as one text.
+ * @returns {string[]} The span IDs in the API's concatenated string.
  */
 export function idsOf(joined) {
   return Array.from({ length: joined.length / ID_DIGITS }, (_, at) =>
@@ -228,10 +226,10 @@ function countByService({ services, service }) {
 }
 
 /**
- * Tell each span how deep it is.
+ * Set the depth of every span.
  *
  * @param {TreeNode[]} roots
- * @returns {number} How many levels there are.
+ * @returns {number} The number of levels.
  */
 function measureDepth(roots) {
   let levels = 0;
@@ -243,11 +241,11 @@ function measureDepth(roots) {
 }
 
 /**
- * The tree from top to bottom, without what is folded away.
+ * Flatten the tree in pre-order, skipping collapsed subtrees.
  *
  * @param {TreeNode[]} roots
- * @param {Set<number>} collapsed Keys of folded nodes.
- * @param {Set<TreeNode> | null} [kept] What a filter leaves; null for all.
+ * @param {Set<number>} collapsed Keys of collapsed nodes.
+ * @param {Set<TreeNode> | null} [kept] Nodes that pass the filter; null for all.
  * @returns {Row[]}
  */
 export function rowsOf(roots, collapsed, kept = null) {
@@ -265,7 +263,7 @@ export function rowsOf(roots, collapsed, kept = null) {
 }
 
 /**
- * The span that gives the trace its title: the first true root, else the first span.
+ * Return the span that names the trace: the first root, or else the first span.
  *
  * @param {Trace} trace
  * @returns {Span | null}
@@ -275,8 +273,8 @@ export function titleSpan(trace) {
 }
 
 /**
- * The span in which the error began that came closest to the root: parents usually fail
- * because their last failed child did, while earlier failures may have been retried.
+ * Return the origin of the error closest to the root. The search follows the last failed child,
+ * because earlier failures may have been retried.
  *
  * @param {Trace} trace
  * @returns {Span | null}

@@ -1,28 +1,27 @@
 // @ts-check
-// Spans that did the same thing in the same place, as one: for flame graphs and comparisons.
-// Pure.
+// Operation tree for flame graphs and comparisons: merges spans with the same call path. Pure.
 
 /** @import { Span, Trace, TreeNode } from "./model.js" */
 import { selfNs } from "./self_time.js";
 
 /**
- * @typedef {object} Operation Spans of one name and service whose ancestors are alike, too.
+ * @typedef {object} Operation Spans with the same name, service and ancestor operations.
  * @property {string} name
  * @property {string} service
  * @property {Operation | null} parent
- * @property {Map<string, Operation>} children By name and service; the longest first.
+ * @property {Map<string, Operation>} children Keyed by name and service, longest first.
  * @property {number} depth
  * @property {number} spanCount
  * @property {number} errorCount
- * @property {number} durationNs Of its spans together.
+ * @property {number} durationNs Sum of the span durations.
  * @property {number} selfNs
- * @property {number} totalNs Its own time and that of all below, even where they overlap.
+ * @property {number} totalNs Self time plus the children's total time, even where they overlap.
  * @property {Span | null} longest
  */
 
 /**
  * @param {Trace} trace
- * @returns {Operation} The whole trace, which has no name.
+ * @returns {Operation} An unnamed root that represents the entire trace.
  */
 export function operationsOf(trace) {
   const whole = operation("", "", null);
@@ -32,7 +31,7 @@ export function operationsOf(trace) {
   for (let next = waiting.pop(); next; next = waiting.pop()) {
     const [node, above] = next;
     let here = above;
-    // The children of a span that never arrived stand where it would.
+    // Children of a missing parent take its position.
     if (node.type === "span") {
       const key = operationKey(node);
       here = above.children.get(key) ?? operation(node.name, node.service, above);
@@ -44,7 +43,7 @@ export function operationsOf(trace) {
     }
     for (const child of node.children) waiting.push([child, here]);
   }
-  // Parents come before their children.
+  // Parents precede their children in `all`, so iterate in reverse.
   for (const one of all.reverse()) {
     one.totalNs += one.selfNs;
     if (one.parent) one.parent.totalNs += one.totalNs;
@@ -55,7 +54,7 @@ export function operationsOf(trace) {
 
 /**
  * @param {Span} span
- * @returns {string} The same for spans of one name and service; cheap, for there are many.
+ * @returns {string} A key for the name and service; cheap, because it is computed for every span.
  */
 export const operationKey = ({ service, name }) => `${service.length} ${service}${name}`;
 
@@ -94,13 +93,13 @@ function add(to, span) {
 }
 
 /**
- * @typedef {{operation: Operation, from: number, to: number}} Frame Both ends are shares of
- *   the width.
+ * @typedef {{operation: Operation, from: number, to: number}} Frame `from` and `to` are fractions
+ *   of the width.
  */
 
 /**
- * What a flame graph draws: an operation over all of the width, those above it, and below
- * it those that are wide enough to be seen.
+ * Compute the flame graph frames: `top` and its ancestors at full width, and the descendants that
+ * are wide enough to see.
  *
  * @param {Operation} top
  * @param {{minShare: number, maxLevels: number}} limits
@@ -112,7 +111,7 @@ export function framesOf(top, { minShare, maxLevels }) {
   for (let at = top.parent; at; at = at.parent) frames.unshift({ operation: at, from: 0, to: 1 });
   const first = frames.length;
   frames.push({ operation: top, from: 0, to: 1 });
-  // The list grows while it is gone through.
+  // Breadth-first: the list grows during iteration.
   for (let at = first; at < frames.length; at++) {
     const { operation: above, from, to } = frames[at];
     if (above.depth - top.depth >= maxLevels) continue;

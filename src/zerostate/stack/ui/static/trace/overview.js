@@ -1,5 +1,5 @@
 // @ts-check
-// The whole trace at a glance, and the part of it that the timeline shows.
+// Trace minimap with the timeline's current viewport.
 
 /** @import { Trace, TreeNode } from "./model.js" */
 /** @import { Part } from "./zoom.js" */
@@ -48,7 +48,7 @@ export class Overview {
     });
   }
 
-  /** @param {Part} part The one that the timeline shows. */
+  /** @param {Part} part The timeline's viewport. */
   show(part) {
     this.#part = part;
     this.#mark(part);
@@ -81,7 +81,8 @@ export class Overview {
    * @param {TreeNode[]} nodes
    * @param {number} width
    * @param {number} rowPx
-   * @returns {Map<string, [number, number, number][]>} By colour, because changing it costs most.
+   * @returns {Map<string, [number, number, number][]>} Grouped by colour, because changing the fill
+   *   style is the main cost.
    */
   #lines(nodes, width, rowPx) {
     const colours = new Map([...this.trace.services.keys()].map((one) => [one, canvasColour("--service", this.colour(one))]));
@@ -89,7 +90,7 @@ export class Overview {
     /** @type {Map<string, [number, number, number][]>} */
     const lines = new Map([...new Set(colours.values()), failed].map((one) => [one, []]));
     const pxPerNs = width / (this.trace.durationNs || 1);
-    // Of tens of thousands of rows, many fall on the same pixels.
+    // In large traces many rows map to the same pixels; draw each only once.
     const drawn = new Set();
     for (let at = 0; at < nodes.length; at++) {
       const node = nodes[at];

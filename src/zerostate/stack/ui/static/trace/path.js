@@ -1,5 +1,5 @@
 // @ts-check
-// What the end of a trace waited for. Pure.
+// Critical path of a trace. Pure.
 
 /** @import { PathColumns } from "./api.js" */
 /** @import { Span, Trace } from "./model.js" */
@@ -7,8 +7,8 @@ import { idsOf } from "./model.js";
 import { operationKey } from "./operations.js";
 
 /**
- * @typedef {{fromNs: number, toNs: number}} Stretch Since the trace's start.
- * @typedef {Map<Span, Stretch[]>} CriticalPath When each span held up the trace.
+ * @typedef {{fromNs: number, toNs: number}} Stretch Offsets from the trace's start.
+ * @typedef {Map<Span, Stretch[]>} CriticalPath Critical path segments by span.
  */
 
 /**
@@ -23,7 +23,7 @@ export function readPath(trace, columns) {
   const path = new Map();
   for (const [at, place] of columns.span.entries()) {
     const span = spans[place];
-    // More of the trace may have arrived in between.
+    // The path may include spans that arrived after the trace was loaded.
     if (!span) continue;
     const fromNs = columns.start[at] + laterNs - (trace.isAsSent ? span.clockOffsetNs : 0);
     const stretch = { fromNs, toNs: fromNs + columns.duration[at] };
@@ -42,7 +42,7 @@ export function lengthNs(stretches) {
 /**
  * @param {Trace} trace
  * @param {CriticalPath} path
- * @returns {number} For how long nothing ran that the end waited for, in nanoseconds.
+ * @returns {number} Nanoseconds of the trace that no critical path segment covers.
  */
 export function idleNs(trace, path) {
   let busyNs = 0;
@@ -51,7 +51,7 @@ export function idleNs(trace, path) {
 }
 
 /**
- * Where most of the time went: an operation of a service, with the span that took longest.
+ * Return the operation with the most time on the critical path, and its top span.
  *
  * @param {Trace} trace
  * @param {CriticalPath} path

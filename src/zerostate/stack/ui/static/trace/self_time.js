@@ -1,17 +1,17 @@
 // @ts-check
-// How long a span worked itself. Pure.
+// Span self time. Pure.
 
 /** @import { Span } from "./model.js" */
 
 /**
  * @param {Span} span
- * @returns {number} Its duration without the times in which a child ran, in nanoseconds.
+ * @returns {number} The span's duration minus the time covered by its children, in nanoseconds.
  */
 export function selfNs(span) {
   const endNs = span.offsetNs + span.durationNs;
   let atNs = span.offsetNs;
   let coveredNs = 0;
-  // They are ordered by start.
+  // Children are ordered by start.
   for (const child of span.children) {
     const untilNs = Math.min(endNs, child.offsetNs + child.durationNs);
     const fromNs = Math.max(atNs, child.offsetNs);

@@ -1,5 +1,5 @@
 // @ts-check
-// One row of the timeline: a span's name, and its bar in the part of time that is shown.
+// Timeline row: a span's name and its bar within the viewport.
 
 /** @import { Stretch } from "./path.js" */
 /** @import { MissingParent, Span } from "./model.js" */
@@ -8,16 +8,16 @@ import { h, shownName } from "../base/dom.js";
 import { duration, percent } from "../base/format.js";
 import { lengthNs } from "./path.js";
 
-/** Levels that are indented; deeper rows stay at this one, so that names stay legible. */
+/** Indentation stops at this depth so that names stay legible. */
 const MAX_INDENT = 40;
 
-/** As in trace.css, which draws a line for each level. */
+/** Indentation per level; must match trace.css. */
 const LEVEL_PX = 15;
 
-/** Free at both ends of a track, as in trace.css. */
+/** Margin at both ends of a track; must match trace.css. */
 const MARGIN_PX = 12;
 
-/** Between a bar's end and its label. */
+/** Gap between a bar and its label. */
 const LABEL_GAP_PX = 8;
 
 const MISSING = "Span not received: it has not been exported yet, or its process crashed.";
@@ -25,8 +25,7 @@ const MISSING = "Span not received: it has not been exported yet, or its process
 /** @typedef {{part: Part, durationNs: number, path: Stretch[] | undefined}} Scale */
 
 /**
- * A row that can show one span after another: while scrolling, changing its texts costs far
- * less than making its elements anew.
+ * A recyclable row. While scrolling, updating text is much cheaper than creating elements.
  */
 export class SpanRow {
   #indent = h("i", { class: "indent" });
@@ -54,7 +53,7 @@ export class SpanRow {
   show(span, colour) {
     const failed = span.status === "ERROR";
     this.element.classList.toggle("failed", failed);
-    // On the row, another colour would have the browser restyle everything in it.
+    // Setting the colour on the row would restyle all of its descendants.
     this.#stripe.className = `stripe ${colour}`;
     this.#bar.className = `bar ${colour}`;
     this.element.setAttribute("aria-level", String(span.depth + 1));
@@ -68,7 +67,7 @@ export class SpanRow {
   }
 
   /**
-   * @param {Span} span The one that it shows.
+   * @param {Span} span The span shown in this row.
    * @param {Scale} scale
    */
   drawTrack(span, { part, durationNs, path }) {
@@ -86,9 +85,9 @@ export class SpanRow {
   }
 
   /**
-   * Draw the bar, and the duration where it has room.
+   * Draw the bar and its duration label.
    *
-   * @param {number} from Share of the part of time that is shown; may lie outside.
+   * @param {number} from Fraction of the viewport; may be outside 0 to 1.
    * @param {number} to
    * @param {string} text
    */
@@ -98,7 +97,7 @@ export class SpanRow {
     if (from > 1) return this.#drawLabel(`${text} →`, "out-after", {});
     stretch(this.#bar, from, to);
     const beside = (/** @type {number} */ share) => length(share, MARGIN_PX + LABEL_GAP_PX);
-    // On the side with more room: that of a narrow screen is little.
+    // Put the label on the side with more space, which matters on narrow screens.
     const [before, after] = [from, 1 - to];
     if (Math.max(before, after) < 0.3) this.#drawLabel(text, "inside", { left: beside(Math.max(from, 0)) });
     else this.#drawLabel(text, "", after >= before ? { left: beside(to) } : { right: beside(1 - from) });
@@ -138,8 +137,8 @@ function toggle() {
 }
 
 /**
- * @param {HTMLElement} element With one text node, which stays.
- * @param {string} text Without any, the element is hidden.
+ * @param {HTMLElement} element An element with a single text node, which is reused.
+ * @param {string} text An empty string hides the element.
  */
 function write(element, text) {
   const node = /** @type {Text} */ (element.firstChild);
@@ -149,7 +148,7 @@ function write(element, text) {
 
 /**
  * @param {HTMLElement} element
- * @param {string} name From outside.
+ * @param {string} name An untrusted name.
  */
 function writeName(element, name) {
   element.title = shownName(name);
@@ -157,13 +156,13 @@ function writeName(element, name) {
   write(element, element.title || "unnamed");
 }
 
-/** Narrower gaps than this share of the track nobody sees. */
+/** Gaps below this fraction of the track are invisible. */
 const MIN_GAP = 0.002;
 
 /**
- * @param {[number, number][]} stretches By time.
- * @returns {[number, number][]} Those in sight, fewer where they nearly touch: a long span
- *   with thousands of children has as many.
+ * @param {[number, number][]} stretches In chronological order.
+ * @returns {[number, number][]} The visible segments, merged where they nearly touch. A span with
+ *   thousands of children has as many segments.
  */
 function joined(stretches) {
   /** @type {[number, number][]} */
@@ -183,15 +182,15 @@ function joined(stretches) {
  * @param {number} to
  */
 function stretch(element, from, to) {
-  // Far beyond the edges, browsers lose their way.
+  // Clamp the position: browsers misrender elements far outside the viewport.
   const [left, right] = [Math.max(from, -0.05), Math.min(to, 1.05)];
   element.style.left = length(left, MARGIN_PX);
   element.style.width = length(right - left);
 }
 
 /**
- * A share of a track between its margins, for a style. With custom properties in its place,
- * the browser would compute the style of each row anew instead of sharing it.
+ * Convert a fraction of the track to a CSS length. Custom properties would prevent the browser from
+ * sharing computed styles between rows.
  *
  * @param {number} share
  * @param {number} [morePx]

@@ -1,5 +1,5 @@
 // @ts-check
-// Where the work was done: figures by service, operation or attribute.
+// Statistics tab: span metrics grouped by service, operation, kind or attribute.
 
 /** @import { Column, Figures } from "./figures.js" */
 /** @import { Span } from "./model.js" */
@@ -13,7 +13,6 @@ import { getValues } from "./api.js";
 import { COLUMNS, figuresOf, sorted } from "./figures.js";
 import { operationKey } from "./operations.js";
 
-/** Rows drawn; further ones would not be read. */
 const MAX_ROWS = 500;
 
 const BY = /** @type {const} */ ([
@@ -50,7 +49,7 @@ export function draw(shown) {
 /**
  * @param {Shown} shown
  * @param {string} by
- * @returns {Promise<(span: Span) => string>} What a span is counted under.
+ * @returns {Promise<(span: Span) => string>} Returns a span's group key.
  */
 async function keys({ page, trace }, by) {
   if (by === "service") return (span) => span.service;
@@ -85,7 +84,7 @@ function figuresTable({ page, trace, colour }, by, figures) {
   const allNs = figures.reduce((sum, one) => sum + one.selfNs, 0) || 1;
   const heading = (/** @type {Column} */ name, /** @type {string} */ label) => {
     const isHere = name === column;
-    // Names from A on, figures from the largest.
+    // Names sort ascending by default, numbers descending.
     const next = isHere ? !isAscending : name === "key";
     const url = new URL(page.url);
     url.searchParams.set("sort", `${next ? "-" : ""}${name}`);

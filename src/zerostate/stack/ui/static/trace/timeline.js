@@ -1,6 +1,6 @@
 // @ts-check
-// The tree of spans with their bars. A WAI-ARIA treegrid: one row has the focus, arrow
-// keys move it, Enter opens the details. Only rows in sight are in the document.
+// Virtualised span waterfall. A WAI-ARIA treegrid: one row has focus, arrow keys move it, and Enter
+// opens the details. Only visible rows are in the DOM.
 
 /** @import { CriticalPath } from "./path.js" */
 /** @import { Row, Span, Trace, TreeNode } from "./model.js" */
@@ -11,15 +11,15 @@ import { rowsOf } from "./model.js";
 import { missingRow, SpanRow } from "./span_row.js";
 import { byKey, moved, scaled, tickLabel, WHOLE, within } from "./zoom.js";
 
-/** Rows above and below those in sight, so that scrolling shows no gaps. */
+/** Extra rows above and below the viewport, so that scrolling shows no gaps. */
 const SPARE_ROWS = 6;
 
 const TICKS = 4;
 
-/** The place of a node that has no row. */
+/** Row index of a node that is collapsed or filtered out. */
 const HIDDEN = -1;
 
-/** How much of the part in sight one notch of a mouse wheel takes away or adds. */
+/** Zoom factor per mouse wheel notch. */
 const WHEEL_FACTOR = 1.25;
 
 /**
@@ -34,10 +34,10 @@ export class Timeline {
   /** @type {Set<TreeNode> | null} */ #kept = null;
   /** @type {Set<TreeNode>} */ #found = new Set();
   /** @type {Row[]} */ #rows = [];
-  /** @type {Int32Array} Where each node is among the rows, by its key. */ #places;
+  /** @type {Int32Array} Row index by node key. */ #places;
   /** @type {Map<TreeNode, HTMLElement>} */ #elements = new Map();
-  /** @type {WeakMap<Element, SpanRow>} By their elements. */ #spanRows = new WeakMap();
-  /** @type {Set<HTMLElement>} Of span rows that can show other spans. */ #unused = new Set();
+  /** @type {WeakMap<Element, SpanRow>} Keyed by row element. */ #spanRows = new WeakMap();
+  /** @type {Set<HTMLElement>} Row elements available for reuse. */ #unused = new Set();
   /** @type {CriticalPath} */ #path = new Map();
   /** @type {Span | null} */ #selected = null;
   /** @type {TreeNode | null} */ #active = null;
@@ -50,14 +50,14 @@ export class Timeline {
    * @param {Trace} trace
    * @param {(service: string) => string} colour
    * @param {Listener} listener
-   * @param {AbortSignal} signal Ends the work when the reader goes elsewhere.
+   * @param {AbortSignal} signal Removes the listeners on navigation.
    */
   constructor(trace, colour, listener, signal) {
     this.trace = trace;
     this.colour = colour;
     this.listener = listener;
     this.part = WHOLE;
-    // Nodes that stand for missing parents have keys after the spans', and are roots.
+    // Missing-parent placeholders are roots, with keys that follow the span keys.
     this.#places = new Int32Array(trace.spans.length + trace.roots.length);
     const name = h("div", { class: "cell name", role: "columnheader" }, "Span");
     const ruler = h("div", { class: "ruler", role: "row", "aria-rowindex": 1 }, name, this.#ticks);
@@ -66,7 +66,7 @@ export class Timeline {
     this.#body.addEventListener("keydown", (event) => this.#onKey(event));
     this.element.addEventListener("wheel", (event) => this.#onWheel(event), { passive: false });
     for (const type of ["scroll", "resize"]) window.addEventListener(type, () => this.#ask(), { signal, passive: true });
-    // Its place on the page is known once it is there, and changes with what is above.
+    // The timeline's position is known only once attached, and shifts with the content above it.
     const sizes = new ResizeObserver(() => this.#ask());
     for (const one of [this.element, document.body]) sizes.observe(one);
     signal.addEventListener("abort", () => sizes.disconnect());
@@ -74,25 +74,25 @@ export class Timeline {
     this.zoom(WHOLE);
   }
 
-  /** @param {CriticalPath} path Its times are underlined. */
+  /** @param {CriticalPath} path The segments to underline. */
   markPath(path) {
     this.#path = path;
     this.#drawTracks();
   }
 
-  /** @param {Set<TreeNode> | null} kept What a filter leaves; null for all. */
+  /** @param {Set<TreeNode> | null} kept Nodes that pass the filter; null for all. */
   keep(kept) {
     this.#kept = kept;
     this.#arrange();
   }
 
-  /** @param {Iterable<TreeNode>} found What a search has found. */
+  /** @param {Iterable<TreeNode>} found Search matches to highlight. */
   markFound(found) {
     this.#found = new Set(found);
     this.#draw();
   }
 
-  /** @param {Part} part Of the trace's time, which fills the width. */
+  /** @param {Part} part The time range that fills the width. */
   zoom(part) {
     this.part = within(part, this.trace.durationNs);
     const stepNs = ((this.part.to - this.part.from) * this.trace.durationNs) / TICKS;
@@ -107,7 +107,7 @@ export class Timeline {
     this.#drawTracks();
   }
 
-  /** Fold every span but the roots. */
+  /** Collapse every span except the roots. */
   collapseAll() {
     const parents = this.trace.spans.filter((span) => span.children.length && span.parent);
     this.#collapsed = new Set(parents.map((span) => span.key));
@@ -120,7 +120,7 @@ export class Timeline {
   }
 
   /**
-   * Mark a span, unfolding what hides it.
+   * Select a span and expand its ancestors.
    *
    * @param {Span | null} span
    * @param {{focus?: boolean}} [options]
@@ -129,19 +129,19 @@ export class Timeline {
     this.#selected = span;
     if (!span) return this.#draw();
     for (let at = span.parent; at; at = at.parent) this.#collapsed.delete(at.key);
-    // It was asked for by name, so that no filter hides it.
+    // An explicitly selected span is shown even if the filter excludes it.
     if (this.#kept) for (const one of withAncestors([span])) this.#kept.add(one);
     this.#active = span;
     this.#arrange();
     this.#reveal(span, focus);
   }
 
-  /** Put the focus where it was last. */
+  /** Restore focus to the active row. */
   focus() {
     if (this.#active) this.#reveal(this.#active, true);
   }
 
-  /** Find out which rows there are, and draw those in sight. */
+  /** Recompute the row list and render the visible rows. */
   #arrange() {
     this.#rows = rowsOf(this.trace.roots, this.#collapsed, this.#kept);
     this.#places.fill(HIDDEN);
@@ -152,7 +152,7 @@ export class Timeline {
     this.#draw();
   }
 
-  /** Draw before the next frame, however often it is asked for. */
+  /** Schedule a render for the next frame, coalescing repeated calls. */
   #ask() {
     if (this.#isAsked) return;
     this.#isAsked = true;
@@ -162,7 +162,7 @@ export class Timeline {
     });
   }
 
-  /** @param {{isOnlyScrolled?: boolean}} [options] Whether rows that are there stay as they are. */
+  /** @param {{isOnlyScrolled?: boolean}} [options] `isOnlyScrolled` skips updating existing rows. */
   #draw({ isOnlyScrolled = false } = {}) {
     const wanted = this.#inSight();
     for (const [node, element] of this.#elements) {
@@ -171,8 +171,8 @@ export class Timeline {
       if (node.type === "span") this.#unused.add(element);
       else element.remove();
     }
-    // In their order, for those who read row by row. What is there is never moved, or it
-    // would lose the focus.
+    // Keep DOM order equal to row order for screen readers. Existing rows are never moved, because
+    // they would lose focus.
     let next = /** @type {HTMLElement | null} */ (this.#body.firstElementChild);
     for (const [node, at] of wanted) {
       const known = this.#elements.get(node);
@@ -184,12 +184,12 @@ export class Timeline {
     for (const element of this.#unused) element.remove();
   }
 
-  /** @returns {Map<TreeNode, number>} The rows to draw, in order; also the one with the focus. */
+  /** @returns {Map<TreeNode, number>} The visible rows and the focused row, in order. */
   #inSight() {
     const top = this.#body.getBoundingClientRect().top;
     let first = Math.max(0, Math.floor(-top / this.#rowPx));
     let end = Math.min(this.#rows.length, Math.ceil((innerHeight - top) / this.#rowPx));
-    // After a jump all rows are new. Those out of sight then wait for the next frame.
+    // After a jump every row is new, so defer the off-screen rows to the next frame.
     if (first < end && ![first, end - 1].some((at) => this.#elements.has(this.#rows[at].node))) this.#ask();
     else [first, end] = [Math.max(0, first - SPARE_ROWS), Math.min(this.#rows.length, end + SPARE_ROWS)];
     const places = [];
@@ -202,7 +202,7 @@ export class Timeline {
 
   /**
    * @param {TreeNode} node
-   * @param {HTMLElement | null} next What stands where its row belongs.
+   * @param {HTMLElement | null} next The element currently at the row's position.
    */
   #make(node, next) {
     const element = node.type === "span" ? this.#rowOfSpan(node, next) : missingRow(node);
@@ -213,7 +213,8 @@ export class Timeline {
 
   /**
    * @param {Span} span
-   * @param {HTMLElement | null} next Taken if it is unused: a row that stays keeps its layout.
+   * @param {HTMLElement | null} next Reused if free, because a row that stays in place keeps its
+   *   layout.
    */
   #rowOfSpan(span, next) {
     const [unused] = next && this.#unused.has(next) ? [next] : this.#unused;
@@ -253,7 +254,7 @@ export class Timeline {
   }
 
   /**
-   * Scroll to a row unless it is in sight.
+   * Scroll a row into view.
    *
    * @param {TreeNode} node
    * @param {boolean} focus
@@ -261,7 +262,7 @@ export class Timeline {
   #reveal(node, focus) {
     this.#draw();
     const element = this.#elements.get(node);
-    // Where scrolling ends, its scroll-margin says: other things may lie over the page.
+    // The row's scroll-margin keeps it clear of overlays.
     element?.scrollIntoView({ block: "nearest" });
     if (focus) element?.focus({ preventScroll: true });
   }
@@ -328,7 +329,7 @@ export class Timeline {
   /**
    * @param {string} key
    * @param {TreeNode} node
-   * @returns {boolean} Whether the key means something here.
+   * @returns {boolean} Whether the key was handled.
    */
   #act(key, node) {
     const at = this.#places[node.key];

@@ -1,5 +1,5 @@
 // @ts-check
-// The timeline with what belongs to it: filters, search, overview, details of one span.
+// Timeline tab: waterfall, filters, search, minimap and span details.
 
 /** @import { Filter } from "./filters.js" */
 /** @import { Span, Trace } from "./model.js" */
@@ -15,7 +15,7 @@ import { Timeline } from "./timeline.js";
 import { finder, legend, zoomButtons } from "./tools.js";
 import { partText, readPart, within } from "./zoom.js";
 
-/** How long a reader may pause while typing before values are searched, too. */
+/** Debounce delay for the server-side attribute search. */
 const PAUSE_MS = 250;
 
 /** @param {Shown} shown */
@@ -141,12 +141,12 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
       timeline.markPath(path);
       if (filter.isOnPath) keep(filter);
     },
-    // The timeline is complete without it.
+    // The critical path is optional.
     () => {},
   );
   return {
     nodes: [legend(trace, colour, filter, keep), tools, message, layout],
-    /** Show what the address asks for; takes the document, to scroll there. */
+    /** Apply the URL state. Call after attaching to the document, because it scrolls. */
     start() {
       if (fitting(trace, filter, path)) keep(filter);
       const part = readPart(params.get("part"));
@@ -160,9 +160,9 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
 }
 
 /**
- * Keep in the address what is shown, so that it can be shared.
+ * Store the view state in the URL so that it can be shared.
  *
- * @param {Record<string, string | null>} changes Null takes a parameter away.
+ * @param {Record<string, string | null>} changes A null value removes the parameter.
  * @param {[string, string][]} [more]
  */
 function remember(changes, more = []) {

@@ -1,5 +1,5 @@
 // @ts-check
-// What stands above the timeline: services, filters, search within the trace, zoom.
+// Timeline toolbar: service filters, search and zoom.
 
 /** @import { Filter } from "./filters.js" */
 /** @import { Trace } from "./model.js" */
@@ -8,11 +8,11 @@ import { h, outside } from "../base/dom.js";
 import { number } from "../base/format.js";
 import { moved, scaled, WHOLE } from "./zoom.js";
 
-/** Services that are listed at first. */
+/** Services listed before "more" is clicked. */
 const MAX_SERVICES = 24;
 
 /**
- * The services, each of which is a filter.
+ * Render the service legend, whose entries toggle filters.
  *
  * @param {Trace} trace
  * @param {(service: string) => string} colour
@@ -63,12 +63,12 @@ function toggleButton(className, isOn, onChange) {
 /**
  * @typedef {object} Finder
  * @property {HTMLElement} element
- * @property {(count: number, isComplete: boolean) => void} tell How many spans were found.
- * @property {(at: number) => void} tellPlace Which of them is shown.
+ * @property {(count: number, isComplete: boolean) => void} tell Shows the number of matches.
+ * @property {(at: number) => void} tellPlace Shows the index of the current match.
  */
 
 /**
- * The field for a search within the trace.
+ * Create the "Find in trace" field.
  *
  * @param {string} text
  * @param {{onSearch: (text: string) => void, onStep: (by: 1 | -1) => void}} listener
@@ -104,7 +104,7 @@ export function finder(text, { onSearch, onStep }) {
 }
 
 /**
- * @param {() => Part} part The one that is shown.
+ * @param {() => Part} part Returns the current viewport.
  * @param {(part: Part) => void} onZoom
  */
 export function zoomButtons(part, onZoom) {

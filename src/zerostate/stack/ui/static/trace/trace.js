@@ -1,5 +1,5 @@
 // @ts-check
-// The trace page: what it is about, and tabs that show it in several ways.
+// Trace view: header and tabs.
 
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { Key } from "../base/keyboard.js" */
@@ -19,14 +19,15 @@ import { buildTrace } from "./model.js";
 import { readPath } from "./path.js";
 
 /**
- * @typedef {object} Shown What the tabs draw from.
+ * @typedef {object} Shown State shared by the tabs.
  * @property {Page} page
  * @property {Trace} trace
  * @property {(service: string) => string} colour
  * @property {Promise<CriticalPath>} path
  * @property {Promise<TraceLink[]>} links
  *
- * @typedef {{nodes: Node[], start?: () => void}} Drawn `start` is called in the document.
+ * @typedef {{nodes: Node[], start?: () => void}} Drawn `start` is called once the nodes are in the
+ *   document.
  */
 
 /** @type {Record<string, [string, () => Promise<{draw: (shown: Shown) => Drawn}>]>} */
@@ -38,11 +39,11 @@ const TABS = {
   files: ["Export", () => import("./files.js")],
 };
 
-/** How long another tab shows what was read; more of the trace may arrive. */
+/** Cache lifetime across tab switches; more spans may still arrive. */
 const REUSE_MS = 30_000;
 
 /**
- * What was read for the address before: another tab of the same trace needs it again.
+ * The most recently loaded trace, reused when switching tabs.
  *
  * @type {{outline: Outline, services: string[], atMs: number} | null}
  */
@@ -57,7 +58,7 @@ export const KEYS = [
   [", .", "Pan left or right"],
 ];
 
-/** @param {Page} page Its path ends in the first digits of a trace id, or all; the address gets all of them. */
+/** @param {Page} page The path ends in a trace ID or prefix; the URL is updated to the full ID. */
 export async function show(page) {
   const id = parseTraceId(page.url.pathname.split("/")[2]);
   if (!id) {
@@ -90,7 +91,7 @@ export async function show(page) {
  * @param {AbortSignal} signal
  */
 async function read(traceId, signal) {
-  // The list of all services only keeps colours equal to those of the search page.
+  // The service list only keeps colours consistent with the search results.
   const [outline, services] = await Promise.all([getOutline(traceId, signal), getServices(signal).catch(() => [])]);
   return { outline, services, atMs: performance.now() };
 }
@@ -107,7 +108,7 @@ function drawTrace(page, view, draw) {
   const url = new URL(page.url);
   url.pathname = `/trace/${traceId}`;
   if (url.href !== page.url.href) history.replaceState(null, "", url);
-  // For a large trace it keeps a core busy that the browser could be drawing with.
+  // Defer until after paint: for a large trace, computing the path competes with rendering for CPU.
   const path = painted()
     .then(() => getPath(traceId, page.signal))
     .then((columns) => readPath(trace, columns));

@@ -1,18 +1,18 @@
 // @ts-check
-// Which part of a trace's time is shown. Pure.
+// Timeline viewport: zoom, pan and URL encoding. Pure.
 
-/** @typedef {{from: number, to: number}} Part Both are shares of the trace's duration. */
+/** @typedef {{from: number, to: number}} Part `from` and `to` are fractions of the trace's duration. */
 
 /** @type {Part} */
 export const WHOLE = { from: 0, to: 1 };
 
-/** Shortest part shown, in nanoseconds: no clock tells less. */
+/** Minimum viewport length; clocks have no finer resolution. */
 const MIN_NS = 10;
 
 /**
  * @param {Part} part
- * @param {number} durationNs Of the trace.
- * @returns {Part} As much of it as lies within the trace, and long enough to see something.
+ * @param {number} durationNs Duration of the trace.
+ * @returns {Part} The viewport clamped to the trace and to the minimum length.
  */
 export function within({ from, to }, durationNs) {
   const length = Math.min(1, Math.max(to - from, durationNs ? MIN_NS / durationNs : 1));
@@ -22,8 +22,8 @@ export function within({ from, to }, durationNs) {
 
 /**
  * @param {Part} part
- * @param {number} factor Below 1 shows a shorter part.
- * @param {number} [at] The share of `part` that stays where it is.
+ * @param {number} factor Values below 1 zoom in.
+ * @param {number} [at] The fixed point, as a fraction of the viewport.
  * @returns {Part}
  */
 export function scaled({ from, to }, factor, at = 0.5) {
@@ -34,7 +34,7 @@ export function scaled({ from, to }, factor, at = 0.5) {
 
 /**
  * @param {Part} part
- * @param {number} by How far, as a share of what is shown.
+ * @param {number} by Distance as a fraction of the viewport.
  * @returns {Part}
  */
 export function moved({ from, to }, by) {
@@ -46,7 +46,7 @@ export function moved({ from, to }, by) {
 export const isWhole = ({ from, to }) => from <= 0 && to >= 1;
 
 /**
- * What a key does to the part that is shown; null if nothing.
+ * Return the viewport after a key press, or null if the key is not bound.
  *
  * @param {string} key
  * @param {Part} part
@@ -70,7 +70,7 @@ const UNITS = [
 ];
 
 /**
- * A time on a scale, with as many digits as tell it from its neighbours.
+ * Format an axis tick with enough digits to distinguish it from its neighbours.
  *
  * @param {number} ns
  * @param {number} stepNs
@@ -83,7 +83,7 @@ export function tickLabel(ns, stepNs) {
 
 /**
  * @param {string | null} text
- * @returns {Part} What `partText` wrote; all if it is something else.
+ * @returns {Part} The viewport encoded by `partText`, or the entire trace if invalid.
  */
 export function readPart(text) {
   const [from, to] = (text ?? "").split("-").map(Number);
@@ -92,7 +92,7 @@ export function readPart(text) {
 
 /**
  * @param {Part} part
- * @returns {string | null} For an address; null for all.
+ * @returns {string | null} The URL parameter value; null for the entire trace.
  */
 export function partText(part) {
   if (isWhole(part)) return null;
