@@ -42,7 +42,7 @@ class Asker:
 
 def present_asker() -> Asker:
     """Return the current thread's token, or a new one that is never cancelled."""
-    return getattr(_thread_state, "asker", None) or Asker()
+    return getattr(_thread_state, "token", None) or Asker()
 
 
 async def ask_aside(threads: Executor, function: Callable[[], _Result]) -> _Result:
