@@ -91,7 +91,7 @@ def test_a_task_without_evidence_cannot_be_checked(story):
     found = task(story.without_events(RECEIPT, STATE))
 
     assert found["judgement"] == "unchecked"
-    assert found["why"] == "no signed receipt is in the trace"
+    assert found["why"] == "the trace contains no signed receipt"
 
 
 def test_a_failed_task_has_its_error_and_costs_nothing(failed_story):
