@@ -1,4 +1,4 @@
-"""No request to Tempo's API is answered with anything but an answer or a complaint."""
+"""Property test: the Tempo API never fails with a server error, whatever the parameters."""
 
 import asyncio
 
@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from starlette.applications import Starlette
 
 from kit.stack.spans import batch, of_service, span
+from kit.stack.temp_store import temporary_store
 from zerostate.stack.api.tempo import tempo_routes
-from zerostate.stack.store import MemoryStore
 
 PATHS = [
     *("/api/search", "/api/metrics/query", "/api/metrics/query_range"),
@@ -44,11 +44,8 @@ REQUESTS = st.tuples(
 
 
 @pytest.fixture(scope="module")
-def ask():
-    store = MemoryStore()
+def get_status():
     row = span(1, 1, attributes=(("a", 1),))
-    asyncio.run(store.write(batch(of_service("shop", row))))
-    app = Starlette(routes=tempo_routes(store.reader))
 
     async def status(path, params):
         transport = httpx.ASGITransport(app=app)
@@ -59,9 +56,11 @@ def ask():
         assert response.text
         return response.status_code
 
-    return lambda *request: asyncio.run(status(*request))
+    with temporary_store(batch(of_service("shop", row))) as store:
+        app = Starlette(routes=tempo_routes(store.reader))
+        yield lambda *request: asyncio.run(status(*request))
 
 
 @given(REQUESTS)
-def test_any_parameters_are_answered(ask, given_request):
-    assert ask(*given_request) in (200, 400, 404)
+def test_arbitrary_parameters_cause_no_server_error(get_status, path_and_params):
+    assert get_status(*path_and_params) in (200, 400, 404)

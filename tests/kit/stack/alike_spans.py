@@ -1,4 +1,4 @@
-"""Hypothesis strategies for spans and queries that are alike enough to meet often."""
+"""Hypothesis strategies for spans and queries, drawn from small domains to match often."""
 
 import itertools
 from collections.abc import Iterable, Iterator
@@ -53,7 +53,7 @@ _VALUES: list[AnyValue] = [
     ValueMap(()),
     ValueMap((("k", "1"), ("$k", 1), ("k", 2))),
 ]
-_SHOWN = [
+_PSEUDO_TAGS = [
     "error",
     "span.kind",
     "otel.status_code",
@@ -62,19 +62,28 @@ _SHOWN = [
     "otel.scope.version",
     "service.name",
 ]
-_SHOWN_TEXTS = ["client", "server", "unspecified", "ERROR", "UNSET", "false", "a", "b"]
+_PSEUDO_TAG_VALUES = [
+    "client",
+    "server",
+    "unspecified",
+    "ERROR",
+    "UNSET",
+    "false",
+    "a",
+    "b",
+]
 _NEAR_TIMES = (1, 2, 3, 5, 8)
 _TIMES = (*_NEAR_TIMES, 2**63 - 1, 2**63, 2**64 - 1)
 
 trace_ids = st.sampled_from(
-    # The last two end alike.
+    # The last two share a suffix.
     [bytes(15) + b"\x01", b"\xff" * 16, b"\x01" + b"\x02" * 15, b"\x03" + b"\x02" * 15]
 )
 _span_ids = st.sampled_from([bytes([first]) + b"\x01" * 7 for first in range(4)])
 _pairs = st.tuples(st.sampled_from(_KEYS), st.sampled_from(_VALUES))
 _unique_pairs = st.lists(_pairs, max_size=3, unique_by=lambda pair: pair[0]).map(tuple)
 _common_pairs = tuple((f"common{number}", number) for number in range(32))
-"""As many as have columns of their own, so that others share one."""
+"""Enough attributes to fill the dedicated columns, so that others use the shared column."""
 
 _spans = st.builds(
     Span,
@@ -113,7 +122,7 @@ def _as_call(span: Span, start_ns: int) -> Span:
 
 
 some_spans = st.lists(_spans, min_size=1, max_size=9, unique_by=_identity)
-"""Spans of which several may have one id."""
+"""Spans that may share ids."""
 
 calls = st.lists(
     st.builds(_as_call, _spans, st.sampled_from(_NEAR_TIMES)),
@@ -121,24 +130,27 @@ calls = st.lists(
     max_size=9,
     unique_by=_end_of_call,
 )
-"""Spans of which only both ends of a call may have one id; they start close together and end
-before 2262."""
+"""Spans that share an id only as client and server, start close together and end before 2262."""
 
 
 @st.composite
 def requests(
     draw: st.DrawFn, some: st.SearchStrategy[list[Span]] = some_spans
 ) -> list[tuple[ResourceSpans, ...]]:
-    """Draw requests of one or two spans each, some of them sent again."""
+    """Draw export requests of one or two spans each, including retries."""
     spans = draw(some)
     sent = []
     while spans:
-        taken = [spans.pop() for _ in range(min(len(spans), draw(st.integers(1, 2))))]
+        request_spans = [
+            spans.pop() for _ in range(min(len(spans), draw(st.integers(1, 2))))
+        ]
         service = draw(st.sampled_from(["a", "b", "A", "", None]))
         named = () if service is None else (("service.name", service),)
         resource = Resource((*named, *draw(_unique_pairs)))
         scope = Scope(draw(st.sampled_from(["", "a"])), "1", draw(_unique_pairs))
-        sent.append((ResourceSpans(resource, (ScopeSpans(scope, tuple(taken)),)),))
+        sent.append(
+            (ResourceSpans(resource, (ScopeSpans(scope, tuple(request_spans)),)),)
+        )
     return sent + draw(st.lists(st.sampled_from(sent), max_size=2))
 
 
@@ -166,11 +178,11 @@ crowd = (
         ),
     ),
 )
-"""A request with so many names, and such long texts, that a segment cannot list them."""
+"""A request with more names and longer strings than segment metadata can index."""
 
 
 def _condition(attribute: tuple[str, AnyValue]) -> st.SearchStrategy[TagCondition]:
-    """Return conditions that an attribute meets: by its text, and if it can, by type."""
+    """Return conditions that match an attribute: as a string and, if possible, by type."""
     key, value = attribute
     by_text = st.just(TagCondition.from_text(key, value_text(value)))
     if isinstance(value, (str, bool, int, float)):
@@ -179,26 +191,30 @@ def _condition(attribute: tuple[str, AnyValue]) -> st.SearchStrategy[TagConditio
 
 
 def _attributes(sent: Iterable[tuple[ResourceSpans, ...]]) -> Iterator[Attributes]:
-    for of_resource in itertools.chain(*sent):
-        yield of_resource.resource.attributes
-        for of_scope in of_resource.scope_spans:
-            yield of_scope.scope.attributes
-            for span in of_scope.spans:
+    for resource_spans in itertools.chain(*sent):
+        yield resource_spans.resource.attributes
+        for scope_spans in resource_spans.scope_spans:
+            yield scope_spans.scope.attributes
+            for span in scope_spans.spans:
                 yield span.attributes
-                yield from (one.attributes for one in (*span.events, *span.links))
+                yield from (item.attributes for item in (*span.events, *span.links))
 
 
-_shown = st.builds(
-    TagCondition.from_text, st.sampled_from(_SHOWN), st.sampled_from(_SHOWN_TEXTS)
+_pseudo_tag_conditions = st.builds(
+    TagCondition.from_text,
+    st.sampled_from(_PSEUDO_TAGS),
+    st.sampled_from(_PSEUDO_TAG_VALUES),
 )
 _maybe = st.none() | st.sampled_from([0, 1, 3, 2**63 - 1])
 
 
 @st.composite
 def queries(draw: st.DrawFn, sent: Iterable[tuple[ResourceSpans, ...]]) -> TraceQuery:
-    """Draw a query, mostly for what occurs in the requests `sent`."""
+    """Draw a query, biased towards values that occur in the requests `sent`."""
     attributes = [*itertools.chain(*_attributes(sent)), ("k", "1")]
-    conditions = st.sampled_from(attributes).flatmap(_condition) | _shown
+    conditions = (
+        st.sampled_from(attributes).flatmap(_condition) | _pseudo_tag_conditions
+    )
     return TraceQuery(
         service=draw(st.none() | st.sampled_from(["a", "b", "", "unknown_service"])),
         operation=draw(st.none() | st.sampled_from(["op", "o'p", ""])),
@@ -208,13 +224,13 @@ def queries(draw: st.DrawFn, sent: Iterable[tuple[ResourceSpans, ...]]) -> Trace
         duration_min_ns=draw(_maybe),
         duration_max_ns=draw(_maybe),
         limit=draw(st.integers(1, 4)),
-        # However busy the machine is, all of it is to be found.
+        # Avoid partial results on a loaded machine.
         timeout_s=3600.0,
     )
 
 
 def in_order(span: Span) -> Span:
-    """Return `span` as stores give it back: attributes by key."""
+    """Return `span` with its attributes sorted by key, as stores return them."""
     return replace(
-        span, attributes=tuple(sorted(span.attributes, key=lambda one: one[0]))
+        span, attributes=tuple(sorted(span.attributes, key=lambda pair: pair[0]))
     )

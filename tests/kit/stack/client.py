@@ -1,4 +1,4 @@
-"""Asks an ASGI application without a socket, from plain functions."""
+"""A synchronous in-process HTTP client for ASGI applications."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ from starlette.types import ASGIApp
 
 
 class AppClient:
-    """`httpx.Client`'s verbs; each request runs in an event loop of its own."""
+    """A subset of `httpx.Client`; each request runs in a new event loop."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app
@@ -22,11 +22,11 @@ class AppClient:
         return self._request("OPTIONS", path, options)
 
     def _request(self, method: str, path: str, options) -> httpx.Response:
-        async def ask() -> httpx.Response:
+        async def send() -> httpx.Response:
             transport = httpx.ASGITransport(app=self._app)
             async with httpx.AsyncClient(
                 transport=transport, base_url="http://127.0.0.1"
             ) as client:
                 return await client.request(method, path, **options)
 
-        return asyncio.run(ask())
+        return asyncio.run(send())

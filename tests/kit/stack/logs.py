@@ -1,4 +1,4 @@
-"""Log records, and requests with them."""
+"""Builders for log records and export requests."""
 
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
@@ -7,7 +7,7 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 
 
 def said(text: str, time_ns: int = 1, **fields) -> LogRecord:
-    """Return a record with a text for its body."""
+    """Return a log record with a string body."""
     record = LogRecord(time_unix_nano=time_ns, **fields)
     record.body.string_value = text
     return record

@@ -1,4 +1,4 @@
-"""Spans for the stack's tests, built from few words."""
+"""Builders for spans and batches."""
 
 from zerostate.stack.otlp import (
     Attributes,

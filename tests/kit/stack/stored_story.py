@@ -1,4 +1,4 @@
-"""A real task's trace in a store, and ways to tamper with it there."""
+"""A recorded task trace, with helpers to tamper with it and query it through the API."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -11,8 +11,9 @@ from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans
 from starlette.applications import Starlette
 
 from kit.node.task_world import IDENTITIES, World, open_world
+from kit.stack.asked import stack_of
 from kit.stack.client import AppClient
-from zerostate.cli.query import QueryClient
+from kit.stack.temp_store import temporary_store
 from zerostate.cli.trace.verification import VerifiedTrace, read_story, verify_story
 from zerostate.evidence.channel import (
     ChannelTerms,
@@ -41,34 +42,34 @@ from zerostate.stack.otlp import (
     decode_protobuf,
     encode_protobuf,
 )
-from zerostate.stack.store import MemoryStore
 
-URL = "http://127.0.0.1"
 CARRIERS = {
     attr.EVENT_RECEIPT_ISSUED: attr.RECEIPT_ENVELOPE,
     attr.EVENT_PAYMENT_STATE: attr.PAYMENT_STATE_BYTES,
 }
-"""Where each kind of evidence stands."""
+"""The attribute that carries the evidence of each event."""
 
 Change = Callable[[Span], Span | None]
 
 
 @dataclass(frozen=True)
 class Story:
-    """Stored spans of one task, and the keys that its parties sign with."""
+    """The spans of one task, and the signing keys of its parties."""
 
     trace_id: str
     groups: tuple[ResourceSpans, ...]
     keys: dict[str, EthKey]
 
     def map(self, change: Change) -> Self:
-        """Return the story with each span changed; None drops it."""
-        return replace(self, groups=tuple(_mapped(one, change) for one in self.groups))
+        """Return a copy with `change` applied to each span; None drops the span."""
+        return replace(
+            self, groups=tuple(_mapped(group, change) for group in self.groups)
+        )
 
     def claiming(self, span_name: str, **claims: object) -> Self:
-        """Return the story with other attributes on the spans called so.
+        """Return a copy with attributes replaced on the spans named `span_name`.
 
-        Keys have ``__`` for each dot.
+        In keyword names, ``__`` represents a dot.
         """
         values = {key.replace("__", "."): value for key, value in claims.items()}
         assert values.keys() <= dict(self.named(span_name).attributes).keys()
@@ -81,13 +82,13 @@ class Story:
         return self.map(change)
 
     def without_events(self, *names: str) -> Self:
-        """Return the story without the events called so."""
+        """Return a copy without the named events."""
         return self.with_events(
             lambda event: None if event.name in names else event,
         )
 
     def with_events(self, change: Callable[[Event], Event | None]) -> Self:
-        """Return the story with each event changed; None drops it."""
+        """Return a copy with `change` applied to each event; None drops the event."""
         return self.map(
             lambda span: replace(
                 span, events=tuple(filter(None, map(change, span.events)))
@@ -95,7 +96,7 @@ class Story:
         )
 
     def with_evidence(self, event_name: str, data: bytes) -> Self:
-        """Return the story with other bytes in each event called so."""
+        """Return a copy with the evidence of each `event_name` event replaced by `data`."""
 
         def change(event: Event) -> Event:
             if event.name != event_name:
@@ -104,17 +105,19 @@ class Story:
 
         return self.with_events(change)
 
-    def and_evidence(self, event_name: str, data: bytes, **said: object) -> Self:
-        """Return the story with one more such event, on the first span that has one."""
+    def and_evidence(self, event_name: str, data: bytes, **attributes: object) -> Self:
+        """Return a copy with an extra `event_name` event on the first span that has one."""
         done = []
 
         def change(span: Span) -> Span:
-            found = [event for event in span.events if event.name == event_name]
-            if not found or done:
+            matches = [event for event in span.events if event.name == event_name]
+            if not matches or done:
                 return span
             done.append(span)
-            values = {key.replace("__", "."): value for key, value in said.items()}
-            more = _evidence(found[0], data, values)
+            values = {
+                key.replace("__", "."): value for key, value in attributes.items()
+            }
+            more = _evidence(matches[0], data, values)
             return replace(span, events=(*span.events, more))
 
         return self.map(change)
@@ -132,14 +135,14 @@ class Story:
         )
 
     def evidence(self, event_name: str) -> bytes:
-        """Return the bytes that an event of that name carries."""
-        found = {
+        """Return the evidence bytes of the `event_name` events."""
+        matches = {
             dict(event.attributes)[CARRIERS[event_name]]
             for span in self.spans()
             for event in span.events
             if event.name == event_name
         }
-        (data,) = found
+        (data,) = matches
         assert isinstance(data, bytes)
         return data
 
@@ -165,7 +168,7 @@ class Story:
         terms: ChannelTerms | None = None,
         **keys: EthKey,
     ) -> bytes:
-        """Return `update` as both parties sign it, or with other keys than theirs."""
+        """Return `update` signed by both parties; `keys` overrides their keys."""
         terms = terms or self.terms
         digest = state_digest(terms, update)
         signers = self.keys | keys
@@ -179,18 +182,16 @@ class Story:
         )
 
     def payload(self) -> bytes:
-        """Return all spans as an exporter would send them."""
+        """Return all spans as an OTLP export request."""
         return encode_protobuf(self.groups)
 
     def answer(self, path: str) -> dict[str, Any]:
-        """Store the spans, and return what the stack's API says about them."""
+        """Store the spans and return the JSON response to a GET of `path`."""
         count = len(list(self.spans()))
-        store = MemoryStore()
-        asyncio.run(store.write(TraceBatch(self.groups, self.payload(), count)))
-        client = AppClient(Starlette(routes=query_routes(store.reader)))
-        found = client.get(path)
-        assert found.status_code == httpx.codes.OK, found.text
-        return found.json()
+        with temporary_store(TraceBatch(self.groups, self.payload(), count)) as store:
+            response = AppClient(Starlette(routes=query_routes(store.reader))).get(path)
+        assert response.status_code == httpx.codes.OK, response.text
+        return response.json()
 
     def verify(self, *more: ResourceSpans, chain: str | None = None) -> VerifiedTrace:
         """Store the spans, and `more` traces, read them back and verify them."""
@@ -199,12 +200,8 @@ class Story:
         batch = TraceBatch(groups, encode_protobuf(groups), count)
 
         async def read():
-            store = MemoryStore()
-            await store.write(batch)
-            app = Starlette(routes=query_routes(store.reader))
-            transport = httpx.ASGITransport(app=app)
-            async with httpx.AsyncClient(transport=transport, base_url=URL) as client:
-                return await read_story(QueryClient(client, URL), self.trace_id)
+            async with stack_of(batch) as client:
+                return await read_story(client, self.trace_id)
 
         return VerifiedTrace(verify_story(asyncio.run(read()), chain=chain), chain)
 
@@ -212,14 +209,14 @@ class Story:
 async def record_story(
     directory: Path, module: bytes | None = None, **fields: object
 ) -> tuple[Story, TaskReport]:
-    """Run one task over three peers with all their layers, and keep its trace."""
+    """Run one task on three full nodes and record its trace."""
     async with open_world(directory) as world:
         report = await world.run(module or sha256_module(), **fields)
         return story_of(world, report), report
 
 
 def story_of(world: World, report: TaskReport) -> Story:
-    """Return the trace of a task as its peers have recorded it."""
+    """Collect a task's trace from the recorders of all peers."""
     groups: list[ResourceSpans] = []
     for name, recorder in world.recorders.items():
         spans = [
@@ -256,6 +253,6 @@ def _with(attributes, values):
     return tuple((dict(attributes) | values).items())
 
 
-def _evidence(event: Event, data: bytes, said: dict[str, object] | None = None):
-    values = {CARRIERS[event.name]: data} | (said or {})
+def _evidence(event: Event, data: bytes, attributes: dict[str, object] | None = None):
+    values = {CARRIERS[event.name]: data} | (attributes or {})
     return replace(event, attributes=_with(event.attributes, values))

@@ -1,6 +1,6 @@
-"""Tempo's answers as protobuf messages, which Grafana decodes strictly.
+"""Protobuf descriptors of Tempo's responses, which Grafana decodes strictly.
 
-Names, numbers and types of fields are those of Tempo's API; `decode` refuses any other.
+Field names, numbers and types follow Tempo's API; `decode` rejects unknown fields.
 """
 
 from typing import Any
@@ -58,8 +58,7 @@ MESSAGES = {
         "1 labels *.opentelemetry.proto.common.v1.KeyValue, 2 value double"
     ),
 }
-"""Fields by number, name and type; ``*`` stands before those that repeat, ``%`` before the
-values of a map from text."""
+"""Field number, name and type. ``*`` marks a repeated field, ``%`` a string-keyed map."""
 
 _Field = descriptor_pb2.FieldDescriptorProto
 
@@ -111,5 +110,5 @@ CLASSES = _classes()
 
 
 def decode(name: str, text: str) -> Any:
-    """Return the message of that name which a JSON text holds, with nothing else."""
+    """Parse JSON into the message `name`, rejecting unknown fields."""
     return Parse(text, CLASSES[name]())

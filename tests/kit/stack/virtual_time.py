@@ -1,7 +1,7 @@
-"""asyncio with a clock that jumps to the next timer when there is nothing else to do.
+"""An asyncio event loop whose clock jumps to the next timer when the loop is idle.
 
-As trio's ``autojump_clock``. Real sockets work while both ends are in the same event
-loop; threads do not, for the clock jumps while they work.
+Like trio's ``autojump_clock``. Real sockets work if both ends are in the same loop.
+Threads do not, because the clock jumps while they run.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ _Result = TypeVar("_Result")
 
 
 def run_jumping(main: Coroutine[None, None, _Result]) -> _Result:
-    """Run `main` as `asyncio.run` does, and never wait for a timer."""
+    """Run `main` like `asyncio.run`, but in virtual time."""
     with asyncio.Runner(loop_factory=_JumpingLoop) as runner:
         return runner.run(main)
 
@@ -39,5 +39,5 @@ class _JumpingLoop(asyncio.SelectorEventLoop):
         return super().time() + self._jumping.jumped_s
 
     def jump(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance the clock."""
         self._jumping.jumped_s += seconds

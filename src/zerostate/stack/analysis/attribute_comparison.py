@@ -1,4 +1,4 @@
-"""Which attributes tell two sets of spans apart. Pure: it works on counts."""
+"""Ranking of the attributes that distinguish two sets of spans, computed from value counts."""
 
 import math
 from collections.abc import Callable, Iterator, Mapping
@@ -6,27 +6,25 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 Value: TypeAlias = str | float
-"""What an attribute can be."""
 
 MAX_VALUES: Final = 5
-"""Values told of each attribute: those that differ most."""
+"""Maximum values reported per attribute."""
 
-_LEAST_SPANS: Final = 3
-"""Spans that a set must have, and those of it that must have a value: whatever fewer have in
-common, they may have by chance."""
+_MIN_SPANS: Final = 3
+"""Minimum size of a set, and minimum support of a value; smaller samples may agree by chance."""
 
-_LEAST_DIFFERENCE: Final = 0.05
-"""Between the shares of a value in both sets: less explains little, however certain it is."""
+_MIN_DIFFERENCE: Final = 0.05
+"""Minimum effect size: the difference between a value's frequencies in the two sets."""
 
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """What is in a set of spans.
+    """Attribute value counts of a set of spans.
 
     Attributes:
-        spans: How many there are.
-        values: How many of them have each value of each attribute.
-        cut: The least count known of the attributes that have more values than these.
+        spans: Size of the set.
+        values: Span count by attribute and value.
+        cut: Smallest reported count of each attribute whose values were truncated.
     """
 
     spans: int
@@ -34,14 +32,14 @@ class Counts:
     cut: Mapping[str, int] = field(default_factory=dict)
 
     def count(self, attribute: str, value: Value) -> int:
-        """Return how many spans have a value; at most so many if that is not known."""
+        """Return the span count of a value, or an upper bound if the value was truncated."""
         known = self.values.get(attribute, {})
         return known.get(value, self.cut.get(attribute, 0))
 
 
 @dataclass(frozen=True, slots=True)
 class ValueCounts:
-    """How many spans of each set have a value."""
+    """Span counts of one attribute value in each set."""
 
     value: Value
     selected: int
@@ -53,12 +51,10 @@ class Difference:
     """An attribute whose values differ between the sets.
 
     Attributes:
-        attribute: Its name.
-        score: How much of the difference it explains, up to 1 if it decides which set a span
-            is in.
-        values: The values that differ most: those that the selected spans have more
-            often, then the others, each with the strongest first.
-        restates: Whether it says the same as what the spans were selected by.
+        score: Fraction of the difference explained; 1 if the attribute separates the sets.
+        values: Overrepresented values, then underrepresented ones, each by descending
+            score.
+        restates: Whether the attribute is redundant with the selection condition.
     """
 
     attribute: str
@@ -70,16 +66,11 @@ class Difference:
 def differences(
     selected: Counts, others: Counts, restates: Callable[[str], bool] = lambda _: False
 ) -> tuple[Difference, ...]:
-    """Return the attributes that tell two sets apart, the best first.
+    """Return the attributes that distinguish two sets, by descending score.
 
-    A value counts for as much as knowing it tells about which set a span is in (the
-    log-likelihood ratio), less what the best of so many values would tell by chance. So
-    neither rare values nor ids that every span has for itself are found.
-
-    Args:
-        selected: One set.
-        others: The other.
-        restates: Tells which attributes only repeat why spans were selected; they come last.
+    A value's score is its log-likelihood ratio (G statistic) minus a penalty for
+    multiple comparisons, which excludes rare values and unique ids. Attributes for
+    which `restates` returns true are sorted last.
     """
     names = selected.values.keys() | others.values.keys()
     candidates = {
@@ -87,59 +78,73 @@ def differences(
         for name in names
     }
     total = selected.spans + others.spans
-    if min(selected.spans, others.spans) < _LEAST_SPANS:
+    if min(selected.spans, others.spans) < _MIN_SPANS:
         return ()
-    most = _information(selected.spans, 0, 0, others.spans)
-    chance = math.log(total) + 2 * math.log(sum(map(len, candidates.values())) or 1)
+    max_score = _log_likelihood_ratio(selected.spans, 0, 0, others.spans)
+    penalty = math.log(total) + 2 * math.log(sum(map(len, candidates.values())) or 1)
 
-    def found() -> Iterator[Difference]:
+    def candidate_differences() -> Iterator[Difference]:
         for name, values in candidates.items():
             scored: list[tuple[float, ValueCounts]] = []
             for value in values:
                 counts = ValueCounts(
                     value, selected.count(name, value), others.count(name, value)
                 )
-                gain = _gain(counts, selected.spans, others.spans) - chance
+                gain = _gain(counts, selected.spans, others.spans) - penalty
                 if gain > 0:
                     scored.append((gain, counts))
             if scored:
-                scored.sort(key=lambda one: (-round(one[0], 6), str(one[1].value)))
-                shown = _shown([one for _, one in scored], selected.spans, others.spans)
-                yield Difference(name, scored[0][0] / most, shown, restates(name))
+                scored.sort(
+                    key=lambda entry: (-round(entry[0], 6), str(entry[1].value))
+                )
+                top = _top_values(
+                    [value_counts for _, value_counts in scored],
+                    selected.spans,
+                    others.spans,
+                )
+                yield Difference(name, scored[0][0] / max_score, top, restates(name))
 
     return tuple(
-        sorted(found(), key=lambda one: (one.restates, -one.score, one.attribute))
+        sorted(
+            candidate_differences(),
+            key=lambda item: (item.restates, -item.score, item.attribute),
+        )
     )
 
 
-def _shown(
+def _top_values(
     values: list[ValueCounts], selected: int, others: int
 ) -> tuple[ValueCounts, ...]:
-    """Return the first of some values: what the selected spans have, then what they lack.
+    """Return the top values: overrepresented in the selection first, then underrepresented.
 
-    That no health check failed may tell more than that a tenth of the payments did, but
-    nobody asks for it.
+    Overrepresented values are more actionable, even when their score is lower.
     """
-    common = [one for one in values if one.selected * others > one.others * selected]
-    rare = [one for one in values if one.selected * others <= one.others * selected]
-    room = MAX_VALUES - min(len(rare), MAX_VALUES // 2)
-    return (*common[:room], *rare)[:MAX_VALUES]
+    common = [
+        value for value in values if value.selected * others > value.others * selected
+    ]
+    rare = [
+        value for value in values if value.selected * others <= value.others * selected
+    ]
+    slots = MAX_VALUES - min(len(rare), MAX_VALUES // 2)
+    return (*common[:slots], *rare)[:MAX_VALUES]
 
 
 def _gain(counts: ValueCounts, selected: int, others: int) -> float:
-    """Return what a value tells about which set a span is in; 0 if that is not worth much."""
+    """Return the log-likelihood ratio of a value, or 0 below the minimum support or effect size."""
     with_value = counts.selected, counts.others
     shares = counts.selected / selected, counts.others / others
     if (
-        with_value[shares[1] > shares[0]] < _LEAST_SPANS
-        or abs(shares[0] - shares[1]) < _LEAST_DIFFERENCE
+        with_value[shares[1] > shares[0]] < _MIN_SPANS
+        or abs(shares[0] - shares[1]) < _MIN_DIFFERENCE
     ):
         return 0.0
-    return _information(*with_value, selected - with_value[0], others - with_value[1])
+    return _log_likelihood_ratio(
+        *with_value, selected - with_value[0], others - with_value[1]
+    )
 
 
-def _information(*table: int) -> float:
-    """Return the log-likelihood ratio of a table of two by two, given row by row."""
+def _log_likelihood_ratio(*table: int) -> float:
+    """Return the log-likelihood ratio of a 2x2 contingency table in row-major order."""
     a, b, c, d = table
     total = a + b + c + d
     expected = (

@@ -1,4 +1,4 @@
-"""Pages of search results: where one ends, and the next begins."""
+"""Page tokens for search results."""
 
 import re
 from typing import Final
@@ -11,11 +11,11 @@ _TOKEN: Final = re.compile(r"([0-9]{1,20})-([0-9a-f]{16}|[0-9a-f]{32})", re.ASCI
 def page_fields(
     after: tuple[int, bytes] | None, *, is_partial: bool
 ) -> dict[str, object]:
-    """Return what an answer says about its page.
+    """Return the pagination fields of a response.
 
     Args:
-        after: Start and id of the last result, if there may be more.
-        is_partial: Whether the search was ended for taking too long.
+        after: Start time and id of the last result, if there may be more.
+        is_partial: Whether the search timed out.
     """
     fields: dict[str, object] = {}
     if after is not None:
@@ -26,15 +26,15 @@ def page_fields(
     return fields
 
 
-def parse_page_token(given: tuple[str, str] | None) -> tuple[int, bytes] | None:
-    """Return where the page before ended, from the name and text of a parameter."""
-    if given is None:
+def parse_page_token(param: tuple[str, str] | None) -> tuple[int, bytes] | None:
+    """Parse a page token into the start time and id of the previous page's last result."""
+    if param is None:
         return None
-    name, text = given
+    name, text = param
     token = _TOKEN.fullmatch(text)
     if token is None:
         raise InvalidQueryError(
-            f"parameter '{name}' must be a nextPageToken of an earlier answer, "
-            f"is {text[:80]!r}"
+            f"parameter '{name}' must be the nextPageToken of a previous response, "
+            f"got {text[:80]!r}"
         )
     return int(token[1]), bytes.fromhex(token[2])

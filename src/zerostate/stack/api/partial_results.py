@@ -1,4 +1,4 @@
-"""Marks query results as partial while stored files are damaged: an ASGI middleware."""
+"""ASGI middleware that marks query results as partial while segment files are damaged."""
 
 import asyncio
 import json
@@ -15,7 +15,7 @@ from zerostate.stack.api.tempo.values import progress
 HEADER: Final = "ZeroState-Partial"
 """Carries the warning on every query response, including "trace not found"."""
 
-_NO_QUERIES: Final = tuple(
+_NON_QUERY_PATHS: Final = tuple(
     f"/api/zs/{name}" for name in ("about", "ledger", "dropped-spans", "import")
 )
 
@@ -51,7 +51,7 @@ class PartialResults:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass the request on, and mark its response if necessary."""
         path = scope.get("path", "")
-        if not path.startswith(("/api/", "/tempo/api/")) or path in _NO_QUERIES:
+        if not path.startswith(("/api/", "/tempo/api/")) or path in _NON_QUERY_PATHS:
             await self._app(scope, receive, send)
             return
         signal = "logs" if path.startswith("/api/zs/logs") else "traces"

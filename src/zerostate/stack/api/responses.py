@@ -1,4 +1,4 @@
-"""HTTP answers: JSON, and errors in the two envelopes of Jaeger's APIs."""
+"""JSON responses, and the error envelopes of Jaeger's v1 and v3 APIs."""
 
 import asyncio
 import json
@@ -20,7 +20,6 @@ from zerostate.errors import (
 from zerostate.stack.server.cpu_limiter import LONG_WORK
 
 Endpoint = Callable[[Request], Awaitable[Response]]
-"""What Starlette calls for a route."""
 
 BAD_REQUEST: Final = 400
 NOT_FOUND: Final = 404
@@ -28,82 +27,86 @@ NOT_IMPLEMENTED: Final = 501
 UNAVAILABLE: Final = 503
 
 _INDENT: Final = 4
-"""Blanks a level of an answer with ``prettyPrint``, as in Jaeger."""
+"""Indent width for ``prettyPrint``, as in Jaeger."""
 
-_LEVELS_IN_PIECES: Final = 4
-"""From an answer down to a list of spans."""
+_CHUNK_DEPTH: Final = 4
+"""Nesting depth from the response root to a list of spans."""
 
 _encode: Final = json.JSONEncoder(
     ensure_ascii=False, allow_nan=False, separators=(",", ":")
 ).encode
 
 HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
-"""Of every answer: it is not to be kept, nor to be taken for anything else."""
+"""Headers of every response: disable caching and MIME sniffing."""
 
 
 def answer(content: object, status: int = 200) -> Response:
     """Return `content` as JSON."""
-    return _json_response(_text(content, _LEVELS_IN_PIECES), status)
+    return _encoded_response(_encode_chunked(content, _CHUNK_DEPTH), status)
 
 
-def answer_columns(content: Mapping[str, object]) -> Response:
-    """Return `content`, whose members are long lists of numbers or texts, as JSON.
+def columnar_response(content: Mapping[str, object]) -> Response:
+    """Return a JSON response whose members are long lists of numbers or strings.
 
-    Numbers may be in arrays, without nulls.
+    Numeric columns may be Arrow arrays without nulls.
     """
-    # Number by number, it would take ten times as long.
-    return _json_response(_text(content, 1), 200)
+    # Encoding element by element would take ten times as long.
+    return _encoded_response(_encode_chunked(content, 1), 200)
 
 
-def _text(content: object, levels: int) -> str:
-    """Return `content` as JSON, written in pieces down to that many levels.
+def _encode_chunked(content: object, levels: int) -> str:
+    """Encode `content` as JSON, with separate encoder calls down to depth `levels`.
 
-    While one piece is written, no other thread runs: a page of large traces at once
-    would keep senders waiting for most of a second.
+    The encoder holds the GIL, so encoding a page of large traces in one call would
+    stall ingestion for most of a second.
     """
     if isinstance(content, pa.Array):
-        whole = pa.ListArray.from_arrays([0, len(content)], content.cast(pa.string()))
-        return f"[{pc.binary_join(whole, ',')[0]}]"
+        as_list = pa.ListArray.from_arrays([0, len(content)], content.cast(pa.string()))
+        return f"[{pc.binary_join(as_list, ',')[0]}]"
     if levels and isinstance(content, list):
-        return "[" + ",".join([_text(one, levels - 1) for one in content]) + "]"
+        return (
+            "["
+            + ",".join([_encode_chunked(item, levels - 1) for item in content])
+            + "]"
+        )
     if levels and isinstance(content, dict):
         members = [
-            f"{_encode(name)}:{_text(one, levels - 1)}" for name, one in content.items()
+            f"{_encode(name)}:{_encode_chunked(item, levels - 1)}"
+            for name, item in content.items()
         ]
         return "{" + ",".join(members) + "}"
     return _encode(content)
 
 
-def legacy_answer(
+def v1_response(
     data: object,
     total: int = 0,
     *,
     errors: Sequence[Mapping[str, object]] = (),
     status: int = 200,
 ) -> Response:
-    """Return `data` in the legacy API's envelope.
+    """Return `data` in the v1 envelope.
 
     Args:
-        data: The answer proper.
-        total: Its length, where Jaeger gives one: services and operations, not traces.
-        errors: What went wrong, each with a ``msg``; there may be data all the same.
-        status: The HTTP status.
+        total: The result count, which Jaeger sets for services and operations but not
+            for traces.
+        errors: Errors, each with a ``msg``. They may accompany partial data.
     """
     envelope = {"data": data, "total": total, "limit": 0, "offset": 0}
     return answer(envelope | {"errors": list(errors) or None}, status)
 
 
-def legacy_error(status: int, message: str, **fields: object) -> Response:
-    """Return an error in the legacy API's envelope."""
+def v1_error(status: int, message: str, **fields: object) -> Response:
+    """Return an error in the v1 envelope."""
     errors = [{"code": status, "msg": message, **fields}]
-    return legacy_answer(None, errors=errors, status=status)
+    return v1_response(None, errors=errors, status=status)
 
 
-async def build_aside(build: Callable[[], Response]) -> Response:
-    """Return what `build` makes, made in a thread.
+async def build_in_thread(build: Callable[[], Response]) -> Response:
+    """Run `build` in a worker thread and return its response.
 
-    For answers that hold whole traces: many megabytes of JSON must not keep the
-    receivers waiting. `build` may only use what never changes, as a reader's answers.
+    Use it for large responses, whose encoding would block the receivers. `build` may
+    only access immutable data, such as query results.
     """
 
     def work() -> Response:
@@ -113,31 +116,23 @@ async def build_aside(build: Callable[[], Response]) -> Response:
     return await asyncio.to_thread(work)
 
 
-def legacy_errors(endpoint: Endpoint) -> Endpoint:
-    """Return `endpoint` with its errors in the legacy API's envelope.
+def v1_errors(endpoint: Endpoint) -> Endpoint:
+    """Wrap `endpoint` to return errors in the v1 envelope and to honour ``prettyPrint``."""
 
-    An answer is indented when the request asks for ``prettyPrint``.
-    """
-
-    async def guarded(request: Request) -> Response:
+    async def wrapper(request: Request) -> Response:
         try:
             response = await endpoint(request)
         except (QueryError, StoreUnavailableError) as error:
-            response = legacy_error(
-                error_status(error), str(error), **_error_fields(error)
-            )
-        return await _indented_if_asked(request, response)
+            response = v1_error(error_status(error), str(error), **_error_fields(error))
+        return await _apply_pretty_print(request, response)
 
-    return guarded
+    return wrapper
 
 
 def v3_errors(endpoint: Endpoint) -> Endpoint:
-    """Return `endpoint` with its errors in the v3 API's envelope.
+    """Wrap `endpoint` to return errors in the v3 envelope and to honour ``prettyPrint``."""
 
-    An answer is indented when the request asks for ``prettyPrint``.
-    """
-
-    async def guarded(request: Request) -> Response:
+    async def wrapper(request: Request) -> Response:
         try:
             response = await endpoint(request)
         except (QueryError, StoreUnavailableError) as error:
@@ -148,9 +143,9 @@ def v3_errors(endpoint: Endpoint) -> Endpoint:
                 **_error_fields(error),
             }
             response = answer({"error": details}, status)
-        return await _indented_if_asked(request, response)
+        return await _apply_pretty_print(request, response)
 
-    return guarded
+    return wrapper
 
 
 def _error_fields(error: Exception) -> dict[str, object]:
@@ -162,12 +157,12 @@ def _error_fields(error: Exception) -> dict[str, object]:
     return {}
 
 
-async def _indented_if_asked(request: Request, response: Response) -> Response:
+async def _apply_pretty_print(request: Request, response: Response) -> Response:
     if request.query_params.get("prettyPrint", "") in ("", "false"):
         return response
-    # Written twice, but only for people who read it.
+    # Encoding twice is acceptable: this option is only for interactive use.
     return await asyncio.to_thread(
-        lambda: _json_response(
+        lambda: _encoded_response(
             json.dumps(
                 json.loads(bytes(response.body)), ensure_ascii=False, indent=_INDENT
             ),
@@ -176,7 +171,7 @@ async def _indented_if_asked(request: Request, response: Response) -> Response:
     )
 
 
-def _json_response(text: str, status: int) -> Response:
+def _encoded_response(text: str, status: int) -> Response:
     return Response(text.encode(), status, HEADERS, "application/json")
 
 

@@ -1,4 +1,4 @@
-"""All routes of the query API."""
+"""Route table of the query API."""
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -7,7 +7,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.api.jaeger.monitor import MonitorApi
 from zerostate.stack.api.jaeger.transform import transform
-from zerostate.stack.api.jaeger.v1 import LegacyApi
+from zerostate.stack.api.jaeger.v1 import V1Api
 from zerostate.stack.api.jaeger.v3 import V3Api
 from zerostate.stack.api.native.compare import CompareApi
 from zerostate.stack.api.native.critical_path import CriticalPathApi
@@ -21,21 +21,17 @@ from zerostate.stack.api.native.spans import SpansApi
 from zerostate.stack.api.native.tasks import TasksApi
 from zerostate.stack.api.responses import (
     NOT_FOUND,
-    legacy_error,
-    legacy_errors,
+    v1_error,
+    v1_errors,
 )
 from zerostate.stack.store import Reader
 
 
 def query_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
-    """Return the routes of ``/api``, except what others mount before them.
+    """Return the ``/api`` routes; any other ``/api`` routes must be mounted before them.
 
-    Anything else under ``/api`` is answered 404 in JSON, so that no page of HTML is
-    taken for data.
-
-    Args:
-        reader: Where the answers come from.
-        clock: Tells what "until now" means; the machine's unless given.
+    Unknown paths under ``/api`` return a JSON 404, so that clients never receive HTML.
+    `clock` resolves relative time ranges and defaults to the system clock.
     """
     clock = clock or SystemClock()
     return [
@@ -47,15 +43,15 @@ def query_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
         *SpansApi(reader, clock).routes(),
         *TasksApi(reader, clock).routes(),
         *V3Api(reader).routes(),
-        *LegacyApi(reader, clock).routes(),
+        *V1Api(reader, clock).routes(),
         *MonitorApi(reader, clock).routes(),
         *NetworkApi(reader, clock).routes(),
         *OperationsApi(reader, clock).routes(),
         *ServiceGraphApi(reader, clock).routes(),
-        Route("/api/transform", legacy_errors(transform), methods=["POST"]),
+        Route("/api/transform", v1_errors(transform), methods=["POST"]),
         Route("/api/{rest:path}", _unknown),
     ]
 
 
 async def _unknown(request: Request) -> Response:
-    return legacy_error(NOT_FOUND, f"no such endpoint: {request.url.path}")
+    return v1_error(NOT_FOUND, f"no such endpoint: {request.url.path}")

@@ -1,4 +1,4 @@
-"""Parses the time range of ``/api/zs`` and of Tempo's metrics routes."""
+"""Time range parsing for ``/api/zs`` and Tempo's metrics routes."""
 
 import re
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from zerostate.stack.api.params import (
 from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
 
 DEFAULT_SINCE_NS: Final = 3_600 * NS_PER_S
-"""The range unless told otherwise: the last hour, as in Tempo."""
+"""Default range: the last hour, as in Tempo."""
 
 _DECIMAL: Final = re.compile(r"([0-9]{1,10})(?:\.([0-9]{1,9})[0-9]*)?", re.ASCII)
 _UNIT_BY_MAX_DIGITS: Final = ((13, NS_PER_MS), (16, NS_PER_US))
@@ -44,7 +44,9 @@ def bounds_ns(
     parse_time: Callable[[str, str], int] = parse_time_ns,
 ) -> tuple[int, int]:
     """Return ``start`` and ``end``, which default to ``since`` before the end, and now."""
-    start, end, since = (first(params, one) for one in (start_name, end_name, "since"))
+    start, end, since = (
+        first(params, name) for name in (start_name, end_name, "since")
+    )
     end_ns = now_ns if end is None else parse_time(*end)
     since_ns = DEFAULT_SINCE_NS if since is None else parse_duration_ns(*since)
     if start is None:
@@ -62,30 +64,28 @@ def range_ns(
     """Return `bounds_ns`, and reject an empty range."""
     start_ns, end_ns = bounds_ns(params, now_ns, start_name, end_name, parse_time)
     if end_ns <= start_ns:
-        raise not_a_range(str(start_ns), str(end_ns), start_name, end_name)
+        raise invalid_range(str(start_ns), str(end_ns), start_name, end_name)
     return start_ns, end_ns
 
 
-def not_a_range(
+def invalid_range(
     start: str, end: str, start_name: str = "start", end_name: str = "end"
 ) -> InvalidQueryError:
-    """Return the error for an end that does not come after the start."""
     return InvalidQueryError(
-        f"parameter '{start_name}' must be before '{end_name}', is {start}, "
-        f"not before {end}"
+        f"parameter '{start_name}' must be before '{end_name}', got {start} and {end}"
     )
 
 
 def decimal_ns(text: str) -> int | None:
-    """Return seconds, with a fraction or without, in nanoseconds; None for other text."""
-    found = _DECIMAL.fullmatch(text)
-    if found is None:
+    """Convert decimal seconds to nanoseconds; return None if `text` is not in that form."""
+    match = _DECIMAL.fullmatch(text)
+    if match is None:
         return None
-    return int(found[1]) * NS_PER_S + int((found[2] or "").ljust(9, "0"))
+    return int(match[1]) * NS_PER_S + int((match[2] or "").ljust(9, "0"))
 
 
 def parse_tempo_time_ns(name: str, text: str) -> int:
-    """Return a time in seconds, with a fraction or without, nanoseconds or RFC 3339."""
+    """Parse a timestamp in decimal seconds, integer nanoseconds or RFC 3339."""
     seconds_ns = decimal_ns(text)
     if seconds_ns is not None:
         return seconds_ns

@@ -1,4 +1,4 @@
-"""Which trace is meant by an id that may be cut short."""
+"""Resolution of abbreviated trace ids."""
 
 from typing import Final
 
@@ -8,26 +8,24 @@ from zerostate.stack.api.params import parse_trace
 from zerostate.stack.store import Reader
 
 MAX_CANDIDATES: Final = 8
-"""Ids that are named when several begin alike: what fits on a screen."""
+"""Maximum candidates listed for an ambiguous prefix."""
 
 _ID_DIGITS: Final = 32
 _SHORT_ID_DIGITS: Final = 16
 
 
 async def find_trace_id(reader: Reader, name: str, text: str) -> bytes:
-    """Return the id of the trace that `text` names, stored or not.
+    """Resolve `text` to a full trace id, which is not necessarily stored.
 
-    Fewer than 32 digits are either an id without its leading zeros, as Jaeger writes
-    64-bit ones, or the beginning of an id, with or without the zeros of a 64-bit one.
-    The former wins if both are stored.
+    Fewer than 32 digits are either an id without leading zeros, as Jaeger writes 64-bit
+    ids, or a prefix of a 128-bit or 64-bit id. An exact match takes precedence.
 
     Args:
-        reader: Knows which traces are stored.
-        name: The parameter that `text` came in.
-        text: Up to 32 hex digits in either case, or a whole id in base64.
+        name: Parameter name, for error messages.
+        text: Up to 32 case-insensitive hex digits, or a full id in base64.
 
     Raises:
-        InvalidQueryError: `text` is no trace id, or several stored ones begin with it.
+        InvalidQueryError: `text` is not a valid trace id, or is an ambiguous prefix.
     """
     try:
         prefix = parse_trace_prefix(text)
@@ -40,13 +38,13 @@ async def find_trace_id(reader: Reader, name: str, text: str) -> bytes:
     if len(prefix) < _SHORT_ID_DIGITS:
         short = prefix.rjust(len(prefix) + _SHORT_ID_DIGITS, "0")
         stored.update(await reader.trace_ids(short, MAX_CANDIDATES + 1))
-    found = sorted(stored)
-    if len(found) > 1:
-        candidates = tuple(trace_id.hex() for trace_id in found[:MAX_CANDIDATES])
-        more = " and more" if len(found) > MAX_CANDIDATES else ""
+    matches = sorted(stored)
+    if len(matches) > 1:
+        candidates = tuple(trace_id.hex() for trace_id in matches[:MAX_CANDIDATES])
+        more = " and more" if len(matches) > MAX_CANDIDATES else ""
         error = InvalidQueryError(
-            f"several trace ids begin with {prefix}: {', '.join(candidates)}{more}"
+            f"ambiguous trace id prefix {prefix}: {', '.join(candidates)}{more}"
         )
         error.candidates = candidates
         raise error
-    return found[0] if found else padded
+    return matches[0] if matches else padded

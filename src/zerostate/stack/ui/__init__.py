@@ -1,8 +1,7 @@
-"""The page: search and trace timeline, and who may look at it.
+"""The web UI and its access control.
 
-A last stage without state. The routes hand a browser static files, which then read the
-query API of the same origin (`zerostate.stack.api`); the guard stands before page and
-API alike.
+The routes serve static files, which call the query API (`zerostate.stack.api`) on the
+same origin. `AccessGuard` protects both.
 """
 
 from zerostate.stack.ui.guard import AccessGuard as AccessGuard

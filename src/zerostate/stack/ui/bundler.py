@@ -1,7 +1,7 @@
-"""The page's modules as one script, which a browser loads many times as fast.
+"""A minimal bundler for the UI's ES modules; one script loads much faster than many.
 
-Each module stays as it is written, in a function that runs when the module is first needed.
-Only its imports and exports are others.
+Each module is wrapped in a function that runs on first import. Only its import and
+export statements are rewritten.
 """
 
 import re
@@ -9,22 +9,22 @@ from collections.abc import Mapping
 from posixpath import dirname, join, normpath
 from typing import Final
 
-# Patterns that begin with plain text are found ten times as fast.
+# Patterns with a literal prefix are matched ten times as fast.
 _IMPORT: Final = re.compile(r'\nimport (\{[^}]*\}|\w+) from "(\.[^"]+)";')
-_LATER: Final = re.compile(r'import\("(\.[^"]+)"\)(?!\.)')
-"""A module that is loaded when it is needed; with a dot behind it, it is a type."""
+_DYNAMIC_IMPORT: Final = re.compile(r'import\("(\.[^"]+)"\)(?!\.)')
+"""A dynamic import. When followed by a dot, it is a JSDoc type reference instead."""
 
 _EXPORT: Final = re.compile(
     r"\nexport (?=(?:async )?(?:function\*?|class|const) (\w+))"
 )
 _EXPORTS: Final = re.compile(r"export ?\{([^}]*)\};?")
-"""What libraries end with."""
+"""The export list that ends a vendored library."""
 
 _AS: Final = re.compile(r"([\w$]+) as ([\w$]+)")
 _FROM: Final = r"\1: \2"
 _TO: Final = r"\2: \1"
 
-_HEAD: Final = """\
+_LOADER: Final = """\
 "use strict";
 const $made = {};
 const $modules = {};
@@ -33,32 +33,31 @@ const $later = (name) => Promise.resolve(name).then($need);
 """
 
 
-def one_script(
-    modules: Mapping[str, str], first: str, *, is_sequel: bool = False
+def bundle(
+    modules: Mapping[str, str], entry: str, *, is_continuation: bool = False
 ) -> str:
-    """Return a script that does what `first` does, with the others in it.
+    """Bundle `modules` into a script that runs the entry module `entry`.
 
     Args:
-        modules: Their texts, by path. They may not import each other in a circle.
-        first: The path of the one to begin with.
-        is_sequel: Whether another such script ran before, as a classic script. These
-            modules may then import those.
+        modules: Source code by path. Circular imports are not supported.
+        is_sequel: Whether another bundle has already run as a classic script. This
+            bundle then reuses its loader and may import its modules.
     """
     parts = [
         f'"{path}"() {{\n{_body(path, text)}\n}},\n' for path, text in modules.items()
     ]
-    head = "" if is_sequel else _HEAD
-    return (
-        f'{head}Object.assign($modules, {{\n{"".join(parts)}}});\n$later("{first}");\n'
-    )
+    loader = "" if is_continuation else _LOADER
+    return f'{loader}Object.assign($modules, {{\n{"".join(parts)}}});\n$later("{entry}");\n'
 
 
-def needed_by(modules: Mapping[str, str], first: str) -> dict[str, str]:
-    """Return the module `first`, and all that must be there before it runs."""
-    paths = [first]
+def static_dependencies(modules: Mapping[str, str], entry: str) -> dict[str, str]:
+    """Return the module `entry` and its transitive static imports."""
+    paths = [entry]
     for path in paths:
-        imported = (_resolved(path, one) for _, one in _IMPORT.findall(modules[path]))
-        paths.extend(one for one in imported if one not in paths)
+        imported = (
+            _resolved(path, relative) for _, relative in _IMPORT.findall(modules[path])
+        )
+        paths.extend(dependency for dependency in imported if dependency not in paths)
     return {path: modules[path] for path in paths}
 
 
@@ -67,20 +66,20 @@ def _resolved(path: str, relative: str) -> str:
 
 
 def _body(path: str, text: str) -> str:
-    """Return a module as the body of a function that returns what it exports."""
+    """Rewrite a module as the body of a function that returns its exports."""
 
-    def needed(relative: str) -> str:
+    def argument(relative: str) -> str:
         return f'("{_resolved(path, relative)}")'
 
-    def imported(found: re.Match[str]) -> str:
-        names = found[1] if found[1][0] == "{" else f"{{ default as {found[1]} }}"
-        return f"\nconst {_AS.sub(_FROM, names)} = $need{needed(found[2])};"
+    def imported(match: re.Match[str]) -> str:
+        names = match[1] if match[1][0] == "{" else f"{{ default as {match[1]} }}"
+        return f"\nconst {_AS.sub(_FROM, names)} = $need{argument(match[2])};"
 
-    if listed := _EXPORTS.search(text):
-        exported = [_AS.sub(_TO, name.strip()) for name in listed[1].split(",")]
+    if export_list := _EXPORTS.search(text):
+        exported = [_AS.sub(_TO, name.strip()) for name in export_list[1].split(",")]
     else:
         exported = _EXPORT.findall(text)
     text = _IMPORT.sub(imported, text)
-    text = _LATER.sub(lambda found: f"$later{needed(found[1])}", text)
+    text = _DYNAMIC_IMPORT.sub(lambda match: f"$later{argument(match[1])}", text)
     text = _EXPORTS.sub("", _EXPORT.sub("\n", text))
     return f"{text}\nreturn {{ {', '.join(exported)} }};"

@@ -1,4 +1,4 @@
-"""Who may talk to the page and the query API: an ASGI middleware."""
+"""ASGI middleware for access control of the web UI and the query API."""
 
 from http.cookies import CookieError, SimpleCookie
 from typing import Final
@@ -18,38 +18,38 @@ from zerostate.stack.access.tokens import (
     session_of,
     token_for_everything,
 )
-from zerostate.stack.ui.sign_in import is_form, read_token, sign_in_page, wants_page
+from zerostate.stack.ui.sign_in import accepts_html, is_form, read_token, sign_in_page
 
 COOKIE_NAME: Final = "zerostate_access"
-"""How the name of the cookie begins that stands for a token once a browser has shown it."""
+"""Name prefix of the session cookie."""
 
 WRITING_PATHS: Final = frozenset({"/api/zs/import"})
-"""Routes that store something, for which a token must be allowed to write."""
+"""Routes that require the write permission."""
 
 _FORBIDDEN_HOST: Final = (
-    "This server answers to localhost, 127.0.0.1 and [::1] only. Open it under one of "
-    "these names, or start it with --host to serve other machines (with a token).\n"
+    "Invalid Host header. Use localhost, 127.0.0.1 or [::1], or start the server with "
+    "--host to allow remote access (with a token).\n"
 )
-_FORBIDDEN_ORIGIN: Final = "Requests from pages of another origin are refused.\n"
+_FORBIDDEN_ORIGIN: Final = "Cross-origin requests are not allowed.\n"
 _UNAUTHORIZED: Final = (
-    "A token is needed, in the header `Authorization: Bearer TOKEN`; commands take it "
-    "from the variable ZEROSTATE_TOKEN. On the stack's machine, `zerostate token add NAME "
-    "--{permission}` makes one.\n"
+    "A token is required in the header `Authorization: Bearer TOKEN`; the CLI reads it "
+    "from ZEROSTATE_TOKEN. To create one, run `zerostate token add NAME "
+    "--{permission}` on the stack's host.\n"
 )
 
 
 class AccessGuard:
-    """Refuse requests that no browser or program of the operator's would send.
+    """Middleware that rejects cross-origin and unauthenticated requests.
 
-    Without tokens, which is for loopback, the danger is a page of somebody else's in the
-    operator's own browser: one whose name was re-pointed at 127.0.0.1 (DNS rebinding) is
-    told by its ``Host``, any other by its ``Origin``. With tokens, each request needs one.
+    On loopback without tokens, the threat is a malicious site in the operator's
+    browser. DNS rebinding is detected by the ``Host`` header, and other cross-origin
+    requests by ``Origin``. If tokens are configured, every request needs one.
 
-    A browser shows the token once, in a form; it is given an ``HttpOnly``,
-    ``SameSite=Strict`` cookie, from which the token cannot be had and which ends with it.
-    Older addresses that end in ``?token=`` do the same.
+    A browser submits the token once, in the sign-in form or the older ``?token=``
+    parameter. It receives an ``HttpOnly``, ``SameSite=Strict`` session cookie, which
+    does not reveal the token and is valid only as long as the token is.
 
-    Lifespan events pass; WebSockets are refused, for nothing here speaks them.
+    Lifespan events pass through. WebSockets are unused and rejected.
     """
 
     def __init__(
@@ -61,37 +61,38 @@ class AccessGuard:
         tokens: Tokens | None = None,
         permission: Permission | None = None,
     ) -> None:
-        """Stand before `app`.
+        """Wrap `app`.
 
         Args:
-            app: Page and query API.
-            host: Address that the server listens on, as the operator wrote it.
-            token: One secret that every request must show.
-            tokens: Those of which every request must show one, in place of `token`.
-            permission: What the token must be allowed; None for what each route does.
+            app: The web UI and query API.
+            host: The configured listen address.
+            token: A single secret that every request must present.
+            tokens: The accepted tokens; overrides `token`.
+            permission: The required permission, or None to derive it from the route.
 
         Raises:
-            ValueError: `host` is not a loopback address and there is no token; an open page
-                off loopback is never served by accident.
+            ValueError: `host` is not a loopback address and no token is set. This
+                prevents exposing an unauthenticated UI by accident.
         """
         if token and tokens is None:
             tokens = Tokens(None, [token_for_everything(token)])
         if tokens is None and not is_loopback(host):
-            raise ValueError(f"host {host!r} is not loopback, so a token is needed")
+            raise ValueError(
+                f"host {host!r} is not a loopback address, so a token is required"
+            )
         self._app = app
         self._tokens = tokens
         self._permission = permission
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer for the app, or let the request through to it."""
         if scope["type"] == "lifespan":
             await self._app(scope, receive, send)
             return
         if scope["type"] != "http":
             await send({"type": "websocket.close", "code": 1008})
             return
-        refusal = await self._check(Request(scope, receive))
-        await (refusal or self._app)(scope, receive, send)
+        rejection = await self._check(Request(scope, receive))
+        await (rejection or self._app)(scope, receive, send)
 
     async def _check(self, request: Request) -> Response | None:
         headers = request.headers
@@ -115,15 +116,15 @@ class AccessGuard:
         )
         if token is not None:
             return _check_permission(token, request, self._permission)
-        shown = next((value for name, value in _query(request) if name == "token"), "")
+        secret = next((value for name, value in _query(request) if name == "token"), "")
         if is_form(request):
-            shown = await read_token(request)
+            secret = await read_token(request)
         elif request.method not in {"GET", "HEAD"}:
-            shown = ""
-        if shown and tokens.find(shown):
-            return _remember(request, cookie, shown)
-        if wants_page(request):
-            return sign_in_page(was_wrong=bool(shown))
+            secret = ""
+        if secret and tokens.find(secret):
+            return _start_session(request, cookie, secret)
+        if accepts_html(request):
+            return sign_in_page(invalid_token=bool(secret))
         needed = self._permission or "read"
         return PlainTextResponse(
             _UNAUTHORIZED.format(permission=needed),
@@ -140,16 +141,16 @@ def _check_permission(
     if needed in token.permissions:
         return None
     return PlainTextResponse(
-        f"The token {token.name} may not {needed} here. `zerostate token add NAME "
-        f"--{needed}` makes one that may.\n",
+        f"Token {token.name} lacks the {needed} permission. To create a token that has "
+        f"it, run `zerostate token add NAME --{needed}`.\n",
         403,
     )
 
 
-def _remember(request: Request, cookie: str, secret: str) -> Response:
-    """Send a browser to the same address without the token, and give it a cookie."""
+def _start_session(request: Request, cookie: str, secret: str) -> Response:
+    """Set the session cookie and redirect to the same URL without the token."""
     rest = urlencode([pair for pair in _query(request) if pair[0] != "token"])
-    # One leading slash: "//host/" would be read as an address elsewhere.
+    # Keep one leading slash: "//host/" would be an open redirect.
     path = "/" + request.scope["path"].lstrip("/\\")
     response = RedirectResponse(f"{path}?{rest}" if rest else path, 303)
     response.headers["Cache-Control"] = "no-store"
@@ -168,10 +169,9 @@ def _query(request: Request) -> list[tuple[str, str]]:
 
 
 def cookie_name(scheme: str, host: str) -> str:
-    """Return the name of the cookie for a server that browsers know as `host`.
+    """Return the session cookie name for the ``Host`` header value `host`.
 
-    Browsers send a cookie to all ports of a host, so that each stack there needs a name of
-    its own.
+    Cookies are shared by all ports of a host, so the name includes the port.
     """
     try:
         port = urlsplit(f"//{host}").port
@@ -187,14 +187,14 @@ def _host_name(host: str) -> str:
         _ = parts.port
     except ValueError:
         return ""
-    whole = parts.netloc == host and parts.username is None
-    return (parts.hostname or "") if whole else ""
+    is_valid = parts.netloc == host and parts.username is None
+    return (parts.hostname or "") if is_valid else ""
 
 
 def _same_host(origin: str, host: str) -> bool:
-    """Tell whether `origin` (RFC 6454, section 7) names host and port of `host`.
+    """Return whether `origin` (RFC 6454, section 7) has the host and port of `host`.
 
-    The scheme is not compared: a proxy may speak TLS for us. ``null`` never matches.
+    The scheme is ignored because a proxy may terminate TLS. ``null`` never matches.
     """
     scheme, separator, authority = origin.partition("://")
     default = {"http": ":80", "https": ":443"}.get(scheme.lower(), "")

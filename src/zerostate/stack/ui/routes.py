@@ -1,4 +1,4 @@
-"""One HTML document for every view of the page, and the files it loads."""
+"""Routes of the single-page web UI and its static assets."""
 
 import hashlib
 import re
@@ -10,16 +10,16 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute, Route
 
-from zerostate.stack.ui.bundler import needed_by, one_script
+from zerostate.stack.ui.bundler import bundle, static_dependencies
 
 CONTENT_SECURITY_POLICY: Final = (
     "default-src 'self'; base-uri 'none'; object-src 'none'; "
     "form-action 'self'; frame-ancestors 'none'"
 )
-"""What a browser may load or run on the page: files of this origin, nothing inline.
+"""Allows only same-origin resources, and no inline scripts or styles (CSP level 3).
 
-Spans are written by strangers. The page puts their text into text nodes only; should
-that ever fail, this policy still keeps their markup from running (CSP level 3).
+Span data is untrusted. The UI inserts it only as text nodes; this policy is a second
+line of defence against XSS.
 """
 
 _HEADERS: Final = {
@@ -31,8 +31,8 @@ _HEADERS: Final = {
     "X-Content-Type-Options": "nosniff",
 }
 
-# Written out: the `mimetypes` module reads tables of the operating system, and a
-# browser refuses a module script of the wrong type.
+# Hard-coded: `mimetypes` depends on the operating system's tables, and browsers reject
+# module scripts with the wrong type.
 _MEDIA_TYPES: Final = {
     "css": "text/css; charset=utf-8",
     "html": "text/html; charset=utf-8",
@@ -40,21 +40,19 @@ _MEDIA_TYPES: Final = {
     "svg": "image/svg+xml",
 }
 
-_WHOLE_TRACE_ID: Final = re.compile("[0-9a-f]{32}")
+_FULL_TRACE_ID: Final = re.compile("[0-9a-f]{32}")
 
 
 @dataclass(frozen=True, slots=True)
 class _Asset:
-    """One file of the page, as it is sent."""
-
     body: bytes
     media_type: str
     etag: str
 
-    def respond(self, request: Request, *, is_lasting: bool = False) -> Response:
-        """Return the answer; with `is_lasting` browsers never ask for it again."""
+    def respond(self, request: Request, *, immutable: bool = False) -> Response:
+        """Return the asset, or 304 if the ETag matches. `immutable` disables revalidation."""
         headers = {**_HEADERS, "ETag": self.etag}
-        if is_lasting:
+        if immutable:
             headers["Cache-Control"] = "private, max-age=31536000, immutable"
         if request.headers.get("if-none-match") == self.etag:
             return Response(status_code=304, headers=headers)
@@ -76,28 +74,26 @@ _VIEWS: Final = (
     "/alerts",
     "/about",
 )
-"""Addresses of the page, which ``app.js`` tells apart."""
+"""Client-side routes, dispatched by ``app.js``."""
 
 _STYLE: Final = re.compile(rb'<link rel="stylesheet" href="/static/([^"]+)">')
 _STYLES: Final = b"styles.css"
 
 _THEME: Final = "theme.js"
-_FIRST_MODULE: Final = "app.js"
+_ENTRY_MODULE: Final = "app.js"
 _SCRIPT: Final = "page.js"
 _EARLY_MODULE: Final = "search/prefetch.js"
 _EARLY_SCRIPT: Final = "early.js"
 
 
 def ui_routes() -> list[BaseRoute]:
-    """Return the routes of the page: every view, and the files under ``/static/``.
+    """Return the UI routes: every view, and the assets under ``/static/``.
 
-    The files are read from the package once, here, and kept in memory (about 1.5 MB):
-    no request touches the disk, and no path in a URL ever becomes a path on disk.
-    The document asks for the others at an address that changes with them, so that a browser
-    keeps them, and yet has those of the new version after an upgrade. The document itself
-    carries an ETag and ``Cache-Control: no-cache``. All styles are sent as one file, and all
-    modules as one script, for each costs as much as it would alone. Only those that start a
-    search come in a script before it.
+    Assets are loaded into memory once (about 1.5 MB), so requests never access the file
+    system. Asset URLs contain a content hash, which lets browsers cache them
+    indefinitely. The HTML document is revalidated with an ETag and ``Cache-Control:
+    no-cache``. To save requests, stylesheets are concatenated and modules are bundled;
+    the modules that prefetch a search are in a separate, earlier bundle.
     """
     assets = _load_assets()
     html = assets["index.html"].body
@@ -109,24 +105,24 @@ def ui_routes() -> list[BaseRoute]:
         for name, asset in assets.items()
         if name.endswith(".js") and name != _THEME
     }
-    early = needed_by(modules, _EARLY_MODULE)
+    early = static_dependencies(modules, _EARLY_MODULE)
     rest = {name: text for name, text in modules.items() if name not in early}
-    assets[_EARLY_SCRIPT] = _asset(one_script(early, _EARLY_MODULE).encode(), "js")
-    script = one_script(rest, _FIRST_MODULE, is_sequel=True)
+    assets[_EARLY_SCRIPT] = _asset(bundle(early, _EARLY_MODULE).encode(), "js")
+    script = bundle(rest, _ENTRY_MODULE, is_continuation=True)
     assets[_SCRIPT] = _asset(script.encode(), "js")
-    version = _digest(*(one.etag.encode() for one in assets.values()))
-    # The last link stands for all.
+    version = _digest(*(asset.etag.encode() for asset in assets.values()))
+    # Replace the last stylesheet link with the bundle, and remove the others.
     html = html.replace(styles[-1], _STYLES)
     html = _STYLE.sub(lambda link: link[0] if link[1] == _STYLES else b"", html)
-    html = html.replace(_FIRST_MODULE.encode(), _SCRIPT.encode())
+    html = html.replace(_ENTRY_MODULE.encode(), _SCRIPT.encode())
     html = html.replace(_EARLY_MODULE.encode(), _EARLY_SCRIPT.encode())
     html = html.replace(b"/static/", f"/static/{version}/".encode())
     index = _asset(html, "html")
-    needed = ", ".join(
-        f"</static/{version}/{name}>; rel={how}"
-        for name, how in (
+    preloads = ", ".join(
+        f"</static/{version}/{name}>; rel={relation}"
+        for name, relation in (
             (_EARLY_SCRIPT, "preload; as=script"),
-            # Before the large script, for nothing is drawn without them.
+            # Render-blocking, so preloaded before the large script.
             (_STYLES.decode(), "preload; as=style"),
             (_THEME, "preload; as=script"),
             (_SCRIPT, "modulepreload"),
@@ -135,23 +131,23 @@ def ui_routes() -> list[BaseRoute]:
 
     async def page(request: Request) -> Response:
         response = index.respond(request)
-        response.headers["Link"] = needed
+        response.headers["Link"] = preloads
         trace_id = request.path_params.get("trace_id", "").lower()
-        if _WHOLE_TRACE_ID.fullmatch(trace_id) and "/trace/" in request.url.path:
-            # Read while the page's own files load, which take as long.
+        if _FULL_TRACE_ID.fullmatch(trace_id) and "/trace/" in request.url.path:
+            # Fetch the outline in parallel with the assets, which take about as long.
             outline = f"</api/zs/traces/{trace_id}/outline>"
             response.headers["Link"] = (
-                f"{outline}; rel=preload; as=fetch; crossorigin, {needed}"
+                f"{outline}; rel=preload; as=fetch; crossorigin, {preloads}"
             )
         return response
 
     async def static(request: Request) -> Response:
         name = request.path_params["name"]
-        own = name.removeprefix(f"{version}/")
-        asset = assets.get(own)
+        unversioned = name.removeprefix(f"{version}/")
+        asset = assets.get(unversioned)
         if asset is None:
             return PlainTextResponse("no such file\n", 404, headers=_HEADERS)
-        return asset.respond(request, is_lasting=own != name)
+        return asset.respond(request, immutable=unversioned != name)
 
     return [
         *(Route(path, page) for path in _VIEWS),

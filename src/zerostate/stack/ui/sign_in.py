@@ -1,4 +1,4 @@
-"""The page that asks a browser for a token."""
+"""The sign-in form for token authentication."""
 
 import base64
 import hashlib
@@ -10,7 +10,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import HTMLResponse
 
 MAX_FORM_BYTES: Final = 4096
-"""Longest form read, in bytes: a token and its name."""
+"""Maximum form body size; the form has only the token field."""
 
 _STYLE: Final = """
 :root { color-scheme: light dark; font: 16px/1.5 system-ui, sans-serif }
@@ -27,11 +27,11 @@ _PAGE: Final = """<!doctype html>
 <style>{style}</style>
 <h1>ZeroState</h1>
 <form method="post">
-<p><label for="token">{asking}</label></p>
+<p><label for="token">{label}</label></p>
 <input id="token" name="token" type="password" autocomplete="current-password" required autofocus>
 <button>Sign in</button>
 </form>
-<p>Tokens are made on the machine of the stack: <code>zerostate token add NAME --read</code></p>
+<p>To create a token, run this on the stack's host: <code>zerostate token add NAME --read</code></p>
 </html>
 """
 
@@ -48,30 +48,29 @@ def _headers() -> dict[str, str]:
     }
 
 
-def sign_in_page(*, was_wrong: bool = False) -> HTMLResponse:
-    """Return the form, which comes back to the address that it was shown at."""
-    asking = "This token is not known here." if was_wrong else "Token"
-    page = _PAGE.format(style=_STYLE, asking=asking)
+def sign_in_page(*, invalid_token: bool = False) -> HTMLResponse:
+    """Return the sign-in form, which posts back to the current URL."""
+    label = "Invalid token." if invalid_token else "Token"
+    page = _PAGE.format(style=_STYLE, label=label)
     return HTMLResponse(page, 401, headers=_headers())
 
 
-def wants_page(request: Request) -> bool:
-    """Return whether a person in a browser waits for the answer."""
+def accepts_html(request: Request) -> bool:
     return "text/html" in request.headers.get("accept", "")
 
 
 def is_form(request: Request) -> bool:
-    """Return whether `request` may be the form that was filled in."""
+    """Return whether `request` may be a submission of the sign-in form."""
     media_type = request.headers.get("content-type", "").partition(";")[0].strip()
     return (
         request.method == "POST"
         and media_type.lower() == "application/x-www-form-urlencoded"
-        and wants_page(request)
+        and accepts_html(request)
     )
 
 
 async def read_token(request: Request) -> str:
-    """Return the token in a form, or nothing if it has none."""
+    """Return the submitted token, or an empty string if it is missing or the form is too large."""
     body = b""
     try:
         async with aclosing(request.stream()) as parts:

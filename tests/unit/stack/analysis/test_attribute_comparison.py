@@ -1,4 +1,4 @@
-"""Which attributes explain why some spans differ, for spans whose cause is known."""
+"""Tests for attribute ranking, on synthetic spans with a known cause of failure."""
 
 import random
 from collections import Counter, defaultdict
@@ -9,7 +9,7 @@ from zerostate.stack.analysis.attribute_comparison import Counts, differences
 
 
 def _noise(random_: random.Random, number: int) -> dict[str, str]:
-    """Return attributes that have nothing to do with failing."""
+    """Return attributes that are independent of failure."""
     return {
         "id": str(number),
         "trace": str(number // 7),
@@ -29,7 +29,7 @@ def _counts(spans: list[dict[str, str]]) -> Counts:
 
 
 def _sets(seed, *, spans, cause, fails_with, fails_without):
-    """Return failed and other spans, of which some have a cause of failing."""
+    """Return the counts of failed and successful spans; `cause` changes the failure rate."""
     random_ = random.Random(seed)
     sets: tuple[list, list] = [], []
     for number in range(spans):
@@ -51,7 +51,7 @@ def _sets(seed, *, spans, cause, fails_with, fails_without):
         (100, 0.3, 1.0, 0.0),
     ],
 )
-def test_the_cause_comes_first(seed, spans, share, fails_with, fails_without):
+def test_causal_attribute_ranks_first(seed, spans, share, fails_with, fails_without):
     failed, others = _sets(
         seed,
         spans=spans,
@@ -63,14 +63,14 @@ def test_the_cause_comes_first(seed, spans, share, fails_with, fails_without):
     best, *rest = differences(failed, others)
 
     assert best.attribute == "version"
-    assert {one.value for one in best.values} <= {"2.1", "fine"}
-    assert "2.1" in {one.value for one in best.values}
+    assert {counts.value for counts in best.values} <= {"2.1", "fine"}
+    assert "2.1" in {counts.value for counts in best.values}
     assert rest == []
 
 
 @pytest.mark.parametrize("seed", range(10))
 @pytest.mark.parametrize("spans", [50, 2_000])
-def test_without_a_cause_nothing_is_found(seed, spans):
+def test_independent_attributes_are_not_reported(seed, spans):
     failed, others = _sets(
         seed,
         spans=spans,
@@ -82,7 +82,7 @@ def test_without_a_cause_nothing_is_found(seed, spans):
     assert differences(failed, others) == ()
 
 
-def test_a_value_seen_once_or_twice_explains_nothing():
+def test_value_below_minimum_support_is_ignored():
     others = Counts(10**6, {"host": {"a": 10**6}})
 
     assert differences(Counts(1, {"host": {"b": 1}}), others) == ()
@@ -90,30 +90,32 @@ def test_a_value_seen_once_or_twice_explains_nothing():
     assert differences(Counts(4, {"host": {"b": 4}}), others) != ()
 
 
-def test_what_the_selection_lacks_is_found_too():
+def test_underrepresented_value_is_reported():
     selected = Counts(100, {"cache": {"hit": 2, "miss": 98}})
     others = Counts(1_000, {"cache": {"hit": 900, "miss": 100}})
 
-    [found] = differences(selected, others)
+    [difference] = differences(selected, others)
 
-    assert {(one.value, one.selected, one.others) for one in found.values} == {
+    assert {
+        (counts.value, counts.selected, counts.others) for counts in difference.values
+    } == {
         ("hit", 2, 900),
         ("miss", 98, 100),
     }
 
 
-def test_a_count_that_is_not_known_is_taken_for_the_highest_it_can_be():
+def test_truncated_count_uses_upper_bound():
     selected = Counts(100, {"customer": {"a": 6}})
     known = {"customer": {str(number): 60 for number in range(10)}}
 
-    [found] = differences(selected, Counts(1_000, known))
-    assert [(one.value, one.selected, one.others) for one in found.values] == [
-        ("a", 6, 0)
-    ]
+    [difference] = differences(selected, Counts(1_000, known))
+    assert [
+        (counts.value, counts.selected, counts.others) for counts in difference.values
+    ] == [("a", 6, 0)]
     assert differences(selected, Counts(1_000, known, {"customer": 60})) == ()
 
 
-def test_what_restates_the_selection_comes_last():
+def test_redundant_attribute_ranks_last():
     selected = Counts(100, {"status": {"error": 100}, "version": {"2": 90, "1": 10}})
     others = Counts(100, {"status": {"ok": 100}, "version": {"2": 10, "1": 90}})
 
@@ -125,17 +127,20 @@ def test_what_restates_the_selection_comes_last():
 
 
 @pytest.mark.parametrize("spans", [0, 10])
-def test_an_empty_set_differs_in_nothing(spans):
-    some, none = Counts(spans, {"a": {"b": spans}}), Counts(0, {})
+def test_empty_set_has_no_differences(spans):
+    populated, empty = Counts(spans, {"a": {"b": spans}}), Counts(0, {})
 
-    assert differences(some, none) == differences(none, some) == ()
+    assert differences(populated, empty) == differences(empty, populated) == ()
 
 
-def test_what_the_selected_spans_have_comes_before_what_they_lack():
+def test_overrepresented_values_precede_underrepresented():
     steps = {f"step {number}": 500 for number in range(10)}
     selected = Counts(5000, {"name": steps})
     others = Counts(10_000, {"name": steps | {"health": 5000}})
 
-    [found] = differences(selected, others)
+    [difference] = differences(selected, others)
 
-    assert [one.value for one in found.values] == [*list(steps)[:4], "health"]
+    assert [counts.value for counts in difference.values] == [
+        *list(steps)[:4],
+        "health",
+    ]

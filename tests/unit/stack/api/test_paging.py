@@ -1,14 +1,13 @@
-"""Pages of traces and of spans, from the query API."""
-
-import asyncio
+"""Tests for pagination and ordering of trace and span searches."""
 
 import pytest
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span, span_id, trace_id
+from kit.stack.temp_store import open_store, query_client
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.store import MemoryStore, TracePage
+from zerostate.stack.store import TracePage
 
 _PARAMETERS = {
     "query.startTimeMin": "2027-01-15T08:00:00Z",
@@ -19,10 +18,8 @@ _PARAMETERS = {
 
 @pytest.fixture(scope="module")
 def store():
-    store = MemoryStore()
     spans = [span(n, n, start_ms=n) for n in range(1, 6)]
-    asyncio.run(store.write(batch(of_service("a", *spans))))
-    return store
+    return open_store(batch(of_service("a", *spans)))
 
 
 @pytest.fixture
@@ -30,22 +27,22 @@ def client(store):
     return AppClient(Starlette(routes=query_routes(store.reader)))
 
 
-def _follow(client, path, results):
+def _read_pages(client, path, results):
     pages, token = [], None
     while True:
         more = {"query.pageToken": token} if token else {}
-        answer = client.get(path, params=_PARAMETERS | more).json()
-        pages.append(results(answer))
-        token = answer.get("nextPageToken")
+        body = client.get(path, params=_PARAMETERS | more).json()
+        pages.append(results(body))
+        token = body.get("nextPageToken")
         if token is None:
             return pages
 
 
-def test_summaries_can_be_read_page_by_page(client):
-    pages = _follow(
+def test_summaries_are_paginated(client):
+    pages = _read_pages(
         client,
         "/api/v3/trace-summaries",
-        lambda answer: [one["traceId"] for one in answer["summaries"]],
+        lambda body: [item["traceId"] for item in body["summaries"]],
     )
 
     assert pages == [
@@ -53,12 +50,12 @@ def test_summaries_can_be_read_page_by_page(client):
     ]
 
 
-def test_spans_can_be_read_page_by_page(client):
-    def ids(answer):
-        resources = answer["result"]["resourceSpans"]
-        return [one["scopeSpans"][0]["spans"][0]["spanId"] for one in resources]
+def test_spans_are_paginated(client):
+    def ids(body):
+        resources = body["result"]["resourceSpans"]
+        return [item["scopeSpans"][0]["spans"][0]["spanId"] for item in resources]
 
-    pages = _follow(client, "/api/zs/spans", ids)
+    pages = _read_pages(client, "/api/zs/spans", ids)
 
     assert pages == [
         [span_id(n).hex() for n in page] for page in ((5, 4), (3, 2), (1,))
@@ -66,33 +63,31 @@ def test_spans_can_be_read_page_by_page(client):
 
 
 @pytest.mark.parametrize("path", ["/api/v3/trace-summaries", "/api/zs/spans"])
-def test_the_longest_are_found_instead_of_the_newest(path):
-    store = MemoryStore()
+def test_order_longest_sorts_by_duration(path):
     spans = [span(n, n, start_ms=n, duration_ms=9 - n) for n in range(1, 6)]
-    asyncio.run(store.write(batch(of_service("a", *spans))))
-    client = AppClient(Starlette(routes=query_routes(store.reader)))
+    client = query_client(batch(of_service("a", *spans)))
 
-    answer = client.get(path, params=_PARAMETERS | {"query.order": "longest"}).json()
+    body = client.get(path, params=_PARAMETERS | {"query.order": "longest"}).json()
 
-    found = answer.get("summaries") or [
-        one["scopeSpans"][0]["spans"][0] for one in answer["result"]["resourceSpans"]
+    items = body.get("summaries") or [
+        item["scopeSpans"][0]["spans"][0] for item in body["result"]["resourceSpans"]
     ]
-    assert [one["traceId"] for one in found] == [trace_id(n).hex() for n in (1, 2)]
-    assert "nextPageToken" not in answer
+    assert [item["traceId"] for item in items] == [trace_id(n).hex() for n in (1, 2)]
+    assert "nextPageToken" not in body
 
 
 @pytest.mark.parametrize("token", ["", "5", "5-xyz", "x-" + 32 * "0"])
-def test_a_token_of_nobody_is_refused(client, token):
-    answer = client.get(
+def test_malformed_page_token_is_rejected(client, token):
+    response = client.get(
         "/api/v3/trace-summaries",
         params=_PARAMETERS | {"query.pageToken": token or "-"},
     )
 
-    assert answer.status_code == 400
-    assert "nextPageToken" in answer.json()["error"]["message"]
+    assert response.status_code == 400
+    assert "nextPageToken" in response.json()["error"]["message"]
 
 
-def test_a_search_that_took_too_long_says_so(store):
+def test_timed_out_search_is_marked_partial(store):
     class _Slow:
         async def find_page(self, query):
             return TracePage(await store.reader.find_traces(query), is_partial=True)
@@ -104,17 +99,17 @@ def test_a_search_that_took_too_long_says_so(store):
 
     assert summaries["partial"] is True
     assert len(legacy["data"]) == 5
-    assert "took too long" in legacy["errors"][0]["msg"]
+    assert "timed out" in legacy["errors"][0]["msg"]
 
 
-def test_a_query_may_name_a_span_of_a_long_name(client):
+def test_traceql_query_may_exceed_parameter_limit(client):
     query = {"query.traceql": f'{{ name != "{"x" * 5000}" }}'}
-    answer = client.get("/api/v3/trace-summaries", params=_PARAMETERS | query)
-    assert len(answer.json()["summaries"]) == 2
+    response = client.get("/api/v3/trace-summaries", params=_PARAMETERS | query)
+    assert len(response.json()["summaries"]) == 2
 
 
-def test_summaries_tell_how_long_roots_took_if_asked(client):
-    asked = _PARAMETERS | {"query.rootDuration": "true"}
-    found = client.get("/api/v3/trace-summaries", params=asked).json()["summaries"]
+def test_summaries_include_root_duration_on_request(client):
+    params = _PARAMETERS | {"query.rootDuration": "true"}
+    items = client.get("/api/v3/trace-summaries", params=params).json()["summaries"]
 
-    assert {one["rootDurationNano"] for one in found} == {"1000000"}
+    assert {item["rootDurationNano"] for item in items} == {"1000000"}

@@ -27,14 +27,14 @@ from zerostate.stack.store import TagCondition
         ("0.000000001s", 1),
     ],
 )
-def test_durations_are_read_as_go_writes_them(text, duration_ns):
+def test_parse_duration_accepts_go_syntax(text, duration_ns):
     assert parse_duration_ns("d", text) == duration_ns
 
 
 @pytest.mark.parametrize(
     "text", ["", "5", "s", ".s", "1x", "-1s", "1s ", "1e3s", "9999999999h", "1s2"]
 )
-def test_other_durations_are_refused(text):
+def test_parse_duration_rejects_invalid_input(text):
     with pytest.raises(InvalidQueryError, match="parameter 'd' must be a duration"):
         parse_duration_ns("d", text)
 
@@ -49,19 +49,19 @@ def test_other_durations_are_refused(text):
         ("1969-01-01T00:00:00Z", 0),
     ],
 )
-def test_times_are_read_to_the_nanosecond(text, time_ns):
+def test_parse_rfc3339_has_nanosecond_precision(text, time_ns):
     assert parse_rfc3339_ns("t", text) == time_ns
 
 
 @pytest.mark.parametrize(
     "text", ["", "now", "1970-01-01", "1970-01-01T00:00:00", "0000-01-01T00:00:00Z"]
 )
-def test_other_times_are_refused(text):
+def test_parse_rfc3339_rejects_invalid_input(text):
     with pytest.raises(InvalidQueryError, match="parameter 't' must be a time"):
         parse_rfc3339_ns("t", text)
 
 
-def test_searches_are_bounded():
+def test_parameter_length_and_tag_count_are_limited():
     with pytest.raises(InvalidQueryError, match="longer than"):
         bounded("x", "y" * (MAX_TEXT_CHARS + 1))
     tags = [TagCondition.from_text(str(n), "") for n in range(MAX_TAGS + 1)]

@@ -1,19 +1,16 @@
 """Every query API marks its results as partial while a segment is damaged."""
 
-import asyncio
-
 import pytest
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
-from kit.stack.spans import trace_id
-from kit.stack.stores import one
+from kit.stack.spans import batch, of_service, span, trace_id
+from kit.stack.temp_store import open_store
 from zerostate.stack.api.partial_results import HEADER, PartialResults, damage_warnings
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
-from zerostate.stack.store import MemoryStore
 
 TRACE = trace_id(1).hex()
 WARNING = damage_warnings({"traces": 10**6})["traces"]
@@ -21,8 +18,7 @@ INCOMPLETE = {"metrics": {"completedJobs": 0, "totalJobs": 1}}
 
 
 def client(**damaged):
-    store = MemoryStore()
-    asyncio.run(store.write(one(1)))
+    store = open_store(batch(of_service("a", span(1, 1, start_ms=1))))
     app = Starlette(routes=[*query_routes(store.reader), *tempo_routes(store.reader)])
     return AppClient(PartialResults(app, lambda: damage_warnings(damaged)))
 
@@ -40,7 +36,7 @@ def client(**damaged):
         ("/tempo/api/v2/search/tags", INCOMPLETE),
     ],
 )
-def test_response_has_the_header_and_the_field_of_its_protocol(path, fields):
+def test_partial_response_has_header_and_protocol_field(path, fields):
     complete = client(traces=0, logs=1).get(path)
     partial = client(traces=10**6).get(path)
 

@@ -5,7 +5,7 @@ from importlib import resources
 from pathlib import Path
 
 from kit.processes.requirements import require
-from zerostate.stack.ui.bundler import needed_by, one_script
+from zerostate.stack.ui.bundler import bundle, static_dependencies
 
 STATIC = Path(str(resources.files("zerostate.stack.ui"))) / "static"
 
@@ -53,31 +53,33 @@ def output(*command: str | Path) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
-def test_modules_do_in_one_script_what_they_do_alone(tmp_path: Path) -> None:
+def test_bundle_behaves_like_native_modules(tmp_path: Path) -> None:
     for name, text in MODULES.items():
         path = tmp_path / name
         path.parent.mkdir(exist_ok=True)
         path.write_text(text)
-    together = tmp_path / "together.mjs"
-    together.write_text(one_script(MODULES, "first.mjs"))
-    assert output(together) == output(tmp_path / "first.mjs") != ""
+    bundle_path = tmp_path / "together.mjs"
+    bundle_path.write_text(bundle(MODULES, "first.mjs"))
+    assert output(bundle_path) == output(tmp_path / "first.mjs") != ""
 
 
-def test_a_module_needs_what_it_imports_at_once() -> None:
+def test_dependencies_include_only_static_imports() -> None:
     needed = {"late.mjs", "base/parts.mjs", "library/plot.mjs"}
-    assert needed_by(MODULES, "late.mjs").keys() == needed
-    assert needed_by(MODULES, "first.mjs").keys() == MODULES.keys() - {"late.mjs"}
+    assert static_dependencies(MODULES, "late.mjs").keys() == needed
+    assert static_dependencies(MODULES, "first.mjs").keys() == MODULES.keys() - {
+        "late.mjs"
+    }
 
 
-def test_the_modules_of_the_page_can_be_one_script(tmp_path: Path) -> None:
+def test_ui_modules_bundle_without_errors_or_cycles(tmp_path: Path) -> None:
     modules = {
         path.relative_to(STATIC).as_posix(): path.read_text()
         for path in STATIC.rglob("*.js")
     }
-    script = one_script(modules, "app.js")
+    script = bundle(modules, "app.js")
     path = tmp_path / "page.mjs"
     path.write_text(script)
-    # An import or export that was not understood is an error there.
+    # An import or export that was not rewritten is a syntax error in the bundle.
     output("--check", path)
     parts = re.split(r'^"(.+)"\(\) \{$', script, flags=re.MULTILINE)
     needs = {
@@ -86,5 +88,5 @@ def test_the_modules_of_the_page_can_be_one_script(tmp_path: Path) -> None:
     }
     assert needs.keys() == modules.keys()
     assert needs["app.js"]
-    # Fails if modules need each other in a circle.
+    # Raises on circular imports.
     assert set(TopologicalSorter(needs).static_order()) == needs.keys()

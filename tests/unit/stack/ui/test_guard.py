@@ -42,7 +42,7 @@ def client(
         "[::1]",
     ],
 )
-async def test_names_of_this_machine_are_let_in(host: str) -> None:
+async def test_loopback_host_header_is_accepted(host: str) -> None:
     async with client() as http:
         assert (await http.get("/", headers={"host": host})).text == "let in"
 
@@ -64,20 +64,20 @@ async def test_names_of_this_machine_are_let_in(host: str) -> None:
         "",
     ],
 )
-async def test_a_rebound_name_is_refused_on_loopback(host: str) -> None:
+async def test_dns_rebinding_host_is_rejected_on_loopback(host: str) -> None:
     async with client() as http:
-        answer = await http.get("/", headers={"host": host})
-    assert answer.status_code == 403
-    assert "localhost" in answer.text
+        response = await http.get("/", headers={"host": host})
+    assert response.status_code == 403
+    assert "localhost" in response.text
 
 
-async def test_two_host_headers_are_refused() -> None:
+async def test_duplicate_host_header_is_rejected() -> None:
     headers = [(b"host", b"localhost"), (b"host", b"evil.example")]
     assert await status_of(headers) == 403
 
 
 async def status_of(headers: list[tuple[bytes, bytes]]) -> int:
-    """Return the status for raw headers, which no client would send."""
+    """Return the response status for raw headers that httpx would not send."""
     sent: list[Any] = []
     scope = {"type": "http", "method": "GET", "path": "/", "query_string": b""}
 
@@ -104,13 +104,13 @@ async def status_of(headers: list[tuple[bytes, bytes]]) -> int:
         ("", 403),
     ],
 )
-async def test_only_pages_of_our_own_origin_may_ask(origin: str, status: int) -> None:
+async def test_cross_origin_request_is_rejected(origin: str, status: int) -> None:
     async with client() as http:
-        answer = await http.get("/", headers={"origin": origin})
-    assert answer.status_code == status
+        response = await http.get("/", headers={"origin": origin})
+    assert response.status_code == status
 
 
-async def test_default_ports_do_not_tell_origins_apart() -> None:
+async def test_origin_comparison_ignores_default_port() -> None:
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
         headers = {
             "authorization": f"Bearer {TOKEN}",
@@ -130,36 +130,36 @@ async def test_default_ports_do_not_tell_origins_apart() -> None:
         "Bearer é",
     ],
 )
-async def test_off_loopback_a_request_without_the_token_is_refused(
+async def test_remote_request_without_valid_token_is_rejected(
     authorization: str,
 ) -> None:
     headers = {"authorization": authorization.encode()}
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
-        answer = await http.get("/api/v3/services", headers=headers)
-    assert answer.status_code == 401
-    assert answer.headers["www-authenticate"] == "Bearer"
-    assert "let in" not in answer.text
+        response = await http.get("/api/v3/services", headers=headers)
+    assert response.status_code == 401
+    assert response.headers["www-authenticate"] == "Bearer"
+    assert "let in" not in response.text
 
 
-async def test_a_bearer_token_is_let_in() -> None:
+async def test_bearer_token_is_accepted() -> None:
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
-        answer = await http.get("/", headers={"authorization": f"bearer {TOKEN}"})
-    assert answer.text == "let in"
+        response = await http.get("/", headers={"authorization": f"bearer {TOKEN}"})
+    assert response.text == "let in"
 
 
-async def test_a_token_in_the_address_becomes_a_cookie_and_leaves_the_address() -> None:
+async def test_url_token_sets_cookie_and_is_removed_by_redirect() -> None:
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
-        shown = await http.get(f"/trace/ab?span=cd&token={TOKEN}")
-        assert shown.status_code == 303
-        assert shown.headers["location"] == "/trace/ab?span=cd"
-        cookie = shown.headers["set-cookie"]
+        redirect = await http.get(f"/trace/ab?span=cd&token={TOKEN}")
+        assert redirect.status_code == 303
+        assert redirect.headers["location"] == "/trace/ab?span=cd"
+        cookie = redirect.headers["set-cookie"]
         assert "HttpOnly" in cookie
         assert "samesite=strict" in cookie.lower()
         assert TOKEN not in cookie
         assert (await http.get("/trace/ab?span=cd")).text == "let in"
 
 
-async def test_the_cookie_of_another_token_is_refused() -> None:
+async def test_cookie_of_other_token_is_rejected() -> None:
     async with client(host="0.0.0.0", token="old", at="traces.example") as http:
         await http.get("/?token=old")
         name = cookie_name("http", "traces.example")
@@ -169,52 +169,50 @@ async def test_the_cookie_of_another_token_is_refused() -> None:
         assert (await http.get("/", headers=headers)).status_code == 401
 
 
-async def test_a_wrong_token_in_the_address_sets_no_cookie() -> None:
+async def test_invalid_url_token_sets_no_cookie() -> None:
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
-        answer = await http.get("/?token=wrong")
-    assert answer.status_code == 401
-    assert "set-cookie" not in answer.headers
+        response = await http.get("/?token=wrong")
+    assert response.status_code == 401
+    assert "set-cookie" not in response.headers
 
 
-async def test_the_redirect_never_leaves_this_server() -> None:
+async def test_sign_in_has_no_open_redirect() -> None:
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
-        answer = await http.get(f"http://traces.example//evil.example/?token={TOKEN}")
-    assert answer.headers["location"] == "/evil.example/"
+        response = await http.get(f"http://traces.example//evil.example/?token={TOKEN}")
+    assert response.headers["location"] == "/evil.example/"
 
 
 @pytest.mark.parametrize("token", [None, ""])
-def test_off_loopback_without_a_token_cannot_be_built(token: str | None) -> None:
+def test_non_loopback_guard_requires_token(token: str | None) -> None:
     with pytest.raises(ValueError, match="token"):
         AccessGuard(PlainTextResponse("let in"), host="0.0.0.0", token=token)
 
 
-async def test_a_person_is_asked_for_the_token_and_comes_back_to_the_same_address() -> (
-    None
-):
+async def test_sign_in_form_redirects_to_original_url() -> None:
     browser = {"accept": "text/html,*/*", "origin": "http://traces.example"}
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
         http.headers.update(browser)
-        asked = await http.get("/trace/ab?span=cd")
+        form = await http.get("/trace/ab?span=cd")
         wrong = await http.post("/trace/ab?span=cd", data={"token": "wrong"})
         signed = await http.post("/trace/ab?span=cd", data={"token": TOKEN})
-        assert asked.status_code == wrong.status_code == 401
-        assert 'type="password"' in asked.text
-        assert "not known" in wrong.text
+        assert form.status_code == wrong.status_code == 401
+        assert 'type="password"' in form.text
+        assert "Invalid token" in wrong.text
         assert "set-cookie" not in wrong.headers
         assert signed.status_code == 303
         assert signed.headers["location"] == "/trace/ab?span=cd"
         assert (await http.get("/trace/ab?span=cd")).text == "let in"
 
 
-async def test_no_other_page_can_sign_a_browser_in() -> None:
+async def test_cross_origin_sign_in_is_rejected() -> None:
     headers = {"accept": "text/html", "origin": "https://evil.example"}
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
-        answer = await http.post("/", data={"token": TOKEN}, headers=headers)
-    assert answer.status_code == 403
-    assert "set-cookie" not in answer.headers
+        response = await http.post("/", data={"token": TOKEN}, headers=headers)
+    assert response.status_code == 403
+    assert "set-cookie" not in response.headers
 
 
-async def test_a_form_without_end_is_not_read_to_its_end() -> None:
+async def test_sign_in_form_size_is_limited() -> None:
     async def receive() -> dict[str, Any]:
         return {
             "type": "http.request",
@@ -225,7 +223,7 @@ async def test_a_form_without_end_is_not_read_to_its_end() -> None:
     assert await read_token(Request({"type": "http", "headers": []}, receive)) == ""
 
 
-def test_stacks_on_one_host_have_cookies_of_their_own() -> None:
+def test_cookie_name_is_unique_per_port() -> None:
     hosts = ["traces:16686", "traces:26686", "traces", "[::1]:16687", "x:bad"]
     names = [cookie_name("http", host) for host in hosts]
     assert len(set(names[:4])) == 4
@@ -243,22 +241,22 @@ def test_stacks_on_one_host_have_cookies_of_their_own() -> None:
         ("write", "/", 403),
     ],
 )
-async def test_a_token_does_what_it_may_and_no_more(
+async def test_token_permissions_are_enforced(
     permission: Permission, path: str, status: int
 ) -> None:
     headers = {"authorization": f"Bearer {TOKEN}"}
     async with client(token=TOKEN, permissions=(permission,)) as http:
-        answer = await http.post(path, headers=headers)
-    assert answer.status_code == status
-    assert (answer.text == "let in") == (status == 200)
+        response = await http.post(path, headers=headers)
+    assert response.status_code == status
+    assert (response.text == "let in") == (status == 200)
 
 
-async def test_tokens_may_be_required_on_loopback_too() -> None:
+async def test_configured_token_is_required_on_loopback() -> None:
     async with client(token=TOKEN, at="traces.example") as http:
         assert (await http.get("/")).status_code == 401
 
 
-async def test_websockets_are_refused() -> None:
+async def test_websocket_is_rejected() -> None:
     sent: list[Any] = []
 
     async def send(message: Any) -> None:
@@ -272,7 +270,7 @@ async def test_websockets_are_refused() -> None:
     assert sent == [{"type": "websocket.close", "code": 1008}]
 
 
-def test_an_unspecified_address_is_not_loopback() -> None:
+def test_unspecified_address_is_not_loopback() -> None:
     assert not is_loopback("0.0.0.0")
     assert not is_loopback("::")
     assert is_loopback("::1")

@@ -10,20 +10,20 @@ STATIC = Path(str(resources.files("zerostate.stack.ui"))) / "static"
 PACKAGES = Path(__file__).parents[3] / "interop" / "page"
 
 
-def test_the_pages_pure_modules_do_what_their_own_tests_say(tmp_path: Path) -> None:
+def test_javascript_unit_tests_pass(tmp_path: Path) -> None:
     node = require("node")
-    # Outside the package, so that Node is told these are modules without a file of its
-    # own standing among those that browsers load.
+    # Node needs a package.json to treat the files as ES modules. Use a copy, so that it
+    # is not among the served files.
     shutil.copytree(STATIC, tmp_path / "static")
     (tmp_path / "package.json").write_text('{"type": "module"}')
     tests = sorted(Path(__file__).parent.glob("*.test.js"))
     for test in tests:
         shutil.copy(test, tmp_path)
-    # In one process, where `node --test` would start one for each file.
-    every = tmp_path / "every.js"
-    every.write_text("".join(f'import "./{test.name}";\n' for test in tests))
+    # Run all files in one process; `node --test` would start one per file.
+    entry = tmp_path / "every.js"
+    entry.write_text("".join(f'import "./{test.name}";\n' for test in tests))
     run = subprocess.run(
-        [node, "--test-reporter=tap", every],
+        [node, "--test-reporter=tap", entry],
         capture_output=True,
         text=True,
         check=False,
@@ -33,7 +33,7 @@ def test_the_pages_pure_modules_do_what_their_own_tests_say(tmp_path: Path) -> N
     assert "# pass 0" not in run.stdout
 
 
-def test_the_modules_have_the_types_they_name() -> None:
+def test_javascript_modules_pass_type_check() -> None:
     install_locked(PACKAGES)
     options = "--noEmit --allowJs --checkJs --strict --target esnext --module esnext"
     options += " --moduleResolution bundler --lib esnext,dom,dom.iterable"
@@ -49,7 +49,7 @@ def test_the_modules_have_the_types_they_name() -> None:
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-def test_no_module_parses_data_as_markup() -> None:
+def test_no_module_uses_html_injection_sinks() -> None:
     sinks = ("innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(")
     modules = sorted(
         path for path in STATIC.rglob("*.js") if "vendor" not in path.parts

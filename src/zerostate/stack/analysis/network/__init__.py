@@ -1,1 +1,1 @@
-"""The peer network as its spans tell of it: connections, clocks, and gossip."""
+"""Peer network analysis from spans: connections, clock offsets and gossip propagation."""

@@ -1,4 +1,4 @@
-"""How far the clocks of two peers are apart, also where they never met. Pure."""
+"""Clock offset estimation between peers, including peers that never connected directly."""
 
 import heapq
 from collections import defaultdict
@@ -9,12 +9,7 @@ from typing import final
 
 @dataclass(frozen=True, slots=True)
 class Offset:
-    """What one clock shows less what another does, in nanoseconds.
-
-    Attributes:
-        offset_ns: The difference.
-        error_ns: The true one is within this many nanoseconds of it.
-    """
+    """The difference between two clocks; the true value is `offset_ns` ± `error_ns`."""
 
     offset_ns: int
     error_ns: int
@@ -22,36 +17,35 @@ class Offset:
 
 @final
 class Clocks:
-    """Offsets that peers measured to each other."""
+    """A graph of pairwise clock offset measurements."""
 
     def __init__(self, measured: Iterable[tuple[str, str, Offset]]) -> None:
-        """Take measurements: who measured, whose clock, and how far it is ahead."""
-        self._known: defaultdict[str, dict[str, Offset]] = defaultdict(dict)
+        """Build the graph from (measuring peer, measured peer, offset of the latter) tuples."""
+        self._edges: defaultdict[str, dict[str, Offset]] = defaultdict(dict)
         for peer, other, offset in measured:
-            self._note(peer, other, offset)
-            self._note(other, peer, Offset(-offset.offset_ns, offset.error_ns))
+            self._add_edge(peer, other, offset)
+            self._add_edge(other, peer, Offset(-offset.offset_ns, offset.error_ns))
 
     def offsets(self, peer: str) -> dict[str, Offset]:
-        """Return how far the clocks of all others are ahead of that of `peer`.
+        """Return each reachable peer's clock offset relative to `peer`.
 
-        Where two peers did not compare their clocks, others between them did; of several
-        ways, the one with the least error counts. A peer that nobody compared with is
-        missing.
+        Offsets are summed along the path with the smallest total error (Dijkstra's
+        algorithm).
         """
-        found: dict[str, Offset] = {}
-        waiting = [(0, peer, 0)]
-        while waiting:
-            error_ns, reached, offset_ns = heapq.heappop(waiting)
-            if reached in found:
+        offsets: dict[str, Offset] = {}
+        heap = [(0, peer, 0)]
+        while heap:
+            error_ns, reached, offset_ns = heapq.heappop(heap)
+            if reached in offsets:
                 continue
-            found[reached] = Offset(offset_ns, error_ns)
-            for other, step in self._known[reached].items():
-                if other not in found:
+            offsets[reached] = Offset(offset_ns, error_ns)
+            for other, step in self._edges[reached].items():
+                if other not in offsets:
                     total_ns = offset_ns + step.offset_ns
-                    heapq.heappush(waiting, (error_ns + step.error_ns, other, total_ns))
-        return found
+                    heapq.heappush(heap, (error_ns + step.error_ns, other, total_ns))
+        return offsets
 
-    def _note(self, peer: str, other: str, offset: Offset) -> None:
-        known = self._known[peer].get(other)
-        if known is None or offset.error_ns < known.error_ns:
-            self._known[peer][other] = offset
+    def _add_edge(self, peer: str, other: str, offset: Offset) -> None:
+        existing = self._edges[peer].get(other)
+        if existing is None or offset.error_ns < existing.error_ns:
+            self._edges[peer][other] = offset

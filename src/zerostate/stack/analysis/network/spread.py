@@ -1,4 +1,4 @@
-"""How a gossip message spread from its author through the network. Pure."""
+"""Propagation of a gossip message from its author through the network."""
 
 import math
 from collections.abc import Iterable, Mapping
@@ -7,23 +7,20 @@ from operator import attrgetter
 
 from zerostate.semconv import attributes as attr
 from zerostate.stack.analysis.network.clocks import Offset
-from zerostate.stack.analysis.network.connections import own_id, text, whole
+from zerostate.stack.analysis.network.connections import as_int, as_str, emitter_id
 from zerostate.stack.store import StoredSpan
 
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """The moment in which a message reached a peer.
+    """The first delivery of a message to a peer.
 
     Attributes:
-        peer: Who got it.
-        forwarder: The neighbour that handed it on.
-        hops: How many neighbours it went through, itself included; None if the way from
-            the author is not known.
-        after_ns: Time since the author signed it, by clocks that agree as far as known.
-        error_ns: The true time is within this many nanoseconds of it; None if nobody
-            compared the peer's clock with the author's.
-        span: The span that tells of it.
+        forwarder: The neighbour that forwarded the message.
+        hops: Path length from the author, or None if the path is unknown.
+        after_ns: Latency since the author signed it, corrected for known clock offsets.
+        error_ns: Error bound of `after_ns`, or None if the clock offset is unknown.
+        span: The delivery span.
     """
 
     peer: str
@@ -37,53 +34,53 @@ class Arrival:
 def arrivals_of(
     author: str, delivered: Iterable[StoredSpan], clocks: Mapping[str, Offset]
 ) -> list[Arrival]:
-    """Return when each peer got a message first, in order.
+    """Return each peer's first delivery of a message, by ascending latency.
 
     Args:
-        author: Who wrote it.
-        delivered: Its ``p2p.gossip.deliver`` spans.
-        clocks: How far the clocks of others are ahead of the author's.
+        author: The author's peer id.
+        delivered: The message's ``p2p.gossip.deliver`` spans.
+        clocks: Clock offsets relative to the author.
     """
     first: dict[str, StoredSpan] = {}
-    for one in sorted(delivered, key=attrgetter("span.start_ns")):
-        peer = own_id(one)
+    for stored in sorted(delivered, key=attrgetter("span.start_ns")):
+        peer = emitter_id(stored)
         if peer is not None:
-            first.setdefault(peer, one)
-    forwarders = {peer: _forwarder(one) for peer, one in first.items()}
-    found = []
-    for peer, one in first.items():
-        said = dict(one.span.attributes)
+            first.setdefault(peer, stored)
+    forwarders = {peer: _forwarder(stored) for peer, stored in first.items()}
+    arrivals = []
+    for peer, stored in first.items():
+        attributes = dict(stored.span.attributes)
         offset = clocks.get(peer)
-        after_ns = whole(said.get(attr.GOSSIP_SKEWED_LATENCY_NS)) or 0
-        found.append(
+        after_ns = as_int(attributes.get(attr.GOSSIP_SKEWED_LATENCY_NS)) or 0
+        arrivals.append(
             Arrival(
                 peer=peer,
                 forwarder=forwarders[peer],
                 hops=_hops(author, peer, forwarders),
-                # Clocks are never known so well that a message arrives before it left.
+                # An error in the offset estimate can make the latency negative.
                 after_ns=max(0, after_ns - (offset.offset_ns if offset else 0)),
                 error_ns=offset.error_ns if offset else None,
-                span=one,
+                span=stored,
             )
         )
-    return sorted(found, key=lambda one: (one.after_ns, one.peer))
+    return sorted(arrivals, key=lambda arrival: (arrival.after_ns, arrival.peer))
 
 
 def reached_after_ns(arrivals: list[Arrival], share: float) -> int | None:
-    """Return the time until a share of the peers that got the message had it."""
+    """Return the time until the fraction `share` of all recipients had the message."""
     if not arrivals:
         return None
     return arrivals[max(1, math.ceil(share * len(arrivals))) - 1].after_ns
 
 
-def _forwarder(one: StoredSpan) -> str | None:
-    return text(dict(one.span.attributes).get(attr.GOSSIP_FORWARDER))
+def _forwarder(stored: StoredSpan) -> str | None:
+    return as_str(dict(stored.span.attributes).get(attr.GOSSIP_FORWARDER))
 
 
 def _hops(author: str, peer: str, forwarders: Mapping[str, str | None]) -> int | None:
-    at: str | None = peer
+    current: str | None = peer
     for hops in range(len(forwarders) + 1):
-        if at == author:
+        if current == author:
             return hops
-        at = forwarders.get(at) if at else None
+        current = forwarders.get(current) if current else None
     return None

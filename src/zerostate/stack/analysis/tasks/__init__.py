@@ -1,5 +1,5 @@
-"""Tasks of the peer network: their traces, told and judged.
+"""Summaries, timelines and verification results of peer network tasks.
 
-Imported when somebody first asks about a task: most stacks never see one, and checking
-signatures needs libraries that nothing else does.
+Imported lazily: most stacks never see a task, and signature verification needs
+libraries that nothing else in the stack uses.
 """

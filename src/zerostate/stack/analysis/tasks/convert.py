@@ -1,4 +1,4 @@
-"""Stored traces in the form that `zerostate.verification` reads."""
+"""Conversion of stored traces to the model of `zerostate.verification`."""
 
 import base64
 import math
@@ -17,27 +17,26 @@ from zerostate.verification.traces import (
 
 
 def read_trace(trace: StoredTrace) -> Trace:
-    """Return a stored trace with unique span ids."""
+    """Convert a stored trace, making shared span ids unique."""
     return Trace(
         trace.trace_id.hex(), tuple(map(read_span, separate_shared_ids(trace.spans)))
     )
 
 
-def read_span(one: StoredSpan) -> TraceSpan:
-    """Return one stored span."""
-    span = one.span
+def read_span(stored: StoredSpan) -> TraceSpan:
+    span = stored.span
     return TraceSpan(
         span_id=span.span_id.hex(),
         parent_span_id=span.parent_span_id.hex() or None,
         name=span.name,
-        service=one.origin.service_name,
+        service=stored.origin.service_name,
         kind=_name(SpanKind, span.kind),
         status=_name(StatusCode, span.status.code),
         status_message=span.status.message,
         start_ns=span.start_ns,
         duration_ns=span.duration_ns,
         attributes=_attributes(span.attributes),
-        resource=_attributes(one.origin.resource.attributes),
+        resource=_attributes(stored.origin.resource.attributes),
         events=tuple(
             SpanEvent(event.name, event.time_ns, _attributes(event.attributes))
             for event in span.events
@@ -69,8 +68,8 @@ def _value(value: AnyValue) -> AttributeValue:
         case float() if not math.isfinite(value):
             return str(value)
         case tuple():
-            return [_value(one) for one in value]
+            return [_value(item) for item in value]
         case ValueMap(entries=entries):
-            return {key: _value(one) for key, one in entries}
+            return {key: _value(item) for key, item in entries}
         case _:
             return value

@@ -1,4 +1,4 @@
-"""A task in one line: what it was, who ran it, how it ended, what it cost. Pure."""
+"""Task summary: program, participants, state and price."""
 
 from collections.abc import Iterable, Mapping
 from typing import Final, Literal
@@ -12,26 +12,25 @@ from zerostate.verification.traces import Trace, TraceSpan
 from zerostate.verification.verdict import TraceVerdict
 
 State = Literal["running", "unfinished", "failed", "cancelled", "done", "paid"]
-"""How far a task is:
+"""Task state, derived from the requester's root span.
 
-* running: the requester's span has yet to end, and there were spans lately;
-* unfinished: there were none for a while: the requester is gone, or its span is lost;
-* failed, cancelled: as the requester's span says;
-* done: it ended well and costs nothing, or no proven payment is in the trace;
-* paid: it ended well, and a state that both parties signed pays for it.
+* running: the root span has not arrived, and the trace has recent spans;
+* unfinished: no recent spans; the requester exited or its span was lost;
+* failed, cancelled: as reported by the root span;
+* done: succeeded, and is either free or has no verified payment in the trace;
+* paid: succeeded, and is paid by a channel state that both parties signed.
 """
 
-QUIET_NS: Final = 900 * NS_PER_S
-"""How long a running task may go without a span that ends: longer than a module may run
-(ten minutes)."""
+IDLE_TIMEOUT_NS: Final = 900 * NS_PER_S
+"""Inactivity after which a task is unfinished; exceeds the ten-minute execution limit."""
 
 
-def summary_of(trace: Trace, found: TraceVerdict, now_ns: int) -> dict[str, object]:
-    """Return what a list of tasks shows."""
+def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> dict[str, object]:
+    """Return the fields shown in the task list."""
     root = first(trace, spans.TASK_RUN)
-    start_ns = root.start_ns if root else min(one.start_ns for one in trace.spans)
+    start_ns = root.start_ns if root else min(span.start_ns for span in trace.spans)
     services = services_of(trace)
-    receipt = found.receipt.receipt if found.receipt else None
+    receipt = verdict.receipt.receipt if verdict.receipt else None
     executor = executor_of(trace) or (receipt.executor if receipt else None)
     requester = root.resource.get(attr.PEER_ID) if root else None
     if requester is None and receipt is not None:
@@ -42,72 +41,72 @@ def summary_of(trace: Trace, found: TraceVerdict, now_ns: int) -> dict[str, obje
         "program": attribute(
             trace, [spans.EXECUTION_MANIFEST_VALIDATE], attr.MANIFEST_NAME
         ),
-        "state": _state(trace, root, found, now_ns),
+        "state": _state(trace, root, verdict, now_ns),
         "error": _error(root),
         "startTimeUnixNano": str(start_ns),
         "durationNano": str(root.duration_ns) if root else None,
         "requester": peer(requester, services),
         "executor": peer(executor, services),
         "price": None if receipt is None else str(receipt.price),
-        "judgement": judgement_of(found),
-        "why": found.reasons[0] if found.reasons else "",
+        "judgement": judgement_of(verdict),
+        "why": verdict.reasons[0] if verdict.reasons else "",
     }
 
 
 def first(trace: Trace, spec: SpanSpec) -> TraceSpan | None:
-    """Return the first span of a kind, if there is one."""
-    return next((one for one in trace.spans if one.name == spec.name), None)
+    """Return the first span named by `spec`, or None."""
+    return next((span for span in trace.spans if span.name == spec.name), None)
 
 
 def attribute(trace: Trace, specs: Iterable[SpanSpec], key: str) -> str | None:
-    """Return the first value of an attribute on spans of some kinds, as text."""
+    """Return the first value of attribute `key` on spans named by `specs`, as a string."""
     names = {spec.name for spec in specs}
-    found = (one.attributes.get(key) for one in trace.spans if one.name in names)
-    return next((str(value) for value in found if value is not None), None)
+    values = (span.attributes.get(key) for span in trace.spans if span.name in names)
+    return next((str(value) for value in values if value is not None), None)
 
 
 def services_of(trace: Trace) -> dict[str, str]:
-    """Return the names under which peers sent their spans, by peer id."""
+    """Return the service name of each peer, by peer id."""
     return {
-        str(one.resource[attr.PEER_ID]): one.service
-        for one in trace.spans
-        if attr.PEER_ID in one.resource
+        str(span.resource[attr.PEER_ID]): span.service
+        for span in trace.spans
+        if attr.PEER_ID in span.resource
     }
 
 
 def peer(peer_id: object, services: Mapping[str, str]) -> dict[str, str | None] | None:
-    """Return a peer as answers name it; None if nothing is known of it."""
+    """Return the JSON reference to a peer, or None if `peer_id` is None."""
     if peer_id is None:
         return None
     return {"peerId": str(peer_id), "service": services.get(str(peer_id))}
 
 
 def executor_of(trace: Trace) -> str | None:
-    """Return who ran the task last, as the requester says, else whoever ran it."""
-    asked = [one for one in trace.spans if one.name == spans.TASK_RESULT.name]
-    if asked:
-        return str(asked[-1].attributes.get(attr.PEER_ID))
-    ran = first(trace, spans.EXECUTION_TASK)
-    found = ran and ran.resource.get(attr.PEER_ID)
-    return None if found is None else str(found)
+    """Return the last executor that the requester reports, else the execution span's peer."""
+    results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
+    if results:
+        return str(results[-1].attributes.get(attr.PEER_ID))
+    execution = first(trace, spans.EXECUTION_TASK)
+    peer_id = execution and execution.resource.get(attr.PEER_ID)
+    return None if peer_id is None else str(peer_id)
 
 
 def _task_id(trace: Trace) -> str | None:
-    named = [spans.TASK_RUN, spans.TASK_RESULT, spans.EXECUTION_TASK]
-    return attribute(trace, named, attr.TASK_ID)
+    specs = [spans.TASK_RUN, spans.TASK_RESULT, spans.EXECUTION_TASK]
+    return attribute(trace, specs, attr.TASK_ID)
 
 
 def _state(
-    trace: Trace, root: TraceSpan | None, found: TraceVerdict, now_ns: int
+    trace: Trace, root: TraceSpan | None, verdict: TraceVerdict, now_ns: int
 ) -> State:
     if root is None:
-        last_ns = max(one.start_ns + one.duration_ns for one in trace.spans)
-        return "running" if now_ns - last_ns < QUIET_NS else "unfinished"
+        last_ns = max(span.start_ns + span.duration_ns for span in trace.spans)
+        return "running" if now_ns - last_ns < IDLE_TIMEOUT_NS else "unfinished"
     if root.attributes.get(attr.CANCELLED) is True:
         return "cancelled"
     if root.status == "ERROR":
         return "failed"
-    return "paid" if found.payment else "done"
+    return "paid" if verdict.payment else "done"
 
 
 def _error(root: TraceSpan | None) -> dict[str, str] | None:

@@ -1,4 +1,4 @@
-"""The course of a task: its stages, its guild, and the way of its messages. Pure."""
+"""Task timeline: stages, guild, messages and resource limits."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -15,8 +15,8 @@ from zerostate.stack.analysis.tasks.summary import (
 )
 from zerostate.verification.traces import Trace, TraceSpan
 
-MAX_TOLD: Final = 200
-"""Messages and members that are told of; a task has some dozens."""
+MAX_ITEMS: Final = 200
+"""Maximum messages and members reported; a typical task has a few dozen."""
 
 _PHASES: Final = (
     spans.EXECUTION_MANIFEST_VALIDATE,
@@ -38,43 +38,47 @@ _EVENTS: Final = frozenset(
 )
 
 
-def course_of(trace: Trace) -> dict[str, object]:
-    """Return how a task went, from what its spans claim."""
+def timeline_of(trace: Trace) -> dict[str, object]:
+    """Return a task's timeline as its spans report it, without verification."""
     services = services_of(trace)
     return {
         "stages": list(_stages(trace)),
         "guild": _guild(trace, services),
-        "messages": list(_messages(trace, services))[:MAX_TOLD],
+        "messages": list(_messages(trace, services))[:MAX_ITEMS],
         "limits": list(_limits(trace)),
         "warnings": list(_warnings(trace)),
     }
 
 
 def _stages(trace: Trace) -> Iterator[dict[str, object]]:
-    """Yield what the requester did one after the other, and the phases of the run."""
+    """Yield the requester's sequential stages and the execution phases."""
     root = first(trace, spans.TASK_RUN)
-    top = root.span_id if root else _missing_root(trace)
+    root_id = root.span_id if root else _missing_root(trace)
     phases = {spec.name for spec in _PHASES}
-    stages = [one for one in trace.spans if one.parent_span_id == top]
-    # The executor begins while the requester still hears that it accepts.
-    names = [one.name for one in stages]
-    asked = [at for at, name in enumerate(names, 1) if name == spans.TASK_RESULT.name]
-    place = asked[-1] if asked else len(stages)
-    stages[place:place] = [one for one in trace.spans if one.name in phases]
-    for one in stages:
+    stages = [span for span in trace.spans if span.parent_span_id == root_id]
+    # Execution starts before the requester receives the acceptance.
+    names = [span.name for span in stages]
+    result_positions = [
+        position
+        for position, name in enumerate(names, 1)
+        if name == spans.TASK_RESULT.name
+    ]
+    index = result_positions[-1] if result_positions else len(stages)
+    stages[index:index] = [span for span in trace.spans if span.name in phases]
+    for span in stages:
         yield {
-            "name": one.name,
-            "spanId": one.span_id,
-            "isPhase": one.name in phases,
-            "service": one.service,
-            "startTimeUnixNano": str(one.start_ns),
-            "durationNano": str(one.duration_ns),
-            "error": one.attributes.get(attr.ERROR_TYPE),
+            "name": span.name,
+            "spanId": span.span_id,
+            "isPhase": span.name in phases,
+            "service": span.service,
+            "startTimeUnixNano": str(span.start_ns),
+            "durationNano": str(span.duration_ns),
+            "error": span.attributes.get(attr.ERROR_TYPE),
         }
 
 
 def _missing_root(trace: Trace) -> str | None:
-    """Return the requester's span that has yet to end: most others miss it."""
+    """Return the id of the unfinished root span: the most common missing parent."""
     missing = trace.missing_parents().most_common(1)
     return missing[0][0] if missing else None
 
@@ -87,13 +91,13 @@ def _guild(trace: Trace, services: Mapping[str, str]) -> dict[str, object] | Non
     roles: dict[str, str] = {}
     if creator is not None:
         roles[str(creator)] = "requester"
-    for one in trace.spans:
-        if one.name == spans.GUILD_JOIN.name and one.status != "ERROR":
-            member = one.resource.get(attr.PEER_ID)
+    for span in trace.spans:
+        if span.name == spans.GUILD_JOIN.name and span.status != "ERROR":
+            member = span.resource.get(attr.PEER_ID)
             if member is not None:
                 roles.setdefault(str(member), "member")
-        elif one.name == f"{_MESSAGE}receipt_witness" and one.kind == "SERVER":
-            roles[str(one.resource.get(attr.PEER_ID))] = "witness"
+        elif span.name == f"{_MESSAGE}receipt_witness" and span.kind == "SERVER":
+            roles[str(span.resource.get(attr.PEER_ID))] = "witness"
     if executor is not None:
         roles[executor] = "executor"
     capabilities = created.attributes.get(attr.GUILD_CAPABILITIES)
@@ -102,8 +106,8 @@ def _guild(trace: Trace, services: Mapping[str, str]) -> dict[str, object] | Non
         "guildId": created.attributes.get(attr.GUILD_ID),
         "capabilities": capabilities if isinstance(capabilities, list) else [],
         "members": [
-            {**(peer(one, services) or {}), "role": role}
-            for one, role in list(roles.items())[:MAX_TOLD]
+            {**(peer(peer_id, services) or {}), "role": role}
+            for peer_id, role in list(roles.items())[:MAX_ITEMS]
         ],
         "candidates": run and run.attributes.get(attr.TASK_CANDIDATES),
         "bids": run and run.attributes.get(attr.TASK_BIDS),
@@ -122,40 +126,40 @@ def _guild(trace: Trace, services: Mapping[str, str]) -> dict[str, object] | Non
 def _messages(trace: Trace, services: Mapping[str, str]) -> Iterator[dict[str, object]]:
     """Yield each message once, from its sender's span."""
     arrived = Counter(
-        one.attributes.get(attr.MESSAGING_MESSAGE_ID)
-        for one in trace.spans
-        if one.name == spans.P2P_GOSSIP_DELIVER.name
+        span.attributes.get(attr.MESSAGING_MESSAGE_ID)
+        for span in trace.spans
+        if span.name == spans.P2P_GOSSIP_DELIVER.name
     )
-    for one in trace.spans:
-        is_gossip = one.name == spans.P2P_GOSSIP_PUBLISH.name
-        if is_gossip or (one.kind == "CLIENT" and one.name.startswith(_MESSAGE)):
-            relay = one.attributes.get(attr.RELAY_VIA)
-            message_id = one.attributes.get(attr.MESSAGING_MESSAGE_ID)
+    for span in trace.spans:
+        is_gossip = span.name == spans.P2P_GOSSIP_PUBLISH.name
+        if is_gossip or (span.kind == "CLIENT" and span.name.startswith(_MESSAGE)):
+            relay = span.attributes.get(attr.RELAY_VIA)
+            message_id = span.attributes.get(attr.MESSAGING_MESSAGE_ID)
             yield {
-                "type": one.attributes.get(attr.MESSAGE_TYPE),
-                "spanId": one.span_id,
+                "type": span.attributes.get(attr.MESSAGE_TYPE),
+                "spanId": span.span_id,
                 "path": "gossip" if is_gossip else "relayed" if relay else "direct",
-                "from": peer(one.resource.get(attr.PEER_ID), services),
-                "to": peer(one.attributes.get(attr.PEER_ID), services),
+                "from": peer(span.resource.get(attr.PEER_ID), services),
+                "to": peer(span.attributes.get(attr.PEER_ID), services),
                 "relay": peer(relay, services),
                 "messageId": message_id,
                 "receivers": arrived[message_id] if is_gossip else None,
-                "bytes": one.attributes.get(attr.MESSAGING_BODY_SIZE),
-                "startTimeUnixNano": str(one.start_ns),
-                "durationNano": str(one.duration_ns),
-                "attempts": 1 + _repeats(one),
-                "error": one.attributes.get(attr.ERROR_TYPE),
+                "bytes": span.attributes.get(attr.MESSAGING_BODY_SIZE),
+                "startTimeUnixNano": str(span.start_ns),
+                "durationNano": str(span.duration_ns),
+                "attempts": 1 + _retries(span),
+                "error": span.attributes.get(attr.ERROR_TYPE),
             }
 
 
-def _repeats(span: TraceSpan) -> int:
+def _retries(span: TraceSpan) -> int:
     return sum(event.name == attr.EVENT_MESSAGE_SENT_AGAIN for event in span.events)
 
 
 def _limits(trace: Trace) -> Iterator[dict[str, str | None]]:
-    """Yield what the task used of what it might use, as far as spans tell."""
+    """Yield resource usage and limits, where the spans report them."""
     measured, run = [spans.EXECUTION_MEASURE], [spans.EXECUTION_EXECUTE]
-    for name, used, where, limit in (
+    for name, used, limit_specs, limit in (
         ("fuel_used", attr.FUEL_USED, run, attr.FUEL_LIMIT),
         (
             "memory_peak_bytes",
@@ -164,23 +168,23 @@ def _limits(trace: Trace) -> Iterator[dict[str, str | None]]:
             attr.MEMORY_LIMIT,
         ),
     ):
-        most = attribute(trace, where, limit)
-        if most is not None:
+        limit_value = attribute(trace, limit_specs, limit)
+        if limit_value is not None:
             yield {
                 "name": name,
                 "used": attribute(trace, measured, used),
-                "limit": most,
+                "limit": limit_value,
             }
 
 
 def _warnings(trace: Trace) -> Iterator[dict[str, object]]:
-    """Yield that limits were almost reached, and what the module complained about."""
-    for one in trace.spans:
-        for event in one.events:
+    """Yield near-limit warnings and the module's stderr output."""
+    for span in trace.spans:
+        for event in span.events:
             if event.name in _EVENTS:
                 yield {
                     "name": event.name,
-                    "spanId": one.span_id,
+                    "spanId": span.span_id,
                     "ratio": event.attributes.get(attr.LIMIT_USED_RATIO),
                     "text": event.attributes.get(attr.STDERR),
                 }

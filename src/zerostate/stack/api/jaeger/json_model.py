@@ -1,7 +1,7 @@
-"""A trace in the JSON of Jaeger's legacy API.
+"""Trace encoding for Jaeger's v1 JSON API.
 
-Shape and tag names: Jaeger's ``internal/uimodel`` and its translation from OTLP
-(``jaegertracing/jaeger``, v2.20.0). Times are in microseconds there.
+The structure and tag names follow Jaeger's ``internal/uimodel`` and its translation
+from OTLP (``jaegertracing/jaeger``, v2.20.0). Times are in microseconds.
 """
 
 import base64
@@ -26,7 +26,7 @@ from zerostate.stack.traceql.tags import value_text
 from zerostate.units import NS_PER_US
 
 MAX_SAFE_INTEGER: Final = 2**53 - 1
-"""Largest integer that JavaScript holds exactly; larger ones are sent as text."""
+"""Largest integer that JavaScript represents exactly; larger ones are sent as strings."""
 
 _KIND_TAGS: Final = {
     int(kind): kind.name.lower() for kind in SpanKind if kind != SpanKind.UNSPECIFIED
@@ -59,7 +59,7 @@ def _process_id(
 ) -> str:
     origin = stored.origin
     attributes = tuple(
-        one for one in origin.resource.attributes if one[0] != "service.name"
+        pair for pair in origin.resource.attributes if pair[0] != "service.name"
     )
     key = (origin.service_name, attributes)
     return processes.setdefault(key, f"p{len(processes) + 1}")
@@ -68,7 +68,7 @@ def _process_id(
 def _span(stored: StoredSpan, process_id: str) -> JsonDict:
     span = stored.span
     attributes, warnings = split_warnings(span.attributes)
-    found: JsonDict = {
+    fields: JsonDict = {
         "traceID": span.trace_id.hex(),
         "spanID": span.span_id.hex(),
         "operationName": span.name,
@@ -81,19 +81,19 @@ def _span(stored: StoredSpan, process_id: str) -> JsonDict:
         "warnings": warnings or None,
     }
     if flags := span.flags & _TRACE_FLAGS:
-        found["flags"] = flags
-    return found
+        fields["flags"] = flags
+    return fields
 
 
 def _references(span: Span) -> list[JsonDict]:
-    """Return the parent first, where readers look for it, then the links.
+    """Return the parent reference first, where clients expect it, then the links.
 
-    A link to the parent adds nothing but its type, and so does a link that is repeated:
-    references have no attributes.
+    References have no attributes, so a duplicate link or a link to the parent only sets
+    the type.
     """
     parent = (span.trace_id, span.parent_span_id)
     types = {parent: "CHILD_OF"} if span.parent_span_id else {}
-    # Of a span without a parent, Jaeger takes the first link within its trace for that.
+    # Jaeger uses the first same-trace link of a parentless span as its parent.
     within = [link for link in span.links if link.trace_id == span.trace_id]
     first = [] if span.parent_span_id else within[:1]
     for link in (*first, *span.links):
@@ -149,7 +149,7 @@ def _tags(attributes: Iterable[tuple[str, AnyValue]]) -> list[JsonDict]:
 
 
 def _tag(key: str, value: AnyValue) -> JsonDict:
-    # bool first: in Python it is an int.
+    # bool is a subclass of int, so it must be matched first.
     match value:
         case bool():
             return {"key": key, "type": "bool", "value": value}

@@ -1,4 +1,4 @@
-"""What the "Monitor" page of Jaeger asks: how often, how fast and how well."""
+"""Jaeger's Monitor API (service performance monitoring): latency, call and error rates."""
 
 import datetime as dt
 import math
@@ -26,19 +26,19 @@ from zerostate.stack.api.params import (
 )
 from zerostate.stack.api.responses import (
     answer,
-    build_aside,
-    legacy_answer,
-    legacy_errors,
+    build_in_thread,
+    v1_errors,
+    v1_response,
 )
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader
 from zerostate.units import NS_PER_MS
 
 MAX_POINTS: Final = 11_000
-"""Points of one series: as many as Prometheus returns."""
+"""Maximum points per series, as in Prometheus."""
 
 MAX_PERIODS: Final = 11_000
-"""Periods that are looked at for these, a minute each or longer: a week of minutes."""
+"""Maximum aggregation periods per query: about a week at one-minute resolution."""
 
 _MINUTE_MS: Final = 60_000
 _LOOKBACK_MS: Final = 3_600_000
@@ -52,15 +52,14 @@ _Values: TypeAlias = Callable[[Windows, Windows], Numbers]
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
-    """The parameters that all of Jaeger's questions about metrics have.
+class _MonitorQuery:
+    """Parameters common to all Monitor queries.
 
     Attributes:
-        services: Of which services.
-        by_operation: Whether each operation is a series.
-        kinds: The kinds of spans that count.
-        times_ms: The points in time.
-        rate_per_ms: How long before each of them counts.
+        by_operation: Whether to return one series per operation.
+        kinds: Span kinds to include.
+        times_ms: Timestamps of the points.
+        rate_per_ms: Length of the window that ends at each point.
     """
 
     services: tuple[str, ...]
@@ -70,16 +69,17 @@ class _Asked:
     rate_per_ms: int
 
     @classmethod
-    def read(cls, params: QueryParams, now_ms: int) -> "_Asked":
-        """Return what `params` ask for.
+    def parse(cls, params: QueryParams, now_ms: int) -> "_MonitorQuery":
+        """Parse the query parameters.
 
         Raises:
-            InvalidQueryError: One is missing or malformed, or they ask for too much.
+            InvalidQueryError: A parameter is missing or malformed, or there are too
+                many points.
         """
 
-        def number(name: str, default: int, least: int = 1) -> int:
-            given = first(params, name)
-            return default if given is None else parse_int(*given, least, _MAX_MS)
+        def number(name: str, default: int, minimum: int = 1) -> int:
+            param = first(params, name)
+            return default if param is None else parse_int(*param, minimum, _MAX_MS)
 
         if not (services := params.getlist("service")):
             raise InvalidQueryError("parameter 'service' is required")
@@ -88,14 +88,14 @@ class _Asked:
         lookback_ms = number("lookback", _LOOKBACK_MS)
         if lookback_ms // step_ms >= MAX_POINTS:
             raise InvalidQueryError(
-                f"'lookback' and 'step' ask for {lookback_ms // step_ms + 1} points; at "
-                f"most {MAX_POINTS} are possible"
+                f"'lookback' and 'step' yield {lookback_ms // step_ms + 1} points; the "
+                f"limit is {MAX_POINTS}: increase 'step' or reduce 'lookback'"
             )
         kinds = params.getlist("spanKind") or _KINDS
         return cls(
             services=tuple(dict.fromkeys(services)),
             by_operation=grouped is not None and parse_bool(*grouped),
-            kinds=frozenset(parse_kind("spanKind", one) for one in kinds),
+            kinds=frozenset(parse_kind("spanKind", kind) for kind in kinds),
             times_ms=range(end_ms - lookback_ms, end_ms + 1, step_ms),
             rate_per_ms=number("ratePer", _RATE_PER_MS),
         )
@@ -103,14 +103,13 @@ class _Asked:
 
 @final
 class MonitorApi:
-    """``/api/metrics/latencies`` and its sisters."""
+    """Handlers for ``/api/metrics/*``, with errors in the v1 envelope."""
 
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes, each with its errors in the legacy envelope."""
         endpoints = {
             "latencies": self._latencies,
             "calls": self._calls,
@@ -118,15 +117,15 @@ class MonitorApi:
             "minstep": _min_step,
         }
         return [
-            Route(f"/api/metrics/{name}", legacy_errors(endpoint))
+            Route(f"/api/metrics/{name}", v1_errors(endpoint))
             for name, endpoint in endpoints.items()
         ]
 
     async def _latencies(self, request: Request) -> Response:
-        given = first(request.query_params, "quantile")
-        if given is None:
+        param = first(request.query_params, "quantile")
+        if param is None:
             raise InvalidQueryError("parameter 'quantile' is required")
-        ratio = _ratio(*given)
+        ratio = _ratio(*param)
         return await self._family(
             request,
             "latencies",
@@ -135,7 +134,7 @@ class MonitorApi:
         )
 
     async def _calls(self, request: Request) -> Response:
-        rate_per_ms = self._asked(request).rate_per_ms
+        rate_per_ms = self._parse_query(request).rate_per_ms
         return await self._family(
             request,
             "call_rate",
@@ -151,41 +150,41 @@ class MonitorApi:
             lambda calls, errors: errors.counts / np.maximum(calls.counts, 1),
         )
 
-    def _asked(self, request: Request) -> _Asked:
+    def _parse_query(self, request: Request) -> _MonitorQuery:
         now_ms = self._clock.wall_ns() // NS_PER_MS
-        return _Asked.read(request.query_params, now_ms)
+        return _MonitorQuery.parse(request.query_params, now_ms)
 
     async def _family(
         self, request: Request, name: str, help_text: str, values: _Values
     ) -> Response:
-        asked = self._asked(request)
-        periods = _Periods.of(asked)
-        found = [
-            one
-            for service in asked.services
-            for one in await self._reader.operation_metrics(periods.query(service))
-            if one.kind in asked.kinds
+        query = self._parse_query(request)
+        periods = _Periods.of(query)
+        rows = [
+            row
+            for service in query.services
+            for row in await self._reader.operation_metrics(periods.query(service))
+            if row.kind in query.kinds
         ]
-        grouped = "service & operation" if asked.by_operation else "service"
+        grouped = "service & operation" if query.by_operation else "service"
         family: dict[str, object] = {
-            "name": f"service_{'operation_' * asked.by_operation}{name}",
+            "name": f"service_{'operation_' * query.by_operation}{name}",
             "type": "GAUGE",
             "help": f"{help_text}, grouped by {grouped}",
         }
-        return await build_aside(
-            partial(_answer_family, family, asked, periods, found, values)
+        return await build_in_thread(
+            partial(_family_response, family, query, periods, rows, values)
         )
 
 
 @dataclass(frozen=True, slots=True)
 class _Periods:
-    """Times so short that each window consists of whole ones.
+    """Equal aggregation periods, sized so that every window is a whole number of them.
 
     Attributes:
-        minutes: Length of each.
-        first_minute: Where they begin.
-        begins: The first period of each point's window.
-        ends: The first one after it.
+        minutes: Period length.
+        first_minute: Start of the first period.
+        begins: First period of each point's window.
+        ends: End of each point's window (exclusive).
     """
 
     minutes: int
@@ -194,23 +193,23 @@ class _Periods:
     ends: Numbers
 
     @classmethod
-    def of(cls, asked: _Asked) -> "_Periods":
-        """Return periods for the points that are asked for.
+    def of(cls, query: _MonitorQuery) -> "_Periods":
+        """Return the periods that cover the requested points.
 
         Raises:
-            InvalidQueryError: There would be too many.
+            InvalidQueryError: More than `MAX_PERIODS` are needed.
         """
-        times = asked.times_ms
-        window = max(1, asked.rate_per_ms // _MINUTE_MS)
+        times = query.times_ms
+        window = max(1, query.rate_per_ms // _MINUTE_MS)
         step = times.step // _MINUTE_MS if times.step % _MINUTE_MS == 0 else 1
         length = math.gcd(window, step)
-        # A window ends with the minute of its point, which may not be over.
+        # A window includes the minute of its point, which may be incomplete.
         last_minutes = np.array(times, np.int64) // _MINUTE_MS
         count = int(last_minutes[-1] - last_minutes[0] + window) // length
         if count > MAX_PERIODS:
             raise InvalidQueryError(
-                f"'lookback' and 'ratePer' are about {count} periods of {length} min; at "
-                f"most {MAX_PERIODS} are possible"
+                f"'lookback' and 'ratePer' cover {count} periods of {length} min; the "
+                f"limit is {MAX_PERIODS}: reduce 'lookback' or 'ratePer'"
             )
         first_minute = int(last_minutes[0]) - window + 1
         ends = (last_minutes + 1 - first_minute) // length
@@ -225,35 +224,37 @@ class _Periods:
             step_minutes=self.minutes,
         )
 
-    def windows(self, found: Iterable[OperationMetrics]) -> Windows:
-        """Return what there was in each window."""
+    def windows(self, rows: Iterable[OperationMetrics]) -> Windows:
+        """Aggregate `rows` into windows."""
         return Windows(
             int(self.ends[-1]),
             self.begins,
             self.ends,
             (
-                ((one.minute - self.first_minute) // self.minutes, one.durations)
-                for one in found
+                ((row.minute - self.first_minute) // self.minutes, row.durations)
+                for row in rows
             ),
         )
 
 
-def _answer_family(
+def _family_response(
     family: dict[str, object],
-    asked: _Asked,
+    query: _MonitorQuery,
     periods: _Periods,
-    found: Iterable[OperationMetrics],
+    rows: Iterable[OperationMetrics],
     values: _Values,
 ) -> Response:
     series: defaultdict[_Labels, list[OperationMetrics]] = defaultdict(list)
-    for one in found:
-        operation = (("operation", one.operation),) * asked.by_operation
-        series[*operation, ("service_name", one.service)].append(one)
+    for row in rows:
+        operation = (("operation", row.operation),) * query.by_operation
+        series[*operation, ("service_name", row.service)].append(row)
     metrics = []
-    for labels, some in sorted(series.items()):
-        calls = periods.windows(some)
-        errors = periods.windows(one for one in some if one.status == StatusCode.ERROR)
-        points = _points(asked.times_ms, calls.counts, values(calls, errors))
+    for labels, series_rows in sorted(series.items()):
+        calls = periods.windows(series_rows)
+        errors = periods.windows(
+            row for row in series_rows if row.status == StatusCode.ERROR
+        )
+        points = _points(query.times_ms, calls.counts, values(calls, errors))
         metrics.append(
             {
                 "labels": [{"name": name, "value": value} for name, value in labels],
@@ -276,7 +277,7 @@ def _points(
 
 
 async def _min_step(_request: Request) -> Response:
-    return legacy_answer(_MINUTE_MS)
+    return v1_response(_MINUTE_MS)
 
 
 def _ratio(name: str, text: str) -> float:
@@ -286,6 +287,6 @@ def _ratio(name: str, text: str) -> float:
         ratio = math.nan
     if not 0 <= ratio <= 1:
         raise InvalidQueryError(
-            f"parameter '{name}' must be a number from 0 to 1, is {text[:80]!r}"
+            f"parameter '{name}' must be a number from 0 to 1, got {text[:80]!r}"
         )
     return ratio

@@ -1,4 +1,4 @@
-"""Traces in OTLP/JSON, grouped by resource and scope again, for the v3 API."""
+"""OTLP/JSON encoding of traces for the v3 API."""
 
 from collections.abc import Iterable
 
@@ -20,7 +20,7 @@ def traces_to_otlp(traces: Iterable[Trace]) -> dict[str, object]:
 
 
 def regrouped(trace: Trace) -> list[ResourceSpans]:
-    """Return the spans of a trace by resource and scope, as they were sent."""
+    """Group a trace's spans by resource and scope, as they were exported."""
     spans_of: dict[SpanOrigin, list[Span]] = {}
     for stored in trace.spans:
         spans_of.setdefault(stored.origin, []).append(stored.span)
@@ -32,8 +32,12 @@ def regrouped(trace: Trace) -> list[ResourceSpans]:
         ResourceSpans(
             origins[0].resource,
             tuple(
-                ScopeSpans(one.scope, tuple(spans_of[one]), one.scope_schema_url)
-                for one in origins
+                ScopeSpans(
+                    scope_origin.scope,
+                    tuple(spans_of[scope_origin]),
+                    scope_origin.scope_schema_url,
+                )
+                for scope_origin in origins
             ),
             origins[0].resource_schema_url,
         )

@@ -1,4 +1,4 @@
-"""Jaeger's remote sampling protocol: services ask how much to sample."""
+"""Jaeger's remote sampling protocol, which serves sampling strategies to SDKs."""
 
 from collections.abc import Callable
 from typing import final
@@ -22,22 +22,22 @@ from zerostate.stack.ui import AccessGuard
 
 @final
 class RemoteSampling:
-    """Watches the spans that are written, and tells services what follows from it."""
+    """Observes ingested spans and serves adaptive sampling strategies."""
 
     def __init__(
         self, settings: RemoteSamplingSettings, redact: Callable[[str], str] = str
     ) -> None:
-        """Begin without knowledge of any service."""
         self._sampling = AdaptiveSampling(settings.adaptive, redact=redact)
 
     def watching(self, writer: ProtobufWriter) -> ProtobufWriter:
-        """Return `writer`, watched."""
-        return _Watched(writer, self._sampling)
+        """Wrap `writer` so that the sampler observes every accepted request."""
+        return _ObservingWriter(writer, self._sampling)
 
     def app(self, port: Port, tokens: Tokens) -> ASGIApp:
-        """Return what serves the strategies on `port`.
+        """Return the ASGI app that serves strategies on `port`.
 
-        Who may send spans may ask, for it is the same programs that do.
+        It requires the write permission, because its clients are the services that
+        export spans.
         """
         app = sampling_app(self._sampling)
         if port.protection == "token":
@@ -46,39 +46,41 @@ class RemoteSampling:
 
 
 @final
-class _Watched:
-    """A `ProtobufWriter` before another one."""
+class _ObservingWriter:
+    """A `ProtobufWriter` that passes accepted requests to the sampler."""
 
     def __init__(self, writer: ProtobufWriter, sampling: AdaptiveSampling) -> None:
         self._writer = writer
         self._sampling = sampling
 
     async def write(self, batch: TraceBatch) -> None:
-        """See `Writer.write`."""
         await self.write_protobuf(batch.payload)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `ProtobufWriter.write_protobuf`."""
         accepted = await self._writer.write_protobuf(body)
         self._sampling.watch(body)
         return accepted
 
 
 def remote_sampling(configuration: Configuration) -> RemoteSampling | None:
-    """Return the extension if the file has it."""
-    for one in configuration.extensions:
-        if isinstance(one.settings, RemoteSamplingSettings):
-            return RemoteSampling(one.settings, name_redactor(configuration.pipelines))
+    """Return the remote sampling extension, or None if it is not configured."""
+    for extension in configuration.extensions:
+        if isinstance(extension.settings, RemoteSamplingSettings):
+            return RemoteSampling(
+                extension.settings, name_redactor(configuration.pipelines)
+            )
     return None
 
 
 def sampling_app(sampling: AdaptiveSampling) -> Starlette:
-    """Return ``GET /sampling?service=NAME``, which newer clients ask below ``/api``."""
+    """Return an app for ``GET /sampling?service=NAME``; newer clients use ``/api/sampling``."""
 
     async def strategy(request: Request) -> Response:
         services = request.query_params.getlist("service")
         if len(services) != 1:
-            return PlainTextResponse("'service' must be given once\n", 400)
+            return PlainTextResponse(
+                "parameter 'service' must be specified exactly once\n", 400
+            )
         return JSONResponse(sampling.strategy(services[0]))
 
     return Starlette(

@@ -1,32 +1,32 @@
-"""A trace in a few numbers, for lists of traces."""
+"""Trace summaries for search results."""
 
 from zerostate.stack.store import Trace, summary_of
 
 
 def summarise(trace: Trace, *, with_root_duration: bool) -> dict[str, object]:
-    """Return one element of ``summaries`` of ``/api/v3/trace-summaries``.
+    """Return one element of ``summaries`` in ``/api/v3/trace-summaries``.
 
-    What is about the root is left out when it is not stored. How long it took is not in
-    Jaeger's answers.
+    Root fields are omitted if the root span is missing. The root duration is an
+    extension to Jaeger's response.
     """
-    found = summary_of(trace)
+    stats = summary_of(trace)
     summary: dict[str, object] = {"traceId": trace.trace_id.hex()}
-    if found.root:
-        summary["rootServiceName"], summary["rootOperationName"] = found.root
+    if stats.root:
+        summary["rootServiceName"], summary["rootOperationName"] = stats.root
         if with_root_duration:
-            summary["rootDurationNano"] = str(found.root_duration_ns)
+            summary["rootDurationNano"] = str(stats.root_duration_ns)
     return summary | {
-        "minStartTimeUnixNano": str(found.start_ns),
-        "maxEndTimeUnixNano": str(found.end_ns),
-        "spanCount": found.span_count,
-        "errorSpanCount": sum(one.error_count for one in found.services),
-        "orphanSpanCount": found.orphan_count,
+        "minStartTimeUnixNano": str(stats.start_ns),
+        "maxEndTimeUnixNano": str(stats.end_ns),
+        "spanCount": stats.span_count,
+        "errorSpanCount": sum(service.error_count for service in stats.services),
+        "orphanSpanCount": stats.orphan_count,
         "services": [
             {
-                "name": one.service,
-                "spanCount": one.span_count,
-                "errorSpanCount": one.error_count,
+                "name": service.service,
+                "spanCount": service.span_count,
+                "errorSpanCount": service.error_count,
             }
-            for one in found.services
+            for service in stats.services
         ],
     }

@@ -1,4 +1,4 @@
-"""Jaeger's legacy API, which Grafana and scripts use."""
+"""Jaeger's v1 HTTP API, used by Grafana and scripts."""
 
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -25,25 +25,25 @@ from zerostate.stack.api.params import (
     parse_tag_map,
     parse_tag_pair,
 )
-from zerostate.stack.api.responses import build_aside, legacy_answer, legacy_errors
+from zerostate.stack.api.responses import build_in_thread, v1_errors, v1_response
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.units import NS_PER_MS, NS_PER_US
 
 MAX_SEARCH_TRACES: Final = 1_500
-"""Most traces of one search: the most that Jaeger's page offers."""
+"""Maximum traces per search, as in the Jaeger UI."""
 
 DEFAULT_SEARCH_TRACES: Final = 100
-"""Traces of a search that gives no limit: Jaeger's default."""
+"""Default search limit, as in Jaeger."""
 
 _NOT_FOUND: Final = "trace not found"
-_PARTIAL: Final = {"msg": "the search took too long; there may be more, newer traces"}
+_PARTIAL: Final = {"msg": "search timed out; newer matching traces may be missing"}
 _DAY_MS: Final = 24 * 3_600 * 1_000
 
 
 def kind_name(kind: int) -> str:
-    """Return a kind as Jaeger's operations list writes it; none is "internal"."""
+    """Return Jaeger's name for a span kind; unspecified and unknown kinds are "internal"."""
     try:
         known = SpanKind(kind)
     except ValueError:
@@ -51,26 +51,22 @@ def kind_name(kind: int) -> str:
     return (known or SpanKind.INTERNAL).name.lower()
 
 
-def search_limit(given: tuple[str, str] | None) -> int:
-    """Return how many traces a search returns, given name and text of its limit.
-
-    A limit above `MAX_SEARCH_TRACES` counts as that.
-    """
-    if given is None:
+def search_limit(param: tuple[str, str] | None) -> int:
+    """Parse the search limit, clamping it to `MAX_SEARCH_TRACES`."""
+    if param is None:
         return DEFAULT_SEARCH_TRACES
-    return min(parse_int(*given, 1, MAX_TIME_NS), MAX_SEARCH_TRACES)
+    return min(parse_int(*param, 1, MAX_TIME_NS), MAX_SEARCH_TRACES)
 
 
 @final
-class LegacyApi:
-    """``/api/services`` and its sisters."""
+class V1Api:
+    """Handlers for services, operations, traces and dependencies, with v1 error envelopes."""
 
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes, each with its errors in the legacy envelope."""
         endpoints = {
             "/api/services": self._services,
             "/api/services/{service:path}/operations": self._operations_of_service,
@@ -79,16 +75,16 @@ class LegacyApi:
             "/api/traces/{trace_id}": self._trace,
             "/api/dependencies": self._dependencies,
         }
-        return [Route(path, legacy_errors(one)) for path, one in endpoints.items()]
+        return [Route(path, v1_errors(handler)) for path, handler in endpoints.items()]
 
     async def _services(self, _request: Request) -> Response:
         services = await self._reader.services()
-        return legacy_answer(services, len(services))
+        return v1_response(services, len(services))
 
     async def _operations_of_service(self, request: Request) -> Response:
         operations = await self._reader.operations(request.path_params["service"])
-        names = sorted({one.name for one in operations})
-        return legacy_answer(names, len(names))
+        names = sorted({operation.name for operation in operations})
+        return v1_response(names, len(names))
 
     async def _operations(self, request: Request) -> Response:
         params = request.query_params
@@ -96,43 +92,51 @@ class LegacyApi:
         if not service:
             raise InvalidQueryError("parameter 'service' is required")
         kind = first(params, "spanKind")
-        found = await self._reader.operations(
+        operations = await self._reader.operations(
             service, None if kind is None else parse_kind(*kind)
         )
-        data = [{"name": one.name, "spanKind": kind_name(one.kind)} for one in found]
-        return legacy_answer(data, len(data))
+        data = [
+            {"name": operation.name, "spanKind": kind_name(operation.kind)}
+            for operation in operations
+        ]
+        return v1_response(data, len(data))
 
     async def _search(self, request: Request) -> Response:
         params = request.query_params
-        found: Mapping[bytes, Trace | None]
+        traces_by_id: Mapping[bytes, Trace | None]
         is_partial = False
         if trace_ids := params.getlist("traceID"):
-            found = await self._by_id(trace_ids)
+            traces_by_id = await self._by_id(trace_ids)
         else:
             page = await self._reader.find_page(self._query(params))
-            found = {trace.trace_id: trace for trace in page.traces}
+            traces_by_id = {trace.trace_id: trace for trace in page.traces}
             is_partial = page.is_partial
-        return await build_aside(
-            partial(_answer_traces, found, _as_stored(params), [_PARTIAL] * is_partial)
+        return await build_in_thread(
+            partial(
+                _traces_response, traces_by_id, _is_raw(params), [_PARTIAL] * is_partial
+            )
         )
 
     async def _by_id(self, trace_ids: list[str]) -> dict[bytes, Trace | None]:
         if len(trace_ids) > MAX_SEARCH_TRACES:
             raise InvalidQueryError(
-                f"parameter 'traceID' may be given {MAX_SEARCH_TRACES} times at most"
+                f"parameter 'traceID' may be repeated at most {MAX_SEARCH_TRACES} times"
             )
-        wanted = dict.fromkeys(
-            [await find_trace_id(self._reader, "traceID", one) for one in trace_ids]
+        unique_ids = dict.fromkeys(
+            [
+                await find_trace_id(self._reader, "traceID", trace_id)
+                for trace_id in trace_ids
+            ]
         )
-        return {one: await self._reader.trace(one) for one in wanted}
+        return {trace_id: await self._reader.trace(trace_id) for trace_id in unique_ids}
 
     def _query(self, params: QueryParams) -> TraceQuery:
         tags = [parse_tag_pair("tag", bounded("tag", t)) for t in params.getlist("tag")]
         for text in params.getlist("tags"):
             tags += parse_tag_map("tags", bounded("tags", text))
         shortest, longest = (
-            None if given is None else parse_duration_ns(*given)
-            for given in (first(params, "minDuration"), first(params, "maxDuration"))
+            None if param is None else parse_duration_ns(*param)
+            for param in (first(params, "minDuration"), first(params, "maxDuration"))
         )
         if shortest is not None and longest is not None and shortest > longest:
             raise InvalidQueryError(
@@ -156,43 +160,49 @@ class LegacyApi:
         trace = await self._reader.trace(trace_id)
         if trace is None:
             raise TraceNotFoundError(_NOT_FOUND)
-        as_stored = _as_stored(request.query_params)
-        return await build_aside(partial(_answer_traces, {trace_id: trace}, as_stored))
+        is_raw = _is_raw(request.query_params)
+        return await build_in_thread(
+            partial(_traces_response, {trace_id: trace}, is_raw)
+        )
 
     async def _dependencies(self, request: Request) -> Response:
         params = request.query_params
         now_ns = self._clock.wall_ns()
         end_ns = _time_ns(params, "endTs", NS_PER_MS, now_ns)
         lookback_ns = _time_ns(params, "lookback", NS_PER_MS, _DAY_MS * NS_PER_MS)
-        found = await self._reader.dependencies(max(0, end_ns - lookback_ns), end_ns)
+        edges = await self._reader.dependencies(max(0, end_ns - lookback_ns), end_ns)
         service = params.get("service")
-        return legacy_answer(
+        return v1_response(
             [
-                {"parent": one.parent, "child": one.child, "callCount": one.call_count}
-                for one in found
-                if not service or service in (one.parent, one.child)
+                {
+                    "parent": edge.parent,
+                    "child": edge.child,
+                    "callCount": edge.call_count,
+                }
+                for edge in edges
+                if not service or service in (edge.parent, edge.child)
             ]
         )
 
 
-def _as_stored(params: QueryParams) -> bool:
+def _is_raw(params: QueryParams) -> bool:
     raw = first(params, "raw")
     return raw is not None and parse_bool(*raw)
 
 
-def _answer_traces(
-    found: Mapping[bytes, Trace | None],
-    as_stored: bool,  # noqa: FBT001 - bound by name
+def _traces_response(
+    traces_by_id: Mapping[bytes, Trace | None],
+    is_raw: bool,  # noqa: FBT001 - bound by name
     errors: Iterable[Mapping[str, object]] = (),
 ) -> Response:
-    traces = [trace for trace in found.values() if trace is not None]
-    return legacy_answer(
-        [trace_to_jaeger(one if as_stored else adjusted(one)) for one in traces],
+    traces = [trace for trace in traces_by_id.values() if trace is not None]
+    return v1_response(
+        [trace_to_jaeger(trace if is_raw else adjusted(trace)) for trace in traces],
         errors=[
             *errors,
             *(
                 {"msg": _NOT_FOUND, "traceID": trace_id.hex()}
-                for trace_id, trace in found.items()
+                for trace_id, trace in traces_by_id.items()
                 if trace is None
             ),
         ],
@@ -200,7 +210,7 @@ def _answer_traces(
 
 
 def _time_ns(params: QueryParams, name: str, unit_ns: int, default_ns: int) -> int:
-    given = first(params, name)
-    if given is None:
+    param = first(params, name)
+    if param is None:
         return default_ns
-    return parse_int(*given, 0, MAX_TIME_NS // unit_ns) * unit_ns
+    return parse_int(*param, 0, MAX_TIME_NS // unit_ns) * unit_ns

@@ -1,4 +1,4 @@
-"""Jaeger's v3 API, which Jaeger's page uses from 2.19 on, and ours."""
+"""Jaeger's v3 HTTP API, used by the Jaeger UI since 2.19 and by the ZeroState UI."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -25,7 +25,7 @@ from zerostate.stack.api.params import (
     parse_rfc3339_ns,
     parse_tag_map,
 )
-from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.traceql import parse
@@ -34,13 +34,12 @@ from zerostate.stack.traceql.syntax import Spans
 
 @final
 class V3Api:
-    """``/api/v3``; parameters in camelCase and, as Grafana sends them, snake_case."""
+    """Handlers for ``/api/v3``. Parameters may be camelCase or, for Grafana, snake_case."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes, each with its errors in the v3 envelope."""
         endpoints = {
             "/api/v3/services": self._services,
             "/api/v3/operations": self._operations,
@@ -48,7 +47,7 @@ class V3Api:
             "/api/v3/traces/{trace_id:path}": self._trace,
             "/api/v3/trace-summaries": self._summaries,
         }
-        return [Route(path, v3_errors(one)) for path, one in endpoints.items()]
+        return [Route(path, v3_errors(handler)) for path, handler in endpoints.items()]
 
     async def _services(self, _request: Request) -> Response:
         return answer({"services": await self._reader.services()})
@@ -59,11 +58,13 @@ class V3Api:
         if not service:
             raise InvalidQueryError("parameter 'service' is required")
         kind = first(params, "spanKind", "span_kind")
-        found = await self._reader.operations(
+        operations = await self._reader.operations(
             service, None if kind is None else parse_kind(*kind)
         )
-        # Unspecified and internal read the same here.
-        pairs = dict.fromkeys((one.name, kind_name(one.kind)) for one in found)
+        # Unspecified and internal kinds have the same name, so deduplicate.
+        pairs = dict.fromkeys(
+            (operation.name, kind_name(operation.kind)) for operation in operations
+        )
         return answer(
             {"operations": [{"name": n, "spanKind": kind} for n, kind in pairs]}
         )
@@ -76,15 +77,15 @@ class V3Api:
         if trace is None:
             raise TraceNotFoundError("No traces found")
         raw = first(request.query_params, "rawTraces", "raw_traces")
-        return await build_aside(partial(_answer_traces, [trace], raw))
+        return await build_in_thread(partial(_traces_response, [trace], raw))
 
     async def _search(self, request: Request) -> Response:
         params = request.query_params
         page = await self._reader.find_page(parse_query(params))
         if not page.traces:
             raise TraceNotFoundError("No traces found")
-        raw = _given(params, "rawTraces", "raw_traces")
-        return await build_aside(partial(_answer_traces, page.traces, raw))
+        raw = _query_param(params, "rawTraces", "raw_traces")
+        return await build_in_thread(partial(_traces_response, page.traces, raw))
 
     async def _summaries(self, request: Request) -> Response:
         query = replace(parse_query(request.query_params), summarised=True)
@@ -94,40 +95,42 @@ class V3Api:
             last = page.traces[-1]
             after = last.start_ns, last.trace_id
 
-        given = _given(request.query_params, "rootDuration", "root_duration")
-        with_root_duration = given is not None and parse_bool(*given)
+        param = _query_param(request.query_params, "rootDuration", "root_duration")
+        with_root_duration = param is not None and parse_bool(*param)
 
         def summaries() -> Response:
-            found = [
-                summarise(one, with_root_duration=with_root_duration)
-                for one in page.traces
+            items = [
+                summarise(trace, with_root_duration=with_root_duration)
+                for trace in page.traces
             ]
             return answer(
-                {"summaries": found, **page_fields(after, is_partial=page.is_partial)}
+                {"summaries": items, **page_fields(after, is_partial=page.is_partial)}
             )
 
-        return await build_aside(summaries)
+        return await build_in_thread(summaries)
 
 
-def _answer_traces(traces: Iterable[Trace], raw: tuple[str, str] | None) -> Response:
-    """Answer with `traces`, as stored if the parameter `raw` is given and true."""
-    as_stored = raw is not None and parse_bool(*raw)
-    return answer(traces_to_otlp(traces if as_stored else map(adjusted, traces)))
+def _traces_response(traces: Iterable[Trace], raw: tuple[str, str] | None) -> Response:
+    """Return `traces` as OTLP/JSON, adjusted unless the parameter `raw` is true."""
+    is_raw = raw is not None and parse_bool(*raw)
+    return answer(traces_to_otlp(traces if is_raw else map(adjusted, traces)))
 
 
 def parse_query(
     params: QueryParams, default_range_ns: tuple[int, int] | None = None
 ) -> TraceQuery:
-    """Return the search that the parameters ``query.*`` describe.
+    """Parse the ``query.*`` parameters.
 
-    Its time range is required unless there is a `default_range_ns`.
+    The time range is required unless `default_range_ns` is set.
     """
     start_ns, end_ns = default_range_ns or (None, None)
-    service = _given(params, "serviceName", "service_name")
-    operation = _given(params, "operationName", "operation_name")
-    tags = _given(params, "attributes")
-    depth = _given(params, "searchDepth", "search_depth", "numTraces", "num_traces")
-    # Its parser has a limit of its own, which is higher.
+    service = _query_param(params, "serviceName", "service_name")
+    operation = _query_param(params, "operationName", "operation_name")
+    tags = _query_param(params, "attributes")
+    depth = _query_param(
+        params, "searchDepth", "search_depth", "numTraces", "num_traces"
+    )
+    # Not length-checked here: the TraceQL parser has a higher limit.
     traceql = params.get("query.traceql")
     return TraceQuery(
         traceql=_spans(traceql) if traceql else None,
@@ -140,7 +143,7 @@ def parse_query(
         duration_max_ns=_duration_ns(params, "durationMax", "duration_max"),
         limit=search_limit(depth),
         longest_first=_is_longest_first(params),
-        after=parse_page_token(_given(params, "pageToken", "page_token")),
+        after=parse_page_token(_query_param(params, "pageToken", "page_token")),
     )
 
 
@@ -148,18 +151,20 @@ def _spans(query: str) -> Spans:
     root = parse(query).root
     if isinstance(root, Spans):
         return root
-    raise InvalidQueryError("this query computes metrics, but a search is for spans")
+    raise InvalidQueryError(
+        "expected a TraceQL query that selects spans, got a metrics query"
+    )
 
 
-def _given(params: QueryParams, *names: str) -> tuple[str, str] | None:
+def _query_param(params: QueryParams, *names: str) -> tuple[str, str] | None:
     return first(params, *(f"query.{name}" for name in names))
 
 
 def _is_longest_first(params: QueryParams) -> bool:
-    name, order = _given(params, "order") or ("query.order", "newest")
+    name, order = _query_param(params, "order") or ("query.order", "newest")
     if order not in ("newest", "longest"):
         raise InvalidQueryError(
-            f"parameter '{name}' must be newest or longest, is {order[:80]!r}"
+            f"parameter '{name}' must be newest or longest, got {order[:80]!r}"
         )
     return order == "longest"
 
@@ -167,13 +172,13 @@ def _is_longest_first(params: QueryParams) -> bool:
 def _time_ns(
     params: QueryParams, camel: str, snake: str, default_ns: int | None
 ) -> int:
-    if given := _given(params, camel, snake):
-        return parse_rfc3339_ns(*given)
+    if param := _query_param(params, camel, snake):
+        return parse_rfc3339_ns(*param)
     if default_ns is None:
         raise InvalidQueryError(f"parameter 'query.{camel}' is required")
     return default_ns
 
 
 def _duration_ns(params: QueryParams, camel: str, snake: str) -> int | None:
-    given = _given(params, camel, snake)
-    return None if given is None else parse_duration_ns(*given)
+    param = _query_param(params, camel, snake)
+    return None if param is None else parse_duration_ns(*param)

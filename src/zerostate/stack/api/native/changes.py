@@ -1,4 +1,4 @@
-"""Which operations became slower, fail more often or run more often than before."""
+"""Per-operation changes in latency, error ratio and call rate against a baseline."""
 
 import math
 from collections import Counter
@@ -20,7 +20,7 @@ from zerostate.stack.traceql.syntax import (
 from zerostate.units import NS_PER_S
 
 MAX_OPERATIONS: Final = 100
-"""Operations told of: those that got worse the most."""
+"""Maximum operations reported, worst regressions first."""
 
 Operation: TypeAlias = tuple[str, str, str]
 """Service, name and kind."""
@@ -37,16 +37,16 @@ _P95: Final = Measure(
     "quantile_over_time", Field(Intrinsic.DURATION), (0.95,), _OPERATION
 )
 
-_LEAST_CALLS: Final = 10
-"""Before and now: the percentile of fewer is one slow call."""
+_MIN_CALLS: Final = 10
+"""Minimum calls in both ranges; with fewer, one slow call determines the percentile."""
 
-_LEAST_ERRORS: Final = 0.05
-"""By how much the share of failed calls must have grown to come before whatever is slower."""
+_MIN_ERROR_INCREASE: Final = 0.05
+"""Minimum increase in the error ratio that ranks above any latency regression."""
 
 
 @dataclass(frozen=True, slots=True)
 class Calls:
-    """What the calls of an operation add up to."""
+    """Aggregated metrics of one operation."""
 
     count: int
     errors: int
@@ -54,20 +54,19 @@ class Calls:
 
     @property
     def error_ratio(self) -> float:
-        """The share that failed."""
         return self.errors / self.count
 
 
 async def calls_of(
     reader: Reader, spans: Spans, times: tuple[int, int]
 ) -> Mapping[Operation, Calls]:
-    """Return what the spans that started in a range add up to, by operation.
+    """Return per-operation metrics of the spans that started in the range `times`.
 
     Raises:
-        QueryDeadlineError: There are too many for the time that a question may take.
+        QueryDeadlineError: The query timed out.
     """
 
-    async def ask(measure: Measure) -> SeriesPage:
+    async def fetch(measure: Measure) -> SeriesPage:
         start_ns, end_ns = times
         query = SeriesQuery(
             metrics=Series(spans, measure),
@@ -77,24 +76,24 @@ async def calls_of(
         )
         page = await reader.series(query)
         if page.is_partial:
-            raise QueryDeadlineError("this took too long; choose a shorter time")
+            raise QueryDeadlineError("query timed out; narrow the time range")
         return page
 
     counts: Counter[Operation] = Counter()
     errors: Counter[Operation] = Counter()
-    for one in (await ask(_COUNTS)).series:
-        service, name, kind, status = (str(value) for _, value in one.labels)
-        count = round(one.values[0] or 0)
+    for series in (await fetch(_COUNTS)).series:
+        service, name, kind, status = (str(value) for _, value in series.labels)
+        count = round(series.values[0] or 0)
         counts[service, name, kind] += count
         errors[service, name, kind] += count if status == "error" else 0
-    found = {}
-    for one in (await ask(_P95)).series:
-        service, name, kind, _ = (str(value) for _, value in one.labels)
+    calls = {}
+    for series in (await fetch(_P95)).series:
+        service, name, kind, _ = (str(value) for _, value in series.labels)
         key = service, name, kind
-        # Spans may have come in between.
+        # New spans may have arrived between the two queries.
         if counts[key]:
-            found[key] = Calls(counts[key], errors[key], one.values[0] or 0.0)
-    return found
+            calls[key] = Calls(counts[key], errors[key], series.values[0] or 0.0)
+    return calls
 
 
 def changes(
@@ -102,39 +101,39 @@ def changes(
     before: Mapping[Operation, Calls],
     lengths_s: Sequence[float],
 ) -> list[dict[str, object]]:
-    """Return what became of each operation, as answers have it.
+    """Return the JSON comparison of each operation.
 
-    Those that fail more often come first, then those that became slower. Operations that
-    hardly ran at one of the times come before those that became faster.
+    Operations are ordered by increased error ratio, then by increased latency. Those
+    with too few calls in either range come before those that became faster.
 
     Args:
-        now: What ran.
-        before: What ran at the time it is compared with.
-        lengths_s: How long both times are.
+        now: Metrics of the selected range.
+        before: Metrics of the baseline range.
+        lengths_s: Lengths of the two ranges.
     """
 
     def order(key: Operation) -> tuple[float, float, int, Operation]:
         a, b = now.get(key), before.get(key)
-        count = sum(one.count for one in (a, b) if one)
-        if a is None or b is None or min(a.count, b.count) < _LEAST_CALLS:
+        count = sum(calls.count for calls in (a, b) if calls)
+        if a is None or b is None or min(a.count, b.count) < _MIN_CALLS:
             return 0.0, 0.0, -count, key
         more_errors = a.error_ratio - b.error_ratio
         slower = math.log(max(a.p95_s, 1 / NS_PER_S) / max(b.p95_s, 1 / NS_PER_S))
-        return -more_errors * (more_errors >= _LEAST_ERRORS), -slower, -count, key
+        return -more_errors * (more_errors >= _MIN_ERROR_INCREASE), -slower, -count, key
 
     return [
         {
             "service": key[0],
             "operation": key[1],
             "kind": key[2],
-            "selection": _told(now.get(key), lengths_s[0]),
-            "baseline": _told(before.get(key), lengths_s[1]),
+            "selection": _calls_json(now.get(key), lengths_s[0]),
+            "baseline": _calls_json(before.get(key), lengths_s[1]),
         }
         for key in sorted(now.keys() | before.keys(), key=order)[:MAX_OPERATIONS]
     ]
 
 
-def _told(calls: Calls | None, length_s: float) -> dict[str, object] | None:
+def _calls_json(calls: Calls | None, length_s: float) -> dict[str, object] | None:
     if calls is None:
         return None
     return {

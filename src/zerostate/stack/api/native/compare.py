@@ -1,4 +1,4 @@
-"""What tells some spans apart from others."""
+"""Attribute comparison between selected spans and a baseline."""
 
 from collections.abc import Iterator, Mapping
 from typing import Final, final
@@ -18,7 +18,7 @@ from zerostate.stack.analysis.attribute_comparison import (
 )
 from zerostate.stack.api.native.changes import calls_of, changes
 from zerostate.stack.api.params import first
-from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.evaluation.series import BASELINE, SELECTION, TOTAL
@@ -38,13 +38,12 @@ from zerostate.stack.traceql.syntax import (
 from zerostate.units import NS_PER_S
 
 MAX_VALUES: Final = 500
-"""Values of each attribute that are looked at: the most frequent ones of each set."""
+"""Maximum values compared per attribute: the most frequent in each set."""
 
-_EVERYTHING: Final = Filter(None)
-_OUTCOME: Final = ("status", "error", "exception", "otel.status")
-"""How the names begin of what tells that, or how, a span failed: whoever selects spans by one
-of these has selected them by the others as well."""
-_OUTCOME_ENDS: Final = ("status_code", "statusMessage")
+_ALL_SPANS: Final = Filter(None)
+_OUTCOME_PREFIXES: Final = ("status", "error", "exception", "otel.status")
+"""Prefixes of attributes that describe a failure; selecting by one makes the rest redundant."""
+_OUTCOME_SUFFIXES: Final = ("status_code", "statusMessage")
 
 
 @final
@@ -56,38 +55,37 @@ class CompareApi:
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the route."""
         return [Route("/api/zs/compare", v3_errors(self._compare))]
 
     async def _compare(self, request: Request) -> Response:
         params = request.query_params
         now_ns = self._clock.wall_ns()
-        among = _spans(params, "q") or _EVERYTHING
+        base_query = _spans(params, "q") or _ALL_SPANS
         selection = _spans(params, "selection")
         if selection is not None and not isinstance(selection, Filter):
             raise InvalidQueryError(
-                "parameter 'selection' must be one condition in braces, such as "
+                "parameter 'selection' must be a single span filter, such as "
                 "{ status = error }"
             )
         if selection is not None and not is_of_one_span(selection.condition):
             raise InvalidQueryError(
-                "parameter 'selection' looks at single spans: it cannot be about childCount "
-                "or what begins with “trace”"
+                "parameter 'selection' is evaluated per span and cannot use childCount "
+                "or trace-level intrinsics"
             )
         times = range_ns(params, now_ns)
         operations: dict[str, object] = {}
         if first(params, "baselineStart") or first(params, "baselineEnd"):
             if selection is not None:
                 raise InvalidQueryError(
-                    "parameter 'selection' does not go with 'baselineStart': add its "
-                    "condition to 'q'"
+                    "parameter 'selection' cannot be combined with 'baselineStart'; add "
+                    "its condition to 'q'"
                 )
             before = range_ns(params, now_ns, "baselineStart", "baselineEnd")
-            selected, _ = await self._count(among, _EVERYTHING, times)
-            others, _ = await self._count(among, _EVERYTHING, before)
+            selected, _ = await self._count(base_query, _ALL_SPANS, times)
+            others, _ = await self._count(base_query, _ALL_SPANS, before)
             operations["operations"] = changes(
-                await calls_of(self._reader, among, times),
-                await calls_of(self._reader, among, before),
+                await calls_of(self._reader, base_query, times),
+                await calls_of(self._reader, base_query, before),
                 [(end - start) / NS_PER_S for start, end in (times, before)],
             )
         elif selection is None:
@@ -98,27 +96,30 @@ class CompareApi:
             within = None
             if first(params, "selectionStart") or first(params, "selectionEnd"):
                 within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
-            selected, others = await self._count(among, selection, times, within)
-        chosen_by = set(_fields(selection.condition)) if selection else set()
+            selected, others = await self._count(base_query, selection, times, within)
+        selection_fields = set(_fields(selection.condition)) if selection else set()
 
         def build() -> Response:
-            found = differences(
-                selected, others, lambda name: _restates(name, chosen_by)
+            ranked = differences(
+                selected, others, lambda name: _restates(name, selection_fields)
             )
             return answer(
                 {
                     "selection": {"spans": selected.spans},
                     "baseline": {"spans": others.spans},
-                    "attributes": [_described(one, selected, others) for one in found],
+                    "attributes": [
+                        _difference_json(difference, selected, others)
+                        for difference in ranked
+                    ],
                     **operations,
                 }
             )
 
-        return await build_aside(build)
+        return await build_in_thread(build)
 
     async def _count(
         self,
-        among: Spans,
+        base_query: Spans,
         selection: Filter,
         times: tuple[int, int],
         within: tuple[int, int] | None = None,
@@ -127,19 +128,19 @@ class CompareApi:
         selected = Compare(selection, MAX_VALUES, *(within or (None, None)))
         page = await self._reader.series(
             SeriesQuery(
-                metrics=Series(among, selected),
+                metrics=Series(base_query, selected),
                 start_ns=start_ns,
                 end_ns=end_ns,
                 step_ns=end_ns - start_ns,
             )
         )
         if page.is_partial:
-            raise QueryDeadlineError("this took too long; choose a shorter time")
+            raise QueryDeadlineError("query timed out; narrow the time range")
         return _counts(page, SELECTION), _counts(page, BASELINE)
 
 
 def _spans(params: QueryParams, name: str) -> Spans | None:
-    # A query may be longer than other parameters: names of spans are.
+    # Not length-checked here: queries contain span names, which can be long.
     query = params.get(name)
     if not query:
         return None
@@ -152,7 +153,7 @@ def _spans(params: QueryParams, name: str) -> Spans | None:
 
 
 def _counts(page: SeriesPage, group: str) -> Counts:
-    """Return what a set consists of, from the series of ``compare``."""
+    """Return the value counts of one group from the series of ``compare()``."""
     values: dict[str, dict[Value, int]] = {}
     spans = 0
     for series in page.series:
@@ -164,15 +165,15 @@ def _counts(page: SeriesPage, group: str) -> Counts:
         elif kind == group and value is not None:
             values.setdefault(name, {})[value] = count
     cut = {
-        name: min(known.values())
-        for name, known in values.items()
-        if len(known) >= MAX_VALUES
+        name: min(value_counts.values())
+        for name, value_counts in values.items()
+        if len(value_counts) >= MAX_VALUES
     }
     return Counts(spans, values, cut)
 
 
 def _fields(condition: Expression | None) -> Iterator[str]:
-    """Yield the names of what a condition is about, without their scopes."""
+    """Yield the unscoped names of the fields that a condition references."""
     match condition:
         case Attribute(name=name):
             yield name
@@ -185,22 +186,24 @@ def _fields(condition: Expression | None) -> Iterator[str]:
             yield from _fields(right)
 
 
-def _restates(label: str, chosen_by: set[str]) -> bool:
-    name = _plain(label)
-    return name in chosen_by or (_is_outcome(name) and any(map(_is_outcome, chosen_by)))
+def _restates(label: str, selection_fields: set[str]) -> bool:
+    name = _unscoped(label)
+    return name in selection_fields or (
+        _is_outcome(name) and any(map(_is_outcome, selection_fields))
+    )
 
 
-def _plain(label: str) -> str:
+def _unscoped(label: str) -> str:
     """Return an attribute's name without its scope."""
     scope, dot, name = label.partition(".")
     return name if dot and scope in ("span", "resource") else label
 
 
 def _is_outcome(name: str) -> bool:
-    return name.startswith(_OUTCOME) or name.endswith(_OUTCOME_ENDS)
+    return name.startswith(_OUTCOME_PREFIXES) or name.endswith(_OUTCOME_SUFFIXES)
 
 
-def _described(
+def _difference_json(
     difference: Difference, selected: Counts, others: Counts
 ) -> Mapping[str, object]:
     return {
@@ -209,11 +212,11 @@ def _described(
         "restatesSelection": difference.restates,
         "values": [
             {
-                "value": one.value,
-                "selection": _share(one.selected, selected.spans),
-                "baseline": _share(one.others, others.spans),
+                "value": counts.value,
+                "selection": _share(counts.selected, selected.spans),
+                "baseline": _share(counts.others, others.spans),
             }
-            for one in difference.values
+            for counts in difference.values
         ],
     }
 

@@ -1,4 +1,4 @@
-"""What the duration of a trace consists of."""
+"""Critical path endpoint."""
 
 from collections.abc import Sequence
 from typing import Final, final
@@ -8,7 +8,12 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
-from zerostate.stack.api.responses import answer, answer_columns, build_aside, v3_errors
+from zerostate.stack.api.responses import (
+    answer,
+    build_in_thread,
+    columnar_response,
+    v3_errors,
+)
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, SpanOutline, separate_outlines
 from zerostate.trace_analysis.critical_path import PathSegment, critical_path
@@ -22,7 +27,6 @@ class CriticalPathApi:
         self._reader = reader
 
     def routes(self) -> list[BaseRoute]:
-        """Return the route."""
         path = "/api/zs/traces/{trace_id}/critical-path"
         return [Route(path, v3_errors(self._path))]
 
@@ -38,12 +42,12 @@ class CriticalPathApi:
             raise InvalidQueryError("parameter 'form' must be segments or columns")
 
         def build() -> Response:
-            write, described = _FORMS[form]
+            respond, serialise = _FORMS[form]
             spans = separate_outlines(outlines)
-            path = critical_path([one.timed for one in spans])
-            return write({"traceId": trace_id.hex(), **described(spans, path)})
+            path = critical_path([span.timed for span in spans])
+            return respond({"traceId": trace_id.hex(), **serialise(spans, path)})
 
-        return await build_aside(build)
+        return await build_in_thread(build)
 
 
 def _segments(
@@ -52,12 +56,12 @@ def _segments(
     return {
         "segments": [
             {
-                "spanId": spans[one.span].span_id.hex(),
-                "startTimeUnixNano": str(one.start_ns),
-                "endTimeUnixNano": str(one.end_ns),
-                "clockOffsetNano": str(one.clock_offset_ns),
+                "spanId": spans[segment.span].span_id.hex(),
+                "startTimeUnixNano": str(segment.start_ns),
+                "endTimeUnixNano": str(segment.end_ns),
+                "clockOffsetNano": str(segment.clock_offset_ns),
             }
-            for one in path
+            for segment in path
         ]
     }
 
@@ -65,19 +69,19 @@ def _segments(
 def _columns(
     spans: Sequence[SpanOutline], path: Sequence[PathSegment]
 ) -> dict[str, object]:
-    """Return a tenth as much text for the page: large traces have 100,000 segments."""
-    start_ns = min(one.start_ns for one in spans)
-    place_of: dict[int, int] = {}
+    """Return the columnar form, a tenth of the size; large traces have 100,000 segments."""
+    start_ns = min(span.start_ns for span in spans)
+    index_of: dict[int, int] = {}
     return {
         "startTimeUnixNano": str(start_ns),
-        "span": [place_of.setdefault(one.span, len(place_of)) for one in path],
-        "start": [one.start_ns - start_ns for one in path],
-        "duration": [one.end_ns - one.start_ns for one in path],
-        "spanIds": b"".join(spans[place].span_id for place in place_of).hex(),
+        "span": [index_of.setdefault(segment.span, len(index_of)) for segment in path],
+        "start": [segment.start_ns - start_ns for segment in path],
+        "duration": [segment.end_ns - segment.start_ns for segment in path],
+        "spanIds": b"".join(spans[index].span_id for index in index_of).hex(),
     }
 
 
 _FORMS: Final = {
     "segments": (answer, _segments),
-    "columns": (answer_columns, _columns),
+    "columns": (columnar_response, _columns),
 }

@@ -1,4 +1,4 @@
-"""Which other traces a trace is linked with, in both directions."""
+"""Incoming and outgoing span links of a trace."""
 
 from typing import Final, final
 
@@ -11,7 +11,7 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, root_of
 
 MAX_SPAN_NAMES: Final = 50
-"""Span names told of each linked trace: enough to see what it is about."""
+"""Maximum span names reported per linked trace."""
 
 
 @final
@@ -22,7 +22,6 @@ class LinksApi:
         self._reader = reader
 
     def routes(self) -> list[BaseRoute]:
-        """Return the route."""
         return [Route("/api/zs/links/{trace_id}", v3_errors(self._links))]
 
     async def _links(self, request: Request) -> Response:
@@ -30,8 +29,10 @@ class LinksApi:
             self._reader, "traceId", request.path_params["trace_id"]
         )
         links = await self._reader.links(trace_id)
-        traces = await self._reader.outlined_traces([*{one.trace_id for one in links}])
-        # Several spans here may link to one span there: that is one link to show.
+        traces = await self._reader.outlined_traces(
+            [*{link.trace_id for link in links}]
+        )
+        # Merge the links from several spans of this trace to the same remote span.
         ends: dict[tuple[str, bytes, bytes], list[str]] = {}
         for link in links:
             end = link.direction, link.trace_id, link.span_id
@@ -43,19 +44,19 @@ class LinksApi:
                         "traceId": other.hex(),
                         "spanId": span_id.hex(),
                         "direction": direction,
-                        "ownSpanIds": own,
-                        **_described(traces.get(other)),
+                        "ownSpanIds": own_span_ids,
+                        **_trace_fields(traces.get(other)),
                     }
-                    for (direction, other, span_id), own in ends.items()
+                    for (direction, other, span_id), own_span_ids in ends.items()
                 ]
             }
         )
 
 
-def _described(trace: Trace | None) -> dict[str, object]:
-    """Return root and span names of a linked trace; empty when it is not stored."""
+def _trace_fields(trace: Trace | None) -> dict[str, object]:
+    """Return the root and span names of a linked trace; empty if it is not stored."""
     root = None if trace is None else root_of(trace)
-    names = () if trace is None else (one.span.name for one in trace.spans)
+    names = () if trace is None else (stored.span.name for stored in trace.spans)
     return {
         "rootServiceName": "" if root is None else root.origin.service_name,
         "rootOperationName": "" if root is None else root.span.name,

@@ -1,4 +1,4 @@
-"""Log records: found by what they say, and by the trace that they belong to."""
+"""Log search by content and by trace id."""
 
 import re
 from dataclasses import replace
@@ -22,7 +22,7 @@ from zerostate.stack.api.params import (
 )
 from zerostate.stack.api.responses import (
     answer,
-    build_aside,
+    build_in_thread,
     v3_errors,
 )
 from zerostate.stack.api.time_range import range_ns
@@ -33,18 +33,18 @@ from zerostate.stack.store import LogPage, LogQuery, LogReader, Reader, StoredLo
 from zerostate.stack.store.records import END_OF_TIME_NS
 
 MAX_LOGS: Final = 1_000
-"""Log records on a page."""
+"""Maximum log records per page."""
 
 _DEFAULT_LOGS: Final = 100
 
 VOLUME_STEPS: Final = 60
-"""Steps in which log records are counted over time."""
+"""Buckets in the log volume histogram."""
 
 MAX_WORDS: Final = 16
-"""Words in one search; each is looked for in every body that meets the rest."""
+"""Maximum search terms; each is scanned for in every body that passes the other filters."""
 
 _MAX_SKIPPED: Final = 10**6
-"""Records of the same nanosecond that pages can go through."""
+"""Maximum offset among records with the same timestamp in a page token."""
 
 _WORDS: Final = re.compile(r'"([^"]*)"|([^\s"]+)')
 _TOKEN: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,7})", re.ASCII)
@@ -53,7 +53,7 @@ _TIMES: Final = ("start", "end", "since")
 
 @final
 class LogsApi:
-    """``/api/zs/logs``."""
+    """``/api/zs/logs``, with errors in the v3 envelope."""
 
     def __init__(
         self, logs: LogReader, reader: Reader, clock: Clock | None = None
@@ -63,18 +63,17 @@ class LogsApi:
         self._clock = clock or SystemClock()
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes, with their errors in the v3 envelope."""
         endpoints = {
             "/api/zs/logs": self._search,
             "/api/zs/logs/services": self._services,
             "/api/zs/logs/volume": self._volume,
         }
-        return [Route(path, v3_errors(one)) for path, one in endpoints.items()]
+        return [Route(path, v3_errors(handler)) for path, handler in endpoints.items()]
 
     async def _search(self, request: Request) -> Response:
         query = await self._query(request.query_params)
         page = await self._logs.find(query)
-        return await build_aside(partial(_answer_page, page))
+        return await build_in_thread(partial(_page_response, page))
 
     async def _volume(self, request: Request) -> Response:
         params = request.query_params
@@ -92,9 +91,9 @@ class LogsApi:
                 "stepNanos": step_ns,
                 "counts": {
                     ("UNSPECIFIED", *SEVERITIES)[level]: [
-                        of_level.get(step, 0) for step in range(steps)
+                        level_counts.get(step, 0) for step in range(steps)
                     ]
-                    for level, of_level in sorted(counts.items())
+                    for level, level_counts in sorted(counts.items())
                     if 0 <= level <= len(SEVERITIES)
                 },
             }
@@ -102,8 +101,8 @@ class LogsApi:
 
     async def _query(self, params: QueryParams) -> LogQuery:
         query = log_query(params, self._clock.wall_ns())
-        if given := first(params, "traceId"):
-            trace_id = await find_trace_id(self._reader, *given)
+        if param := first(params, "traceId"):
+            trace_id = await find_trace_id(self._reader, *param)
             return replace(query, trace_id=trace_id)
         return query
 
@@ -112,12 +111,12 @@ class LogsApi:
 
 
 def log_query(params: QueryParams, now_ns: int) -> LogQuery:
-    """Return the search that parameters describe.
+    """Parse log search parameters.
 
-    Logs of one trace are looked for at any time, unless a time is given.
+    A search by trace id covers all time unless a time range is specified.
 
     Raises:
-        InvalidQueryError: One of them is malformed.
+        InvalidQueryError: A parameter is malformed.
     """
     trace, span, severity, tags, limit = (
         first(params, name)
@@ -147,21 +146,20 @@ def _severity(name: str, text: str) -> int:
     if number is None:
         raise InvalidQueryError(
             f"parameter '{name}' must be trace, debug, info, warn, error, fatal or a number "
-            f"up to {len(SEVERITY_NUMBERS)}, is {text[:80]!r}"
+            f"up to {len(SEVERITY_NUMBERS)}, got {text[:80]!r}"
         )
     return number
 
 
-def _words(given: tuple[str, str] | None) -> tuple[str, ...]:
-    """Return the words of a parameter; what is in quotes is one."""
-    if given is None:
+def _words(param: tuple[str, str] | None) -> tuple[str, ...]:
+    """Split a parameter into search terms; a quoted phrase is one term."""
+    if param is None:
         return ()
-    name, text = given
-    words = tuple(one for found in _WORDS.findall(text) for one in found if one)
+    name, text = param
+    words = tuple(word for groups in _WORDS.findall(text) for word in groups if word)
     if len(words) > MAX_WORDS:
         raise InvalidQueryError(
-            f"parameter '{name}' has {len(words)} words; at most {MAX_WORDS} can be "
-            "searched for at once"
+            f"parameter '{name}' has {len(words)} words; the limit is {MAX_WORDS}"
         )
     return words
 
@@ -170,26 +168,26 @@ def _is_oldest_first(params: QueryParams) -> bool:
     order = params.get("order") or "newest"
     if order not in ("newest", "oldest"):
         raise InvalidQueryError(
-            f"parameter 'order' must be newest or oldest, is {order[:80]!r}"
+            f"parameter 'order' must be newest or oldest, got {order[:80]!r}"
         )
     return order == "oldest"
 
 
-def _page_token(given: tuple[str, str] | None) -> tuple[int, int] | None:
-    if given is None:
+def _page_token(param: tuple[str, str] | None) -> tuple[int, int] | None:
+    if param is None:
         return None
-    name, text = given
+    name, text = param
     token = _TOKEN.fullmatch(text)
     if token is None or int(token[2]) > _MAX_SKIPPED:
         raise InvalidQueryError(
-            f"parameter '{name}' must be a nextPageToken of an earlier answer, "
-            f"is {text[:80]!r}"
+            f"parameter '{name}' must be the nextPageToken of a previous response, "
+            f"got {text[:80]!r}"
         )
     return int(token[1]), int(token[2])
 
 
-def _answer_page(page: LogPage) -> Response:
-    content: dict[str, object] = {"logs": [_log(one) for one in page.logs]}
+def _page_response(page: LogPage) -> Response:
+    content: dict[str, object] = {"logs": [_log(log) for log in page.logs]}
     if page.after is not None:
         time_ns, count = page.after
         content["nextPageToken"] = f"{time_ns}-{count}"
@@ -198,11 +196,11 @@ def _answer_page(page: LogPage) -> Response:
     return answer(content)
 
 
-def _log(found: StoredLog) -> dict[str, object]:
-    origin = found.origin
+def _log(stored: StoredLog) -> dict[str, object]:
+    origin = stored.origin
     return {
         "service": origin.service_name,
-        **log_record_to_json(found.record),
+        **log_record_to_json(stored.record),
         "resource": {"attributes": attributes_to_json(origin.resource.attributes)},
         "scope": {
             "name": origin.scope.name,

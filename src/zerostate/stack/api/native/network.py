@@ -1,4 +1,4 @@
-"""The peer network: who is connected with whom, and how gossip spreads."""
+"""Peer network endpoints: topology and gossip propagation."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -18,32 +18,34 @@ from zerostate.stack.analysis.network.connections import (
     SPAN_NAMES,
     Check,
     Connection,
-    all_checks,
+    as_str,
+    clock_measurements,
     connections_of,
-    own_id,
+    emitter_id,
     peer_names,
-    text,
 )
 from zerostate.stack.analysis.network.spread import (
     Arrival,
     arrivals_of,
     reached_after_ns,
 )
-from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.units import NS_PER_S
 
 MAX_SPANS: Final = 5_000
-"""Spans of each kind that an answer is made from, the newest ones: the first health checks
-of fifty peers that are all connected with each other."""
+"""Maximum spans read per span name, newest first.
+
+Enough for the initial health checks of a full mesh of fifty peers.
+"""
 
 MAX_MESSAGES: Final = 100
-"""Messages that are told of, the newest ones."""
+"""Maximum messages listed, newest first."""
 
-CLOCKS_AROUND_NS: Final = 3_600 * NS_PER_S
-"""How long before and after a message clocks may have been compared."""
+CLOCK_WINDOW_NS: Final = 3_600 * NS_PER_S
+"""How far before and after a message to search for clock measurements."""
 
 
 @final
@@ -55,24 +57,25 @@ class NetworkApi:
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes."""
         endpoints = {
             "/api/zs/network": self._network,
             "/api/zs/network/messages": self._messages,
             "/api/zs/network/messages/{message_id}": self._spread,
         }
-        return [Route(path, v3_errors(one)) for path, one in endpoints.items()]
+        return [Route(path, v3_errors(handler)) for path, handler in endpoints.items()]
 
     async def _network(self, request: Request) -> Response:
         times = range_ns(request.query_params, self._clock.wall_ns())
-        found = [span for name in SPAN_NAMES for span in await self._spans(name, times)]
-        return await build_aside(partial(_answer_network, found))
+        stored_spans = [
+            span for name in SPAN_NAMES for span in await self._spans(name, times)
+        ]
+        return await build_in_thread(partial(_network_response, stored_spans))
 
     async def _messages(self, request: Request) -> Response:
         times = range_ns(request.query_params, self._clock.wall_ns())
         sent = await self._spans(spans.P2P_GOSSIP_PUBLISH.name, times, MAX_MESSAGES)
         delivered = await self._spans(spans.P2P_GOSSIP_DELIVER.name, times)
-        return await build_aside(partial(_answer_messages, sent, delivered))
+        return await build_in_thread(partial(_messages_response, sent, delivered))
 
     async def _spread(self, request: Request) -> Response:
         message_id = request.path_params["message_id"]
@@ -83,13 +86,13 @@ class NetworkApi:
             spans.P2P_GOSSIP_DELIVER.name, times, MAX_SPANS, tag
         )
         if not sent and not delivered:
-            raise TraceNotFoundError("no span of this time tells of such a message")
-        at_ns = min(one.span.start_ns for one in [*sent, *delivered])
+            raise TraceNotFoundError("message not found in this time range")
+        at_ns = min(stored.span.start_ns for stored in [*sent, *delivered])
         checks = await self._spans(
             spans.P2P_HEALTH_CHECK.name,
-            (max(0, at_ns - CLOCKS_AROUND_NS), at_ns + CLOCKS_AROUND_NS),
+            (max(0, at_ns - CLOCK_WINDOW_NS), at_ns + CLOCK_WINDOW_NS),
         )
-        return await build_aside(partial(_answer_spread, sent, delivered, checks))
+        return await build_in_thread(partial(_spread_response, sent, delivered, checks))
 
     async def _spans(
         self,
@@ -111,30 +114,36 @@ class NetworkApi:
         return page.spans
 
 
-def _answer_network(found: Iterable[StoredSpan]) -> Response:
-    found = list(found)
-    names = peer_names(found)
-    connections = connections_of(found)
-    peers = dict.fromkeys(peer for one in connections for peer in one.peers)
-    peers |= dict.fromkeys(one.relay for one in connections if one.relay)
+def _network_response(stored_spans: Iterable[StoredSpan]) -> Response:
+    stored_spans = list(stored_spans)
+    names = peer_names(stored_spans)
+    connections = connections_of(stored_spans)
+    peers = dict.fromkeys(
+        peer for connection in connections for peer in connection.peers
+    )
+    peers |= dict.fromkeys(
+        connection.relay for connection in connections if connection.relay
+    )
     return answer(
         {
-            "peers": [_peer(one, names) for one in sorted(peers)],
-            "connections": [_connection(one) for one in connections],
+            "peers": [_peer(peer, names) for peer in sorted(peers)],
+            "connections": [_connection(connection) for connection in connections],
         }
     )
 
 
-def _connection(one: Connection) -> Mapping[str, object]:
+def _connection(connection: Connection) -> Mapping[str, object]:
     return {
-        "peers": list(one.peers),
-        "isOpen": one.closed_ns is None,
-        "sinceUnixNano": _text(one.since_ns),
-        "closedUnixNano": _text(one.closed_ns),
-        "closeReason": one.close_reason,
-        "relay": one.relay,
-        "failedChecks": one.failures,
-        "checks": [_check(by, check) for by, check in sorted(one.checks.items())],
+        "peers": list(connection.peers),
+        "isOpen": connection.closed_ns is None,
+        "sinceUnixNano": _optional_str(connection.since_ns),
+        "closedUnixNano": _optional_str(connection.closed_ns),
+        "closeReason": connection.close_reason,
+        "relay": connection.relay,
+        "failedChecks": connection.failures,
+        "checks": [
+            _check(by, check) for by, check in sorted(connection.checks.items())
+        ],
     }
 
 
@@ -149,33 +158,37 @@ def _check(by: str, check: Check) -> Mapping[str, object]:
     }
 
 
-def _answer_messages(
+def _messages_response(
     sent: Iterable[StoredSpan], delivered: Iterable[StoredSpan]
 ) -> Response:
     sent = list(sent)
     names = peer_names(sent)
-    reached = Counter(_message_id(one) for one in delivered)
+    reached = Counter(_message_id(stored) for stored in delivered)
     return answer(
-        {"messages": [_message(one, names, reached[_message_id(one)]) for one in sent]}
+        {
+            "messages": [
+                _message(stored, names, reached[_message_id(stored)]) for stored in sent
+            ]
+        }
     )
 
 
 def _message(
-    one: StoredSpan, names: Mapping[str, str], reached: int
+    stored: StoredSpan, names: Mapping[str, str], reached: int
 ) -> Mapping[str, object]:
-    said = dict(one.span.attributes)
+    attributes = dict(stored.span.attributes)
     return {
-        "messageId": _message_id(one),
-        "type": text(said.get(attr.MESSAGE_TYPE)),
-        "author": _peer(own_id(one), names),
-        "atUnixNano": str(one.span.start_ns),
-        "traceId": one.span.trace_id.hex(),
-        "spanId": one.span.span_id.hex(),
+        "messageId": _message_id(stored),
+        "type": as_str(attributes.get(attr.MESSAGE_TYPE)),
+        "author": _peer(emitter_id(stored), names),
+        "atUnixNano": str(stored.span.start_ns),
+        "traceId": stored.span.trace_id.hex(),
+        "spanId": stored.span.span_id.hex(),
         "reached": reached,
     }
 
 
-def _answer_spread(
+def _spread_response(
     sent: Iterable[StoredSpan],
     delivered: Iterable[StoredSpan],
     checks: Iterable[StoredSpan],
@@ -183,39 +196,39 @@ def _answer_spread(
     sent, delivered, checks = list(sent), list(delivered), list(checks)
     names = peer_names([*checks, *sent, *delivered])
     first = (sent or delivered)[0]
-    said = dict(first.span.attributes)
-    author = own_id(first) if sent else text(said.get(attr.PEER_ID))
+    attributes = dict(first.span.attributes)
+    author = emitter_id(first) if sent else as_str(attributes.get(attr.PEER_ID))
     clocks = Clocks(
         (peer, other, Offset(offset_ns, error_ns))
-        for peer, other, offset_ns, error_ns in all_checks(checks)
+        for peer, other, offset_ns, error_ns in clock_measurements(checks)
     )
     arrivals = arrivals_of(author or "", delivered, clocks.offsets(author or ""))
-    known = {author, *(one.peer for one in arrivals), *peer_names(checks)}
+    known = {author, *(arrival.peer for arrival in arrivals), *peer_names(checks)}
     return answer(
         {
             **_message(first, names, len(arrivals)),
             "author": _peer(author, names),
             "halfAfterNano": reached_after_ns(arrivals, 0.5),
             "allAfterNano": reached_after_ns(arrivals, 1.0),
-            "arrivals": [_arrival(one, names) for one in arrivals],
+            "arrivals": [_arrival(arrival, names) for arrival in arrivals],
             "notSeenAt": [
-                _peer(one, names)
-                for one in sorted(filter(None, known))
-                if one != author and one not in {each.peer for each in arrivals}
+                _peer(peer, names)
+                for peer in sorted(filter(None, known))
+                if peer != author and peer not in {arrival.peer for arrival in arrivals}
             ],
         }
     )
 
 
-def _arrival(one: Arrival, names: Mapping[str, str]) -> Mapping[str, object]:
+def _arrival(arrival: Arrival, names: Mapping[str, str]) -> Mapping[str, object]:
     return {
-        "peer": _peer(one.peer, names),
-        "forwarder": _peer(one.forwarder, names),
-        "hops": one.hops,
-        "afterNano": one.after_ns,
-        "clockErrorNano": one.error_ns,
-        "traceId": one.span.span.trace_id.hex(),
-        "spanId": one.span.span.span_id.hex(),
+        "peer": _peer(arrival.peer, names),
+        "forwarder": _peer(arrival.forwarder, names),
+        "hops": arrival.hops,
+        "afterNano": arrival.after_ns,
+        "clockErrorNano": arrival.error_ns,
+        "traceId": arrival.span.span.trace_id.hex(),
+        "spanId": arrival.span.span.span_id.hex(),
     }
 
 
@@ -223,9 +236,9 @@ def _peer(peer: str | None, names: Mapping[str, str]) -> Mapping[str, object] | 
     return None if peer is None else {"peerId": peer, "service": names.get(peer)}
 
 
-def _message_id(one: StoredSpan) -> str | None:
-    return text(dict(one.span.attributes).get(attr.MESSAGING_MESSAGE_ID))
+def _message_id(stored: StoredSpan) -> str | None:
+    return as_str(dict(stored.span.attributes).get(attr.MESSAGING_MESSAGE_ID))
 
 
-def _text(ns: int | None) -> str | None:
+def _optional_str(ns: int | None) -> str | None:
     return None if ns is None else str(ns)

@@ -1,4 +1,4 @@
-"""How often each operation ran, how often it failed, and how long it took."""
+"""Rate, error and duration (RED) metrics per operation."""
 
 from collections import defaultdict
 from collections.abc import Iterable
@@ -17,7 +17,7 @@ from zerostate.stack.api.params import (
     first,
     parse_duration_ns,
 )
-from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
@@ -25,35 +25,34 @@ from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.units import NS_PER_S, NS_PER_US
 
 MAX_POINTS: Final = 1_500
-"""Points in time of one answer: a day of minutes."""
+"""Maximum points per series: about a day at one-minute resolution."""
 
 QUANTILES: Final = {"p50": 0.5, "p95": 0.95, "p99": 0.99}
 
 
 @final
 class OperationsApi:
-    """``/api/zs/operations``."""
+    """``/api/zs/operations``, with errors in the v3 envelope."""
 
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the route, with its errors in the v3 envelope."""
         return [Route("/api/zs/operations", v3_errors(self._operations))]
 
     async def _operations(self, request: Request) -> Response:
         params = request.query_params
-        query = read_query(params, self._clock.wall_ns())
-        found = await self._reader.operation_metrics(query)
-        return await build_aside(partial(_answer_operations, query, found))
+        query = parse_metrics_query(params, self._clock.wall_ns())
+        rows = await self._reader.operation_metrics(query)
+        return await build_in_thread(partial(_operations_response, query, rows))
 
 
-def read_query(params: QueryParams, now_ns: int) -> MetricsQuery:
-    """Return the query of ``service``, ``start``, ``end``, ``since`` and ``step``.
+def parse_metrics_query(params: QueryParams, now_ns: int) -> MetricsQuery:
+    """Parse the parameters ``service``, ``start``, ``end``, ``since`` and ``step``.
 
     Raises:
-        InvalidQueryError: One of them is malformed, or there would be too many points.
+        InvalidQueryError: A parameter is malformed, or there are too many points.
     """
     start_ns, end_ns = bounds_ns(params, now_ns)
     last = end_ns // MINUTE_NS
@@ -67,31 +66,33 @@ def read_query(params: QueryParams, now_ns: int) -> MetricsQuery:
     if query.step_minutes and minutes > MAX_POINTS * query.step_minutes:
         raise InvalidQueryError(
             f"parameter 'step' must be at least {-(-minutes // MAX_POINTS)}m for this "
-            f"time: an answer has at most {MAX_POINTS} points"
+            f"time range; the limit is {MAX_POINTS} points"
         )
     return query
 
 
 def _step_minutes(params: QueryParams) -> int | None:
-    given = first(params, "step")
-    if given is None:
+    param = first(params, "step")
+    if param is None:
         return None
-    step, rest = divmod(parse_duration_ns(*given), MINUTE_NS)
+    step, rest = divmod(parse_duration_ns(*param), MINUTE_NS)
     if rest or not step:
-        raise InvalidQueryError("parameter 'step' must be whole minutes, such as 5m")
+        raise InvalidQueryError(
+            "parameter 'step' must be a whole number of minutes, such as 5m"
+        )
     return step
 
 
 def time_fields(query: MetricsQuery) -> dict[str, int]:
-    """Return which time an answer is about: whole minutes, as spans are added up."""
+    """Return the effective time range, widened to the whole minutes of the rollups."""
     return {
         "start": query.first_minute * MINUTE_NS // NS_PER_US,
         "end": (query.last_minute + 1) * MINUTE_NS // NS_PER_US,
     }
 
 
-def sums(calls: Durations, errors: int, minutes: int) -> dict[str, object]:
-    """Return rate, errors and durations as answers have them; durations are in us."""
+def red_fields(calls: Durations, errors: int, minutes: int) -> dict[str, object]:
+    """Return the rate, error and duration fields; durations are in microseconds."""
     count = calls.span_count
     return {
         "calls": count,
@@ -104,48 +105,50 @@ def sums(calls: Durations, errors: int, minutes: int) -> dict[str, object]:
 
 
 def quantiles(durations: Durations) -> dict[str, float]:
-    """Return the percentiles that answers have, in microseconds."""
-    found_ns = durations.quantiles_ns(QUANTILES.values())
+    """Return `QUANTILES` in microseconds."""
+    values_ns = durations.quantiles_ns(QUANTILES.values())
     return {
-        name: round(one_ns / NS_PER_US, 3)
-        for name, one_ns in zip(QUANTILES, found_ns, strict=True)
+        name: round(value_ns / NS_PER_US, 3)
+        for name, value_ns in zip(QUANTILES, values_ns, strict=True)
     }
 
 
-def sums_of(found: Iterable[OperationMetrics], minutes: int) -> dict[str, object]:
-    """Return `sums` of all that was found."""
-    some = list(found)
-    failed = (one.durations for one in some if one.status == StatusCode.ERROR)
-    errors = sum(one.span_count for one in failed)
-    return sums(Durations.union(one.durations for one in some), errors, minutes)
+def aggregate_red_fields(
+    rows: Iterable[OperationMetrics], minutes: int
+) -> dict[str, object]:
+    """Aggregate `rows` and return their `red_fields`."""
+    group = list(rows)
+    failed = (row.durations for row in group if row.status == StatusCode.ERROR)
+    errors = sum(durations.span_count for durations in failed)
+    return red_fields(Durations.union(row.durations for row in group), errors, minutes)
 
 
-def _answer_operations(
-    query: MetricsQuery, found: Iterable[OperationMetrics]
+def _operations_response(
+    query: MetricsQuery, rows: Iterable[OperationMetrics]
 ) -> Response:
     operations: defaultdict[tuple[str, str, int], list[OperationMetrics]]
     operations = defaultdict(list)
-    for one in found:
-        operations[one.service, one.operation, one.kind].append(one)
+    for row in rows:
+        operations[row.service, row.operation, row.kind].append(row)
     minutes = query.last_minute - query.first_minute + 1
-    answered = []
-    for (service, operation, kind), some in sorted(operations.items()):
+    results = []
+    for (service, operation, kind), group in sorted(operations.items()):
         fields: dict[str, object] = {
             "service": service,
             "operation": operation,
             "kind": kind_name(kind),
-            **sums_of(some, minutes),
-            "slowest": slowest_of(some),
+            **aggregate_red_fields(group, minutes),
+            "slowest": slowest_of(group),
         }
         if query.step_minutes:
-            fields["points"] = points_of(some, query.step_minutes)
-        answered.append(fields)
-    return answer({**time_fields(query), "operations": answered})
+            fields["points"] = points_of(group, query.step_minutes)
+        results.append(fields)
+    return answer({**time_fields(query), "operations": results})
 
 
-def slowest_of(found: Iterable[OperationMetrics]) -> dict[str, object]:
-    """Return which span took longest, and how long."""
-    slowest = max(one.slowest for one in found)
+def slowest_of(rows: Iterable[OperationMetrics]) -> dict[str, object]:
+    """Return the ids and duration of the slowest span."""
+    slowest = max(row.slowest for row in rows)
     return {
         "traceID": slowest.trace_id.hex(),
         "spanID": slowest.span_id.hex(),
@@ -154,13 +157,16 @@ def slowest_of(found: Iterable[OperationMetrics]) -> dict[str, object]:
 
 
 def points_of(
-    found: Iterable[OperationMetrics], minutes: int
+    rows: Iterable[OperationMetrics], minutes: int
 ) -> list[dict[str, object]]:
-    """Return `sums_of` each point in time that has spans, given its length."""
+    """Return the aggregate of each non-empty step; `minutes` is the step length."""
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
-    for one in found:
-        points[one.minute].append(one)
+    for row in rows:
+        points[row.minute].append(row)
     return [
-        {"start": minute * MINUTE_NS // NS_PER_US, **sums_of(some, minutes)}
-        for minute, some in sorted(points.items())
+        {
+            "start": minute * MINUTE_NS // NS_PER_US,
+            **aggregate_red_fields(group, minutes),
+        }
+        for minute, group in sorted(points.items())
     ]

@@ -1,4 +1,4 @@
-"""The outline of a trace as its columns, which never become objects."""
+"""Columnar trace outlines, computed in Arrow without per-span Python objects."""
 
 from collections import Counter
 
@@ -10,21 +10,19 @@ from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
 
 
 def outline_columns(trace_id: bytes, spans: pa.Table) -> dict[str, object]:
-    """Return what ``/api/zs/traces/{trace_id}/outline`` says of the spans of a trace.
+    """Return the body of ``/api/zs/traces/{trace_id}/outline``.
 
-    Args:
-        trace_id: The trace's id.
-        spans: At least one, see `Reader.outline_table`.
+    `spans` is a non-empty result of `Reader.outline_table`.
     """
     column = {name: spans[name].combine_chunks() for name in spans.column_names}
     ids, parent_ids, starts = (
         column[name] for name in ("span_id", "parent_id", "start_ns")
     )
     start_ns = pc.min(starts)
-    since = pc.subtract(starts, start_ns)
+    relative_starts = pc.subtract(starts, start_ns)
     services, names = (column[name].dictionary_encode() for name in ("service", "name"))
     parents = pc.index_in(parent_ids, value_set=ids)
-    offsets, clocks = _clocks(spans, since, column["duration_ns"], parents)
+    offsets, clocks = _clocks(spans, relative_starts, column["duration_ns"], parents)
     stored_ids = column["stored_id"]
     renamed = pc.indices_nonzero(pc.not_equal(ids, stored_ids)).to_pylist()
     return {
@@ -33,52 +31,52 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> dict[str, object]:
         "services": services.dictionary.to_pylist(),
         "names": names.dictionary.to_pylist(),
         "spanIds": b"".join(ids.to_pylist()).hex(),
-        "parent": _places(parents, parent_ids),
+        "parent": _parent_indices(parents, parent_ids),
         "service": services.indices,
         "name": names.indices,
         "kind": column["kind"],
         "status": column["status"],
-        "start": since,
+        "start": relative_starts,
         "duration": column["duration_ns"],
-        "storedIds": {place: stored_ids[place].as_py().hex() for place in renamed},
+        "storedIds": {index: stored_ids[index].as_py().hex() for index in renamed},
         "clockOffset": offsets,
         "clocks": clocks,
     }
 
 
-def _places(parents: pa.Array, parent_ids: pa.Array) -> list[int | str]:
-    """Return the places of parents, -1 for none, and the id of one that is not stored."""
-    places: list[int | str] = parents.fill_null(-1).to_pylist()
+def _parent_indices(parents: pa.Array, parent_ids: pa.Array) -> list[int | str]:
+    """Return each span's parent index: -1 for a root, the hex id for a missing parent."""
+    indices: list[int | str] = parents.fill_null(-1).to_pylist()
     is_absent = pc.and_(pc.is_null(parents), pc.not_equal(parent_ids, b""))
-    for place in pc.indices_nonzero(is_absent).to_pylist():
-        places[place] = parent_ids[place].as_py().hex()
-    return places
+    for index in pc.indices_nonzero(is_absent).to_pylist():
+        indices[index] = parent_ids[index].as_py().hex()
+    return indices
 
 
 def _clocks(
-    spans: pa.Table, since: pa.Array, durations: pa.Array, parents: pa.Array
+    spans: pa.Table, relative_starts: pa.Array, durations: pa.Array, parents: pa.Array
 ) -> tuple[dict[int, int], list[dict[str, object]]]:
-    """Return by how much spans' clocks were off, and whose they were.
+    """Return the clock offsets by span index, and a summary by host.
 
-    No clock seems off where all spans ran while their parents did, as in most traces.
-    Looking at all clocks takes far longer than finding that out.
+    Skew detection is expensive, so it is skipped in the common case that every span
+    lies within its parent.
     """
-    late = pc.subtract(
-        since.cast(pa.int64(), safe=False),
-        since.cast(pa.int64(), safe=False).take(parents),
+    delay = pc.subtract(
+        relative_starts.cast(pa.int64(), safe=False),
+        relative_starts.cast(pa.int64(), safe=False).take(parents),
     )
-    spare = pc.subtract(durations.take(parents), durations)
-    is_within = pc.and_(pc.greater_equal(late, 0), pc.less_equal(late, spare))
-    # Without a parent it is null, which does not count.
+    slack = pc.subtract(durations.take(parents), durations)
+    is_within = pc.and_(pc.greater_equal(delay, 0), pc.less_equal(delay, slack))
+    # Spans without a parent yield null, which `all` ignores.
     if pc.all(is_within, min_count=0).as_py():
         return {}, []
     outlines = outlines_in(spans)
-    timed = [one.timed for one in outlines]
-    found = clock_offsets(timed, parents_first(timed))
-    offsets = {place: offset for place, offset in found.items() if offset}
+    timed = [outline.timed for outline in outlines]
+    all_offsets = clock_offsets(timed, parents_first(timed))
+    offsets = {index: offset for index, offset in all_offsets.items() if offset}
     counts = Counter(
-        (outlines[place].host or outlines[place].service, offset)
-        for place, offset in offsets.items()
+        (outlines[index].host or outlines[index].service, offset)
+        for index, offset in offsets.items()
     )
     return offsets, [
         {"host": host, "offset": offset, "spanCount": count}

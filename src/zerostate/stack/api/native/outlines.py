@@ -1,4 +1,4 @@
-"""What the page draws a trace from: columns instead of spans, and the rest on demand."""
+"""Endpoints of the trace view: a columnar outline, with span details loaded on demand."""
 
 from collections.abc import Iterable
 from typing import final
@@ -11,7 +11,12 @@ from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
 from zerostate.stack.api.native.outline_columns import outline_columns
 from zerostate.stack.api.params import bounded, parse_span_id
-from zerostate.stack.api.responses import answer, answer_columns, build_aside, v3_errors
+from zerostate.stack.api.responses import (
+    answer,
+    build_in_thread,
+    columnar_response,
+    v3_errors,
+)
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, SpanOutline, Trace, separate_outlines
 from zerostate.stack.traceql.syntax import Attribute, Mention, Scope
@@ -21,15 +26,14 @@ from zerostate.stack.traceql.syntax import Attribute, Mention, Scope
 class OutlinesApi:
     """``/api/zs/traces/{trace_id}/…``, with errors in the v3 envelope.
 
-    A trace of 50,000 spans is some 40 MB as OTLP and a second of work to write and again
-    to parse; without its attributes and by column it is a tenth, and comes at once.
+    A trace of 50,000 spans is about 40 MB as OTLP, and takes a second to encode and
+    another to parse. The outline omits attributes and is a tenth of the size.
     """
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes."""
         endpoints = {
             "outline": self._outline,
             "spans/{span_id}": self._spans,
@@ -37,8 +41,8 @@ class OutlinesApi:
             "values": self._values,
         }
         return [
-            Route(f"/api/zs/traces/{{trace_id}}/{path}", v3_errors(one))
-            for path, one in endpoints.items()
+            Route(f"/api/zs/traces/{{trace_id}}/{path}", v3_errors(handler))
+            for path, handler in endpoints.items()
         ]
 
     async def _outline(self, request: Request) -> Response:
@@ -46,8 +50,8 @@ class OutlinesApi:
         spans = await self._reader.outline_table(trace_id)
         if not len(spans):
             raise TraceNotFoundError("No traces found")
-        return await build_aside(
-            lambda: answer_columns(outline_columns(trace_id, spans))
+        return await build_in_thread(
+            lambda: columnar_response(outline_columns(trace_id, spans))
         )
 
     async def _spans(self, request: Request) -> Response:
@@ -55,28 +59,28 @@ class OutlinesApi:
         span_id = parse_span_id("spanId", request.path_params["span_id"])
         spans = await self._reader.spans(trace_id, span_id)
         if not spans:
-            raise TraceNotFoundError("No such span is stored")
+            raise TraceNotFoundError("span not found")
         return answer(traces_to_otlp([Trace(trace_id, spans)]))
 
     async def _mentions(self, request: Request) -> Response:
         text = _required(request, "text")
         trace_id = await self._trace_id(request)
         spans = await self._reader.outlines(trace_id, Mention(text))
-        found = [one for one in separate_outlines(spans) if one.value == "true"]
-        return answer({"spanIds": _joined(found)})
+        matches = [span for span in separate_outlines(spans) if span.value == "true"]
+        return answer({"spanIds": _span_ids_hex(matches)})
 
     async def _values(self, request: Request) -> Response:
         field = _attribute(_required(request, "of"))
         trace_id = await self._trace_id(request)
         spans = separate_outlines(await self._reader.outlines(trace_id, field))
-        values, places = _numbered(one.value for one in spans)
-        return answer_columns(
-            {"spanIds": _joined(spans), "values": values, "value": places}
+        values, indices = _dictionary_encode(span.value for span in spans)
+        return columnar_response(
+            {"spanIds": _span_ids_hex(spans), "values": values, "value": indices}
         )
 
     async def _trace_id(self, request: Request) -> bytes:
-        given = request.path_params["trace_id"]
-        return await find_trace_id(self._reader, "traceId", given)
+        text = request.path_params["trace_id"]
+        return await find_trace_id(self._reader, "traceId", text)
 
 
 def _required(request: Request, name: str) -> str:
@@ -86,19 +90,19 @@ def _required(request: Request, name: str) -> str:
 
 
 def _attribute(text: str) -> Attribute:
-    """Return an attribute by its name with or without its scope, whatever is in it."""
+    """Return the attribute for an optionally scoped name, which may contain any character."""
     scope, _, name = text.partition(".")
     if name and scope in (Scope.SPAN, Scope.RESOURCE):
         return Attribute(Scope(scope), name)
     return Attribute(Scope.ANY, text)
 
 
-def _joined(spans: Iterable[SpanOutline]) -> str:
-    return b"".join(one.span_id for one in spans).hex()
+def _span_ids_hex(spans: Iterable[SpanOutline]) -> str:
+    return b"".join(span.span_id for span in spans).hex()
 
 
-def _numbered(values: Iterable[object]) -> tuple[list[object], list[int]]:
-    """Return each distinct value once, and where each of the given ones is there."""
-    places: dict[object, int] = {}
-    numbers = [places.setdefault(one, len(places)) for one in values]
-    return list(places), numbers
+def _dictionary_encode(values: Iterable[object]) -> tuple[list[object], list[int]]:
+    """Dictionary-encode `values`: return the distinct values and the index of each input."""
+    index_of: dict[object, int] = {}
+    indices = [index_of.setdefault(value, len(index_of)) for value in values]
+    return list(index_of), indices

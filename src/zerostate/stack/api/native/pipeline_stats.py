@@ -1,4 +1,4 @@
-"""What became of spans, for the page and for scripts."""
+"""Span accounting endpoints: received, exported and dropped spans."""
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -13,39 +13,41 @@ from zerostate.stack.store import Store
 def flow_routes(ledger: Ledger, pipelines: Pipelines, store: Store) -> list[Route]:
     """Return ``GET /api/zs/ledger`` and ``GET /api/zs/dropped-spans``."""
 
-    async def books(_request: Request) -> Response:
+    async def ledger_stats(_request: Request) -> Response:
         exporters = {
             name: {
-                "sentSpans": one.sent,
-                "queuedSpans": one.queued,
-                "droppedSpans": dict(one.dropped),
+                "sentSpans": exporter.sent,
+                "queuedSpans": exporter.queued,
+                "droppedSpans": dict(exporter.dropped),
             }
-            for name, one in pipelines.exporters.items()
+            for name, exporter in pipelines.exporters.items()
         }
-        others = {
-            "pipelines": {one.id: _counts(one) for one in pipelines.accounts},
+        details = {
+            "pipelines": {
+                pipeline.id: _counts(pipeline) for pipeline in pipelines.accounts
+            },
             "exporters": exporters,
             "store": store.counters.to_json(),
         }
-        return answer(ledger.to_json() | others)
+        return answer(ledger.to_json() | details)
 
     async def dropped_spans(_request: Request) -> Response:
         spans = [
             {
-                "traceId": one.trace_id.hex(),
-                "spanId": one.span_id.hex(),
-                "name": one.name,
-                "service": one.service,
-                "component": one.component,
-                "reason": one.reason,
-                "timeNs": one.time_ns,
+                "traceId": span.trace_id.hex(),
+                "spanId": span.span_id.hex(),
+                "name": span.name,
+                "service": span.service,
+                "component": span.component,
+                "reason": span.reason,
+                "timeNs": span.time_ns,
             }
-            for one in pipelines.dropped_spans.latest()
+            for span in pipelines.dropped_spans.latest()
         ]
         return answer({"spans": spans})
 
     return [
-        Route("/api/zs/ledger", books),
+        Route("/api/zs/ledger", ledger_stats),
         Route("/api/zs/dropped-spans", dropped_spans),
     ]
 

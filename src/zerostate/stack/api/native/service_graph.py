@@ -1,4 +1,4 @@
-"""Which services call which, how often, how well and how fast."""
+"""Service graph endpoints, with RED metrics per service and per edge."""
 
 from collections import defaultdict
 from collections.abc import Iterable
@@ -10,63 +10,59 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
-from zerostate.stack.api.native.durations import calls_to
+from zerostate.stack.api.native.durations import inbound_calls
 from zerostate.stack.api.native.operations import (
+    aggregate_red_fields,
+    parse_metrics_query,
     points_of,
     quantiles,
-    read_query,
-    sums,
-    sums_of,
+    red_fields,
     time_fields,
 )
-from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.store import CallMetrics, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.call_metrics import RECEIVERS
 
 
 @final
 class ServiceGraphApi:
-    """``/api/zs/service-graph``, and ``/api/zs/services`` without the calls between them.
-
-    Calls take longest to look up.
-    """
+    """``/api/zs/service-graph``, and ``/api/zs/services``, which omits the costly edges."""
 
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes, with their errors in the v3 envelope."""
         return [
             Route("/api/zs/service-graph", v3_errors(self._graph)),
             Route("/api/zs/services", v3_errors(self._services)),
         ]
 
     async def _graph(self, request: Request) -> Response:
-        query = read_query(request.query_params, self._clock.wall_ns())
+        query = parse_metrics_query(request.query_params, self._clock.wall_ns())
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         spans = await self._reader.operation_metrics(query)
-        return await build_aside(
+        return await build_in_thread(
             lambda: answer(_services(query, spans) | _calls(query, calls))
         )
 
     async def _services(self, request: Request) -> Response:
-        query = read_query(request.query_params, self._clock.wall_ns())
+        query = parse_metrics_query(request.query_params, self._clock.wall_ns())
         spans = await self._reader.operation_metrics(query)
-        return await build_aside(lambda: answer(_services(query, spans)))
+        return await build_in_thread(lambda: answer(_services(query, spans)))
 
 
 def _services(
     query: MetricsQuery, spans: Iterable[OperationMetrics]
 ) -> dict[str, object]:
     by_service: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
-    for one in spans:
-        by_service[one.service].append(one)
+    for row in spans:
+        by_service[row.service].append(row)
     return {
         **time_fields(query),
         "services": [
-            _service(service, some, query)
-            for service, some in sorted(by_service.items())
+            _service(service, rows, query)
+            for service, rows in sorted(by_service.items())
         ],
     }
 
@@ -76,13 +72,13 @@ def _calls(query: MetricsQuery, calls: Iterable[CallMetrics]) -> dict[str, objec
     return {
         "calls": [
             {
-                "client": one.client,
-                "server": one.server,
-                "connection": one.connection.name.lower(),
-                **sums(one.client_durations, one.failed, minutes),
-                "atServer": quantiles(one.server_durations),
+                "client": edge.client,
+                "server": edge.server,
+                "connection": edge.connection.name.lower(),
+                **red_fields(edge.client_durations, edge.failed, minutes),
+                "atServer": quantiles(edge.server_durations),
             }
-            for one in calls
+            for edge in calls
         ]
     }
 
@@ -90,13 +86,16 @@ def _calls(query: MetricsQuery, calls: Iterable[CallMetrics]) -> dict[str, objec
 def _service(
     service: str, spans: Iterable[OperationMetrics], query: MetricsQuery
 ) -> dict[str, object]:
-    """Return the calls that a service received; if there are none, also its own spans."""
+    """Return a service's inbound call metrics, plus its span metrics if it has no calls."""
     minutes = query.last_minute - query.first_minute + 1
-    measured = calls_to(spans)
-    received = [one for one in measured if one.kind in RECEIVERS]
-    fields: dict[str, object] = {"service": service, **sums_of(received, minutes)}
+    measured = inbound_calls(spans)
+    received = [row for row in measured if row.kind in RECEIVERS]
+    fields: dict[str, object] = {
+        "service": service,
+        **aggregate_red_fields(received, minutes),
+    }
     if not received:
-        fields["spans"] = sums_of(measured, minutes)
+        fields["spans"] = aggregate_red_fields(measured, minutes)
     if query.step_minutes:
         fields["points"] = points_of(measured, query.step_minutes)
     return fields

@@ -1,4 +1,4 @@
-"""What a stack tells about itself: where it is reached, how it is set, what it takes."""
+"""Status endpoint: version, listeners, settings and disk usage."""
 
 import asyncio
 import shutil
@@ -22,12 +22,9 @@ _NO_LIMIT: Final = StoreBounds().max_spans
 def about_route(
     config: StackConfig, urls: StackUrls, problem: Callable[[], str]
 ) -> Route:
-    """Return ``GET /api/zs/about``. It has no secrets: no token, and no password.
+    """Return the route ``GET /api/zs/about``, whose response contains no secrets.
 
-    Args:
-        config: How the stack is run.
-        urls: Where it is reached.
-        problem: Why spans cannot be stored, or nothing when they can.
+    `problem` returns the reason why spans cannot be stored, or an empty string.
     """
     started_ns = time.time_ns()
 
@@ -41,19 +38,19 @@ def about_route(
                 "otlpHttp": urls.otlp_http,
                 "otlpGrpc": urls.otlp_grpc,
                 "sendingNeedsToken": any(
-                    one.protection in {"token", "bearertokenauth"}
-                    for one in urls.ports
-                    if one.option != PORT_OPTIONS["ui_port"]
+                    port.protection in {"token", "bearertokenauth"}
+                    for port in urls.ports
+                    if port.option != PORT_OPTIONS["ui_port"]
                 ),
                 "ports": [
                     {
-                        "purpose": one.purpose,
-                        "number": one.number,
-                        "exposed": one.is_exposed,
-                        "encrypted": one.tls is not None,
-                        "protection": one.protection,
+                        "purpose": port.purpose,
+                        "number": port.number,
+                        "exposed": port.is_exposed,
+                        "encrypted": port.tls is not None,
+                        "protection": port.protection,
                     }
-                    for one in urls.ports
+                    for port in urls.ports
                 ],
                 "disk": directory and await asyncio.to_thread(_disk, directory),
                 "settings": _settings(config),
@@ -69,7 +66,7 @@ def _settings(config: StackConfig) -> dict[str, object]:
         "dataDirectory": None if config.store else str(config.data_dir.absolute()),
         "store": str(config.store) if config.store else None,
         "keepSeconds": bounds.keep_s,
-        # A server has bounds of its own.
+        # An external store enforces its own limits.
         "maxBytes": None if config.store else bounds.max_bytes,
         "maxLogBytes": None if config.store else bounds.max_log_bytes,
         "maxSpans": None
@@ -83,7 +80,7 @@ def _settings(config: StackConfig) -> dict[str, object]:
 
 
 def _disk(directory: Path) -> dict[str, int] | None:
-    """Return what the files take, and what is free; None if the disk cannot be asked."""
+    """Return used, free and total bytes, or None if disk usage is unavailable."""
     try:
         usage = shutil.disk_usage(directory)
     except OSError:
@@ -99,5 +96,5 @@ def _size_bytes(path: Path) -> int:
     try:
         return path.stat().st_size
     except OSError:
-        # A segment that has expired since.
+        # The segment expired after the directory was listed.
         return 0

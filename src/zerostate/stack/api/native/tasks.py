@@ -1,4 +1,4 @@
-"""Tasks of the peer network: what they claim, against what was signed and paid."""
+"""Task endpoints, which check span claims against signed receipts and payments."""
 
 import asyncio
 from collections.abc import Iterable
@@ -14,23 +14,23 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.api.paging import page_fields, parse_page_token
 from zerostate.stack.api.params import first, parse_int
-from zerostate.stack.api.responses import answer, build_aside, v3_errors
+from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.traceql.tags import TagCondition
 
 MAX_TASKS: Final = 200
-"""Most tasks of one answer: each takes some milliseconds to read and to verify."""
+"""Maximum tasks per page; each takes a few milliseconds to read and verify."""
 
 DEFAULT_TASKS: Final = 50
 
 MAX_SETTLEMENTS: Final = 8
-"""Settlement traces that are read: payer and payee record one each."""
+"""Maximum settlement traces read; the payer and the payee record one each."""
 
-_OF_TASKS: Final = frozenset(
-    one.name
-    for one in (
+_TASK_SPAN_NAMES: Final = frozenset(
+    spec.name
+    for spec in (
         spans.TASK_RUN,
         spans.TASK_RESULT,
         spans.EXECUTION_TASK,
@@ -49,7 +49,6 @@ class TasksApi:
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes."""
         return [
             Route("/api/zs/tasks", v3_errors(self._list)),
             Route("/api/zs/tasks/{trace_id}", v3_errors(self._task)),
@@ -59,8 +58,8 @@ class TasksApi:
         params = request.query_params
         now_ns = self._clock.wall_ns()
         start_ns, end_ns = range_ns(params, now_ns)
-        given = first(params, "limit")
-        limit = DEFAULT_TASKS if given is None else parse_int(*given, 1, MAX_TASKS)
+        param = first(params, "limit")
+        limit = DEFAULT_TASKS if param is None else parse_int(*param, 1, MAX_TASKS)
         query = TraceQuery(
             operation=spans.TASK_RUN.name,
             start_min_ns=start_ns,
@@ -76,29 +75,29 @@ class TasksApi:
             start_ns = after[0]
         if query.after is not None:
             end_ns = min(end_ns, query.after[0])
-        tasks = [*page.traces, *await self._unended(page.traces, start_ns, end_ns)]
+        tasks = [*page.traces, *await self._unfinished(page.traces, start_ns, end_ns)]
 
         def build() -> Response:
-            from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # see there
-                told_in_short,
+            from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # lazy: see its package
+                task_summary,
             )
 
-            tasks.sort(key=lambda one: -one.spans[0].span.start_ns)
+            tasks.sort(key=lambda task: -task.spans[0].span.start_ns)
             return answer(
                 {
-                    "tasks": [told_in_short(one, now_ns) for one in tasks],
+                    "tasks": [task_summary(task, now_ns) for task in tasks],
                     **page_fields(after, is_partial=page.is_partial),
                 }
             )
 
-        return await build_aside(build)
+        return await build_in_thread(build)
 
-    async def _unended(
+    async def _unfinished(
         self, known: Iterable[Trace], start_ns: int, end_ns: int
     ) -> list[Trace]:
-        """Return tasks whose requester's span has not arrived: it ends last.
+        """Return tasks whose root span, which ends last, has not arrived.
 
-        They are known by the guild that was made for them.
+        They are identified by their guild creation span.
         """
         guilds = await self._reader.find_spans(
             TraceQuery(
@@ -108,11 +107,19 @@ class TasksApi:
                 limit=MAX_TASKS,
             )
         )
-        # Without a parent it is a guild that was made for itself.
-        ids = {one.span.trace_id for one in guilds.spans if one.span.parent_span_id}
-        ids -= {one.trace_id for one in known}
-        found = [await self._reader.trace(one) for one in sorted(ids)]
-        return [one for one in found if one and spans.TASK_RUN.name not in _names(one)]
+        # A root guild span belongs to a standalone guild, not to a task.
+        ids = {
+            stored.span.trace_id
+            for stored in guilds.spans
+            if stored.span.parent_span_id
+        }
+        ids -= {trace.trace_id for trace in known}
+        traces = [await self._reader.trace(trace_id) for trace_id in sorted(ids)]
+        return [
+            trace
+            for trace in traces
+            if trace and spans.TASK_RUN.name not in _names(trace)
+        ]
 
     async def _task(self, request: Request) -> Response:
         trace_id = await find_trace_id(
@@ -121,11 +128,11 @@ class TasksApi:
         trace = await self._reader.trace(trace_id)
         if trace is None:
             raise TraceNotFoundError("No traces found")
-        if not _OF_TASKS & _names(trace):
-            raise TraceNotFoundError("this trace is not that of a task")
-        from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # see there
+        if not _TASK_SPAN_NAMES & _names(trace):
+            raise TraceNotFoundError("trace contains no task spans")
+        from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # lazy: see its package
             channel_of,
-            told,
+            task_details,
         )
 
         settlements: tuple[Trace, ...] = ()
@@ -141,8 +148,10 @@ class TasksApi:
             )
             settlements = page.traces
         now_ns = self._clock.wall_ns()
-        return await build_aside(lambda: answer(told(trace, settlements, now_ns)))
+        return await build_in_thread(
+            lambda: answer(task_details(trace, settlements, now_ns))
+        )
 
 
 def _names(trace: Trace) -> set[str]:
-    return {one.span.name for one in trace.spans}
+    return {stored.span.name for stored in trace.spans}

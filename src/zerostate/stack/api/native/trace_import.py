@@ -1,4 +1,4 @@
-"""Files with traces, stored as if their spans had been exported."""
+"""Trace file upload. Imported spans take the same ingest path as exported ones."""
 
 import asyncio
 import zlib
@@ -21,114 +21,117 @@ from zerostate.stack.otlp import TraceBatch, decode_protobuf
 from zerostate.stack.trace_files import read_trace_file, requests_of, unpacked
 
 MAX_FILE_BYTES: Final = 64 << 20
-"""Longest file, unpacked: some 80,000 spans in JSON. Reading takes seven times as much memory,
-which this process must have beside its store."""
+"""Maximum decompressed file size: about 80,000 spans in JSON.
+
+Parsing needs seven times as much memory, in addition to the store's.
+"""
 
 MAX_TRACE_IDS: Final = 100
-"""Traces of a file that are named: what anybody looks through."""
+"""Maximum trace ids listed in the response."""
 
-_PART_BYTES: Final = 1 << 20
+_CHUNK_BYTES: Final = 1 << 20
 
 
 @dataclass
-class _Found:
-    """What was in a file."""
-
+class _ImportResult:
     format: str = ""
     span_count: int = 0
     left_out: Counter[tuple[str, str]] = field(default_factory=Counter)
     trace_ids: dict[bytes, None] = field(default_factory=dict)
 
     def batches(self, file: IO[bytes]) -> Iterator[TraceBatch]:
-        """Yield the spans of `file`, and note what is seen."""
+        """Yield the span batches of `file`, recording its format, trace ids and skipped items."""
         for portion in read_trace_file(file):
             self.format = portion.format
             self.left_out[portion.what, portion.because] += portion.left_out
             for resource in portion.batch.resource_spans:
                 for scope in resource.scope_spans:
-                    self.trace_ids |= dict.fromkeys(one.trace_id for one in scope.spans)
+                    self.trace_ids |= dict.fromkeys(
+                        span.trace_id for span in scope.spans
+                    )
             yield portion.batch
 
 
 @final
 class ImportApi:
-    """``POST /api/zs/import``, whose body is a file, with errors in the v3 envelope."""
+    """``POST /api/zs/import``, with the file as the body and errors in the v3 envelope."""
 
     def __init__(self, ingest: Ingest, temporary_dir: Path | None = None) -> None:
         """Buffer uploads in unnamed files in `temporary_dir` (default: the system's)."""
         self._temporary_dir = temporary_dir
         self._ingest = ingest
-        # One file at a time, because of the memory that each takes.
-        self._turn = asyncio.Semaphore(1)
+        # Import one file at a time to bound memory use.
+        self._import_slot = asyncio.Semaphore(1)
 
     def route(self) -> Route:
-        """Return the route."""
         return Route("/api/zs/import", v3_errors(self._import), methods=["POST"])
 
     async def _import(self, request: Request) -> Response:
         with (
-            TemporaryFile(dir=self._temporary_dir) as packed,
+            TemporaryFile(dir=self._temporary_dir) as upload,
             TemporaryFile(dir=self._temporary_dir) as file,
         ):
             received_bytes = 0
-            async for part in request.stream():
-                received_bytes += len(part)
+            async for chunk in request.stream():
+                received_bytes += len(chunk)
                 if received_bytes > MAX_FILE_BYTES:
-                    raise _too_long()
-                await asyncio.to_thread(packed.write, part)
-            async with self._turn:
-                found = await self._store(packed, file)
-        named = list(found.trace_ids)[:MAX_TRACE_IDS]
+                    raise _too_large()
+                await asyncio.to_thread(upload.write, chunk)
+            async with self._import_slot:
+                result = await self._store(upload, file)
+        listed_ids = list(result.trace_ids)[:MAX_TRACE_IDS]
         return answer(
             {
-                "format": found.format,
-                "spanCount": found.span_count,
+                "format": result.format,
+                "spanCount": result.span_count,
                 "leftOut": [
                     {"count": count, "what": what, "because": because}
-                    for (what, because), count in found.left_out.items()
+                    for (what, because), count in result.left_out.items()
                     if count
                 ],
-                "traceCount": len(found.trace_ids),
-                "traceIds": [one.hex() for one in named],
+                "traceCount": len(result.trace_ids),
+                "traceIds": [trace_id.hex() for trace_id in listed_ids],
             }
         )
 
-    async def _store(self, packed: IO[bytes], file: IO[bytes]) -> _Found:
-        found = _Found()
+    async def _store(self, upload: IO[bytes], file: IO[bytes]) -> _ImportResult:
+        result = _ImportResult()
         try:
-            await asyncio.to_thread(_unpack, packed, file)
-            requests = requests_of(found.batches(file))
-            while (one := await asyncio.to_thread(next, requests, None)) is not None:
-                accepted = await self._ingest.accept(one[0], decode_protobuf)
-                found.span_count += accepted.span_count
-                found.left_out["span", accepted.rejected_because] += (
+            await asyncio.to_thread(_decompress, upload, file)
+            requests = requests_of(result.batches(file))
+            while (
+                request := await asyncio.to_thread(next, requests, None)
+            ) is not None:
+                accepted = await self._ingest.accept(request[0], decode_protobuf)
+                result.span_count += accepted.span_count
+                result.left_out["span", accepted.rejected_because] += (
                     accepted.rejected_spans
                 )
         except (TraceFileError, OtlpDecodeError) as error:
             stored = (
-                f" (the first {found.span_count:,} spans are stored)"
-                if found.span_count
+                f" (the first {result.span_count:,} spans were stored)"
+                if result.span_count
                 else ""
             )
             raise InvalidQueryError(f"{error}{stored}") from error
-        return found
+        return result
 
 
-def _unpack(packed: IO[bytes], file: IO[bytes]) -> None:
-    packed.seek(0)
+def _decompress(upload: IO[bytes], file: IO[bytes]) -> None:
+    upload.seek(0)
     try:
-        with unpacked(packed) as content:
-            while part := content.read(_PART_BYTES):
-                file.write(part)
+        with unpacked(upload) as content:
+            while chunk := content.read(_CHUNK_BYTES):
+                file.write(chunk)
                 if file.tell() > MAX_FILE_BYTES:
-                    raise _too_long()
+                    raise _too_large()
     except (EOFError, OSError, ZstdError, zlib.error) as error:
-        raise TraceFileError(f"the file cannot be unpacked: {error}") from error
+        raise TraceFileError(f"cannot decompress the file: {error}") from error
     file.seek(0)
 
 
-def _too_long() -> InvalidQueryError:
+def _too_large() -> InvalidQueryError:
     return InvalidQueryError(
-        f"the file is longer than {MAX_FILE_BYTES >> 20} MiB, which is the most that can be "
-        "opened here: send it with `zerostate trace import FILE`"
+        f"file exceeds the upload limit of {MAX_FILE_BYTES >> 20} MiB; "
+        "use `zerostate trace import FILE` instead"
     )

@@ -1,4 +1,4 @@
-"""Sums that never fall, whatever becomes of the spans that they are of."""
+"""Monotonic counters and histograms that are unaffected by span expiry."""
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
@@ -7,15 +7,16 @@ from typing import Final, Generic, TypeVar, final
 from zerostate.stack.store import Durations, Exemplar, MetricsQuery
 
 MAX_SERIES: Final = 2_000
-"""Series with sums of their own; all others are in one. With a histogram each, these are
-some 6 MB of text."""
+"""Cardinality limit; further series go to an overflow series. About 6 MB of exposition text."""
 
 _SETTLED_MINUTES: Final = 60
-"""For how long spans may come late and are counted all the same."""
+"""Maximum delay after which a late span is still counted."""
 
 FRESH_MINUTES: Final = 5
-"""For how long they count at once: some stores add up all spans of the time that they are
-asked about. What is older is asked for again after as many minutes."""
+"""Recent window that is queried on every scrape; older minutes are refreshed at this interval.
+
+The window is short because some stores scan every span in the queried range.
+"""
 
 _Key = TypeVar("_Key")
 Part = tuple[_Key, Durations, Exemplar | None]
@@ -23,48 +24,44 @@ _Sums = dict[_Key, tuple[Durations, Exemplar | None]]
 
 
 @final
-class RisingSums(Generic[_Key]):
-    """Adds up durations from a minute on. For one caller at a time.
+class CumulativeCounters(Generic[_Key]):
+    """Cumulative duration histograms since a start minute. Not safe for concurrent use.
 
-    What is older than an hour is remembered, not asked for again. Stores that keep less
-    than that may count too little, but still never less than before.
+    Totals older than an hour are cached. A store with a shorter retention may
+    undercount, but the counters never decrease.
     """
 
     def __init__(
         self,
         first_minute: int,
-        ask: Callable[[MetricsQuery], Awaitable[Iterable[Part[_Key]]]],
-        others: Callable[[_Key], _Key],
+        fetch: Callable[[MetricsQuery], Awaitable[Iterable[Part[_Key]]]],
+        overflow_key: Callable[[_Key], _Key],
         bounds_ns: Iterable[int],
     ) -> None:
-        """Begin.
+        """Start counting at `first_minute`.
 
         Args:
-            first_minute: The first minute that counts.
-            ask: Returns what there is to add up.
-            others: Returns what stands for a series beyond `MAX_SERIES`.
-            bounds_ns: Bounds of the histograms.
+            fetch: Queries the store for the histograms to aggregate.
+            overflow_key: Maps a key to its overflow series once `MAX_SERIES` is reached.
+            bounds_ns: Histogram bucket bounds.
         """
         self._settled_until = self._fresh_from = first_minute
-        self._ask = ask
-        self._others = others
+        self._fetch = fetch
+        self._overflow_key = overflow_key
         self._bounds_ns = tuple(bounds_ns)
         self._settled: _Sums[_Key] = {}
         self._older: _Sums[_Key] = {}
-        """Of all minutes before the fresh ones, the settled ones included."""
+        """Totals before the recent window, including the settled ones."""
 
-        self._shown: dict[_Key, tuple[int, ...]] = {}
+        self._reported: dict[_Key, tuple[int, ...]] = {}
 
-    async def now(
+    async def collect(
         self, minute: int
     ) -> dict[_Key, tuple[tuple[int, ...], Exemplar | None]]:
-        """Return numbers for each series, and maybe an example.
+        """Return the values and the optional exemplar of each series at the current `minute`.
 
-        The numbers are how many spans do not exceed each bound, how many there are, and how
-        long they took together.
-
-        Args:
-            minute: The present one.
+        The values are the cumulative bucket counts, then the span count and the total
+        duration.
         """
         if minute - self._fresh_from >= 2 * FRESH_MINUTES:
             await self._settle(minute - _SETTLED_MINUTES)
@@ -75,45 +72,51 @@ class RisingSums(Generic[_Key]):
             self._older = await self._sums(older, self._settled)
         fresh = MetricsQuery(first_minute=self._fresh_from)
         sums = await self._sums(fresh, self._older)
-        answer = {}
-        for key, (durations, example) in sums.items():
+        current = {}
+        for key, (durations, exemplar) in sums.items():
             up_to = durations.up_to(self._bounds_ns)
-            numbers = (*up_to, durations.span_count, durations.total_ns)
-            before = self._shown.get(key, numbers)
-            self._shown[key] = tuple(map(max, numbers, before))
-            answer[key] = (self._shown[key], example)
+            values = (*up_to, durations.span_count, durations.total_ns)
+            before = self._reported.get(key, values)
+            self._reported[key] = tuple(map(max, values, before))
+            current[key] = (self._reported[key], exemplar)
         return {
-            key: answer.get(key, (shown, None)) for key, shown in self._shown.items()
+            key: current.get(key, (reported, None))
+            for key, reported in self._reported.items()
         }
 
     async def _settle(self, until: int) -> None:
-        """Remember what there is before a minute."""
+        """Cache the totals before minute `until`."""
         if until > self._settled_until:
             due = MetricsQuery(first_minute=self._settled_until, last_minute=until - 1)
             sums = await self._sums(due, self._settled)
-            # Their spans may expire before the sums do.
-            self._settled = {key: (some, None) for key, (some, _) in sums.items()}
+            # Drop the exemplars: their spans may expire before the totals do.
+            self._settled = {
+                key: (histograms, None) for key, (histograms, _) in sums.items()
+            }
             self._settled_until = until
 
     async def _sums(self, query: MetricsQuery, known: _Sums[_Key]) -> _Sums[_Key]:
-        """Return what is known and what a query finds, by series."""
-        found = await self._ask(query)
+        """Return `known` merged with the results of `query`, by series."""
+        rows = await self._fetch(query)
         parts: defaultdict[_Key, list[Durations]] = defaultdict(list)
-        examples = {key: one for key, (_, one) in known.items() if one is not None}
-        places = self._shown.keys() | known.keys()
-        # Whoever has a place keeps it; those with most spans are the first to get one.
-        for key, durations, example in sorted(
-            found, key=lambda one: -one[1].span_count
+        exemplars = {
+            key: slowest for key, (_, slowest) in known.items() if slowest is not None
+        }
+        admitted = self._reported.keys() | known.keys()
+        # Existing series are never evicted; new ones are admitted by descending span
+        # count.
+        for key, durations, exemplar in sorted(
+            rows, key=lambda part: -part[1].span_count
         ):
-            if key not in places and len(places) >= MAX_SERIES:
-                key = self._others(key)  # noqa: PLW2901  # it has no series of its own
-            places.add(key)
+            if key not in admitted and len(admitted) >= MAX_SERIES:
+                key = self._overflow_key(key)  # noqa: PLW2901  # overflow
+            admitted.add(key)
             parts[key].append(durations)
-            if example is not None:
-                examples[key] = max(example, examples.get(key, example))
+            if exemplar is not None:
+                exemplars[key] = max(exemplar, exemplars.get(key, exemplar))
         for key, (durations, _) in known.items():
             parts[key].append(durations)
         return {
-            key: (Durations.union(some), examples.get(key))
-            for key, some in parts.items()
+            key: (Durations.union(histograms), exemplars.get(key))
+            for key, histograms in parts.items()
         }

@@ -1,4 +1,4 @@
-"""Metrics as text, for Prometheus and for whatever reads OpenMetrics."""
+"""Prometheus text and OpenMetrics exposition formats."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,8 +13,8 @@ _ESCAPED: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 @dataclass(frozen=True, slots=True)
-class Example:
-    """A span to look at beside a histogram: its ids, and how long it took."""
+class HistogramExemplar:
+    """An OpenMetrics exemplar: a span's ids and its duration."""
 
     trace_id: bytes
     span_id: bytes
@@ -23,88 +23,86 @@ class Example:
 
 @dataclass(frozen=True, slots=True)
 class HistogramRow:
-    """A histogram of one series.
+    """One histogram series.
 
     Attributes:
-        labels: What it is about.
-        up_to: How many values do not exceed each bound.
-        count: How many there are.
-        total: Their sum.
-        example: One of them.
+        up_to: Cumulative count for each bucket bound.
+        total: Sum of the observations.
     """
 
     labels: Labels
     up_to: Sequence[int]
     count: int
     total: float
-    example: Example | None = None
+    exemplar: HistogramExemplar | None = None
 
 
 def counter(
-    name: str, about: str, rows: Iterable[tuple[Labels, int]], *, is_open: bool
+    name: str, help_text: str, rows: Iterable[tuple[Labels, int]], *, is_open: bool
 ) -> Iterator[str]:
-    """Yield the lines of a counter; `name` is without ``_total``."""
+    """Yield the lines of a counter; `name` excludes the ``_total`` suffix."""
     family = name if is_open else f"{name}_total"
-    yield f"# HELP {family} {about}"
+    yield f"# HELP {family} {help_text}"
     yield f"# TYPE {family} counter"
     for labels, value in rows:
-        yield f"{name}_total{_written(labels)} {value}"
+        yield f"{name}_total{_format_labels(labels)} {value}"
 
 
 def unsuffixed(
     kind: str,
     name: str,
-    about: str,
+    help_text: str,
     rows: Sequence[tuple[Labels, float]],
     *,
     is_open: bool,
 ) -> Iterator[str]:
-    """Yield the lines of a gauge, or of a counter whose name does not end in ``_total``.
+    """Yield the lines of a gauge, or of a counter without the ``_total`` suffix.
 
-    None if there are no rows.
+    Yield nothing if `rows` is empty.
     """
     if not rows:
         return
-    # OpenMetrics has no such counters. Prometheus uses the type in its help only.
-    known = "unknown" if is_open and kind == "counter" else kind
-    yield f"# HELP {name} {about}"
-    yield f"# TYPE {name} {known}"
+    # OpenMetrics counters require the suffix. Prometheus treats the type as metadata
+    # only.
+    metric_type = "unknown" if is_open and kind == "counter" else kind
+    yield f"# HELP {name} {help_text}"
+    yield f"# TYPE {name} {metric_type}"
     for labels, value in rows:
-        yield f"{name}{_written(labels)} {value}"
+        yield f"{name}{_format_labels(labels)} {value}"
 
 
 def histogram(
     name: str,
-    about: str,
+    help_text: str,
     bounds: Sequence[float],
     rows: Iterable[HistogramRow],
     *,
     is_open: bool,
 ) -> Iterator[str]:
-    """Yield the lines of a histogram; plain text has no examples."""
-    yield f"# HELP {name} {about}"
+    """Yield the lines of a histogram. Only OpenMetrics includes exemplars."""
+    yield f"# HELP {name} {help_text}"
     yield f"# TYPE {name} histogram"
-    texts = [*(str(float(one)) for one in bounds), "+Inf"]
+    le_labels = [*(str(float(bound)) for bound in bounds), "+Inf"]
     limits = [*bounds, float("inf")]
     for row in rows:
-        example = row.example if is_open else None
+        exemplar = row.exemplar if is_open else None
         for text, limit, count in zip(
-            texts, limits, (*row.up_to, row.count), strict=True
+            le_labels, limits, (*row.up_to, row.count), strict=True
         ):
-            line = f"{name}_bucket{_written({**row.labels, 'le': text})} {count}"
-            if example is not None and example.value <= limit:
+            line = f"{name}_bucket{_format_labels({**row.labels, 'le': text})} {count}"
+            if exemplar is not None and exemplar.value <= limit:
                 ids = {
-                    "trace_id": example.trace_id.hex(),
-                    "span_id": example.span_id.hex(),
+                    "trace_id": exemplar.trace_id.hex(),
+                    "span_id": exemplar.span_id.hex(),
                 }
-                line += f" # {_written(ids)} {example.value}"
-                example = None
+                line += f" # {_format_labels(ids)} {exemplar.value}"
+                exemplar = None
             yield line
-        yield f"{name}_sum{_written(row.labels)} {row.total}"
-        yield f"{name}_count{_written(row.labels)} {row.count}"
+        yield f"{name}_sum{_format_labels(row.labels)} {row.total}"
+        yield f"{name}_count{_format_labels(row.labels)} {row.count}"
 
 
-def _written(labels: Labels) -> str:
+def _format_labels(labels: Labels) -> str:
     if not labels:
         return ""
     pairs = (f'{name}="{text.translate(_ESCAPED)}"' for name, text in labels.items())

@@ -1,4 +1,4 @@
-"""What became of spans, under the names of the OpenTelemetry Collector's own metrics."""
+"""Self-monitoring metrics, named like the OpenTelemetry Collector's internal metrics."""
 
 import os
 import time
@@ -13,45 +13,54 @@ from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
 from zerostate.stack.server.memory_use import used_bytes
 
-_USUAL_SOURCES: Final[frozenset[Source]] = frozenset(
+_DEFAULT_SOURCES: Final[frozenset[Source]] = frozenset(
     {("otlp", "grpc"), ("otlp", "http")}
 )
-"""They have counts from the start, so that rates are right from the first span on."""
+"""Exported as 0 from startup, so that ``rate()`` includes the first spans."""
 
 _Metric = tuple[str, str, str, list[tuple[Labels, float]]]
-"""Type, name without ``otelcol_``, what it is, values."""
+"""Type, name without ``otelcol_``, help text and samples."""
 
 
 @final
 class FlowMetrics:
-    """Writes them as the Collector does by default: without ``_total`` and units."""
+    """Formats metrics like the Collector's default: without ``_total`` or unit suffixes."""
 
     def __init__(self, ledger: Ledger, pipelines: Pipelines) -> None:
-        """Tell what is in the books."""
         self._ledger = ledger
         self._pipelines = pipelines
         self._started_s = time.monotonic()
 
     def lines(self, *, is_open: bool) -> Iterator[str]:
-        """Yield the lines, for OpenMetrics if `is_open`."""
-        for kind, name, about, rows in (
+        """Yield exposition lines in OpenMetrics or Prometheus text format."""
+        for kind, name, help_text, rows in (
             *self._receivers(),
             *self._processors(),
             *self._exporters(),
             *self._process(),
         ):
-            yield from unsuffixed(kind, f"otelcol_{name}", about, rows, is_open=is_open)
+            yield from unsuffixed(
+                kind, f"otelcol_{name}", help_text, rows, is_open=is_open
+            )
 
     def _receivers(self) -> Iterator[_Metric]:
-        for name, spans, about in (
-            ("accepted", self._ledger.accepted_spans, "Spans that were taken."),
-            ("refused", self._ledger.refused_spans, "Spans to be sent again."),
+        for name, spans, help_text in (
+            (
+                "accepted",
+                self._ledger.accepted_spans,
+                "Spans accepted by the receiver.",
+            ),
+            (
+                "refused",
+                self._ledger.refused_spans,
+                "Spans refused with a retryable error.",
+            ),
         ):
             rows: list[tuple[Labels, float]] = [
-                ({"receiver": one[0], "transport": one[1]}, spans[one])
-                for one in sorted(_USUAL_SOURCES | spans.keys())
+                ({"receiver": source[0], "transport": source[1]}, spans[source])
+                for source in sorted(_DEFAULT_SOURCES | spans.keys())
             ]
-            yield "counter", f"receiver_{name}_spans", about, rows
+            yield "counter", f"receiver_{name}_spans", help_text, rows
 
     def _processors(self) -> Iterator[_Metric]:
         incoming, outgoing = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
@@ -62,7 +71,7 @@ class FlowMetrics:
             for name, before, after in processors:
                 incoming[name, signal] += before.span_count
                 outgoing[name, signal] += after.span_count
-        for kind, counts, about in (
+        for kind, counts, help_text in (
             ("incoming", incoming, "Items passed to a processor."),
             ("outgoing", outgoing, "Items emitted by a processor."),
         ):
@@ -70,14 +79,14 @@ class FlowMetrics:
                 ({"processor": name, "otel_signal": signal}, count)
                 for (name, signal), count in counts.items()
             ]
-            yield "counter", f"processor_{kind}_items", about, rows
+            yield "counter", f"processor_{kind}_items", help_text, rows
 
     def _exporters(self) -> Iterator[_Metric]:
-        of_spans = list(self._pipelines.exporters.values())
-        of_logs = list(self._pipelines.log_exporters.values())
-        yield from _exported("spans", of_spans)
-        if of_logs:
-            yield from _exported("log_records", of_logs)
+        span_exporters = list(self._pipelines.exporters.values())
+        log_exporters = list(self._pipelines.log_exporters.values())
+        yield from _exported("spans", span_exporters)
+        if log_exporters:
+            yield from _exported("log_records", log_exporters)
         else:
             stored: list[tuple[Labels, float]] = [
                 ({"exporter": "zerostate"}, self._ledger.stored_logs)
@@ -85,49 +94,53 @@ class FlowMetrics:
             yield (
                 "counter",
                 "exporter_sent_log_records",
-                "Log records that arrived.",
+                "Log records successfully sent.",
                 stored,
             )
-        exporters = of_spans + of_logs
-        for name, about, sizes in (
-            ("size", "What waits to be sent.", [one.queue_size for one in exporters]),
+        exporters = span_exporters + log_exporters
+        for name, help_text, sizes in (
+            (
+                "size",
+                "Current size of the sending queue.",
+                [exporter.queue_size for exporter in exporters],
+            ),
             (
                 "capacity",
-                "What may wait at most.",
-                [one.queue_capacity for one in exporters],
+                "Capacity of the sending queue.",
+                [exporter.queue_capacity for exporter in exporters],
             ),
         ):
             rows: list[tuple[Labels, float]] = [
-                ({"exporter": one.id, "data_type": one.signal}, size)
-                for one, size in zip(exporters, sizes, strict=True)
+                ({"exporter": exporter.id, "data_type": exporter.signal}, size)
+                for exporter, size in zip(exporters, sizes, strict=True)
                 if size is not None
             ]
-            yield "gauge", f"exporter_queue_{name}", about, rows
+            yield "gauge", f"exporter_queue_{name}", help_text, rows
 
     def _process(self) -> Iterator[_Metric]:
         used = os.times()
-        for kind, name, about, value in (
+        for kind, name, help_text, value in (
             ("counter", "cpu_seconds", "CPU time.", used.user + used.system),
             (
                 "gauge",
                 "memory_rss",
-                "Bytes in memory.",
+                "Resident memory in bytes.",
                 used_bytes(),
             ),
             (
                 "counter",
                 "uptime",
-                "Seconds since the start.",
+                "Uptime in seconds.",
                 time.monotonic() - self._started_s,
             ),
         ):
-            yield kind, f"process_{name}", about, [({}, value)]
+            yield kind, f"process_{name}", help_text, [({}, value)]
 
 
 def _exported(items: str, exporters: list[ExporterAccount]) -> Iterator[_Metric]:
     noun = items.replace("_", " ").capitalize()
-    for name, about, counts in (
-        ("sent", "that arrived", [exporter.sent for exporter in exporters]),
+    for name, help_text, counts in (
+        ("sent", "successfully sent", [exporter.sent for exporter in exporters]),
         (
             "send_failed",
             "that could not be sent",
@@ -140,7 +153,7 @@ def _exported(items: str, exporters: list[ExporterAccount]) -> Iterator[_Metric]
         ),
         (
             "enqueue_failed",
-            "for which the queue had no room",
+            "dropped because the sending queue was full",
             [exporter.dropped[QUEUE_FULL] for exporter in exporters],
         ),
     ):
@@ -148,4 +161,4 @@ def _exported(items: str, exporters: list[ExporterAccount]) -> Iterator[_Metric]
             ({"exporter": exporter.id}, count)
             for exporter, count in zip(exporters, counts, strict=True)
         ]
-        yield "counter", f"exporter_{name}_{items}", f"{noun} {about}.", rows
+        yield "counter", f"exporter_{name}_{items}", f"{noun} {help_text}.", rows

@@ -1,4 +1,4 @@
-"""``/metrics``: what spans add up to, under the names of the Collector's connectors."""
+"""Span and service graph metrics at ``/metrics``, named as in the Collector's connectors."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
@@ -12,19 +12,19 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.api.prometheus.cumulative_counters import (
     FRESH_MINUTES,
+    CumulativeCounters,
     Part,
-    RisingSums,
 )
 from zerostate.stack.api.prometheus.exposition import (
     OPEN_METRICS_TYPE,
     PLAIN_TYPE,
-    Example,
+    HistogramExemplar,
     HistogramRow,
     Labels,
     counter,
     histogram,
 )
-from zerostate.stack.api.responses import build_aside, v3_errors
+from zerostate.stack.api.responses import build_in_thread, v3_errors
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import Connection, Durations, Exemplar, MetricsQuery, Reader
 from zerostate.stack.store.span_metrics import MINUTE_NS, OTHER_OPERATIONS
@@ -34,15 +34,15 @@ BOUNDS_MS: Final = (
     *(2, 4, 6, 8, 10, 50, 100, 200, 400, 800),
     *(1_000, 1_400, 2_000, 5_000, 10_000, 15_000),
 )
-"""Bounds of the histograms: those of both connectors."""
+"""Histogram bucket bounds: the default of both connectors."""
 
-_MS_A_SECOND: Final = 1_000
+_MS_PER_S: Final = 1_000
 
 _Series = tuple[str, str, int, int]
 """Service, operation, kind and status."""
 
 _Edge = tuple[str, str, int, str]
-"""Client, server, connection, and of what the sums are: "client", "server" or "failed"."""
+"""Client, server, connection type and measurement: "client", "server" or "failed"."""
 
 _OTHER_SERVICES: Final = "(other services)"
 
@@ -52,18 +52,17 @@ _CONNECTION_TYPES: Final = {
     Connection.DATABASE: "database",
     Connection.EXTERNAL: "virtual_node",
 }
-"""As the Collector's connector names them."""
+"""Values of the ``connection_type`` label in the Collector's connector."""
 
-_SERVER_WITHIN_MINUTES: Final = 2
-"""How long a call waits for its server span, before it counts as one to somebody who
-sends none."""
+_SERVER_SPAN_WAIT_MINUTES: Final = 2
+"""Time to wait for a server span before counting a call as one to an uninstrumented service."""
 
-_Numbers = tuple[tuple[int, ...], Exemplar | None]
+_SeriesValues = tuple[tuple[int, ...], Exemplar | None]
 
 
 @final
 class PrometheusApi:
-    """Counts what started since the stack did."""
+    """``/metrics``, which counts the spans that started after the stack did."""
 
     def __init__(
         self,
@@ -71,32 +70,32 @@ class PrometheusApi:
         clock: Clock | None = None,
         own_lines: Callable[..., Iterable[str]] = lambda **_: (),
     ) -> None:
-        """Answer from `reader`.
+        """Serve metrics from `reader`.
 
         Args:
-            reader: Where the spans are.
-            clock: The machine's unless given.
-            own_lines: Returns the metrics of the stack itself, for OpenMetrics if its
-                argument `is_open` says so.
+            clock: Defaults to the system clock.
+            own_lines: Returns the stack's self-monitoring metrics. It is called with
+                the keyword `is_open`, which is true for OpenMetrics.
         """
         self._reader = reader
         self._own_lines = own_lines
         self._clock = clock or SystemClock()
         self._lock = asyncio.Lock()
-        bounds_ns = [one * NS_PER_MS for one in BOUNDS_MS]
+        bounds_ns = [bound_ms * NS_PER_MS for bound_ms in BOUNDS_MS]
         now = self._minute()
-        self._spans = RisingSums(now, self._operations, _other_operations, bounds_ns)
-        self._edges = RisingSums(now, self._calls, _other_calls, bounds_ns)
+        self._spans = CumulativeCounters(
+            now, self._operations, _other_operations, bounds_ns
+        )
+        self._edges = CumulativeCounters(now, self._calls, _other_calls, bounds_ns)
 
     def routes(self) -> list[BaseRoute]:
-        """Return the route."""
         return [Route("/metrics", v3_errors(self._metrics))]
 
     async def _metrics(self, request: Request) -> Response:
         is_open = "application/openmetrics-text" in request.headers.get("accept", "")
         async with self._lock:
-            spans = await self._spans.now(self._minute())
-            edges = await self._edges.now(self._minute())
+            spans = await self._spans.collect(self._minute())
+            edges = await self._edges.collect(self._minute())
 
         def write() -> Response:
             lines = [*_span_lines(spans, is_open=is_open)]
@@ -107,34 +106,35 @@ class PrometheusApi:
             headers = {"Content-Type": media_type, "Cache-Control": "no-store"}
             return Response("\n".join([*lines, ""]), headers=headers)
 
-        return await build_aside(write)
+        return await build_in_thread(write)
 
     def _minute(self) -> int:
         return self._clock.wall_ns() // MINUTE_NS
 
     async def _operations(self, query: MetricsQuery) -> Iterable[Part[_Series]]:
         return [
-            (one.key[1:], one.durations, one.slowest)
-            for one in await self._reader.operation_metrics(query)
+            (row.key[1:], row.durations, row.slowest)
+            for row in await self._reader.operation_metrics(query)
         ]
 
     async def _calls(self, query: MetricsQuery) -> Iterable[Part[_Edge]]:
         if query.last_minute >= self._minute():
-            # These are asked about again, when both ends have had more time to come.
+            # These minutes are queried again later, when both spans of a call have
+            # arrived.
             query = replace(query, apart_minutes=FRESH_MINUTES)
-        last = min(query.last_minute, self._minute() - _SERVER_WITHIN_MINUTES)
+        last = min(query.last_minute, self._minute() - _SERVER_SPAN_WAIT_MINUTES)
         before = await self._reader.call_metrics(replace(query, last_minute=last))
-        found = await self._reader.call_metrics(query)
+        current = await self._reader.call_metrics(query)
         return [
-            ((*one.key[1:], of), durations, None)
-            for calls, is_external in ((found, False), (before, True))
-            for one in calls
-            if one.connection in _CONNECTION_TYPES
-            and (one.connection == Connection.EXTERNAL) == is_external
-            for of, durations in (
-                ("client", one.client_durations),
-                ("server", one.server_durations),
-                ("failed", Durations(0, (0,), (one.failed,))),
+            ((*row.key[1:], measurement), durations, None)
+            for calls, is_external in ((current, False), (before, True))
+            for row in calls
+            if row.connection in _CONNECTION_TYPES
+            and (row.connection == Connection.EXTERNAL) == is_external
+            for measurement, durations in (
+                ("client", row.client_durations),
+                ("server", row.server_durations),
+                ("failed", Durations(0, (0,), (row.failed,))),
             )
         ]
 
@@ -147,70 +147,72 @@ def _other_calls(edge: _Edge) -> _Edge:
     return _OTHER_SERVICES, _OTHER_SERVICES, Connection.REQUEST, edge[-1]
 
 
-def _edge_lines(edges: dict[_Edge, _Numbers], *, is_open: bool) -> Iterator[str]:
-    given: dict[str, list[tuple[Labels, tuple[int, ...]]]]
-    given = {"client": [], "server": [], "failed": []}
-    for (client, server, connection, of), (numbers, _) in sorted(edges.items()):
+def _edge_lines(edges: dict[_Edge, _SeriesValues], *, is_open: bool) -> Iterator[str]:
+    by_measurement: dict[str, list[tuple[Labels, tuple[int, ...]]]]
+    by_measurement = {"client": [], "server": [], "failed": []}
+    for (client, server, connection, measurement), (values, _) in sorted(edges.items()):
         connection_type = _CONNECTION_TYPES[Connection(connection)]
         labels = {
             "client": client,
             "server": server,
             "connection_type": connection_type,
         }
-        given[of].append((labels, numbers))
-    for suffix, of, about in (
+        by_measurement[measurement].append((labels, values))
+    for suffix, measurement, help_text in (
         ("", "client", "Calls between services."),
-        ("_failed", "failed", "Calls that failed at one end."),
+        ("_failed", "failed", "Calls that failed at the client or the server."),
     ):
         yield from counter(
             f"traces_service_graph_request{suffix}",
-            about,
-            ((labels, numbers[-2]) for labels, numbers in given[of]),
+            help_text,
+            ((labels, values[-2]) for labels, values in by_measurement[measurement]),
             is_open=is_open,
         )
-    for of in ("server", "client"):
+    for measurement in ("server", "client"):
         yield from histogram(
-            f"traces_service_graph_request_{of}_seconds",
-            f"How long calls took for the {of}.",
-            [one / _MS_A_SECOND for one in BOUNDS_MS],
+            f"traces_service_graph_request_{measurement}_seconds",
+            f"Call duration measured at the {measurement}.",
+            [bound_ms / _MS_PER_S for bound_ms in BOUNDS_MS],
             (
-                HistogramRow(labels, numbers[:-2], numbers[-2], numbers[-1] / NS_PER_S)
-                for labels, numbers in given[of]
+                HistogramRow(labels, values[:-2], values[-2], values[-1] / NS_PER_S)
+                for labels, values in by_measurement[measurement]
             ),
             is_open=is_open,
         )
 
 
-def _span_lines(spans: dict[_Series, _Numbers], *, is_open: bool) -> Iterator[str]:
-    given = [(_span_labels(key), *numbers) for key, numbers in sorted(spans.items())]
+def _span_lines(spans: dict[_Series, _SeriesValues], *, is_open: bool) -> Iterator[str]:
+    series = [(_span_labels(key), *values) for key, values in sorted(spans.items())]
     yield from counter(
         "traces_span_metrics_calls",
         "Spans that have ended.",
-        ((labels, numbers[-2]) for labels, numbers, _ in given),
+        ((labels, values[-2]) for labels, values, _ in series),
         is_open=is_open,
     )
     yield from histogram(
         "traces_span_metrics_duration_milliseconds",
-        "How long spans took.",
+        "Span duration.",
         BOUNDS_MS,
         (
             HistogramRow(
                 labels,
-                numbers[:-2],
-                numbers[-2],
-                numbers[-1] / NS_PER_MS,
-                _example(slowest),
+                values[:-2],
+                values[-2],
+                values[-1] / NS_PER_MS,
+                _exemplar(slowest),
             )
-            for labels, numbers, slowest in given
+            for labels, values, slowest in series
         ),
         is_open=is_open,
     )
 
 
-def _example(slowest: Exemplar | None) -> Example | None:
+def _exemplar(slowest: Exemplar | None) -> HistogramExemplar | None:
     if slowest is None:
         return None
-    return Example(slowest.trace_id, slowest.span_id, slowest.duration_ns / NS_PER_MS)
+    return HistogramExemplar(
+        slowest.trace_id, slowest.span_id, slowest.duration_ns / NS_PER_MS
+    )
 
 
 def _span_labels(series: _Series) -> Labels:

@@ -1,8 +1,7 @@
-"""Where traces are asked for in TraceQL.
+"""Tempo-compatible HTTP API under ``/tempo``.
 
-Receives the HTTP requests of Grafana's data source for Tempo and of its trace drilldown,
-under ``/tempo``; asks the store's reader; hands on JSON and protobuf in the shapes that
-these know.
+Serves TraceQL queries in the JSON and protobuf formats that Grafana's Tempo data source
+and Traces Drilldown expect.
 """
 
 from zerostate.stack.api.tempo.routes import tempo_routes as tempo_routes

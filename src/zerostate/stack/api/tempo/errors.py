@@ -1,4 +1,4 @@
-"""Errors as Tempo tells them: a status and a line of text."""
+"""Errors in Tempo's format: an HTTP status and a plain-text message."""
 
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
@@ -8,21 +8,21 @@ from zerostate.stack.api.responses import HEADERS, Endpoint, error_status
 
 
 def text_errors(endpoint: Endpoint) -> Endpoint:
-    """Return `endpoint` with its errors as text, which Grafana shows as it is."""
+    """Wrap `endpoint` to return errors as plain text, which Grafana displays verbatim."""
 
-    async def guarded(request: Request) -> Response:
+    async def wrapper(request: Request) -> Response:
         try:
             return await endpoint(request)
         except (QueryError, StoreUnavailableError) as error:
-            response = text_answer(str(error), error_status(error))
+            response = text_response(str(error), error_status(error))
             if isinstance(error, QuerySyntaxError):
-                # Tempo's errors are plain text, which has no room for fields.
+                # A plain-text body cannot carry structured fields.
                 response.headers["ZeroState-Error-Position"] = str(error.start)
             return response
 
-    return guarded
+    return wrapper
 
 
-def text_answer(text: str, status: int = 200) -> Response:
-    """Return a text, which no browser takes for a page even if it looks like one."""
+def text_response(text: str, status: int = 200) -> Response:
+    """Return a plain-text response that browsers will not sniff as HTML."""
     return PlainTextResponse(text, status, HEADERS)

@@ -1,4 +1,4 @@
-"""Traces that stand for points of series: one click leads from a peak to a cause of it."""
+"""Exemplars for TraceQL metrics, which link peaks in a series to traces."""
 
 import asyncio
 from collections import defaultdict
@@ -21,26 +21,26 @@ from zerostate.stack.traceql.syntax import Measure, Metrics, Narrowed, Series
 from zerostate.units import NS_PER_MS
 
 MAX_EXEMPLARS: Final = 15
-"""Traces shown with all series of an answer: as many as people can tell apart."""
+"""Maximum exemplars per response, across all series."""
 
 _PARTS: Final = 3
-"""Parts of the range, from each of which traces of the highest step are shown."""
+"""The range is split into this many parts; exemplars come from the peak step of each."""
 
 _TIMEOUT_S: Final = 0.25
-"""How long to look for those of a step. Series are what is waited for."""
+"""Search timeout per step; short, so that exemplars do not delay the series."""
 
 _Points: TypeAlias = Mapping[Labels, tuple[float | None, ...]]
 
 
-async def find_examples(
+async def find_exemplar_traces(
     reader: Reader, query: SeriesQuery, page: SeriesPage
 ) -> tuple[Trace, ...]:
-    """Return some of the traces that series are computed from, where these are high."""
-    series = _measured(query.metrics)
+    """Return a sample of the traces that contribute to the peaks of the series."""
+    series = _base_series(query.metrics)
     if series is None:
         return ()
-    found: dict[bytes, Trace] = {}
-    for step in await asyncio.to_thread(_high_steps, query, page):
+    by_id: dict[bytes, Trace] = {}
+    for step in await asyncio.to_thread(_peak_steps, query, page):
         start_ns = query.start_ns + step * query.step_ns
         traces = await reader.find_page(
             TraceQuery(
@@ -51,76 +51,76 @@ async def find_examples(
                 timeout_s=_TIMEOUT_S,
             )
         )
-        found |= {one.trace_id: one for one in traces.traces}
+        by_id |= {trace.trace_id: trace for trace in traces.traces}
         if traces.is_partial:
-            # The store is busy, or this is hard to find.
+            # The store is busy or the search is expensive, so skip the remaining steps.
             break
-    return tuple(found.values())
+    return tuple(by_id.values())
 
 
-def _high_steps(query: SeriesQuery, page: SeriesPage) -> list[int]:
-    """Return the step with the highest point of each part of the range."""
+def _peak_steps(query: SeriesQuery, page: SeriesPage) -> list[int]:
+    """Return the peak step of each part of the range."""
     highest = [0.0] * query.step_count
-    for one in page.series:
-        for step, value in enumerate(one.values):
+    for series in page.series:
+        for step, value in enumerate(series.values):
             highest[step] = max(highest[step], value or 0)
     length = -(-query.step_count // _PARTS)
     parts = (
         range(first, min(first + length, query.step_count))
         for first in range(0, query.step_count, length)
     )
-    found = (max(part, key=highest.__getitem__) for part in parts)
-    return [step for step in found if highest[step]]
+    peaks = (max(part, key=highest.__getitem__) for part in parts)
+    return [step for step in peaks if highest[step]]
 
 
 def exemplars(
-    examples: Iterable[Trace], query: SeriesQuery, page: SeriesPage
+    traces: Iterable[Trace], query: SeriesQuery, page: SeriesPage
 ) -> Mapping[Labels, list[JsonDict]]:
-    """Return the exemplars of each series: each trace once, at the point next to it."""
-    found: defaultdict[Labels, list[JsonDict]] = defaultdict(list)
-    if (series := _measured(query.metrics)) is None:
-        return found
-    alone = replace(query, metrics=series)
-    points = {one.labels: one.values for one in page.series}
-    for trace in examples:
-        places = _places(trace, alone, points)
-        if nearest := min(places, key=itemgetter(0), default=None):
+    """Return the exemplars by series, assigning each trace to the point closest in value."""
+    by_labels: defaultdict[Labels, list[JsonDict]] = defaultdict(list)
+    if (series := _base_series(query.metrics)) is None:
+        return by_labels
+    base_query = replace(query, metrics=series)
+    points = {result.labels: result.values for result in page.series}
+    for trace in traces:
+        candidates = _candidate_points(trace, base_query, points)
+        if nearest := min(candidates, key=itemgetter(0), default=None):
             _, labels, step, value = nearest
             at_ns = query.start_ns + step * query.step_ns
-            found[labels].append(
+            by_labels[labels].append(
                 {
                     "labels": [attribute("trace:id", trace.trace_id.hex())],
                     "value": value,
                     "timestampMs": str(at_ns // NS_PER_MS),
                 }
             )
-    return found
+    return by_labels
 
 
-def _places(
+def _candidate_points(
     trace: Trace, query: SeriesQuery, points: _Points
 ) -> Iterator[tuple[float, Labels, int, float]]:
-    """Yield each point that a trace has a part in: how far off it is, which and where."""
+    """Yield (distance, labels, step, value) for each point that `trace` contributes to."""
     measured = measured_series(query, [trace])
     for labels, values in measured.items():
         pairs = zip(values, points.get(labels, ()), strict=False)
-        for step, (own, common) in enumerate(pairs):
-            # Grafana shows no exemplars that are 0.
-            if own and common:
-                value = common if _is_counted(query.metrics) else own
-                yield abs(value - common), labels, step, value
+        for step, (trace_value, point_value) in enumerate(pairs):
+            # Grafana hides exemplars whose value is 0.
+            if trace_value and point_value:
+                value = point_value if _is_counted(query.metrics) else trace_value
+                yield abs(value - point_value), labels, step, value
 
 
 def _is_counted(metrics: Metrics) -> bool:
-    """Return whether spans have no value of their own, and belong where the point is."""
+    """Return whether the metric counts spans, so that an exemplar takes the point's value."""
     match metrics:
         case Series(measure=Measure(of=None) | Measure(function="histogram_over_time")):
             return True
     return False
 
 
-def _measured(metrics: Metrics) -> Series | None:
-    """Return the series that metrics are a part of; None if they are computed from others."""
+def _base_series(metrics: Metrics) -> Series | None:
+    """Return the underlying aggregation of `metrics`, or None for derived series."""
     while isinstance(metrics, Narrowed):
         metrics = metrics.metrics
     match metrics:

@@ -1,4 +1,4 @@
-"""Queries that people are still writing, which choose what they are offered next."""
+"""Lenient parsing of incomplete TraceQL queries, for autocompletion."""
 
 from itertools import pairwise
 
@@ -8,21 +8,21 @@ from zerostate.stack.traceql.syntax import Filter, Spans
 from zerostate.stack.traceql.tokens import tokens
 
 
-def finished_part(query: str) -> Spans:
-    """Return what selects spans in a query, as far as it can be understood.
+def parse_incomplete(query: str) -> Spans:
+    """Return the span selector formed by the valid conditions of `query`.
 
-    Of ``{ span.a = 1 && span.b = }`` this is the first condition. Where nothing can be
-    understood, all spans are selected: an error would only hinder who is typing.
+    For ``{ span.a = 1 && span.b = }`` this is the first condition. If nothing parses,
+    all spans are selected, because an error is useless while the user is typing.
     """
-    found = _parsed(query)
-    if found is not None:
-        return found
+    spans = _parsed(query)
+    if spans is not None:
+        return spans
     try:
         parts = _conditions(query)
     except QuerySyntaxError:
         return Filter(None)
-    understood = [one for one in parts if _parsed(f"{{{one}}}") is not None]
-    return _parsed(f"{{{'&&'.join(understood)}}}") or Filter(None)
+    valid = [part for part in parts if _parsed(f"{{{part}}}") is not None]
+    return _parsed(f"{{{'&&'.join(valid)}}}") or Filter(None)
 
 
 def _parsed(query: str) -> Spans | None:
@@ -34,10 +34,14 @@ def _parsed(query: str) -> Spans | None:
 
 
 def _conditions(query: str) -> list[str]:
-    """Return what stands between braces and ``&&``; nothing if ``||`` is there too."""
-    found = list(tokens(query))
-    if any(one.text == "||" for one in found):
+    """Split `query` at braces and ``&&``; return no conditions if it contains ``||``."""
+    query_tokens = list(tokens(query))
+    if any(token.text == "||" for token in query_tokens):
         return []
-    cuts = [one for one in found if one.text in ("{", "&&", "}") or one.kind == "end"]
-    parts = (query[a.start + len(a.text) : b.start] for a, b in pairwise(cuts))
-    return [one for one in parts if one.strip()]
+    separators = [
+        token
+        for token in query_tokens
+        if token.text in ("{", "&&", "}") or token.kind == "end"
+    ]
+    parts = (query[a.start + len(a.text) : b.start] for a, b in pairwise(separators))
+    return [part for part in parts if part.strip()]

@@ -1,4 +1,4 @@
-"""Conditions as Tempo took them before TraceQL: ``tags``, ``minDuration`` and so on."""
+"""Translation of Tempo's pre-TraceQL search parameters to TraceQL."""
 
 import json
 import re
@@ -26,59 +26,59 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.stack.traceql.tokens import surrogate_error
 
-OLD_NAMES: Final = {
+LEGACY_FIELDS: Final = {
     "name": Field(Intrinsic.NAME),
     "root.name": Field(Intrinsic.TRACE_ROOT_NAME),
     "root.service.name": Field(Intrinsic.TRACE_ROOT_SERVICE),
     "status.code": Field(Intrinsic.STATUS),
 }
-"""Fields that had other names, or looked like attributes."""
+"""Legacy tag names that map to intrinsics."""
 
 _PAIR: Final = re.compile(r'\s*([^\s="]+)=("(?:[^"\\]|\\.)*"|[^\s"]*)(?=\s|$)')
 _DURATION: Final = Field(Intrinsic.TRACE_DURATION)
-_TRUTH: Final = Type.BOOLEAN
+_BOOLEAN: Final = Type.BOOLEAN
 
 
 def parse_tags(params: QueryParams) -> Spans:
-    """Return what the parameters ``tags``, ``minDuration`` and ``maxDuration`` describe.
+    """Parse the parameters ``tags``, ``minDuration`` and ``maxDuration``.
 
-    Different spans of a trace may meet the conditions.
+    Each condition may match a different span of the trace.
 
     Raises:
-        InvalidQueryError: One of them is malformed.
+        InvalidQueryError: A parameter is malformed.
     """
     conditions: list[Expression] = []
-    for name, sign in (("minDuration", ">="), ("maxDuration", "<=")):
-        if given := first(params, name):
-            limit = Literal(parse_duration_ns(*given), Type.DURATION)
-            conditions.append(Binary(sign, _DURATION, limit, _TRUTH))
+    for name, operator in (("minDuration", ">="), ("maxDuration", "<=")):
+        if param := first(params, name):
+            limit = Literal(parse_duration_ns(*param), Type.DURATION)
+            conditions.append(Binary(operator, _DURATION, limit, _BOOLEAN))
     if tags := first(params, "tags"):
         conditions += [_condition(*pair) for pair in _pairs(tags[1]).items()]
-    found: Spans = Filter(conditions[0] if conditions else None)
+    spans: Spans = Filter(conditions[0] if conditions else None)
     for condition in conditions[1:]:
-        found = Both(found, Filter(condition))
-    return found
+        spans = Both(spans, Filter(condition))
+    return spans
 
 
 def _pairs(tags: str) -> dict[str, str]:
-    """Return the pairs of a line of logfmt, such as ``http.method=GET name="GET /"``."""
-    found: dict[str, str] = {}
+    """Parse logfmt pairs such as ``http.method=GET name="GET /"``."""
+    pairs: dict[str, str] = {}
     position = 0
     while tags[position:].strip():
         pair = _PAIR.match(tags, position)
         if pair is None:
             raise InvalidQueryError(
-                "parameter 'tags' must be key=value, with blanks between and values in "
-                f"double quotes if they have blanks, is {tags[:80]!r}"
+                "parameter 'tags' must be space-separated key=value pairs, with double "
+                f"quotes around values that contain spaces, got {tags[:80]!r}"
             )
         key, text = pair.groups()
-        if key in found:
-            raise InvalidQueryError(f"parameter 'tags' has {key[:80]!r} twice")
-        found[key] = text
+        if key in pairs:
+            raise InvalidQueryError(f"parameter 'tags' has duplicate key {key[:80]!r}")
+        pairs[key] = text
         position = pair.end()
-    if len(found) > MAX_TAGS:
-        raise InvalidQueryError(f"at most {MAX_TAGS} tags can be searched at once")
-    return {key: _unquoted(text) for key, text in found.items()}
+    if len(pairs) > MAX_TAGS:
+        raise InvalidQueryError(f"a search can have at most {MAX_TAGS} tags")
+    return {key: _unquoted(text) for key, text in pairs.items()}
 
 
 def _unquoted(text: str) -> str:
@@ -96,21 +96,25 @@ def _unquoted(text: str) -> str:
 
 
 def _condition(key: str, text: str) -> Expression:
-    """Return the condition that a field contains a text, or is the value that it spells."""
-    field = OLD_NAMES.get(key, Attribute(Scope.ANY, key))
+    """Return a condition that the field contains `text` or equals its parsed value."""
+    field = LEGACY_FIELDS.get(key, Attribute(Scope.ANY, key))
     constant = CONSTANTS.get(text)
     if field.type is Type.STATUS:
         if constant is None or constant.type is not Type.STATUS:
             raise InvalidQueryError(
-                f"{key} must be unset, ok or error, is {text[:80]!r}"
+                f"{key} must be unset, ok or error, got {text[:80]!r}"
             )
-        return Binary("=", field, constant, _TRUTH)
+        return Binary("=", field, constant, _BOOLEAN)
     pattern = Literal(f"(?i).*{escape(text)}.*", Type.STRING)
-    found = Binary("=~", field, pattern, _TRUTH)
+    condition = Binary("=~", field, pattern, _BOOLEAN)
     if isinstance(field, Attribute):
         if constant is not None and constant.type is Type.BOOLEAN:
-            found = Binary("||", found, Binary("=", field, constant, _TRUTH), _TRUTH)
+            condition = Binary(
+                "||", condition, Binary("=", field, constant, _BOOLEAN), _BOOLEAN
+            )
         if NUMBER.fullmatch(text):
             number = Literal(float(text), Type.NUMBER)
-            found = Binary("||", found, Binary("=", field, number, _TRUTH), _TRUTH)
-    return found
+            condition = Binary(
+                "||", condition, Binary("=", field, number, _BOOLEAN), _BOOLEAN
+            )
+    return condition

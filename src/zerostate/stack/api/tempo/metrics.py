@@ -1,4 +1,4 @@
-"""Series that are computed from spans."""
+"""TraceQL metrics endpoints."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -11,9 +11,9 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
 from zerostate.stack.api.params import MAX_TIME_NS, first, parse_int
-from zerostate.stack.api.responses import answer, build_aside
+from zerostate.stack.api.responses import answer, build_in_thread
 from zerostate.stack.api.tempo.errors import text_errors
-from zerostate.stack.api.tempo.exemplars import exemplars, find_examples
+from zerostate.stack.api.tempo.exemplars import exemplars, find_exemplar_traces
 from zerostate.stack.api.tempo.params import parse_metrics, step_ns
 from zerostate.stack.api.tempo.values import JsonDict, label
 from zerostate.stack.api.time_range import parse_tempo_time_ns, range_ns
@@ -22,9 +22,9 @@ from zerostate.stack.traceql.syntax import Measure, Metrics, Narrowed, Series
 from zerostate.units import NS_PER_MS
 
 MAX_POINTS: Final = 1_000_000
-"""Most points of an answer, about 50 MB of JSON. Series beyond it are left out."""
+"""Maximum points per response, about 50 MB of JSON. Further series are dropped."""
 
-_LATE: Final = "this took too long, so the first steps are missing"
+_TIMED_OUT: Final = "query timed out; the earliest steps are missing"
 
 
 @final
@@ -36,7 +36,6 @@ class MetricsApi:
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes."""
         return [
             Route("/api/metrics/query_range", text_errors(self._range)),
             Route("/api/metrics/query", text_errors(self._instant)),
@@ -49,7 +48,7 @@ class MetricsApi:
         )
         length_ns = step_ns(params, end_ns - start_ns)
         if length_ns < end_ns - start_ns:
-            # So that points stay where they are while somebody reloads.
+            # Align to the step, so that points are stable across refreshes.
             start_ns -= start_ns % length_ns
         query = SeriesQuery(
             metrics=parse_metrics(params),
@@ -57,12 +56,12 @@ class MetricsApi:
             end_ns=end_ns,
             step_ns=length_ns,
         )
-        page, problems = await self._series(params, query)
-        examples: tuple[Trace, ...] = ()
+        page, warnings = await self._series(params, query)
+        traces: tuple[Trace, ...] = ()
         if page.series and params.get("exemplars") != "0":
-            examples = await find_examples(self._reader, query, page)
-        return await build_aside(
-            lambda: _answer(_with_points(query, page, examples), problems)
+            traces = await find_exemplar_traces(self._reader, query, page)
+        return await build_in_thread(
+            lambda: _series_response(_with_points(query, page, traces), warnings)
         )
 
     async def _instant(self, request: Request) -> Response:
@@ -76,59 +75,68 @@ class MetricsApi:
             end_ns=end_ns,
             step_ns=end_ns - start_ns,
         )
-        page, problems = await self._series(params, query)
-        return await build_aside(lambda: _answer(_with_value(query, page), problems))
+        page, warnings = await self._series(params, query)
+        return await build_in_thread(
+            lambda: _series_response(_with_value(query, page), warnings)
+        )
 
     async def _series(
         self, params: QueryParams, query: SeriesQuery
     ) -> tuple[SeriesPage, list[str]]:
-        """Return as many series as an answer may have, and why some points are missing."""
+        """Return the series, truncated to the limit, and a warning for any missing data."""
         page = await self._reader.series(query)
-        most = max(1, MAX_POINTS // query.step_count)
-        if given := first(params, "maxSeries"):
-            most = min(parse_int(*given, 0, MAX_TIME_NS) or most, most)
-        problems = [_LATE] if page.is_partial else []
-        if len(page.series) > most:
-            problems.append(f"only {most} of {len(page.series)} series are here")
-        return replace(page, series=page.series[:most]), problems
+        max_series = max(1, MAX_POINTS // query.step_count)
+        if param := first(params, "maxSeries"):
+            max_series = min(
+                parse_int(*param, 0, MAX_TIME_NS) or max_series, max_series
+            )
+        warnings = [_TIMED_OUT] if page.is_partial else []
+        if len(page.series) > max_series:
+            warnings.append(
+                f"result truncated to {max_series} of {len(page.series)} series"
+            )
+        return replace(page, series=page.series[:max_series]), warnings
 
 
-def _answer(series: Iterable[JsonDict], problems: list[str]) -> Response:
-    status = {"status": "PARTIAL", "message": "; ".join(problems)} if problems else {}
+def _series_response(series: Iterable[JsonDict], warnings: list[str]) -> Response:
+    status = {"status": "PARTIAL", "message": "; ".join(warnings)} if warnings else {}
     return answer({"series": list(series), "metrics": {}, **status})
 
 
 def _with_value(query: SeriesQuery, page: SeriesPage) -> Iterator[JsonDict]:
-    for one in page.series:
-        yield {"labels": _labels(one.labels, query.metrics), "value": one.values[0]}
+    for series in page.series:
+        yield {
+            "labels": _labels(series.labels, query.metrics),
+            "value": series.values[0],
+        }
 
 
 def _with_points(
-    query: SeriesQuery, page: SeriesPage, examples: tuple[Trace, ...]
+    query: SeriesQuery, page: SeriesPage, traces: tuple[Trace, ...]
 ) -> Iterator[JsonDict]:
-    """Yield series with their points, and with traces that are examples of these."""
+    """Yield each series with its samples and exemplars."""
     times = [
         str((query.start_ns + step * query.step_ns) // NS_PER_MS)
         for step in range(query.step_count)
     ]
-    shown = exemplars(examples, query, page)
-    for one in page.series:
-        points = zip(times, one.values, strict=True)
+    by_labels = exemplars(traces, query, page)
+    for series in page.series:
+        points = zip(times, series.values, strict=True)
         yield {
-            "labels": _labels(one.labels, query.metrics),
+            "labels": _labels(series.labels, query.metrics),
             "samples": [
                 {"timestampMs": time, "value": value}
                 for time, value in points
                 if value is not None
             ],
-            "exemplars": shown.get(one.labels, []),
+            "exemplars": by_labels.get(series.labels, []),
         }
 
 
 def _labels(labels: Labels, metrics: Metrics) -> list[JsonDict]:
-    """Return the labels of a series; one without any is named after its function."""
+    """Return the labels of a series; an unlabelled series is named after its function."""
     if labels:
-        return [label(*one) for one in labels]
+        return [label(*pair) for pair in labels]
     while isinstance(metrics, Narrowed):
         metrics = metrics.metrics
     match metrics:

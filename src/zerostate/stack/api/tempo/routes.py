@@ -1,4 +1,4 @@
-"""All routes of Tempo's API."""
+"""Route table of the Tempo API."""
 
 from typing import Final
 
@@ -9,27 +9,25 @@ from starlette.routing import BaseRoute, Mount, Route
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.api.responses import NOT_FOUND, answer
 from zerostate.stack.api.tempo.attributes import AttributesApi
-from zerostate.stack.api.tempo.errors import text_answer
+from zerostate.stack.api.tempo.errors import text_response
 from zerostate.stack.api.tempo.metrics import MetricsApi
 from zerostate.stack.api.tempo.search import SearchApi
 from zerostate.stack.api.tempo.traces import TracesApi
 from zerostate.stack.store import Reader
 
 _TEMPO_VERSION: Final = "2.1.0"
-"""What we say to be: the last one without streams over gRPC, which Grafana may ask for."""
+"""Advertised version: the last without gRPC streaming, which Grafana might otherwise use."""
 
 
 def tempo_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
-    """Return the routes below ``/tempo``.
+    """Return the routes under ``/tempo``.
 
-    Args:
-        reader: Where the answers come from.
-        clock: Tells what "the last hour" means; the machine's unless given.
+    `clock` resolves relative time ranges and defaults to the system clock.
     """
     routes = [
         Route("/ready", _ready),
         Route("/api/echo", _echo),
-        Route("/api/status/buildinfo", _build),
+        Route("/api/status/buildinfo", _build_info),
         *TracesApi(reader).routes(),
         *SearchApi(reader).routes(),
         *AttributesApi(reader).routes(),
@@ -40,16 +38,16 @@ def tempo_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
 
 
 async def _ready(_request: Request) -> Response:
-    return text_answer("ready\n")
+    return text_response("ready\n")
 
 
 async def _echo(_request: Request) -> Response:
-    return text_answer("echo")
+    return text_response("echo")
 
 
-async def _build(_request: Request) -> Response:
+async def _build_info(_request: Request) -> Response:
     return answer({"version": _TEMPO_VERSION, "branch": "zerostate"})
 
 
 async def _unknown(request: Request) -> Response:
-    return text_answer(f"no such endpoint: {request.url.path}\n", NOT_FOUND)
+    return text_response(f"no such endpoint: {request.url.path}\n", NOT_FOUND)

@@ -1,4 +1,4 @@
-"""Searches for traces."""
+"""Tempo's trace search endpoint."""
 
 from functools import partial
 from typing import Final, final
@@ -11,7 +11,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.jaeger.v1 import MAX_SEARCH_TRACES
 from zerostate.stack.api.params import MAX_TIME_NS, first, parse_int
-from zerostate.stack.api.responses import answer, build_aside
+from zerostate.stack.api.responses import answer, build_in_thread
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.tempo.legacy_search import parse_tags
 from zerostate.stack.api.tempo.params import parse_spans, search_range_ns
@@ -20,10 +20,10 @@ from zerostate.stack.api.tempo.values import progress
 from zerostate.stack.store import Reader, TraceQuery
 
 DEFAULT_TRACES: Final = 20
-"""Traces of a search that gives no limit, as in Tempo."""
+"""Default search limit, as in Tempo."""
 
 DEFAULT_SPANS: Final = 3
-"""Spans that are told of each set unless ``spss`` says otherwise, as in Tempo."""
+"""Default for ``spss`` (spans per span set), as in Tempo."""
 
 
 @final
@@ -34,14 +34,13 @@ class SearchApi:
         self._reader = reader
 
     def routes(self) -> list[BaseRoute]:
-        """Return the route."""
         return [Route("/api/search", text_errors(self._search))]
 
     async def _search(self, request: Request) -> Response:
         params = request.query_params
         query = params.get("q", "")
         if query and params.get("tags"):
-            raise InvalidQueryError("give either parameter 'q' or 'tags', not both")
+            raise InvalidQueryError("specify either parameter 'q' or 'tags', not both")
         spans = parse_spans(query) if query else parse_tags(params)
         start_min_ns, start_max_ns = search_range_ns(params)
         limit = _number(params, "limit", 1) or DEFAULT_TRACES
@@ -53,21 +52,21 @@ class SearchApi:
                 limit=min(limit, MAX_SEARCH_TRACES),
             )
         )
-        most_spans = _number(params, "spss", 0)
-        if most_spans is None:
-            most_spans = DEFAULT_SPANS
-        told = summary
+        max_spans = _number(params, "spss", 0)
+        if max_spans is None:
+            max_spans = DEFAULT_SPANS
+        summarise = summary
         if query:
-            # None at all would be of no use: 0 stands for all.
-            told = partial(summary_with_spans, spans, most_spans or MAX_TIME_NS)
+            # spss=0 means no limit.
+            summarise = partial(summary_with_spans, spans, max_spans or MAX_TIME_NS)
 
-        def found() -> Response:
-            traces = [told(one) for one in page.traces]
+        def build() -> Response:
+            traces = [summarise(trace) for trace in page.traces]
             return answer({"traces": traces, "metrics": progress(page.is_partial)})
 
-        return await build_aside(found)
+        return await build_in_thread(build)
 
 
 def _number(params: QueryParams, name: str, lowest: int) -> int | None:
-    given = first(params, name)
-    return None if given is None else parse_int(*given, lowest, MAX_TIME_NS)
+    param = first(params, name)
+    return None if param is None else parse_int(*param, lowest, MAX_TIME_NS)

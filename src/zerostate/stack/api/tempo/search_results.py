@@ -1,4 +1,4 @@
-"""What answers of a search tell of a trace."""
+"""Trace summaries and span sets in Tempo's search response format."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -21,38 +21,40 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.units import NS_PER_MS
 
-_ALWAYS_TOLD: Final = (Field(Intrinsic.NAME), Field(Intrinsic.DURATION))
+_ALWAYS_INCLUDED: Final = (Field(Intrinsic.NAME), Field(Intrinsic.DURATION))
 
 
 def summary(trace: Trace) -> JsonDict:
-    """Return a trace in a few words. Its root's names are missing if that is."""
+    """Return a trace summary. The root names are omitted if the root span is missing."""
     return _summary(trace, TraceTree(trace))
 
 
-def summary_with_spans(query: Spans, most_spans: int, trace: Trace) -> JsonDict:
-    """Return a trace with the spans that a query finds in it.
+def summary_with_spans(query: Spans, max_spans: int, trace: Trace) -> JsonDict:
+    """Return a trace summary with the matching span sets, of at most `max_spans` spans each.
 
-    Each span comes with the values that the query looks at or selects, and each set of
-    spans with those that it was grouped by.
-
-    Args:
-        query: The query.
-        most_spans: How many spans of each set are told.
-        trace: The trace.
+    Each span includes the fields that the query references or selects, and each span
+    set includes its grouping keys.
     """
-    told = [one for one in dict.fromkeys(_fields(query)) if one not in _ALWAYS_TOLD]
+    selected = [
+        field
+        for field in dict.fromkeys(_fields(query))
+        if field not in _ALWAYS_INCLUDED
+    ]
     tree, keys = TraceTree(trace), _group_keys(query)
     return _summary(trace, tree) | {
         "spanSets": [
             {
-                "spans": [_span(one, tree, told) for one in found.spans[:most_spans]],
-                "matched": len(found.spans),
+                "spans": [
+                    _span(stored, tree, selected)
+                    for stored in span_set.spans[:max_spans]
+                ],
+                "matched": len(span_set.spans),
                 "attributes": [
                     attribute(f"by({_text(key)})", value)
-                    for key, value in zip(keys, found.by, strict=True)
+                    for key, value in zip(keys, span_set.by, strict=True)
                 ],
             }
-            for found in span_sets(query, trace)
+            for span_set in span_sets(query, trace)
         ]
     }
 
@@ -60,10 +62,10 @@ def summary_with_spans(query: Spans, most_spans: int, trace: Trace) -> JsonDict:
 def _summary(trace: Trace, tree: TraceTree) -> JsonDict:
     spans: Counter[str] = Counter()
     errors: Counter[str] = Counter()
-    for one in trace.spans:
-        spans[one.origin.service_name] += 1
-        if one.span.status.code == StatusCode.ERROR:
-            errors[one.origin.service_name] += 1
+    for stored in trace.spans:
+        spans[stored.origin.service_name] += 1
+        if stored.span.status.code == StatusCode.ERROR:
+            errors[stored.origin.service_name] += 1
     names: JsonDict = {}
     if tree.root is not None:
         names["rootServiceName"] = tree.root.origin.service_name
@@ -71,7 +73,7 @@ def _summary(trace: Trace, tree: TraceTree) -> JsonDict:
     return {
         "traceID": trace.trace_id.hex(),
         **names,
-        "startTimeUnixNano": str(min(one.span.start_ns for one in trace.spans)),
+        "startTimeUnixNano": str(min(stored.span.start_ns for stored in trace.spans)),
         "durationMs": min(tree.duration_ns // NS_PER_MS, 2**32 - 1),
         "serviceStats": {
             name: {"spanCount": count, "errorCount": errors[name]}
@@ -80,36 +82,38 @@ def _summary(trace: Trace, tree: TraceTree) -> JsonDict:
     }
 
 
-def _span(one: StoredSpan, tree: TraceTree, told: list[Attribute | Field]) -> JsonDict:
-    found = {
+def _span(
+    stored: StoredSpan, tree: TraceTree, selected: list[Attribute | Field]
+) -> JsonDict:
+    attributes = {
         short_name(field): value
-        # The first of a name counts, so it comes last here.
-        for field in reversed(told)
-        for value in values(field, one, tree)[:1]
+        # Reversed, so that the first field with a given name wins.
+        for field in reversed(selected)
+        for value in values(field, stored, tree)[:1]
     }
     return {
-        "spanID": one.span.span_id.hex(),
-        "name": one.span.name,
-        "startTimeUnixNano": str(one.span.start_ns),
-        "durationNanos": str(one.span.duration_ns),
-        "attributes": [attribute(*pair) for pair in reversed(found.items())],
+        "spanID": stored.span.span_id.hex(),
+        "name": stored.span.name,
+        "startTimeUnixNano": str(stored.span.start_ns),
+        "durationNanos": str(stored.span.duration_ns),
+        "attributes": [attribute(*pair) for pair in reversed(attributes.items())],
     }
 
 
-def _fields(part: object) -> Iterator[Attribute | Field]:
-    """Yield the fields that a part of a query speaks of."""
-    if isinstance(part, (Attribute, Field)):
-        yield part
-    elif isinstance(part, tuple):
-        for one in part:
-            yield from _fields(one)
-    elif is_dataclass(part):
-        for member in fields(part):
-            yield from _fields(getattr(part, member.name))
+def _fields(node: object) -> Iterator[Attribute | Field]:
+    """Yield the fields that a query node references."""
+    if isinstance(node, (Attribute, Field)):
+        yield node
+    elif isinstance(node, tuple):
+        for child in node:
+            yield from _fields(child)
+    elif is_dataclass(node):
+        for member in fields(node):
+            yield from _fields(getattr(node, member.name))
 
 
 def _group_keys(query: Spans) -> tuple[Expression, ...]:
-    """Return what `SpanSet.by` has the values of."""
+    """Return the expressions whose values `SpanSet.by` holds."""
     if not isinstance(query, Pipeline):
         return ()
     keys = _group_keys(query.first)

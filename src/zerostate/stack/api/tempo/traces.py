@@ -1,4 +1,4 @@
-"""One trace by its id."""
+"""Tempo's trace-by-id endpoints."""
 
 from functools import partial
 from typing import Final, final
@@ -10,7 +10,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import TraceNotFoundError
 from zerostate.stack.api.jaeger.otlp_json import regrouped
-from zerostate.stack.api.responses import HEADERS, answer, build_aside
+from zerostate.stack.api.responses import HEADERS, answer, build_in_thread
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import encode_protobuf, protobuf_json
@@ -21,16 +21,15 @@ PROTOBUF: Final = "application/protobuf"
 
 @final
 class TracesApi:
-    """``/api/traces/{trace_id}``, alone and wrapped as version 2 has it.
+    """``/api/traces/{trace_id}`` and its v2 form, which wraps the trace in an envelope.
 
-    The whole trace is returned, whatever range ``start`` and ``end`` give to search in.
+    ``start`` and ``end`` are ignored: the complete trace is always returned.
     """
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes."""
         return [
             Route("/api/traces/{trace_id}", text_errors(partial(self._trace, False))),
             Route("/api/v2/traces/{trace_id}", text_errors(partial(self._trace, True))),
@@ -46,24 +45,24 @@ class TracesApi:
         build = _json
         if PROTOBUF in request.headers.get("accept", ""):
             build = _protobuf
-        return await build_aside(partial(build, trace, is_wrapped=is_wrapped))
+        return await build_in_thread(partial(build, trace, is_wrapped=is_wrapped))
 
 
 def _json(trace: Trace, *, is_wrapped: bool) -> Response:
-    found = protobuf_json(regrouped(_shown(trace)))
+    content = protobuf_json(regrouped(_with_unique_ids(trace)))
     if is_wrapped:
-        return answer({"trace": found})
-    return answer({"batches": found["resourceSpans"]})
+        return answer({"trace": content})
+    return answer({"batches": content["resourceSpans"]})
 
 
 def _protobuf(trace: Trace, *, is_wrapped: bool) -> Response:
-    body = encode_protobuf(regrouped(_shown(trace)))
+    body = encode_protobuf(regrouped(_with_unique_ids(trace)))
     if is_wrapped:
-        # Field 1 of ``TraceByIDResponse``: on the wire, a message is like any bytes.
+        # Field 1 of ``TraceByIDResponse``: an embedded message is encoded like bytes.
         body = BytesValue(value=body).SerializeToString()
     return Response(body, headers=HEADERS, media_type=PROTOBUF)
 
 
-def _shown(trace: Trace) -> Trace:
-    # Grafana draws one bar for each id.
+def _with_unique_ids(trace: Trace) -> Trace:
+    # Grafana draws one bar per span id.
     return Trace(trace.trace_id, separate_shared_ids(trace.spans))

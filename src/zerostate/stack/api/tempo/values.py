@@ -1,4 +1,4 @@
-"""Values of fields in the JSON of OTLP's ``AnyValue``."""
+"""Encoding of field values as OTLP/JSON ``AnyValue``."""
 
 from typing import Final
 
@@ -7,16 +7,15 @@ from zerostate.stack.otlp.json_encode import json_double
 from zerostate.stack.traceql.syntax import Attribute, Field, Value
 
 JsonDict = dict[str, object]
-"""A JSON object."""
 
-_RATIONAL: Final = ("p", "__bucket")
-"""Labels that functions make of numbers, which are fractions even where they are whole."""
+_FLOAT_LABELS: Final = ("p", "__bucket")
+"""Function-generated labels that are always doubles, even when their value is integral."""
 
-_SPELLED: Final = {"true": True, "false": False}
+_BOOLEANS: Final = {"true": True, "false": False}
 
 
 def any_value(value: Value | None) -> JsonDict:
-    """Return a value; nothing is the text "nil", as in Tempo."""
+    """Encode a value; None becomes the string "nil", as in Tempo."""
     match value:
         case None:
             return {"stringValue": "nil"}
@@ -33,38 +32,37 @@ def any_value(value: Value | None) -> JsonDict:
 
 
 def attribute(name: str, value: Value | None) -> JsonDict:
-    """Return a value with its name."""
     return {"key": name, "value": any_value(value)}
 
 
 def label(name: str, value: str | float | None) -> JsonDict:
-    """Return a label of a series.
+    """Encode a series label with its original type.
 
-    Labels have truth values as text and may have whole numbers as fractions. Grafana
-    makes conditions of them, which hold for either only if it is told the type.
+    Labels store booleans as strings and may store integers as floats. Grafana builds
+    filters from them, which match only if the type is correct.
     """
-    if name in _RATIONAL and value is not None:
+    if name in _FLOAT_LABELS and value is not None:
         return attribute(name, float(value))
     return attribute(name, typed(value))
 
 
 def typed(value: str | float | None) -> Value | None:
-    """Return the value that a label stands for."""
+    """Restore the boolean or integer type of a label value."""
     if isinstance(value, str):
-        return _SPELLED.get(value, value)
+        return _BOOLEANS.get(value, value)
     if isinstance(value, float) and value.is_integer():
         return int(value)
     return value
 
 
 def short_name(field: Attribute | Field) -> str:
-    """Return a field's name as Tempo gives it for spans: without its scope."""
+    """Return a field's unscoped name, as Tempo reports it on spans."""
     return field.name if isinstance(field, Attribute) else str(field)
 
 
-def progress(is_partial: bool) -> JsonDict:  # noqa: FBT001 - the only thing told
-    """Return how much of the work for an answer was done: all, or not.
+def progress(is_partial: bool) -> JsonDict:  # noqa: FBT001 - sole argument
+    """Return search ``metrics`` that mark the result as complete or partial.
 
-    Grafana refuses answers with fields that Tempo does not have, and this one it has.
+    Grafana rejects fields that Tempo does not define, so Tempo's job counters are used.
     """
     return {"completedJobs": int(not is_partial), "totalJobs": 1}

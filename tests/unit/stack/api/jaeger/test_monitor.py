@@ -1,16 +1,12 @@
-"""Rates, errors and percentiles as Jaeger's monitor page and our own pages ask for them."""
+"""Tests for Jaeger's Monitor API and the native operation and service graph metrics."""
 
-import asyncio
 import statistics
 
 import pytest
-from starlette.applications import Starlette
 
-from kit.stack.client import AppClient
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
-from zerostate.stack.api.routes import query_routes
+from kit.stack.temp_store import query_client
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock
 
 MINUTE_MS = 60_000
@@ -29,14 +25,13 @@ def client():
         span(n, n, "look", duration_ms=5, start_ms=MINUTE_MS, **SERVER)
         for n in range(200, 260)
     ]
-    store = MemoryStore()
-    asyncio.run(store.write(batch(of_service("shop", *spans, span(1, 999, "inner")))))
     clock = FakeClock(wall_ns=T0_NS + 2 * MINUTE_MS * MS_NS)
-    return AppClient(Starlette(routes=query_routes(store.reader, clock)))
+    shop = of_service("shop", *spans, span(1, 999, "inner"))
+    return query_client(batch(shop), clock=clock)
 
 
-def ask(client, name, status=200, **params):
-    """Return what Jaeger's API says of a minute before each of two points."""
+def get_metrics(client, name, status=200, **params):
+    """Query a Monitor endpoint for two points with one-minute windows."""
     times = {
         "endTs": T0_MS + MINUTE_MS,
         "lookback": MINUTE_MS,
@@ -53,15 +48,15 @@ def ask(client, name, status=200, **params):
 def values(family):
     """Return the values of each series, by operation, or by service if there is none."""
     return {
-        one["labels"][0]["value"]: [
-            point["gaugeValue"]["doubleValue"] for point in one["metricPoints"]
+        item["labels"][0]["value"]: [
+            point["gaugeValue"]["doubleValue"] for point in item["metricPoints"]
         ]
-        for one in family["metrics"]
+        for item in family["metrics"]
     }
 
 
 def test_latencies_are_percentiles_in_milliseconds(client):
-    family = ask(client, "latencies", quantile="0.95", groupByOperation="true")
+    family = get_metrics(client, "latencies", quantile="0.95", groupByOperation="true")
 
     assert family["name"] == "service_operation_latencies"
     assert family["type"] == "GAUGE"
@@ -69,12 +64,14 @@ def test_latencies_are_percentiles_in_milliseconds(client):
         "look": [pytest.approx(5, rel=0.01)],
         "pay": [pytest.approx(95, rel=0.01)],
     }
-    [first, _] = ask(client, "latencies", quantile="0.5")["metrics"][0]["metricPoints"]
+    [first, _] = get_metrics(client, "latencies", quantile="0.5")["metrics"][0][
+        "metricPoints"
+    ]
     assert first["timestamp"] == "2027-01-15T08:00:00.000Z"
 
 
-def test_calls_are_per_second_and_errors_a_part_of_them(client):
-    calls, errors = ask(client, "calls"), ask(client, "errors")
+def test_call_rate_and_error_ratio(client):
+    calls, errors = get_metrics(client, "calls"), get_metrics(client, "errors")
 
     assert (calls["name"], errors["name"]) == (
         "service_call_rate",
@@ -84,20 +81,20 @@ def test_calls_are_per_second_and_errors_a_part_of_them(client):
     assert values(errors) == {"shop": [0.25, 0]}
 
 
-def test_windows_may_be_longer_than_the_step(client):
-    [_, second] = values(ask(client, "calls", ratePer=2 * MINUTE_MS))["shop"]
+def test_window_may_exceed_step(client):
+    [_, second] = values(get_metrics(client, "calls", ratePer=2 * MINUTE_MS))["shop"]
 
     assert second == pytest.approx(160 / 120)
 
 
-def test_only_server_spans_count_unless_others_are_asked_for(client):
+def test_span_kind_parameter_overrides_server_default(client):
     inner = {"groupByOperation": "true", "spanKind": "SPAN_KIND_INTERNAL"}
 
-    assert set(values(ask(client, "calls", **inner))) == {"inner"}
+    assert set(values(get_metrics(client, "calls", **inner))) == {"inner"}
 
 
-def test_the_shortest_step_is_a_minute(client):
-    assert ask(client, "minstep")["data"] == MINUTE_MS
+def test_min_step_is_one_minute(client):
+    assert get_metrics(client, "minstep")["data"] == MINUTE_MS
 
 
 @pytest.mark.parametrize(
@@ -106,13 +103,13 @@ def test_the_shortest_step_is_a_minute(client):
         ({"quantile": ""}, "'quantile' is required"),
         ({"quantile": "2"}, "from 0 to 1"),
         ({"quantile": "1", "service": []}, "'service' is required"),
-        ({"quantile": "1", "step": 1}, "at most 11000"),
-        ({"quantile": "1", "lookback": 10**12, "step": 10**9}, "at most 11000"),
+        ({"quantile": "1", "step": 1}, "limit is 11000"),
+        ({"quantile": "1", "lookback": 10**12, "step": 10**9}, "limit is 11000"),
         ({"quantile": "1", "spanKind": "odd"}, "'spanKind'"),
     ],
 )
-def test_bad_questions_are_refused_with_the_reason(client, params, message):
-    [error] = ask(client, "latencies", 400, **params)["errors"]
+def test_invalid_parameter_is_rejected(client, params, message):
+    [error] = get_metrics(client, "latencies", 400, **params)["errors"]
 
     assert message in error["msg"]
 
@@ -136,7 +133,7 @@ def test_operations_have_rates_errors_percentiles_and_points(client):
     assert [point["calls"] for point in look["points"]] == [60]
 
 
-def test_a_step_that_makes_too_many_points_is_refused_with_one_that_does_not(client):
+def test_too_small_step_is_rejected_with_minimum_step(client):
     params = {"start": 0, "step": "1m"}
     response = client.get("/api/zs/operations", params=params)
 
@@ -144,19 +141,18 @@ def test_a_step_that_makes_too_many_points_is_refused_with_one_that_does_not(cli
     assert "at least 20001m" in response.json()["error"]["message"]
 
 
-def test_the_service_graph_has_services_and_the_calls_between_them():
-    calling = span(1, 1, duration_ms=4, kind=SpanKind.CLIENT)
-    called = span(1, 2, parent=1, duration_ms=2, error=True, **SERVER)
-    store = MemoryStore()
-    sent = batch(of_service("web", calling), of_service("shop", called))
-    asyncio.run(store.write(sent))
-    client = AppClient(Starlette(routes=query_routes(store.reader)))
+def test_service_graph_has_nodes_and_edges():
+    client_span = span(1, 1, duration_ms=4, kind=SpanKind.CLIENT)
+    server_span = span(1, 2, parent=1, duration_ms=2, error=True, **SERVER)
+    client = query_client(
+        batch(of_service("web", client_span), of_service("shop", server_span))
+    )
     at_us = T0_NS // 1000
     params = {"start": at_us, "end": at_us}
     body = client.get("/api/zs/service-graph", params=params).json()
 
     assert (body["start"], body["end"]) == (at_us, at_us + MINUTE_MS * 1000)
-    assert [(one["service"], one["calls"]) for one in body["services"]] == [
+    assert [(item["service"], item["calls"]) for item in body["services"]] == [
         ("shop", 1),
         ("web", 0),
     ]
@@ -166,6 +162,6 @@ def test_the_service_graph_has_services_and_the_calls_between_them():
     )
     assert (edge["calls"], edge["errors"], edge["callsPerSecond"]) == (1, 1, 1 / 60)
     assert edge["p95"] == pytest.approx(4000, rel=0.01)
-    alone = client.get("/api/zs/services", params=params).json()
-    assert alone == {name: body[name] for name in ("start", "end", "services")}
+    services_only = client.get("/api/zs/services", params=params).json()
+    assert services_only == {name: body[name] for name in ("start", "end", "services")}
     assert edge["atServer"]["p95"] == pytest.approx(2000, rel=0.01)

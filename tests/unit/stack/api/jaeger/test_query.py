@@ -1,15 +1,11 @@
-import asyncio
 import base64
 import json
 
 import pytest
-from starlette.applications import Starlette
 
-from kit.stack.client import AppClient
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
-from zerostate.stack.api.routes import query_routes
+from kit.stack.temp_store import query_client
 from zerostate.stack.otlp import Event, SpanKind, ValueMap, decode_json
-from zerostate.stack.store import MemoryStore
 
 _HEX1, _HEX2, _HEX3 = (trace_id(n).hex() for n in (1, 2, 3))
 _TIMES = {
@@ -18,7 +14,7 @@ _TIMES = {
 }
 
 
-class _Noon:
+class _FixedClock:
     def wall_ns(self):
         return T0_NS + 1000 * MS_NS
 
@@ -34,15 +30,16 @@ _ROOT = span(
     duration_ms=10,
     kind=SpanKind.SERVER,
     attributes=(
-        ("text", "t"),
-        ("yes", True),
-        ("int", 5),
+        # In key order, which is how the store returns span attributes.
         ("big", -(2**60)),
-        ("double", 0.5),
-        ("nan", float("nan")),
         ("bytes", b"\x00\xff"),
+        ("double", 0.5),
+        ("int", 5),
         ("list", ("a", 1, None)),
         ("map", ValueMap((("k", True),))),
+        ("nan", float("nan")),
+        ("text", "t"),
+        ("yes", True),
     ),
     events=(Event(T0_NS + 1_500, "began", (("n", 1),)),),
     links=((2, 9),),
@@ -53,18 +50,13 @@ _ORPHAN = span(3, 5, "lost", parent=77, start_ms=50, duration_ms=1)
 
 @pytest.fixture(scope="module")
 def client():
-    store = MemoryStore()
-    asyncio.run(
-        store.write(
-            batch(
-                of_service("front", _ROOT, resource=_RESOURCE),
-                of_service("back/end", _CHILD),
-                of_service("front", span(2, 9, "settle", start_ms=20)),
-                of_service("back/end", _ORPHAN),
-            )
-        )
+    traces = batch(
+        of_service("front", _ROOT, resource=_RESOURCE),
+        of_service("back/end", _CHILD),
+        of_service("front", span(2, 9, "settle", start_ms=20)),
+        of_service("back/end", _ORPHAN),
     )
-    return AppClient(Starlette(routes=query_routes(store.reader, _Noon())))
+    return query_client(traces, clock=_FixedClock())
 
 
 def _get(client, path, **params):
@@ -77,7 +69,7 @@ def _envelope(data, total=0):
     return {"data": data, "total": total, "limit": 0, "offset": 0, "errors": None}
 
 
-def test_legacy_services_and_operations(client):
+def test_v1_services_and_operations(client):
     assert _get(client, "/api/services") == (200, _envelope(["back/end", "front"], 2))
     assert _get(client, "/api/services/front/operations") == (
         200,
@@ -103,7 +95,7 @@ def test_legacy_services_and_operations(client):
     assert only_servers["data"] == [{"name": "task.run", "spanKind": "server"}]
 
 
-def test_a_legacy_trace_is_exactly_what_jaeger_serves(client):
+def test_v1_trace_matches_jaeger_format(client):
     status, body = _get(client, f"/api/traces/{_HEX1}")
     scope = {"key": "otel.scope.name", "type": "string", "value": "tests"}
 
@@ -127,15 +119,15 @@ def test_a_legacy_trace_is_exactly_what_jaeger_serves(client):
                         "startTime": 1_800_000_000_000_000,
                         "duration": 10_000,
                         "tags": [
-                            {"key": "text", "type": "string", "value": "t"},
-                            {"key": "yes", "type": "bool", "value": True},
-                            {"key": "int", "type": "int64", "value": 5},
                             {"key": "big", "type": "int64", "value": str(-(2**60))},
-                            {"key": "double", "type": "float64", "value": 0.5},
-                            {"key": "nan", "type": "float64", "value": "NaN"},
                             {"key": "bytes", "type": "binary", "value": "AP8="},
+                            {"key": "double", "type": "float64", "value": 0.5},
+                            {"key": "int", "type": "int64", "value": 5},
                             {"key": "list", "type": "string", "value": '["a",1,null]'},
                             {"key": "map", "type": "string", "value": '{"k":true}'},
+                            {"key": "nan", "type": "float64", "value": "NaN"},
+                            {"key": "text", "type": "string", "value": "t"},
+                            {"key": "yes", "type": "bool", "value": True},
                             scope,
                             {"key": "span.kind", "type": "string", "value": "server"},
                         ],
@@ -199,7 +191,7 @@ def test_a_legacy_trace_is_exactly_what_jaeger_serves(client):
     )
 
 
-def test_an_unknown_trace_is_404_in_each_envelope(client):
+def test_unknown_trace_is_404_in_both_envelopes(client):
     unknown = "f" * 32
     assert _get(client, f"/api/traces/{unknown}") == (
         404,
@@ -217,14 +209,14 @@ def test_an_unknown_trace_is_404_in_each_envelope(client):
     )
 
 
-def _legacy_search(client, params):
+def _v1_search(client, params):
     response = client.get("/api/traces", params=params)
     assert response.status_code == 200, response.text
     return [trace["traceID"] for trace in response.json()["data"]]
 
 
 @pytest.mark.parametrize(
-    ("params", "found"),
+    ("params", "expected"),
     [
         ({}, [_HEX3, _HEX2, _HEX1]),
         ({"service": "front"}, [_HEX2, _HEX1]),
@@ -241,8 +233,8 @@ def _legacy_search(client, params):
         ([("traceID", _HEX1), ("traceID", "2")], [_HEX1, _HEX2]),
     ],
 )
-def test_legacy_search(client, params, found):
-    assert _legacy_search(client, params) == found
+def test_v1_search(client, params, expected):
+    assert _v1_search(client, params) == expected
 
 
 @pytest.mark.parametrize(
@@ -288,7 +280,7 @@ def test_legacy_search(client, params, found):
         ("/api/zs/links/zz", {}, "traceId"),
     ],
 )
-def test_a_bad_parameter_is_400_and_named(client, path, params, name):
+def test_invalid_parameter_is_400_and_named_in_error(client, path, params, name):
     status, body = _get(client, path, **params)
     is_v3 = path.startswith(("/api/v3", "/api/zs"))
     message = body["error"]["message"] if is_v3 else body["errors"][0]["msg"]
@@ -323,14 +315,14 @@ def test_v3_services_and_operations(client):
 
 
 @pytest.mark.parametrize(
-    "written", [_HEX1, "1", base64.b64encode(trace_id(1)).decode()]
+    "encoded_id", [_HEX1, "1", base64.b64encode(trace_id(1)).decode()]
 )
-def test_a_v3_trace_is_otlp_json_that_decodes_to_what_was_stored(client, written):
-    status, body = _get(client, f"/api/v3/traces/{written}")
+def test_v3_trace_round_trips_through_otlp_json(client, encoded_id):
+    status, body = _get(client, f"/api/v3/traces/{encoded_id}")
     decoded = decode_json(json.dumps(body["result"]).encode())
     by_service = {
-        dict(one.resource.attributes)["service.name"]: one.scope_spans[0].spans
-        for one in decoded.batch.resource_spans
+        dict(item.resource.attributes)["service.name"]: item.scope_spans[0].spans
+        for item in decoded.batch.resource_spans
     }
 
     assert status == 200
@@ -338,7 +330,7 @@ def test_a_v3_trace_is_otlp_json_that_decodes_to_what_was_stored(client, written
     assert by_service["back/end"] == (_CHILD,)
 
 
-def test_v3_search_takes_both_spellings_and_is_404_when_empty(client):
+def test_v3_search_accepts_camel_and_snake_case_and_is_404_when_empty(client):
     snake = {
         "query.service_name": "front",
         "query.operation_name": "settle",
@@ -360,7 +352,7 @@ def test_v3_search_takes_both_spellings_and_is_404_when_empty(client):
     )
 
 
-def test_summaries_count_errors_and_orphans_and_leave_out_a_missing_root(client):
+def test_summaries_count_errors_and_orphans_and_omit_missing_root(client):
     status, body = _get(client, "/api/v3/trace-summaries", **_TIMES)
 
     assert status == 200
@@ -389,26 +381,26 @@ def test_summaries_count_errors_and_orphans_and_leave_out_a_missing_root(client)
     }
 
 
-def test_summaries_are_searched_like_traces(client):
+def test_summaries_accept_trace_search_filters(client):
     params = {**_TIMES, "query.attributes": '{"error":"true"}', "query.searchDepth": 5}
     _, body = _get(client, "/api/v3/trace-summaries", **params)
-    assert [one["traceId"] for one in body["summaries"]] == [_HEX1]
+    assert [item["traceId"] for item in body["summaries"]] == [_HEX1]
     params = {**_TIMES, "query.durationMin": "5ms", "query.durationMax": "1m"}
     _, body = _get(client, "/api/v3/trace-summaries", **params)
-    assert [one["traceId"] for one in body["summaries"]] == [_HEX1]
+    assert [item["traceId"] for item in body["summaries"]] == [_HEX1]
 
 
-def test_times_are_searched_to_the_nanosecond(client):
+def test_time_range_has_nanosecond_precision(client):
     exact = "2027-01-15T08:00:00.02Z"
     params = {"query.startTimeMin": exact, "query.startTimeMax": exact}
     _, body = _get(client, "/api/v3/trace-summaries", **params)
-    assert [one["traceId"] for one in body["summaries"]] == [_HEX2]
+    assert [item["traceId"] for item in body["summaries"]] == [_HEX2]
     params["query.startTimeMin"] = "2027-01-15T09:00:00.020000001+01:00"
     _, body = _get(client, "/api/v3/trace-summaries", **params)
     assert body["summaries"] == []
 
 
-def test_links_are_told_at_both_ends(client):
+def test_links_are_reported_in_both_directions(client):
     assert _get(client, f"/api/zs/links/{_HEX1}") == (
         200,
         {
@@ -444,6 +436,6 @@ def test_links_are_told_at_both_ends(client):
     assert _get(client, f"/api/zs/links/{_HEX3}") == (200, {"links": []})
 
 
-def test_an_unknown_endpoint_is_404_in_json(client):
+def test_unknown_endpoint_is_json_404(client):
     status, body = _get(client, "/api/nothing")
     assert (status, body["errors"][0]["code"]) == (404, 404)

@@ -1,36 +1,30 @@
-"""Jaeger's legacy API beyond its usual questions."""
+"""Edge cases of Jaeger's v1 API, and ``/api/transform``."""
 
-import asyncio
 import json
 from dataclasses import replace
 
 import pytest
-from starlette.applications import Starlette
 
-from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span, span_id, trace_id
+from kit.stack.temp_store import query_client
 from zerostate.stack.api.jaeger.transform import MAX_TRANSFORM_BYTES
 from zerostate.stack.api.jaeger.v1 import MAX_SEARCH_TRACES
-from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import Event, Link, resource_spans_to_json
-from zerostate.stack.store import MemoryStore
 
 _HEX1 = trace_id(1).hex()
 
 
 def _client(*spans):
-    store = MemoryStore()
-    asyncio.run(store.write(batch(of_service("a", *spans))))
-    return AppClient(Starlette(routes=query_routes(store.reader)))
+    return query_client(batch(of_service("a", *spans)))
 
 
-def test_trace_ids_that_are_not_stored_are_told_beside_those_that_are():
+def test_unknown_trace_ids_are_reported_alongside_results():
     params = [("traceID", "f"), ("traceID", _HEX1), ("traceID", "f")]
     response = _client(span(1, 1)).get("/api/traces", params=params)
     body = response.json()
 
     assert response.status_code == 200
-    assert [one["traceID"] for one in body["data"]] == [_HEX1]
+    assert [item["traceID"] for item in body["data"]] == [_HEX1]
     assert body["errors"] == [{"msg": "trace not found", "traceID": f"{15:032x}"}]
 
 
@@ -38,7 +32,7 @@ def test_trace_ids_that_are_not_stored_are_told_beside_those_that_are():
     ("path", "name"),
     [("/api/traces", "limit"), ("/api/v3/trace-summaries", "query.searchDepth")],
 )
-def test_a_limit_above_the_highest_counts_as_the_highest(path, name):
+def test_limit_is_clamped_to_maximum(path, name):
     spans = [span(n, n) for n in range(1, MAX_SEARCH_TRACES + 2)]
     times = {
         "startTimeMin": "2020-01-01T00:00:00Z",
@@ -51,7 +45,7 @@ def test_a_limit_above_the_highest_counts_as_the_highest(path, name):
 
 
 @pytest.mark.parametrize("path", ["/api/services", "/api/v3/services", "/api/traces/f"])
-def test_an_answer_is_indented_when_asked(path):
+def test_pretty_print_indents_response(path):
     client = _client(span(1, 1, "größer"))
     plain = client.get(path, params={"prettyPrint": "false"})
     pretty = client.get(path, params={"prettyPrint": "true"})
@@ -66,15 +60,15 @@ def _link(trace, number, *attributes):
     return Link(trace_id(trace), span_id(number), attributes=attributes)
 
 
-def _references(one):
-    [trace] = _client(one).get("/api/traces").json()["data"]
+def _references(linked_span):
+    [trace] = _client(linked_span).get("/api/traces").json()["data"]
     return [
-        (one["refType"], int(one["traceID"], 16), int(one["spanID"], 16))
-        for one in trace["spans"][0]["references"]
+        (item["refType"], int(item["traceID"], 16), int(item["spanID"], 16))
+        for item in trace["spans"][0]["references"]
     ]
 
 
-def test_a_link_says_whether_it_is_to_a_parent():
+def test_link_ref_type_sets_reference_type():
     child_of = ("opentracing.ref_type", "child_of")
     follows_from = ("opentracing.ref_type", "follows_from")
     links = (_link(2, 5), _link(2, 6, child_of), _link(1, 9, follows_from))
@@ -91,7 +85,7 @@ def test_a_link_says_whether_it_is_to_a_parent():
     ]
 
 
-def test_an_event_that_has_a_field_called_event_keeps_it():
+def test_event_attribute_takes_precedence_over_event_name():
     log = span(1, 1, events=(Event(5_000, "log", (("event", "opened"),)),))
     [trace] = _client(log).get("/api/traces").json()["data"]
 
@@ -103,7 +97,7 @@ def test_an_event_that_has_a_field_called_event_keeps_it():
     ]
 
 
-def test_otlp_is_transformed_without_being_stored():
+def test_transform_converts_otlp_without_storing():
     client = _client(span(9, 9))
     sent = [of_service("b", span(2, 2, "late", parent=7), span(1, 1), span(2, 3))]
     body = json.dumps(resource_spans_to_json(sent))
@@ -112,7 +106,7 @@ def test_otlp_is_transformed_without_being_stored():
 
     assert response.status_code == 200
     assert response.json()["errors"] is None
-    assert [one["spanID"] for one in first["spans"]] == [f"{2:016x}", f"{3:016x}"]
+    assert [item["spanID"] for item in first["spans"]] == [f"{2:016x}", f"{3:016x}"]
     assert first["spans"][0]["operationName"] == "late"
     assert first["spans"][0]["warnings"] is None
     assert first["processes"]["p1"]["serviceName"] == "b"
@@ -120,25 +114,25 @@ def test_otlp_is_transformed_without_being_stored():
     assert client.get(f"/api/traces/{_HEX1}").status_code == 404
 
 
-def test_spans_that_cannot_be_transformed_are_told():
+def test_transform_reports_rejected_spans():
     sent = [of_service("b", replace(span(1, 1), span_id=b"short"), span(1, 2))]
     body = json.dumps(resource_spans_to_json(sent))
-    answer = _client().post("/api/transform", content=body).json()
+    result = _client().post("/api/transform", content=body).json()
 
-    assert [one["spanID"] for one in answer["data"][0]["spans"]] == [f"{2:016x}"]
-    assert "span id must be 8 bytes" in answer["errors"][0]["msg"]
+    assert [item["spanID"] for item in result["data"][0]["spans"]] == [f"{2:016x}"]
+    assert "span id must be 8 bytes" in result["errors"][0]["msg"]
 
 
 @pytest.mark.parametrize(
-    ("body", "status", "words"),
+    ("body", "status", "message"),
     [
         (b"{", 400, "not JSON"),
-        (b" " * (MAX_TRANSFORM_BYTES + 1), 413, "longer than"),
+        (b" " * (MAX_TRANSFORM_BYTES + 1), 413, "body exceeds"),
     ],
     ids=["garbage", "too long"],
 )
-def test_what_cannot_be_transformed_is_refused(body, status, words):
+def test_transform_rejects_invalid_body(body, status, message):
     response = _client().post("/api/transform", content=body)
 
     assert response.status_code == status
-    assert words in response.json()["errors"][0]["msg"]
+    assert message in response.json()["errors"][0]["msg"]

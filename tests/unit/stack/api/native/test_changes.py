@@ -1,18 +1,18 @@
-"""In which order changed operations are told."""
+"""Tests for the ranking of changed operations."""
 
 from zerostate.stack.api.native.changes import MAX_OPERATIONS, Calls, changes
 
 
 def _order(before, now):
-    found = changes(
+    ranked = changes(
         {("a", name, "server"): Calls(*calls) for name, calls in now.items()},
         {("a", name, "server"): Calls(*calls) for name, calls in before.items()},
         (60, 60),
     )
-    return [one["operation"] for one in found]
+    return [change["operation"] for change in ranked]
 
 
-def test_what_fails_more_comes_first_then_what_is_slower():
+def test_error_regressions_rank_above_latency_regressions():
     before = {
         "faster": (100, 0, 2.0),
         "same": (100, 0, 1.0),
@@ -43,10 +43,10 @@ def test_what_fails_more_comes_first_then_what_is_slower():
     ]
 
 
-def test_what_did_not_run_has_no_numbers():
-    [one] = changes({}, {("a", "old", "server"): Calls(6, 3, 0.5)}, (60, 3))
-    assert one["selection"] is None
-    assert one["baseline"] == {
+def test_operation_absent_from_range_has_null_metrics():
+    [change] = changes({}, {("a", "old", "server"): Calls(6, 3, 0.5)}, (60, 3))
+    assert change["selection"] is None
+    assert change["baseline"] == {
         "calls": 6,
         "callsPerSecond": 2,
         "errors": 3,
@@ -55,8 +55,8 @@ def test_what_did_not_run_has_no_numbers():
     }
 
 
-def test_of_many_operations_those_that_got_worse_are_told():
+def test_truncation_retains_worst_regressions():
     before = {f"{number}": (100, 0, 1.0) for number in range(MAX_OPERATIONS + 9)}
-    found = _order(before, before | {"105": (100, 0, 2.0)})
-    assert len(found) == MAX_OPERATIONS
-    assert found[0] == "105"
+    ranked = _order(before, before | {"105": (100, 0, 2.0)})
+    assert len(ranked) == MAX_OPERATIONS
+    assert ranked[0] == "105"

@@ -1,4 +1,4 @@
-"""``/api/zs/compare``, and ``zerostate compare``, which shows it."""
+"""Tests for ``/api/zs/compare`` and ``zerostate compare``."""
 
 import time
 
@@ -11,13 +11,13 @@ from zerostate.cli.main import main
 from zerostate.cli.stack.comparison import compare, table
 from zerostate.errors import InvalidQueryError
 
-_HEADS = ("SELECTED", "OTHERS")
+_HEADERS = ("SELECTED", "OTHERS")
 _HOUR_MS = 3_600_000
 
 
 def _traffic(*, ago_ms=60_000, first=1, version="2", failing=20, duration_ms=1):
-    """Return 60 spans of a version; those that fail are on one host, of three."""
-    begun_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - ago_ms
+    """Return 60 spans of one version on three hosts; all failures are on host c."""
+    start_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - ago_ms
     spans = []
     for number in range(60):
         error = number < failing
@@ -31,7 +31,7 @@ def _traffic(*, ago_ms=60_000, first=1, version="2", failing=20, duration_ms=1):
             span(
                 first + number,
                 1,
-                start_ms=begun_ms,
+                start_ms=start_ms,
                 duration_ms=duration_ms,
                 attributes=tuple(attributes),
                 error=error,
@@ -40,7 +40,7 @@ def _traffic(*, ago_ms=60_000, first=1, version="2", failing=20, duration_ms=1):
     return batch(of_service("shop", *spans, resource=(("service.version", version),)))
 
 
-def _compared(selection, *stored, others="", ago_s=0):
+def _compare(selection, *stored, others="", ago_s=0):
     return asked(
         lambda query: compare(
             query, selection, others=others, since_s=3_600, ago_s=ago_s
@@ -49,47 +49,47 @@ def _compared(selection, *stored, others="", ago_s=0):
     )
 
 
-def test_the_cause_is_told_first_and_what_restates_the_selection_last():
-    answer = _compared("{ status = error }", _traffic())
+def test_cause_ranks_first_and_redundant_attributes_last():
+    result = _compare("{ status = error }", _traffic())
 
-    assert (answer["selection"], answer["baseline"]) == ({"spans": 20}, {"spans": 40})
-    first, *rest = answer["attributes"]
+    assert (result["selection"], result["baseline"]) == ({"spans": 20}, {"spans": 40})
+    first, *rest = result["attributes"]
     assert first["attribute"] == "span.host"
     assert first["values"][0] == {
         "value": "c",
         "selection": {"spans": 20, "share": 1.0},
         "baseline": {"spans": 0, "share": 0.0},
     }
-    assert {one["attribute"] for one in rest} == {"status", "span.error.type"}
-    assert all(one["restatesSelection"] for one in rest)
+    assert {item["attribute"] for item in rest} == {"status", "span.error.type"}
+    assert all(item["restatesSelection"] for item in rest)
 
-    counts, head, row, *_, same = table(answer, _HEADS)
+    counts, head, row, *_, same = table(result, _HEADERS)
     assert counts == "20 spans, compared with 40 others"
-    assert head.split() == ["EXPLAINS", "ATTRIBUTE", "VALUE", *_HEADS]
+    assert head.split() == ["EXPLAINS", "ATTRIBUTE", "VALUE", *_HEADERS]
     assert row.split()[1:] == ["span.host", "c", "100.0%", "0.0%"]
     assert same.startswith("Says the same as the selection: ")
 
 
-def test_now_is_compared_with_before():
+def test_time_range_is_compared_with_baseline():
     before = _traffic(ago_ms=24 * _HOUR_MS + 60_000, first=100, version="1")
-    answer = _compared("{ }", _traffic(), before, ago_s=24 * 3600)
+    result = _compare("{ }", _traffic(), before, ago_s=24 * 3600)
 
-    [found] = answer["attributes"]
-    assert found["attribute"] == "resource.service.version"
-    assert {one["value"] for one in found["values"]} == {"1", "2"}
+    [ranked] = result["attributes"]
+    assert ranked["attribute"] == "resource.service.version"
+    assert {item["value"] for item in ranked["values"]} == {"1", "2"}
 
 
-def test_what_became_of_each_operation_is_told():
+def test_baseline_comparison_reports_operation_changes():
     day_ms = 24 * _HOUR_MS
     before = _traffic(ago_ms=day_ms + 60_000, first=100, failing=6, duration_ms=50)
     now = _traffic(failing=0, duration_ms=100)
-    answer = _compared("{ }", now, before, ago_s=day_ms // 1000)
+    result = _compare("{ }", now, before, ago_s=day_ms // 1000)
 
-    [operation] = answer["operations"]
+    [operation] = result["operations"]
     now, then = operation["selection"], operation["baseline"]
     assert (now["calls"], now["errors"], now["p95"]) == (60, 0, 100_000)
     assert (then["calls"], then["errorRatio"], then["p95"]) == (60, 0.1, 50_000)
-    *_, head, row = table(answer, _HEADS)
+    *_, head, row = table(result, _HEADERS)
     assert head.split() == [
         "SERVICE",
         "OPERATION",
@@ -102,57 +102,59 @@ def test_what_became_of_each_operation_is_told():
     assert row.endswith("0.0167 → 0.0167  10.0% → 0.0%  50 ms → 100 ms")
 
 
-def test_two_conditions_are_compared():
+def test_two_filters_are_compared():
     old = _traffic(first=100, version="1", failing=0)
     other = _traffic(first=200, version="0")
-    answer = _compared(
+    result = _compare(
         '{ resource.service.version = "2" } // new',
         *(_traffic(), old, other),
         others='{ resource.service.version = "1" } // old',
     )
 
-    assert (answer["selection"], answer["baseline"]) == ({"spans": 60}, {"spans": 60})
-    found = {one["attribute"]: one["restatesSelection"] for one in answer["attributes"]}
-    assert found["resource.service.version"]
-    assert not found["span.host"]
+    assert (result["selection"], result["baseline"]) == ({"spans": 60}, {"spans": 60})
+    ranked = {
+        item["attribute"]: item["restatesSelection"] for item in result["attributes"]
+    }
+    assert ranked["resource.service.version"]
+    assert not ranked["span.host"]
 
 
-def test_few_spans_are_told_to_be_too_few():
-    answer = _compared("{ status = error }", _traffic(failing=2))
+def test_small_selection_is_reported_as_too_few():
+    result = _compare("{ status = error }", _traffic(failing=2))
 
-    counts, told, *_ = table(answer, _HEADS)
+    counts, message, *_ = table(result, _HEADERS)
     assert counts == "2 spans, compared with 58 others"
-    assert "too few" in told
+    assert "too few" in message
 
 
 @pytest.mark.parametrize(
-    ("selection", "told"),
+    ("selection", "message"),
     [
         ("{ } | rate()", "must select spans"),
-        ("{ } >> { }", "one condition in braces"),
+        ("{ } >> { }", "a single span filter"),
         ("{ status = eror }", "column"),
-        ("{ traceDuration > 1s }", "looks at single spans"),
-        ("{ childCount > 1 || status = error }", "looks at single spans"),
+        ("{ traceDuration > 1s }", "evaluated per span"),
+        ("{ childCount > 1 || status = error }", "evaluated per span"),
     ],
 )
-def test_what_cannot_be_compared_is_refused(selection, told):
-    with pytest.raises(InvalidQueryError, match=told):
-        _compared(selection)
+def test_invalid_selection_is_rejected(selection, message):
+    with pytest.raises(InvalidQueryError, match=message):
+        _compare(selection)
 
 
 @pytest.mark.parametrize(
-    ("params", "told"),
+    ("params", "message"),
     [
         ({}, "'selection', or 'baselineStart' and 'baselineEnd', is required"),
         ({"selection": "{ }", "baselineStart": "1"}, "add its condition to 'q'"),
         ({"baselineStart": "2", "baselineEnd": "1"}, "must be before 'baselineEnd'"),
     ],
 )
-def test_parameters_that_do_not_fit_are_refused(params, told):
-    with pytest.raises(InvalidQueryError, match=told):
+def test_invalid_parameter_combination_is_rejected(params, message):
+    with pytest.raises(InvalidQueryError, match=message):
         asked(lambda query: query.ask("/api/zs/compare", params))
 
 
-def test_options_that_do_not_go_together_are_refused(capsys):
+def test_with_and_ago_options_are_mutually_exclusive(capsys):
     assert main(["compare", "{ }", "--with", "{ }", "--ago", "1d"]) == 2
     assert "--with, --ago: only one" in capsys.readouterr().err

@@ -1,17 +1,13 @@
-"""What the page's charts and heat maps of a service are drawn from."""
+"""Tests for the latency heat map and related native endpoints."""
 
-import asyncio
 import time
 
 import pytest
-from starlette.applications import Starlette
 
 import kit.stack.spans as kit
-from kit.stack.client import AppClient
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
-from zerostate.stack.api.routes import query_routes
+from kit.stack.temp_store import query_client
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 
 MINUTE_MS = 60_000
 SERVER = {"kind": SpanKind.SERVER}
@@ -19,9 +15,7 @@ TIMES = {"start": T0_NS // 1000, "end": T0_NS // 1000 + MINUTE_MS * 1000}
 
 
 def _client(*services):
-    store = MemoryStore()
-    asyncio.run(store.write(batch(*services)))
-    return AppClient(Starlette(routes=query_routes(store.reader)))
+    return query_client(batch(*services))
 
 
 @pytest.fixture(scope="module")
@@ -35,50 +29,50 @@ def client():
     return _client(of_service("shop", *pay, *later, inner), of_service("nightly", job))
 
 
-def _ask(client, **params):
+def _get(client, **params):
     return client.get("/api/zs/durations", params=TIMES | params).json()
 
 
-def test_a_heat_map_counts_each_span_where_its_duration_belongs(client):
-    body = _ask(client, service="shop", step="1m")
+def test_heat_map_counts_spans_in_duration_buckets(client):
+    body = _get(client, service="shop", step="1m")
 
     assert (body["calls"], body["errors"]) == (5, 1)
     assert body["slowest"]["duration"] == 80_000
     bounds = body["bounds"]
-    found = {}
+    cells = {}
     for point in body["points"]:
         assert len(point["counts"]) == len(bounds) - 1
         for row, count in enumerate(point["counts"]):
             if count:
-                found[point["calls"], count] = bounds[row], bounds[row + 1]
-    assert found.keys() == {(3, 3), (2, 2)}
+                cells[point["calls"], count] = bounds[row], bounds[row + 1]
+    assert cells.keys() == {(3, 3), (2, 2)}
     for key, duration_us in (((3, 3), 10_000), ((2, 2), 80_000)):
-        low, high = found[key]
+        low, high = cells[key]
         assert low <= duration_us < high <= low * 1.26
 
 
-def test_inner_spans_only_count_if_asked_for_or_if_there_are_no_others(client):
-    assert _ask(client, service="shop", operation="inner")["calls"] == 1
-    assert _ask(client, service="shop", kind="internal")["calls"] == 1
-    assert _ask(client, service="shop", operation="pay", kind="client")["calls"] == 0
-    nightly = _ask(client, service="nightly")
+def test_internal_spans_count_only_on_request_or_as_fallback(client):
+    assert _get(client, service="shop", operation="inner")["calls"] == 1
+    assert _get(client, service="shop", kind="internal")["calls"] == 1
+    assert _get(client, service="shop", operation="pay", kind="client")["calls"] == 0
+    nightly = _get(client, service="nightly")
     assert (nightly["calls"], nightly["receivesCalls"]) == (1, False)
 
 
-def test_a_service_without_spans_has_an_empty_answer(client):
-    body = _ask(client, service="nobody")
+def test_unknown_service_has_empty_result(client):
+    body = _get(client, service="nobody")
 
     assert (body["bounds"], body["points"], body["slowest"]) == ([], [], None)
 
 
-def test_a_service_must_be_named(client):
+def test_service_parameter_is_required(client):
     response = client.get("/api/zs/durations")
 
     assert response.status_code == 400
     assert "'service' is required" in response.json()["error"]["message"]
 
 
-def test_the_service_graph_measures_programs_that_nobody_calls_by_their_spans(client):
+def test_service_graph_uses_span_metrics_for_service_without_callers(client):
     params = TIMES | {"step": "1m"}
     body = client.get("/api/zs/service-graph", params=params).json()
     nightly, shop = body["services"]
@@ -88,18 +82,18 @@ def test_the_service_graph_measures_programs_that_nobody_calls_by_their_spans(cl
     assert [point["calls"] for point in shop["points"]] == [3, 2]
 
 
-def test_spans_of_one_time_are_compared_with_those_of_the_rest():
-    begun_ms = (time.time_ns() - kit.T0_NS) // MS_NS - 600_000
+def test_compare_selects_by_time_range():
+    base_ms = (time.time_ns() - kit.T0_NS) // MS_NS - 600_000
     spans = [
         span(
             number,
             1,
-            start_ms=begun_ms + (number >= 20) * 300_000,
+            start_ms=base_ms + (number >= 20) * 300_000,
             attributes=(("host", "b" if number >= 20 else "a"),),
         )
         for number in range(1, 40)
     ]
-    late_s = (kit.T0_NS // MS_NS + begun_ms + 200_000) / 1000
+    late_s = (kit.T0_NS // MS_NS + base_ms + 200_000) / 1000
     params = {"selection": "{ }", "selectionStart": f"{late_s:.3f}"}
     body = (
         _client(of_service("shop", *spans)).get("/api/zs/compare", params=params).json()
@@ -109,7 +103,7 @@ def test_spans_of_one_time_are_compared_with_those_of_the_rest():
     assert body["attributes"][0]["attribute"] == "span.host"
 
 
-def test_spans_are_compared_whatever_the_length_of_their_names(client):
+def test_compare_accepts_query_above_parameter_limit(client):
     params = {"q": f'{{ name = "{"x" * 5000}" }}', "selection": "{ status = error }"}
     response = client.get("/api/zs/compare", params=params)
 
@@ -120,7 +114,7 @@ def test_spans_are_compared_whatever_the_length_of_their_names(client):
 def test_time_range_is_accepted_in_every_unit(client, unit_ns):
     times = {"start": T0_NS // unit_ns, "end": (T0_NS + 70 * 10**9) // unit_ns}
 
-    assert _ask(client, service="shop", **times)["calls"] == 5
+    assert _get(client, service="shop", **times)["calls"] == 5
     assert "clean up" in client.get("/api/zs/spans", params=times).text
     before = {"end": T0_NS // unit_ns - 10**9 // unit_ns, "since": "5m"}
     assert "clean up" not in client.get("/api/zs/spans", params=before).text

@@ -1,4 +1,4 @@
-"""`/api/zs/logs`: what its parameters find, and which of them are refused."""
+"""Tests for ``/api/zs/logs``: filters, pagination, volume and parameter validation."""
 
 import asyncio
 
@@ -8,8 +8,8 @@ from starlette.applications import Starlette
 from kit.stack.client import AppClient
 from kit.stack.logs import log_request, said
 from kit.stack.spans import batch, of_service, span
+from kit.stack.temp_store import open_store
 from zerostate.stack.api.native.logs import LogsApi
-from zerostate.stack.store import DurableStore
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S
 
@@ -18,8 +18,8 @@ TRACE = "0a" * 16
 
 
 @pytest.fixture(scope="module")
-def client(tmp_path_factory):
-    store = DurableStore.open(tmp_path_factory.mktemp("logs"))
+def client():
+    store = open_store(batch(of_service("shop", span(int(TRACE, 16), 1))))
     records = [
         said(f"card {n} declined", NOW_NS - n * NS_PER_S, severity_number=9 + n)
         for n in range(1, 9)
@@ -27,16 +27,13 @@ def client(tmp_path_factory):
     records[0].trace_id = bytes.fromhex(TRACE)
     old = said("long ago", 5, trace_id=bytes.fromhex(TRACE))
     asyncio.run(store.logs.write_protobuf(log_request(old, *records)))
-    spans = of_service("shop", span(int(TRACE, 16), 1))
-    asyncio.run(store.write(batch(spans)))
     routes = LogsApi(store.logs, store.reader, FakeClock(wall_ns=NOW_NS)).routes()
-    yield AppClient(Starlette(routes=routes))
-    asyncio.run(store.aclose())
+    return AppClient(Starlette(routes=routes))
 
 
-def bodies(answer) -> list[str]:
-    assert answer.status_code == 200, answer.text
-    return [one["body"]["stringValue"] for one in answer.json()["logs"]]
+def bodies(response) -> list[str]:
+    assert response.status_code == 200, response.text
+    return [record["body"]["stringValue"] for record in response.json()["logs"]]
 
 
 @pytest.mark.parametrize(
@@ -55,21 +52,21 @@ def bodies(answer) -> list[str]:
         ("limit=2", 2),
     ],
 )
-def test_parameters_choose_records(client, query, count):
+def test_parameters_filter_records(client, query, count):
     assert len(bodies(client.get(f"/api/zs/logs?{query}"))) == count
 
 
-def test_pages_follow_each_other(client):
-    found, token = [], ""
+def test_pagination_returns_every_record_once(client):
+    collected, token = [], ""
     while token is not None:
-        answer = client.get(f"/api/zs/logs?limit=3&order=oldest&pageToken={token}")
-        found += bodies(answer)
-        token = answer.json().get("nextPageToken")
+        response = client.get(f"/api/zs/logs?limit=3&order=oldest&pageToken={token}")
+        collected += bodies(response)
+        token = response.json().get("nextPageToken")
 
-    assert found == [f"card {n} declined" for n in range(8, 0, -1)]
+    assert collected == [f"card {n} declined" for n in range(8, 0, -1)]
 
 
-def test_records_are_counted_over_time_by_severity(client):
+def test_volume_counts_records_by_step_and_severity(client):
     volume = client.get("/api/zs/logs/volume?since=60s").json()
 
     assert volume["stepNanos"] == NS_PER_S
@@ -79,19 +76,19 @@ def test_records_are_counted_over_time_by_severity(client):
 
 
 @pytest.mark.parametrize(
-    ("query", "told"),
+    ("query", "message"),
     [
         ("severity=loud", "must be trace, debug, info"),
         ("limit=1001", "from 1 to 1000"),
         ("pageToken=x", "nextPageToken"),
         ("order=best", "newest or oldest"),
         ("traceId=x", "trace id"),
-        ("words=" + "a%20" * 17, "at most 16"),
+        ("words=" + "a%20" * 17, "limit is 16"),
         ("start=2&end=1", "must be before"),
     ],
 )
-def test_what_is_malformed_is_named(client, query, told):
-    answer = client.get(f"/api/zs/logs?{query}")
+def test_invalid_parameter_is_rejected(client, query, message):
+    response = client.get(f"/api/zs/logs?{query}")
 
-    assert answer.status_code == 400
-    assert told in answer.json()["error"]["message"]
+    assert response.status_code == 400
+    assert message in response.json()["error"]["message"]

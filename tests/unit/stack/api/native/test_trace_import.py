@@ -1,4 +1,4 @@
-"""Trace files that the page hands to the stack."""
+"""Tests for trace file upload."""
 
 import asyncio
 import gzip
@@ -9,23 +9,23 @@ from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span, trace_id
+from kit.stack.temp_store import open_store
 from zerostate.stack.api.native import trace_import
 from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.collector import Ingest, Ledger
-from zerostate.stack.store import MemoryStore
 
 _OTLP = batch(of_service("web", span(1, 1), span(1, 2, parent=1), span(2, 3))).payload
 
 
 def _post(body):
-    store = MemoryStore()
+    store = open_store()
     ingest = Ingest(store, Ledger())
     client = AppClient(Starlette(routes=[ImportApi(ingest).route()]))
     return client.post("/api/zs/import", content=body), store.reader, ingest.ledger
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_the_spans_of_a_file_are_stored_and_in_the_books(pack):
+def test_imported_spans_are_stored_and_counted(pack):
     response, reader, ledger = _post(pack(_OTLP))
 
     assert response.json() == {
@@ -39,15 +39,15 @@ def test_the_spans_of_a_file_are_stored_and_in_the_books(pack):
     assert ledger.stored_spans == 3
 
 
-def test_what_is_left_out_is_told_with_the_reason():
+def test_skipped_spans_are_reported_with_reason():
     zipkin = [
         {"traceId": "1f", "id": "1", "name": "pay", "timestamp": 1, "duration": 2},
         {"traceId": "nothing", "id": "2"},
     ]
-    found = _post(json.dumps(zipkin).encode())[0].json()
+    body = _post(json.dumps(zipkin).encode())[0].json()
 
-    assert (found["format"], found["spanCount"]) == ("Zipkin JSON", 1)
-    [left_out] = found["leftOut"]
+    assert (body["format"], body["spanCount"]) == ("Zipkin JSON", 1)
+    [left_out] = body["leftOut"]
     assert (left_out["count"], left_out["what"]) == (1, "span")
     assert left_out["because"]
 
@@ -57,11 +57,11 @@ def test_what_is_left_out_is_told_with_the_reason():
     [
         (b"", "the file is empty"),
         (b"hello", "not OTLP, Jaeger's or Zipkin's"),
-        (gzip.compress(_OTLP)[:-9], "cannot be unpacked"),
+        (gzip.compress(_OTLP)[:-9], "cannot decompress"),
         (_OTLP[:-3], "the file breaks off"),
     ],
 )
-def test_a_file_that_cannot_be_read_is_refused_with_the_reason(body, message):
+def test_unreadable_file_is_rejected(body, message):
     response = _post(body)[0]
 
     assert response.status_code == 400
@@ -69,11 +69,11 @@ def test_a_file_that_cannot_be_read_is_refused_with_the_reason(body, message):
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_a_file_that_is_too_long_is_refused_packed_or_not(monkeypatch, pack):
+def test_size_limit_applies_to_plain_and_compressed_files(monkeypatch, pack):
     monkeypatch.setattr(trace_import, "MAX_FILE_BYTES", 1 << 20)
     response = _post(pack(b"\n" * (1 << 21)))[0]
 
     assert response.status_code == 400
     message = response.json()["error"]["message"]
-    assert "longer than 1 MiB" in message
+    assert "limit of 1 MiB" in message
     assert "zerostate trace import" in message

@@ -1,4 +1,4 @@
-"""The Collector's own metrics, as Prometheus reads them of a stack."""
+"""Tests for the Collector-compatible self-monitoring metrics."""
 
 import asyncio
 import re
@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from kit.stack.pipelines import request
+from kit.stack.temp_store import open_store
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.prometheus.self_metrics import FlowMetrics
 from zerostate.stack.collector import Ingest, Ledger
 from zerostate.stack.otlp import Span, decode_protobuf
 from zerostate.stack.pipelines import DEFAULT, Pipelines, parse_configuration
-from zerostate.stack.store import MemoryStore
 
 CONFIGURATION = """
 receivers: {otlp: }
@@ -26,21 +26,23 @@ service:
 BODY = request(
     Span(b"\1" * 16, b"\1" * 8, name="noise"), Span(b"\1" * 16, b"\2" * 8, name="kept")
 )
+OTHER_BODY = BODY.replace(b"\1" * 16, b"\3" * 16)
+"""Another trace, because the store deduplicates identical requests."""
 
 
-class FullStore(MemoryStore):
+class FullStore:
     async def write_protobuf(self, _body: bytes):
         raise StoreUnavailableError("the disk is full")
 
 
 def metrics(store, pipelines, *, is_open=False) -> dict[str, str]:
-    """Return those of a stack that was sent two spans over gRPC."""
+    """Return the self-monitoring metrics after one request to each of two receivers."""
     flow = Pipelines(pipelines, store)
     ingest = Ingest(flow, Ledger(pipelines=flow.accounts))
     try:
         asyncio.run(ingest.accept(BODY, decode_protobuf, "grpc"))
         own = ingest.leading_to(flow, "otlp/own")
-        asyncio.run(own.accept(BODY, decode_protobuf, "http"))
+        asyncio.run(own.accept(OTHER_BODY, decode_protobuf, "http"))
     except StoreUnavailableError:
         assert isinstance(store, FullStore)
     ingest.ledger.store_logs(3)
@@ -49,43 +51,43 @@ def metrics(store, pipelines, *, is_open=False) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("is_open", [False, True])
-def test_the_ways_of_spans_are_told_as_the_collector_does(is_open) -> None:
+def test_span_counts_use_collector_metric_names(is_open) -> None:
     pipelines = parse_configuration(CONFIGURATION, Path("c.yaml")).pipelines
-    found = metrics(MemoryStore(), pipelines, is_open=is_open)
-    assert found['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == "2"
-    assert found['receiver_accepted_spans{receiver="otlp",transport="http"}'] == "0"
-    own = found['receiver_accepted_spans{receiver="otlp/own",transport="http"}']
+    samples = metrics(open_store(), pipelines, is_open=is_open)
+    assert samples['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == "2"
+    assert samples['receiver_accepted_spans{receiver="otlp",transport="http"}'] == "0"
+    own = samples['receiver_accepted_spans{receiver="otlp/own",transport="http"}']
     assert own == "2"
     labels = '{processor="filter/noise",otel_signal="traces"}'
-    assert found[f"processor_incoming_items{labels}"] == "4"
-    assert found[f"processor_outgoing_items{labels}"] == "2"
-    assert found['exporter_sent_spans{exporter="zerostate"}'] == "2"
-    assert found['exporter_sent_log_records{exporter="zerostate"}'] == "3"
+    assert samples[f"processor_incoming_items{labels}"] == "4"
+    assert samples[f"processor_outgoing_items{labels}"] == "2"
+    assert samples['exporter_sent_spans{exporter="zerostate"}'] == "2"
+    assert samples['exporter_sent_log_records{exporter="zerostate"}'] == "3"
     queue = '{exporter="zerostate",data_type="traces"}'
-    assert found[f"exporter_queue_size{queue}"] == "0"
-    assert float(found["process_uptime"]) >= 0
+    assert samples[f"exporter_queue_size{queue}"] == "0"
+    assert float(samples["process_uptime"]) >= 0
 
 
-def test_spans_that_cannot_be_stored_are_refused_and_no_failure_is_hidden() -> None:
-    found = metrics(FullStore(), DEFAULT.pipelines)
-    assert found['receiver_refused_spans{receiver="otlp",transport="grpc"}'] == "2"
-    assert found['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == "0"
-    assert found['exporter_send_failed_spans{exporter="zerostate"}'] == "2"
+def test_store_failure_counts_as_refused_and_send_failed() -> None:
+    samples = metrics(FullStore(), DEFAULT.pipelines)
+    assert samples['receiver_refused_spans{receiver="otlp",transport="grpc"}'] == "2"
+    assert samples['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == "0"
+    assert samples['exporter_send_failed_spans{exporter="zerostate"}'] == "2"
 
 
-class SlowStore(MemoryStore):
-    """Answers later than the sender waits."""
+class SlowStore:
+    """A store whose writes block until `unblocked` is set."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self.may_answer = asyncio.Event()
+        self._store = open_store()
+        self.unblocked = asyncio.Event()
 
     async def write_protobuf(self, body: bytes):
-        await self.may_answer.wait()
-        return await super().write_protobuf(body)
+        await self.unblocked.wait()
+        return await self._store.write_protobuf(body)
 
 
-def test_a_request_that_comes_again_is_counted_once() -> None:
+def test_retried_request_is_counted_once() -> None:
     async def run() -> tuple[Ledger, Pipelines]:
         store = SlowStore()
         flow = Pipelines(DEFAULT.pipelines, store)
@@ -94,11 +96,11 @@ def test_a_request_that_comes_again_is_counted_once() -> None:
         def send() -> asyncio.Task:
             return asyncio.create_task(ingest.accept(BODY, decode_protobuf, "grpc"))
 
-        impatient, again = send(), send()
+        cancelled, retry = send(), send()
         await asyncio.sleep(0)
-        impatient.cancel()
-        store.may_answer.set()
-        assert (await again).span_count == (await send()).span_count == 2
+        cancelled.cancel()
+        store.unblocked.set()
+        assert (await retry).span_count == (await send()).span_count == 2
         return ingest.ledger, flow
 
     ledger, flow = asyncio.run(run())

@@ -1,4 +1,4 @@
-"""What Prometheus reads of a stack."""
+"""Tests for the span and service graph metrics at ``/metrics``."""
 
 import asyncio
 import re
@@ -9,11 +9,12 @@ from starlette.applications import Starlette
 
 from kit.processes.requirements import require
 from kit.stack.client import AppClient
-from kit.stack.spans import T0_NS, batch, of_service, span
+from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from kit.stack.temp_store import open_store
 from zerostate.stack.api.prometheus.cumulative_counters import MAX_SERIES
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
+from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock
 
 CALLS = "traces_span_metrics_calls_total"
@@ -23,11 +24,11 @@ MINUTE_NS = MINUTE_MS * 10**6
 
 
 class Stack:
-    """A store, its metrics, and a clock."""
+    """A store with its metrics endpoint and a fake clock."""
 
     def __init__(self):
         self.clock = FakeClock(wall_ns=T0_NS)
-        self.store = MemoryStore()
+        self.store = open_store(clock=self.clock, bounds=StoreBounds(keep_s=3600))
         api = PrometheusApi(self.store.reader, self.clock)
         self._client = AppClient(Starlette(routes=api.routes()))
 
@@ -40,11 +41,11 @@ class Stack:
         return response.text
 
     def samples(self, name):
-        """Return the values of a metric by the names of spans, or by bounds."""
-        found = re.findall(rf"^{name}{{(.*)}} (\S+)$", self.text(), re.MULTILINE)
+        """Return a metric's values by span name, or by bucket bound for histograms."""
+        matches = re.findall(rf"^{name}{{(.*)}} (\S+)$", self.text(), re.MULTILINE)
         return {
             re.search(r'(?:le|span_name)="([^"]*)"(?!.*le=)', labels)[1]: float(value)
-            for labels, value in found
+            for labels, value in matches
         }
 
 
@@ -53,7 +54,7 @@ def stack():
     return Stack()
 
 
-def test_spans_are_counted_under_the_names_of_the_spanmetrics_connector(stack):
+def test_span_metrics_use_spanmetrics_connector_names(stack):
     stack.write(span(1, 1, 'say "hi"\n', kind=SpanKind.SERVER, error=True))
     stack.write(*(span(1, n, "x", duration_ms=n) for n in range(2, 12)))
 
@@ -68,32 +69,32 @@ def test_spans_are_counted_under_the_names_of_the_spanmetrics_connector(stack):
     assert stack.samples(f"{DURATION}_sum")["x"] == sum(range(2, 12))
 
 
-def test_counters_never_fall_when_spans_expire_and_count_late_ones(stack):
+def test_counters_survive_span_expiry_and_include_late_spans(stack):
     stack.write(span(1, 1, "x"), span(1, 2, "x"))
     assert stack.samples(CALLS) == {"x": 2}
 
-    stack.clock.advance(150 * 60)
+    stack.clock.advance(50 * 60)
+    asyncio.run(stack.store.tidy())
+    stack.clock.advance(100 * 60)
     assert stack.samples(CALLS) == {"x": 2}
 
-    stack.store.reader.generations.clear()
+    asyncio.run(stack.store.tidy())
+    assert asyncio.run(stack.store.reader.trace(trace_id(1))) is None
     assert stack.samples(CALLS) == {"x": 2}
 
-    other = MemoryStore()
-    stack.store.reader.generations.update(other.reader.generations)
-    late = span(2, 3, "x", start_ms=100 * MINUTE_MS)
-    asyncio.run(other.write(batch(of_service("a", late))))
+    stack.write(span(2, 3, "x", start_ms=100 * MINUTE_MS))
     stack.clock.advance(10 * 60)
     assert stack.samples(CALLS) == {"x": 3}
 
 
-def test_most_answers_take_a_look_at_the_last_minutes_only(stack):
-    """A store may have to read all spans of the time that it is asked about."""
-    asked = []
+def test_most_scrapes_query_only_recent_minutes(stack):
+    """A store may scan every span in the queried range."""
+    queried_minutes = []
 
     class Reader:
         async def operation_metrics(self, query):
             last = min(query.last_minute, stack.clock.wall_ns() // MINUTE_NS)
-            asked.append(last - query.first_minute + 1)
+            queried_minutes.append(last - query.first_minute + 1)
             return await stack.store.reader.operation_metrics(query)
 
         async def call_metrics(self, query):
@@ -104,17 +105,17 @@ def test_most_answers_take_a_look_at_the_last_minutes_only(stack):
     for _ in range(90):
         stack.clock.advance(60)
         client.get("/metrics")
-    assert sorted(asked)[90 - 1] <= 10
-    assert max(asked) <= 60
+    assert sorted(queried_minutes)[90 - 1] <= 10
+    assert max(queried_minutes) <= 60
 
 
-def test_what_started_before_the_stack_is_not_counted(stack):
+def test_spans_from_before_startup_are_not_counted(stack):
     stack.write(span(1, 1, start_ms=-MINUTE_MS))
 
     assert stack.samples(CALLS) == {}
 
 
-def test_series_beyond_the_limit_are_one(stack):
+def test_series_above_limit_merge_into_overflow_series(stack):
     stack.write(span(1, 1, "x"), span(1, 2, "x"))
     assert stack.samples(CALLS) == {"x": 2}
     stack.write(*(span(1, n, f"{n}") for n in range(3, MAX_SERIES + 12)))
@@ -124,7 +125,7 @@ def test_series_beyond_the_limit_are_one(stack):
     assert (counted["x"], counted["(other operations)"]) == (2, 10)
 
 
-def test_calls_are_counted_under_the_names_of_the_servicegraph_connector(stack):
+def test_service_graph_metrics_use_servicegraph_connector_names(stack):
     peer = (("peer.service", "bank"),)
     stack.write(span(1, 1, duration_ms=30, kind=SpanKind.CLIENT), service="web")
     stack.write(span(1, 9, kind=SpanKind.CLIENT, attributes=peer), service="web")
@@ -137,23 +138,23 @@ def test_calls_are_counted_under_the_names_of_the_servicegraph_connector(stack):
     assert f"traces_service_graph_request_failed_total{labels} 1" in lines
     assert f"traces_service_graph_request_client_seconds_sum{labels} 0.03" in lines
     assert f"traces_service_graph_request_server_seconds_count{labels} 1" in lines
-    # The bank's spans may still come.
+    # The bank's server span may still arrive.
     assert "virtual_node" not in stack.text()
     stack.clock.advance(2 * 60)
     assert 'server="bank",connection_type="virtual_node"' in stack.text()
 
 
-def test_openmetrics_has_the_slowest_span_as_an_example(stack):
+def test_openmetrics_exemplar_is_slowest_span(stack):
     stack.write(span(7, 1, duration_ms=5), span(8, 2, duration_ms=3))
     text = stack.text("application/openmetrics-text;version=1.0.0")
 
     assert text.endswith("# EOF\n")
-    [line] = [one for one in text.splitlines() if " # " in one]
+    [line] = [entry for entry in text.splitlines() if " # " in entry]
     assert 'le="6.0"} 2 # {' in line
     assert f'trace_id="{7:032x}",span_id="{1:016x}"}} 5.0' in line
 
 
-def test_the_metrics_are_what_promtool_takes_for_good_ones(stack):
+def test_exposition_passes_promtool_check(stack):
     promtool = require("promtool")
     stack.write(span(1, 1, kind=SpanKind.CLIENT))
     stack.write(span(1, 2, parent=1, kind=SpanKind.SERVER))
@@ -165,6 +166,8 @@ def test_the_metrics_are_what_promtool_takes_for_good_ones(stack):
         check=False,
     )
 
-    # The connector's name is not in seconds.
-    complaints = [one for one in checked.stderr.splitlines() if "base unit" not in one]
-    assert complaints == []
+    # The connector's metric is in milliseconds, not in the base unit.
+    problems = [
+        entry for entry in checked.stderr.splitlines() if "base unit" not in entry
+    ]
+    assert problems == []

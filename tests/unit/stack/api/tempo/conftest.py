@@ -1,11 +1,10 @@
-"""A shop's orders, asked for as Grafana does.
+"""Fixtures for the Tempo API tests: two order traces, and a Grafana-like client.
 
 order (web, 100 ms)             order (web, 300 ms)
 └─ charge (pay, 60 ms, failed)  └─ charge (pay, 60 ms)
 at second 0                     at second 60
 """
 
-import asyncio
 from dataclasses import replace
 
 import pytest
@@ -13,10 +12,10 @@ from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
 from kit.stack.spans import T0_NS, batch, of_service, span
+from kit.stack.temp_store import open_store
 from kit.stack.tempo_messages import decode
 from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.store import MemoryStore
 
 T0_S = T0_NS // 10**9
 
@@ -25,7 +24,7 @@ MESSAGES = {
     "/api/metrics/query_range": "QueryRangeResponse",
     "/api/metrics/query": "QueryInstantResponse",
 }
-"""What Grafana's backend takes answers for; it refuses others."""
+"""The message type that Grafana's backend strictly decodes each response into."""
 
 _EXCEPTION = Event(T0_NS, "exception", (("exception.message", "no money"),))
 
@@ -38,9 +37,8 @@ class _TwoMinutesLater:
         return 0
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def shop():
-    store = MemoryStore()
     web, pay = [], []
     for number, (user, duration_ms) in enumerate((("ann", 100), ("bob", 300))):
         at_ms = number * 60_000
@@ -71,12 +69,11 @@ def shop():
         )
     resource = (("region", "eu"),)
     parts = of_service("web", *web, resource=resource), of_service("pay", *pay)
-    asyncio.run(store.write(batch(*parts)))
-    return store
+    return open_store(batch(*parts))
 
 
-class _Late:
-    """A reader that never has the time to finish."""
+class _TimedOutReader:
+    """A reader that marks every result as partial."""
 
     def __init__(self, reader):
         self._reader = reader
@@ -88,8 +85,8 @@ class _Late:
         return replace(await self._reader.series(query), is_partial=True)
 
 
-def _asking(reader):
-    """Return a function that asks for a path and returns the JSON of the answer."""
+def _getter(reader):
+    """Return a function that requests a path, checks the status and decodes the body."""
     client = AppClient(Starlette(routes=tempo_routes(reader, _TwoMinutesLater())))
 
     def get(path, status=200, **params):
@@ -105,11 +102,11 @@ def _asking(reader):
     return get
 
 
-@pytest.fixture(scope="session")
-def ask(shop):
-    return _asking(shop.reader)
+@pytest.fixture(scope="module")
+def tempo_get(shop):
+    return _getter(shop.reader)
 
 
-@pytest.fixture(scope="session")
-def ask_late(shop):
-    return _asking(_Late(shop.reader))
+@pytest.fixture(scope="module")
+def timed_out_get(shop):
+    return _getter(_TimedOutReader(shop.reader))

@@ -1,4 +1,4 @@
-"""What Grafana offers while somebody writes a query."""
+"""Tests for Tempo's tag name and tag value endpoints."""
 
 import pytest
 
@@ -8,37 +8,37 @@ from zerostate.stack.traceql.fields import INTRINSICS
 T0_S = T0_NS // 10**9
 
 
-def scopes(answer):
-    return {one["name"]: one["tags"] for one in answer["scopes"]}
+def scopes(body):
+    return {item["name"]: item["tags"] for item in body["scopes"]}
 
 
-def values(answer):
-    return [(one["type"], one["value"]) for one in answer["tagValues"]]
+def values(body):
+    return [(item["type"], item["value"]) for item in body["tagValues"]]
 
 
-def test_names_come_with_their_scopes(ask):
-    assert scopes(ask("/api/v2/search/tags", limit=5000)) == {
+def test_tag_names_are_grouped_by_scope(tempo_get):
+    assert scopes(tempo_get("/api/v2/search/tags", limit=5000)) == {
         "event": ["exception.message"],
         "intrinsic": sorted(INTRINSICS),
         "resource": ["region", "service.name"],
         "span": ["gift", "http.target", "items", "user"],
     }
-    assert scopes(ask("/api/v2/search/tags", scope="span", limit=2)) == {
+    assert scopes(tempo_get("/api/v2/search/tags", scope="span", limit=2)) == {
         "span": ["gift", "http.target"]
     }
-    assert ask("/api/search/tags")["tagNames"] == [
+    assert tempo_get("/api/search/tags")["tagNames"] == [
         *("exception.message", "gift", "http.target", "items", "region"),
         *("service.name", "user"),
     ]
-    assert "name" in ask("/api/search/tags", scope="intrinsic")["tagNames"]
-    message = ask("/api/v2/search/tags", 400, scope="planet")
+    assert "name" in tempo_get("/api/search/tags", scope="intrinsic")["tagNames"]
+    message = tempo_get("/api/v2/search/tags", 400, scope="planet")
     assert message.startswith("parameter 'scope' must be one of event, ")
 
 
-def test_names_can_be_those_of_some_spans(ask):
-    answer = ask("/api/v2/search/tags", q="{ resource.service.name = `pay` }")
+def test_tag_names_are_filtered_by_query(tempo_get):
+    body = tempo_get("/api/v2/search/tags", q="{ resource.service.name = `pay` }")
 
-    assert scopes(answer) == {
+    assert scopes(body) == {
         "intrinsic": sorted(INTRINSICS),
         "resource": ["service.name"],
     }
@@ -63,16 +63,16 @@ def test_names_can_be_those_of_some_spans(ask):
         ("span.no such", []),
     ],
 )
-def test_values_have_types(ask, tag, expected):
-    assert values(ask(f"/api/v2/search/tag/{tag}/values")) == expected
+def test_tag_values_are_typed(tempo_get, tag, expected):
+    assert values(tempo_get(f"/api/v2/search/tag/{tag}/values")) == expected
 
 
-def test_values_can_be_those_of_a_range_or_the_commonest(ask):
+def test_tag_values_honour_time_range_and_limit(tempo_get):
     path = "/api/v2/search/tag/span.user/values"
 
-    assert values(ask(path, start=T0_S + 1, end=T0_S + 99)) == [("string", "bob")]
-    assert len(values(ask(path, limit=1))) == 1
-    assert "is no field" in ask("/api/v2/search/tag/user/values", 400)
+    assert values(tempo_get(path, start=T0_S + 1, end=T0_S + 99)) == [("string", "bob")]
+    assert len(values(tempo_get(path, limit=1))) == 1
+    assert "invalid field" in tempo_get("/api/v2/search/tag/user/values", 400)
 
 
 @pytest.mark.parametrize(
@@ -88,15 +88,15 @@ def test_values_can_be_those_of_a_range_or_the_commonest(ask):
         ("", ["ann", "bob"]),
     ],
 )
-def test_unfinished_queries_filter_as_far_as_they_go(ask, query, users):
-    found = values(ask("/api/v2/search/tag/span.user/values", q=query))
+def test_incomplete_query_filters_by_valid_conditions(tempo_get, query, users):
+    typed_values = values(tempo_get("/api/v2/search/tag/span.user/values", q=query))
 
-    assert [text for _, text in found] == users
+    assert [text for _, text in typed_values] == users
 
 
-def test_the_first_version_knows_plain_names(ask):
+def test_v1_tag_values_accept_unscoped_names(tempo_get):
     def texts(tag):
-        return ask(f"/api/search/tag/{tag}/values")["tagValues"]
+        return tempo_get(f"/api/search/tag/{tag}/values")["tagValues"]
 
     assert texts("service.name") == ["pay", "web"]
     assert texts("items") == ["1", "2"]

@@ -1,4 +1,4 @@
-"""Series as Grafana asks for them and draws them."""
+"""Tests for the TraceQL metrics endpoints."""
 
 import pytest
 
@@ -10,30 +10,30 @@ RANGE = {"start": T0_S, "end": T0_S + 120}
 
 def points(series):
     return [
-        (int(one["timestampMs"]) // 1000 - T0_S, one["value"])
-        for one in series["samples"]
+        (int(item["timestampMs"]) // 1000 - T0_S, item["value"])
+        for item in series["samples"]
     ]
 
 
 def labels(series):
-    return {one["key"]: one["value"] for one in series["labels"]}
+    return {item["key"]: item["value"] for item in series["labels"]}
 
 
-def test_a_range_has_a_point_for_each_step(ask):
+def test_range_query_has_one_sample_per_step(tempo_get):
     query = "{ resource.service.name = `web` } | count_over_time() by (span.items)"
-    answer = ask("/api/metrics/query_range", q=query, step="60s", **RANGE)
+    body = tempo_get("/api/metrics/query_range", q=query, step="60s", **RANGE)
 
-    assert answer["metrics"] == {}
-    assert "status" not in answer
-    assert [(labels(one), points(one)) for one in answer["series"]] == [
+    assert body["metrics"] == {}
+    assert "status" not in body
+    assert [(labels(item), points(item)) for item in body["series"]] == [
         ({"span.items": {"intValue": "1"}}, [(0, 1), (60, 0)]),
         ({"span.items": {"intValue": "2"}}, [(0, 0), (60, 1)]),
     ]
 
 
-def test_a_series_without_labels_is_named_after_its_function(ask):
+def test_unlabelled_series_is_named_after_function(tempo_get):
     drilldown = "{nestedSetParent<0 && true} | rate()  with(sample=true)"
-    [series] = ask("/api/metrics/query_range", q=drilldown, step="60", **RANGE)[
+    [series] = tempo_get("/api/metrics/query_range", q=drilldown, step="60", **RANGE)[
         "series"
     ]
 
@@ -62,23 +62,23 @@ def test_a_series_without_labels_is_named_after_its_function(ask):
         ("{ name = `none` } | rate()", []),
     ],
 )
-def test_an_instant_query_has_one_value(ask, query, expected):
-    found = ask("/api/metrics/query", query=query, **RANGE)["series"]
+def test_instant_query_has_one_value_per_series(tempo_get, query, expected):
+    results = tempo_get("/api/metrics/query", query=query, **RANGE)["series"]
 
-    assert [(labels(one), one["value"]) for one in found] == expected
+    assert [(labels(item), item["value"]) for item in results] == expected
 
 
-def test_the_drilldown_compares_failed_spans_with_others(ask):
+def test_drilldown_compare_query(tempo_get):
     query = "{true && true} | compare({status = error}, 10)"
-    answer = ask("/api/metrics/query_range", q=query, step="120s", **RANGE)
-    found = {
-        (group["stringValue"], value["stringValue"]): points(one)
-        for one in answer["series"]
-        if (group := labels(one)["__meta_type"])
-        and (value := labels(one).get("resource.service.name"))
+    body = tempo_get("/api/metrics/query_range", q=query, step="120s", **RANGE)
+    results = {
+        (group["stringValue"], value["stringValue"]): points(item)
+        for item in body["series"]
+        if (group := labels(item)["__meta_type"])
+        and (value := labels(item).get("resource.service.name"))
     }
 
-    assert found == {
+    assert results == {
         ("baseline", "pay"): [(0, 1)],
         ("baseline", "web"): [(0, 2)],
         ("baseline_total", "nil"): [(0, 3)],
@@ -99,9 +99,9 @@ def test_the_drilldown_compares_failed_spans_with_others(ask):
         ({"start": T0_S - 3, "end": T0_S + 7, "step": "10s"}, -3, 1),
     ],
 )
-def test_ranges_and_steps_have_many_forms(ask, params, first, steps):
+def test_time_range_and_step_formats(tempo_get, params, first, steps):
     query = "{ } | count_over_time()"
-    [series] = ask("/api/metrics/query_range", q=query, **params)["series"]
+    [series] = tempo_get("/api/metrics/query_range", q=query, **params)["series"]
     samples = series["samples"]
 
     assert int(samples[0]["timestampMs"]) == (T0_S + first) * 1000
@@ -111,11 +111,11 @@ def test_ranges_and_steps_have_many_forms(ask, params, first, steps):
 def exemplars(series):
     return [
         (
-            int(one["labels"][0]["value"]["stringValue"], 16),
-            int(one["timestampMs"]) // 1000 - T0_S,
-            one["value"],
+            int(item["labels"][0]["value"]["stringValue"], 16),
+            int(item["timestampMs"]) // 1000 - T0_S,
+            item["value"],
         )
-        for one in series.get("exemplars", ())
+        for item in series.get("exemplars", ())
     ]
 
 
@@ -136,40 +136,44 @@ def exemplars(series):
         ("{ } | compare({ status = error }, 1)", None),
     ],
 )
-def test_a_click_on_a_point_leads_to_a_trace(ask, query, expected):
-    found = ask("/api/metrics/query_range", q=query, step="60s", **RANGE)["series"]
+def test_exemplars_link_points_to_traces(tempo_get, query, expected):
+    results = tempo_get("/api/metrics/query_range", q=query, step="60s", **RANGE)[
+        "series"
+    ]
 
     if expected is None:
-        assert not any(map(exemplars, found))
+        assert not any(map(exemplars, results))
     else:
-        assert [exemplars(one) for one in found] == expected
-    without = ask("/api/metrics/query_range", q=query, exemplars=0, **RANGE)["series"]
+        assert [exemplars(item) for item in results] == expected
+    without = tempo_get("/api/metrics/query_range", q=query, exemplars=0, **RANGE)[
+        "series"
+    ]
     assert not any(map(exemplars, without))
 
 
-def test_series_beyond_the_most_points_are_told(ask):
+def test_truncated_series_are_marked_partial(tempo_get):
     query = {"q": "{ } | rate() by (name)", "step": "60s", **RANGE}
-    answer = ask("/api/metrics/query_range", maxSeries=1, **query)
+    body = tempo_get("/api/metrics/query_range", maxSeries=1, **query)
 
-    assert len(answer["series"]) == 1
-    assert answer["status"] == "PARTIAL"
-    assert answer["message"] == "only 1 of 2 series are here"
+    assert len(body["series"]) == 1
+    assert body["status"] == "PARTIAL"
+    assert body["message"] == "result truncated to 1 of 2 series"
 
 
 @pytest.mark.parametrize(
     ("params", "message"),
     [
         ({}, "parameter 'q' is required"),
-        ({"q": "{ }"}, "this query selects spans: add a function such as “| rate()”"),
+        ({"q": "{ }"}, "not a metrics query; add a function such as '| rate()'"),
         ({"q": "{ } | rat()"}, "column 7: "),
-        ({"step": "0s"}, "parameter 'step' must be longer than 0"),
+        ({"step": "0s"}, "parameter 'step' must be greater than 0"),
         ({"step": "-1"}, "parameter 'step' must be a duration"),
-        ({"step": "1ms"}, "this makes 3600000 steps; the limit is 11000: "),
+        ({"step": "1ms"}, "query has 3600000 steps; the limit is 11000: "),
         ({"start": T0_S + 9, "end": T0_S}, "'start' must be before 'end'"),
         ({"end": "now"}, "parameter 'end' must be a time"),
     ],
 )
-def test_what_cannot_be_understood_is_named(ask, params, message):
-    given = {"q": "{ } | rate()"} | params if params else {}
+def test_invalid_metrics_parameter_is_rejected(tempo_get, params, message):
+    all_params = {"q": "{ } | rate()"} | params if params else {}
 
-    assert message in ask("/api/metrics/query_range", 400, **given)
+    assert message in tempo_get("/api/metrics/query_range", 400, **all_params)

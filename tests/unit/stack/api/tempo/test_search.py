@@ -1,4 +1,4 @@
-"""Searches as Grafana sends them, and what it reads of the answers."""
+"""Tests for Tempo's search endpoint, with the requests that Grafana sends."""
 
 import pytest
 
@@ -6,24 +6,26 @@ from kit.stack.spans import T0_NS, trace_id
 from zerostate.stack.api.jaeger.v1 import MAX_SEARCH_TRACES
 
 T0_S = T0_NS // 10**9
-WHOLE = {"start": T0_S - 10, "end": T0_S + 100}
+FULL_RANGE = {"start": T0_S - 10, "end": T0_S + 100}
 
 
-def found(answer):
-    """Return the traces of an answer by the number of their id."""
-    return [int(one["traceID"], 16) for one in answer["traces"]]
+def trace_numbers(body):
+    """Return the trace ids of a search response as integers."""
+    return [int(item["traceID"], 16) for item in body["traces"]]
 
 
-def attributes(one):
+def attributes(item):
     return {
-        each["key"]: next(iter(each["value"].values())) for each in one["attributes"]
+        pair["key"]: next(iter(pair["value"].values())) for pair in item["attributes"]
     }
 
 
-def test_a_search_tells_which_spans_were_found(ask):
-    answer = ask("/api/search", q="{ status = error }", limit=20, spss=3, **WHOLE)
+def test_search_returns_matching_span_sets(tempo_get):
+    body = tempo_get(
+        "/api/search", q="{ status = error }", limit=20, spss=3, **FULL_RANGE
+    )
 
-    assert answer == {
+    assert body == {
         "traces": [
             {
                 "traceID": trace_id(1).hex(),
@@ -58,12 +60,12 @@ def test_a_search_tells_which_spans_were_found(ask):
     }
 
 
-def test_selected_values_have_their_types_and_short_names(ask):
+def test_selected_attributes_are_typed_and_unscoped(tempo_get):
     query = (
         "{ span.user = `bob` } | select(span.items, span.gift, resource.region,"
         " event.exception.message, duration, resource.service.name)"
     )
-    [trace] = ask("/api/search", q=query)["traces"]
+    [trace] = tempo_get("/api/search", q=query)["traces"]
     [span] = trace["spanSets"][0]["spans"]
 
     assert span["attributes"] == [
@@ -75,60 +77,68 @@ def test_selected_values_have_their_types_and_short_names(ask):
     ]
 
 
-def test_sets_tell_what_they_were_grouped_by(ask):
+def test_span_sets_include_grouping_keys(tempo_get):
     query = "{ } | by(resource.service.name) | count() = 1"
-    sets = ask("/api/search", q=query)["traces"][0]["spanSets"]
+    sets = tempo_get("/api/search", q=query)["traces"][0]["spanSets"]
 
-    assert [attributes(one) for one in sets] == [
+    assert [attributes(item) for item in sets] == [
         {"by(resource.service.name)": "web"},
         {"by(resource.service.name)": "pay"},
     ]
 
 
-def test_the_drilldown_can_draw_the_structure_of_traces(ask):
+def test_drilldown_structure_query(tempo_get):
     root = "nestedSetParent<0 && true  && status != error"
     names = "name, nestedSetParent, nestedSetLeft, nestedSetRight"
     query = (
         f"({{{root}}} &>> {{ kind = client }}) || ({{{root}}}) "
         f"| select(status, resource.service.name, {names})"
     )
-    [_, trace] = ask("/api/search", q=query, limit=200, spss=20, **WHOLE)["traces"]
+    [_, trace] = tempo_get("/api/search", q=query, limit=200, spss=20, **FULL_RANGE)[
+        "traces"
+    ]
     [spans] = trace["spanSets"]
 
     assert [
         (
-            one["name"],
-            attributes(one)["nestedSetLeft"],
-            attributes(one)["nestedSetRight"],
+            item["name"],
+            attributes(item)["nestedSetLeft"],
+            attributes(item)["nestedSetRight"],
         )
-        for one in spans["spans"]
+        for item in spans["spans"]
     ] == [("order", "1", "4"), ("charge", "2", "3")]
 
 
-def test_queries_come_encoded_as_go_does_it(ask):
+def test_go_style_query_encoding_is_accepted(tempo_get):
     query = "q=%7B+name+%3D+%22charge%22+%26%26+status+%3D+error+%7D"
-    response = ask.client.get(f"/tempo/api/search?limit=20&{query}&spss=3")
+    response = tempo_get.client.get(f"/tempo/api/search?limit=20&{query}&spss=3")
 
-    assert found(response.json()) == [1]
+    assert trace_numbers(response.json()) == [1]
 
 
-def test_few_spans_are_told_unless_more_are_asked_for(ask):
-    def told(**params):
-        [spans] = ask("/api/search", q="{ } | select(name)", **params)["traces"][0][
-            "spanSets"
-        ]
+def test_spss_limits_spans_per_span_set(tempo_get):
+    def span_counts(**params):
+        [spans] = tempo_get("/api/search", q="{ } | select(name)", **params)["traces"][
+            0
+        ]["spanSets"]
         return len(spans["spans"]), spans["matched"]
 
-    assert told(spss=1) == (1, 2)
-    assert told(spss=0) == (2, 2)
+    assert span_counts(spss=1) == (1, 2)
+    assert span_counts(spss=0) == (2, 2)
 
 
-def test_a_range_and_a_number_limit_a_search(ask):
-    assert found(ask("/api/search", q="{}")) == [2, 1]
-    assert found(ask("/api/search", q="{}", limit=1)) == [2]
-    assert found(ask("/api/search", q="{}", limit=MAX_SEARCH_TRACES + 1)) == [2, 1]
-    assert found(ask("/api/search", q="{}", start=T0_S - 9, end=T0_S)) == [1]
-    assert found(ask("/api/search", q="{}", start=T0_S + 1, end=T0_S + 60)) == [2]
+def test_search_honours_time_range_and_limit(tempo_get):
+    assert trace_numbers(tempo_get("/api/search", q="{}")) == [2, 1]
+    assert trace_numbers(tempo_get("/api/search", q="{}", limit=1)) == [2]
+    assert trace_numbers(
+        tempo_get("/api/search", q="{}", limit=MAX_SEARCH_TRACES + 1)
+    ) == [2, 1]
+    assert trace_numbers(
+        tempo_get("/api/search", q="{}", start=T0_S - 9, end=T0_S)
+    ) == [1]
+    assert trace_numbers(
+        tempo_get("/api/search", q="{}", start=T0_S + 1, end=T0_S + 60)
+    ) == [2]
 
 
 @pytest.mark.parametrize(
@@ -146,26 +156,28 @@ def test_a_range_and_a_number_limit_a_search(ask):
         ("", [2, 1]),
     ],
 )
-def test_traces_are_found_by_the_older_tags(ask, tags, traces):
-    answer = ask("/api/search", tags=tags)
+def test_legacy_search_by_tags(tempo_get, tags, traces):
+    body = tempo_get("/api/search", tags=tags)
 
-    assert found(answer) == traces
-    assert all("spanSets" not in one for one in answer["traces"])
+    assert trace_numbers(body) == traces
+    assert all("spanSets" not in item for item in body["traces"])
 
 
-def test_traces_are_found_by_their_duration(ask):
-    assert found(ask("/api/search", minDuration="200ms")) == [2]
-    assert found(ask("/api/search", minDuration="50ms", maxDuration="0.2s")) == [1]
+def test_legacy_search_by_duration(tempo_get):
+    assert trace_numbers(tempo_get("/api/search", minDuration="200ms")) == [2]
+    assert trace_numbers(
+        tempo_get("/api/search", minDuration="50ms", maxDuration="0.2s")
+    ) == [1]
 
 
 @pytest.mark.parametrize(
     ("params", "message"),
     [
         ({"q": "{ status = }"}, "column 12: expected a value, found “}”"),
-        ({"q": "{ } | rate()"}, "this query computes metrics: ask /api/metrics/"),
+        ({"q": "{ } | rate()"}, "a metrics query; use /api/metrics/"),
         ({"q": "{ }", "tags": "a=b"}, "either parameter 'q' or 'tags', not both"),
-        ({"tags": "a b"}, "parameter 'tags' must be key=value"),
-        ({"tags": "a=1 a=2"}, "parameter 'tags' has 'a' twice"),
+        ({"tags": "a b"}, "parameter 'tags' must be space-separated key=value"),
+        ({"tags": "a=1 a=2"}, "parameter 'tags' has duplicate key 'a'"),
         ({"tags": r'a="\x"'}, "unknown escape"),
         ({"tags": r'a="\ud800"'}, "unpaired surrogate U+D800"),
         ({"q": "{ name =~ `a)|(b` }"}, "invalid RE2 regular expression"),
@@ -176,5 +188,5 @@ def test_traces_are_found_by_their_duration(ask):
         ({"minDuration": "long"}, "parameter 'minDuration' must be a duration"),
     ],
 )
-def test_what_cannot_be_understood_is_named(ask, params, message):
-    assert message in ask("/api/search", 400, **params)
+def test_invalid_search_parameter_is_rejected(tempo_get, params, message):
+    assert message in tempo_get("/api/search", 400, **params)

@@ -1,4 +1,4 @@
-"""Traces by their id, and the small questions that Grafana asks first."""
+"""Tests for Tempo's trace-by-id and health endpoints."""
 
 import base64
 
@@ -27,8 +27,8 @@ EXPECTED = [
 ]
 
 
-def test_grafana_gets_a_trace_in_protobuf(ask):
-    response = ask.client.get(
+def test_v2_trace_as_protobuf(tempo_get):
+    response = tempo_get.client.get(
         f"/tempo/api/v2/traces/{HEX}",
         params={"start": 1, "end": 2},
         headers={"Accept": "application/protobuf"},
@@ -36,20 +36,20 @@ def test_grafana_gets_a_trace_in_protobuf(ask):
     message = CLASSES["TraceByIDResponse"].FromString(response.content)
 
     assert response.headers["content-type"] == "application/protobuf"
-    assert [one[0].name for one in message.ListFields()] == ["trace"]
+    assert [field[0].name for field in message.ListFields()] == ["trace"]
     assert spans_of(message.trace.SerializeToString()) == EXPECTED
 
 
-def test_older_clients_get_a_trace_without_a_wrapper(ask):
+def test_v1_trace_has_no_envelope(tempo_get):
     accept = {"Accept": "application/protobuf"}
-    response = ask.client.get(f"/tempo/api/traces/{HEX}", headers=accept)
+    response = tempo_get.client.get(f"/tempo/api/traces/{HEX}", headers=accept)
 
     assert spans_of(response.content) == EXPECTED
 
 
-def test_scripts_get_a_trace_in_json(ask):
-    [web, pay] = ask(f"/api/traces/{HEX}")["batches"]
-    wrapped = ask(f"/api/v2/traces/{HEX}")
+def test_trace_as_json(tempo_get):
+    [web, pay] = tempo_get(f"/api/traces/{HEX}")["batches"]
+    wrapped = tempo_get(f"/api/v2/traces/{HEX}")
     [span] = pay["scopeSpans"][0]["spans"]
 
     assert wrapped == {"trace": {"resourceSpans": [web, pay]}}
@@ -64,20 +64,22 @@ def test_scripts_get_a_trace_in_json(ask):
 
 
 @pytest.mark.parametrize("version", ["", "/v2"])
-def test_a_trace_that_is_not_stored_is_not_found(ask, version):
-    assert ask(f"/api{version}/traces/abcdef", 404) == "trace not found"
-    assert "must be a trace id" in ask(f"/api{version}/traces/xyz", 400)
+def test_unknown_trace_is_404(tempo_get, version):
+    assert tempo_get(f"/api{version}/traces/abcdef", 404) == "trace not found"
+    assert "must be a trace id" in tempo_get(f"/api{version}/traces/xyz", 400)
 
 
-def test_grafana_sees_that_somebody_answers(ask):
-    assert ask("/api/echo") == "echo"
-    assert ask("/ready") == "ready\n"
-    assert ask("/api/status/buildinfo")["version"] == "2.1.0"
-    assert ask("/api/overrides", 404) == "no such endpoint: /tempo/api/overrides\n"
+def test_health_and_build_info_endpoints(tempo_get):
+    assert tempo_get("/api/echo") == "echo"
+    assert tempo_get("/ready") == "ready\n"
+    assert tempo_get("/api/status/buildinfo")["version"] == "2.1.0"
+    assert (
+        tempo_get("/api/overrides", 404) == "no such endpoint: /tempo/api/overrides\n"
+    )
 
 
-def test_no_browser_takes_an_error_for_a_page(ask):
-    response = ask.client.get("/tempo/<script>alert(1)</script>")
+def test_error_response_cannot_be_sniffed_as_html(tempo_get):
+    response = tempo_get.client.get("/tempo/<script>alert(1)</script>")
 
     assert response.headers["content-type"] == "text/plain; charset=utf-8"
     assert response.headers["x-content-type-options"] == "nosniff"

@@ -1,0 +1,54 @@
+"""The production store in a temporary directory, for tests of the HTTP APIs."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from starlette.applications import Starlette
+
+from kit.stack.client import AppClient
+from zerostate.clock import Clock
+from zerostate.stack.api.routes import query_routes
+from zerostate.stack.otlp import TraceBatch
+from zerostate.stack.store import DurableStore
+
+OPEN_STORES = ExitStack()
+"""Stores from `open_store`; a fixture in ``unit/stack/api`` closes them after each module."""
+
+
+@contextmanager
+def temporary_store(*batches: TraceBatch, **options) -> Iterator[DurableStore]:
+    """Yield a store that contains `batches`; `options` go to `DurableStore.open`."""
+    with TemporaryDirectory() as directory:
+        store = DurableStore.open(Path(directory), **options)
+        try:
+            for batch in batches:
+                asyncio.run(store.write(batch))
+            yield store
+        finally:
+            asyncio.run(store.aclose())
+
+
+@asynccontextmanager
+async def async_temporary_store(*batches: TraceBatch) -> AsyncIterator[DurableStore]:
+    """Yield a store that contains `batches`, in a running event loop."""
+    with TemporaryDirectory() as directory:
+        store = DurableStore.open(Path(directory))
+        try:
+            for batch in batches:
+                await store.write(batch)
+            yield store
+        finally:
+            await store.aclose()
+
+
+def open_store(*batches: TraceBatch, **options) -> DurableStore:
+    """Return a `temporary_store` that stays open until `OPEN_STORES` is closed."""
+    return OPEN_STORES.enter_context(temporary_store(*batches, **options))
+
+
+def query_client(*batches: TraceBatch, clock: Clock | None = None) -> AppClient:
+    """Return a client of the query API over an `open_store` that contains `batches`."""
+    return AppClient(Starlette(routes=query_routes(open_store(*batches).reader, clock)))
