@@ -21,7 +21,7 @@ class Windows:
     def __init__(
         self,
         periods: int,
-        begins: Numbers,
+        starts: Numbers,
         ends: Numbers,
         histograms: Iterable[tuple[int, Durations]],
     ) -> None:
@@ -29,7 +29,7 @@ class Windows:
 
         Args:
             periods: Number of periods.
-            begins: First period of each window.
+            starts: First period of each window.
             ends: End of each window (exclusive).
             histograms: Pairs of period index and histogram.
         """
@@ -42,7 +42,7 @@ class Windows:
                 histogram.counts
             )
         np.cumsum(sums, axis=0, out=sums)
-        self._cumulative = np.cumsum(sums[ends] - sums[begins], axis=1)
+        self._cumulative = np.cumsum(sums[ends] - sums[starts], axis=1)
         """Cumulative bucket counts of each window."""
 
     @property

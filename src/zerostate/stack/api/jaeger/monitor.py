@@ -183,13 +183,13 @@ class _Periods:
     Attributes:
         minutes: Period length.
         first_minute: Start of the first period.
-        begins: First period of each point's window.
+        starts: First period of each point's window.
         ends: End of each point's window (exclusive).
     """
 
     minutes: int
     first_minute: int
-    begins: Numbers
+    starts: Numbers
     ends: Numbers
 
     @classmethod
@@ -228,7 +228,7 @@ class _Periods:
         """Aggregate `rows` into windows."""
         return Windows(
             int(self.ends[-1]),
-            self.begins,
+            self.starts,
             self.ends,
             (
                 ((row.minute - self.first_minute) // self.minutes, row.durations)

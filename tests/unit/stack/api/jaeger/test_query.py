@@ -41,7 +41,7 @@ _ROOT = span(
         ("text", "t"),
         ("yes", True),
     ),
-    events=(Event(T0_NS + 1_500, "began", (("n", 1),)),),
+    events=(Event(T0_NS + 1_500, "started", (("n", 1),)),),
     links=((2, 9),),
 )
 _CHILD = span(1, 2, "work", parent=1, start_ms=2, duration_ms=3, error=True)
@@ -138,7 +138,7 @@ def test_v1_trace_matches_jaeger_format(client):
                                     {
                                         "key": "event",
                                         "type": "string",
-                                        "value": "began",
+                                        "value": "started",
                                     },
                                     {"key": "n", "type": "int64", "value": 1},
                                 ],
@@ -298,7 +298,7 @@ def test_dependencies(client):
         200,
         _envelope([]),
     )
-    _, of_other = _get(client, "/api/dependencies", service="nobody")
+    _, of_other = _get(client, "/api/dependencies", service="unknown")
     assert of_other["data"] == []
 
 

@@ -126,7 +126,7 @@ def test_transform_reports_rejected_spans():
 @pytest.mark.parametrize(
     ("body", "status", "message"),
     [
-        (b"{", 400, "not JSON"),
+        (b"{", 400, "invalid JSON"),
         (b" " * (MAX_TRANSFORM_BYTES + 1), 413, "body exceeds"),
     ],
     ids=["garbage", "too long"],

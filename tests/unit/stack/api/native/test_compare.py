@@ -67,7 +67,7 @@ def test_cause_ranks_first_and_redundant_attributes_last():
     assert counts == "20 spans, compared with 40 others"
     assert head.split() == ["EXPLAINS", "ATTRIBUTE", "VALUE", *_HEADERS]
     assert row.split()[1:] == ["span.host", "c", "100.0%", "0.0%"]
-    assert same.startswith("Says the same as the selection: ")
+    assert same.startswith("Redundant attributes: ")
 
 
 def test_time_range_is_compared_with_baseline():
@@ -96,8 +96,7 @@ def test_baseline_comparison_reports_operation_changes():
         "KIND",
         "CALLS/S",
         "ERRORS",
-        "95",
-        "%",
+        "P95",
     ]
     assert row.endswith("0.0167 → 0.0167  10.0% → 0.0%  50 ms → 100 ms")
 
@@ -124,7 +123,7 @@ def test_small_selection_is_reported_as_too_few():
 
     counts, message, *_ = table(result, _HEADERS)
     assert counts == "2 spans, compared with 58 others"
-    assert "too few" in message
+    assert "Too few" in message
 
 
 @pytest.mark.parametrize(
@@ -152,9 +151,9 @@ def test_invalid_selection_is_rejected(selection, message):
 )
 def test_invalid_parameter_combination_is_rejected(params, message):
     with pytest.raises(InvalidQueryError, match=message):
-        asked(lambda query: query.ask("/api/zs/compare", params))
+        asked(lambda query: query.request("/api/zs/compare", params))
 
 
 def test_with_and_ago_options_are_mutually_exclusive(capsys):
     assert main(["compare", "{ }", "--with", "{ }", "--ago", "1d"]) == 2
-    assert "--with, --ago: only one" in capsys.readouterr().err
+    assert "--with and --ago are mutually exclusive" in capsys.readouterr().err

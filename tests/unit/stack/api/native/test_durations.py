@@ -60,7 +60,7 @@ def test_internal_spans_count_only_on_request_or_as_fallback(client):
 
 
 def test_unknown_service_has_empty_result(client):
-    body = _get(client, service="nobody")
+    body = _get(client, service="unknown")
 
     assert (body["bounds"], body["points"], body["slowest"]) == ([], [], None)
 

@@ -55,10 +55,10 @@ def test_skipped_spans_are_reported_with_reason():
 @pytest.mark.parametrize(
     ("body", "message"),
     [
-        (b"", "the file is empty"),
-        (b"hello", "not OTLP, Jaeger's or Zipkin's"),
+        (b"", "file is empty"),
+        (b"hello", "expected OTLP, Jaeger or Zipkin data"),
         (gzip.compress(_OTLP)[:-9], "cannot decompress"),
-        (_OTLP[:-3], "the file breaks off"),
+        (_OTLP[:-3], "file is truncated"),
     ],
 )
 def test_unreadable_file_is_rejected(body, message):

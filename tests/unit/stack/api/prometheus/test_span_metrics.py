@@ -116,13 +116,17 @@ def test_spans_from_before_startup_are_not_counted(stack):
 
 
 def test_series_above_limit_merge_into_overflow_series(stack):
-    stack.write(span(1, 1, "x"), span(1, 2, "x"))
-    assert stack.samples(CALLS) == {"x": 2}
-    stack.write(*(span(1, n, f"{n}") for n in range(3, MAX_SERIES + 12)))
+    # Ten spans each, or the store would merge the operations before the API sees them.
+    def spans(trace, name):
+        return [span(trace, number, name) for number in range(1, 11)]
+
+    stack.write(*spans(1, "x"))
+    assert stack.samples(CALLS) == {"x": 10}
+    stack.write(*(row for n in range(3, MAX_SERIES + 12) for row in spans(n, f"{n}")))
     counted = stack.samples(CALLS)
 
     assert len(counted) == MAX_SERIES + 1
-    assert (counted["x"], counted["(other operations)"]) == (2, 10)
+    assert (counted["x"], counted["(other operations)"]) == (10, 100)
 
 
 def test_service_graph_metrics_use_servicegraph_connector_names(stack):

@@ -95,10 +95,10 @@ def test_incomplete_query_filters_by_valid_conditions(tempo_get, query, users):
 
 
 def test_v1_tag_values_accept_unscoped_names(tempo_get):
-    def texts(tag):
+    def v1_values(tag):
         return tempo_get(f"/api/search/tag/{tag}/values")["tagValues"]
 
-    assert texts("service.name") == ["pay", "web"]
-    assert texts("items") == ["1", "2"]
-    assert texts("root.name") == ["order"]
-    assert texts("status.code") == ["error", "ok", "unset"]
+    assert v1_values("service.name") == ["pay", "web"]
+    assert v1_values("items") == ["1", "2"]
+    assert v1_values("root.name") == ["order"]
+    assert v1_values("status.code") == ["error", "ok", "unset"]
