@@ -1,11 +1,11 @@
-"""Compute the test vectors of docs/protocol.md from their inputs, which stand there.
+"""Compute the test vectors of docs/protocol.md from the inputs listed there.
 
-    python tools/generate_protocol_vectors.py            write what was computed
-    python tools/generate_protocol_vectors.py --check    exit 1 if it differs
+    python tools/generate_protocol_vectors.py            update the document
+    python tools/generate_protocol_vectors.py --check    exit 1 if it is stale
 
-A vector's inputs are its ``seed``, its ``fields`` and, for those whose body is one of
-our protobuf messages, ``body_of``; those of a channel state are its two parties' seeds
-and keys and its ``fields``. All else is computed.
+A vector's inputs are its ``seed``, its ``fields`` and, if its body is a protobuf
+message, ``body_of``. A channel state's inputs are both parties' seeds and keys, and its
+``fields``. All other values are derived.
 """
 
 import json
@@ -49,7 +49,7 @@ from zerostate.units import Minor
 ROOT = Path(__file__).resolve().parent.parent
 DOCUMENT = ROOT / "docs" / "protocol.md"
 BODIES = (_guild, _node, _payment)
-"""Imported so that their messages are in protobuf's pool."""
+"""Imported to register their messages in the protobuf descriptor pool."""
 
 _BLOCK = re.compile(r'(?<=```json\n)\{\n  "limits".*?\n\}\n(?=```)', re.DOTALL)
 _BYTES = ("in_reply_to", "cancels")
@@ -57,7 +57,7 @@ _NUMBERS = ("sent_unix_ns", "expires_unix_ns", "sequence")
 
 
 def main() -> int:
-    """Write the vectors, or check that they are what would be written."""
+    """Write the vectors, or with ``--check`` verify that they are current."""
     text = DOCUMENT.read_text()
     (block,) = _BLOCK.findall(text)
     content = json.loads(block)
@@ -71,15 +71,15 @@ def main() -> int:
     if updated == text:
         return 0
     print(
-        "docs/protocol.md: its vectors are not what its inputs give; if the change of "
-        "the protocol is meant, run python tools/generate_protocol_vectors.py",
+        "docs/protocol.md: the test vectors do not match their inputs; if the protocol "
+        "change is intentional, run python tools/generate_protocol_vectors.py",
         file=sys.stderr,
     )
     return 1
 
 
 def message(given: dict[str, Any]) -> dict[str, Any]:
-    """Return a message's vector with everything that follows from its inputs."""
+    """Return a message's vector with all derived values."""
     identity = Identity(bytes.fromhex(given["seed"]))
     fields = dict(given["fields"])
     if "body_of" in given:
@@ -100,7 +100,7 @@ def message(given: dict[str, Any]) -> dict[str, Any]:
 
 
 def record(given: dict[str, Any]) -> dict[str, Any]:
-    """Return a DHT record's vector with everything that follows from its inputs."""
+    """Return a DHT record's vector with all derived values."""
     identity = Identity(bytes.fromhex(given["seed"]))
     fields = given["fields"]
     envelope = encode_record(
@@ -122,7 +122,7 @@ def record(given: dict[str, Any]) -> dict[str, Any]:
 
 
 def state(given: dict[str, Any]) -> dict[str, Any]:
-    """Return a channel state's vector with everything that follows from its inputs."""
+    """Return a channel state's vector with all derived values."""
     payer, payee = (
         (Identity(bytes.fromhex(one["seed"])), EthKey(bytes.fromhex(one["key"])))
         for one in (given["payer"], given["payee"])
@@ -174,7 +174,7 @@ def _update(fields: dict[str, Any]) -> ChannelUpdate:
 
 
 def _arguments(fields: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields of a vector as `encode_message` takes them."""
+    """Convert a vector's fields to the arguments of `encode_message`."""
     arguments: dict[str, Any] = {
         "message_type": fields["type"],
         "message_id": MessageId(bytes.fromhex(fields["id"])),
