@@ -97,7 +97,7 @@ def test_invalid_options_are_rejected_before_startup(tmp_path, options, code, me
 
 def test_demo_serves_trace_until_ctrl_c(tmp_path, capsys):
     with stub_demo(tmp_path, "--peers", "4") as running:
-        url = running.wait_for("Still running at").split()[3].rstrip(".")
+        url = running.wait_for("Still running at").split()[3]
         blank, title = (
             running.process.stdout.readline(),
             running.process.stdout.readline(),
@@ -187,7 +187,7 @@ def test_concurrent_demo_uses_other_ports_and_temporary_storage(
     tmp_path,
 ):
     with stub_demo(tmp_path) as first:
-        url = first.wait_for("Still running at").split()[3].rstrip(".")
+        url = first.wait_for("Still running at").split()[3]
         with stub_demo(tmp_path, "--json") as second:
             code, out = second.finish()
         # The first demo's directory, this time set explicitly.

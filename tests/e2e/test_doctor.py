@@ -136,7 +136,7 @@ def test_each_invalid_variable_is_listed_once():
     assert result.returncode == 3
     assert "BAD  OTEL_TRACES_SAMPLER: 'sometimes' is not one of" in result.stdout
     assert "BAD  OTEL_BSP_MAX_QUEUE_SIZE: '0' is not" in result.stdout
-    assert "BAD  OTEL_PROPAGATORS: 'b33' is left out" in result.stdout
+    assert "BAD  OTEL_PROPAGATORS: 'b33' is not available" in result.stdout
     assert (
         "BAD  OTEL_SERVICENAME: unknown variable; did you mean OTEL_SERVICE_NAME?"
         in (result.stdout)

@@ -18,7 +18,7 @@ FIRST, SECOND = (IDENTITIES[name].peer_id for name in TWO_EXECUTORS)
 
 def assert_verified(world, report):
     """Assert that the first executor's spans do not contradict the final receipt."""
-    verification = story_of(world, report).verify().found
+    verification = story_of(world, report).verify().result
     assert (verification.verdict, verification.reasons) == ("verified", ())
     assert verification.receipt.receipt.executor == report.executor
 

@@ -251,7 +251,7 @@ class _Demo:
             await Scenario(network, report, self._progress).salvage()
 
     async def _serve_until_stopped(self, network: Network) -> None:
-        self._progress.line(f"\nStill running at {network.ui}. Press Ctrl-C to stop.")
+        self._progress.line(f"\nStill running at {network.ui} (press Ctrl-C to stop)")
         await network.stack.wait()
         raise ProcessError("the tracing stack exited unexpectedly")
 

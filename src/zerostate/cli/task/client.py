@@ -183,7 +183,7 @@ def _run(
     try:
         asyncio.run(work)
     except ZeroStateError as exc:
-        # A failed task's report comes with its error.
+        # The error carries the failed task's report.
         details = {
             **(accepted or {}),
             **(exc.data if isinstance(exc, ControlError) else {}),

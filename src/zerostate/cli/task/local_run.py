@@ -131,7 +131,7 @@ def _run(task: "TaskFiles") -> "TaskRun":
     from zerostate.ids import TraceIdHex, new_guild_id, new_task_id
 
     cache_dir, identity = _module_cache()
-    # Slow compilation on a busy local machine says little about executors.
+    # A busy local machine may compile more slowly than an executor.
     config = ExecutionConfig(
         compile_timeout_s=MAX_COMPILE_TIMEOUT_S, cache_dir=cache_dir
     )
