@@ -14,7 +14,7 @@ import wasmtime
 
 from e2e.demo_of_stubs import FAKES
 from e2e.demo_process import TASKS, span_named
-from zerostate.cli.demo.fork_server import nursery
+from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.inputs import prepare_task
 from zerostate.cli.demo.network import connect_all, fork_servers, start_network
 from zerostate.cli.demo.plan import (
@@ -215,6 +215,6 @@ def test_each_failure_is_recorded_on_the_failing_span(tmp_path, monkeypatch):
 
     with (
         fork_servers(PROGRAMS) as (network_server, stack_server),
-        nursery([CHAIN_PROGRAM], dict(os.environ)) as chain_server,
+        run_fork_server([CHAIN_PROGRAM], dict(os.environ)) as chain_server,
     ):
         asyncio.run(run_checks([network_server, stack_server, chain_server]))

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from kit.processes.held_ports import held_ports
-from zerostate.cli.demo.fork_server import nursery
+from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.plan import CHAIN_PROGRAM, WINDOW_S, chain_settings, chain_spec
 from zerostate.cli.demo.processes import Supervisor
 from zerostate.cli.failures import ReportedError
@@ -36,7 +36,7 @@ def supervised(scenario):
         finally:
             await supervisor.stop()
 
-    with nursery([CHAIN_PROGRAM], dict(os.environ)) as forks:
+    with run_fork_server([CHAIN_PROGRAM], dict(os.environ)) as forks:
         return asyncio.run(run(forks))
 
 

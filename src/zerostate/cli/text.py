@@ -46,7 +46,7 @@ def display_name(name: str, max_columns: int, empty: str = "(no name)") -> str:
     return text or empty
 
 
-def counted(count: int, noun: str) -> str:
+def format_count(count: int, noun: str) -> str:
     """Format a count with a pluralised noun: ``1 span``, ``2,000 spans``."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 

@@ -36,7 +36,7 @@ MAX_READY_LINE_BYTES: Final = 64 << 10
 
 @final
 class ForkServer:
-    """Client handle of a fork server; see `nursery`."""
+    """Client handle of a fork server; see `run_fork_server`."""
 
     def __init__(self, requests: socket.socket, programs: Sequence[str]) -> None:
         self.programs: Final = frozenset(programs)
@@ -76,7 +76,7 @@ class ForkServer:
 
 
 @contextmanager
-def nursery(
+def run_fork_server(
     programs: Sequence[str],
     environ: Mapping[str, str],
     lazy_imports: Iterable[str] = (),
@@ -133,7 +133,7 @@ class Child:
 
     @classmethod
     async def start(
-        cls, nursery: ForkServer, program: str, arguments: Sequence[str]
+        cls, server: ForkServer, program: str, arguments: Sequence[str]
     ) -> Self:
         """Fork a child and wait for its pid.
 
@@ -146,7 +146,7 @@ class Child:
         stdout, stdout_end = await _pipe()
         stderr, stderr_end = await _pipe()
         try:
-            status_socket = nursery.fork(
+            status_socket = server.fork(
                 program, arguments, stdout=stdout_end, stderr=stderr_end
             )
         finally:

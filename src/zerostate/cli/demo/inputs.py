@@ -59,8 +59,10 @@ async def prepare_task(
         ModuleError: The user-supplied module is invalid.
     """
     module_path, input_path = (
-        await sendable_path(module or default_module(run_dir), run_dir / "module.wasm"),
-        await sendable_path(task_input or default_input(run_dir), run_dir / "input"),
+        await shareable_path(
+            module or default_module(run_dir), run_dir / "module.wasm"
+        ),
+        await shareable_path(task_input or default_input(run_dir), run_dir / "input"),
     )
     if module or task_input:
         is_user_module = module is not None
@@ -100,7 +102,7 @@ def default_module(run_dir: Path) -> Path:
     return module
 
 
-async def sendable_path(
+async def shareable_path(
     path: Path, copy_to: Path, *, idle_timeout_s: float = IDLE_TIMEOUT_S
 ) -> Path:
     """Return a path from which another process can read the contents of `path`.

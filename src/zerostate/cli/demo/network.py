@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate.cli.demo.fork_server import ForkServer, nursery
+from zerostate.cli.demo.fork_server import ForkServer, run_fork_server
 from zerostate.cli.demo.plan import (
     CHAIN,
     MIN_PEERS,
@@ -127,7 +127,7 @@ def fork_servers(programs: Programs) -> Iterator[tuple[ForkServer, ForkServer]]:
 
     def server_for(*names: str) -> AbstractContextManager[ForkServer]:
         lazy = (module for name in names for module in LOADED_LATER.get(name, ()))
-        return nursery(names, environ, lazy)
+        return run_fork_server(names, environ, lazy)
 
     with (
         server_for(programs.peer, programs.chain) as network_server,

@@ -205,7 +205,7 @@ class Supervisor:
         self, *fork_servers: ForkServer, echo: Callable[[str], None] | None = None
     ) -> None:
         """The fork servers must outlive the processes. `echo` receives every log line."""
-        self._nurseries = {
+        self._servers = {
             name: server for server in fork_servers for name in server.programs
         }
         self._echo = echo
@@ -265,11 +265,11 @@ class Supervisor:
             process.signal_group(signal.SIGKILL)
 
     async def _spawn(self, spec: ProcessSpec) -> ManagedProcess:
-        nursery = self._nurseries[spec.program]
+        server = self._servers[spec.program]
         log = ProcessLog(spec.name, spec.log_path, echo=self._echo)
         try:
             async with asyncio.timeout(START_TIMEOUT_S):
-                child = await Child.start(nursery, spec.program, spec.arguments)
+                child = await Child.start(server, spec.program, spec.arguments)
         except BaseException as exc:
             log.close()
             if not isinstance(exc, OSError):

@@ -11,7 +11,7 @@ from zerostate.cli.node.client import (
     RESPONSE_TIMEOUT_S,
     NodeOption,
     call_node,
-    parsed,
+    parse_response,
     show_from_node,
 )
 from zerostate.cli.options import Json, Verbose
@@ -248,7 +248,7 @@ def details(channel: ChannelEntry, *, now_unix_ns: int) -> Iterator[str]:
 
 def transaction(raw: object) -> Iterator[str]:
     """Yield the detail view of a transaction; raise `ProcessError` if `raw` is malformed."""
-    tx = parsed(TransactionEntry, raw, "a transaction")
+    tx = parse_response(TransactionEntry, raw, "a transaction")
     fields = {
         "Transaction": tx.tx_hash,
         "Block": str(tx.block_number),
@@ -278,11 +278,11 @@ async def _close(
 
 
 def _channel(response: Response) -> ChannelEntry:
-    return parsed(ChannelEntry, response, "a channel")
+    return parse_response(ChannelEntry, response, "a channel")
 
 
 def _list_lines(response: Response) -> Iterable[str]:
-    channels = parsed(_Channels, response, "a list of channels").channels
+    channels = parse_response(_Channels, response, "a list of channels").channels
     return table(channels, now_unix_ns=time.time_ns())
 
 

@@ -101,7 +101,7 @@ def show_from_node(
     return print_response(call, lines, as_json=as_json)
 
 
-def parsed(kind: type[T], response: object, expected: str) -> T:
+def parse_response(kind: type[T], response: object, expected: str) -> T:
     """Validate a decoded JSON value and convert it to the named tuple `kind`.
 
     Unknown keys are ignored, since a newer node may report more. Named tuples are used

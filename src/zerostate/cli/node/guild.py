@@ -10,7 +10,7 @@ from zerostate.cli.failures import one_line
 from zerostate.cli.node.client import (
     RESPONSE_TIMEOUT_S,
     NodeOption,
-    parsed,
+    parse_response,
     show_from_node,
 )
 from zerostate.cli.options import Json, Verbose, parse_seconds
@@ -203,17 +203,17 @@ def details(guild: GuildEntry, *, now_unix_ns: int) -> Iterator[str]:
 
 
 def _list_lines(response: Response) -> Iterable[str]:
-    guilds = parsed(_Guilds, response, "a list of guilds").guilds
+    guilds = parse_response(_Guilds, response, "a list of guilds").guilds
     return table(guilds, now_unix_ns=time.time_ns())
 
 
 def _show_lines(response: Response) -> Iterable[str]:
-    guild = parsed(GuildEntry, response, "a guild")
+    guild = parse_response(GuildEntry, response, "a guild")
     return details(guild, now_unix_ns=time.time_ns())
 
 
 def _leave_lines(response: Response) -> Iterable[str]:
-    left = parsed(_LeaveResult, response, "a leave result")
+    left = parse_response(_LeaveResult, response, "a leave result")
     if left.untold is not None:
         print_notes(
             [f"warning: could not notify the other members: {one_line(left.untold)}"]

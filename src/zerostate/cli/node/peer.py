@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line, require_linux
-from zerostate.cli.node.client import NodeOption, parsed, show_from_node
+from zerostate.cli.node.client import NodeOption, parse_response, show_from_node
 from zerostate.cli.options import Json, JsonLines, Verbose, parse_seconds
 from zerostate.cli.output import (
     Response,
@@ -188,7 +188,7 @@ class _UnbanResult(NamedTuple):
 
 def peers_and_bans(response: Mapping[str, object], now_unix_ns: int) -> Iterator[str]:
     """Yield the tables of connected and banned peers."""
-    listing = parsed(_Peers, response, "a list of peers")
+    listing = parse_response(_Peers, response, "a list of peers")
     yield from _peers(listing.peers, listing.count)
     if listing.bans:
         yield ""
@@ -199,7 +199,7 @@ def peers_and_bans(response: Mapping[str, object], now_unix_ns: int) -> Iterator
 
 def ban_line(response: Mapping[str, object], now_unix_ns: int) -> str:
     """Return the confirmation message for a ban."""
-    ban = parsed(BanEntry, response, "a ban")
+    ban = parse_response(BanEntry, response, "a ban")
     return f"banned {ban.peer_id}; expires {_expiry(ban, now_unix_ns)}"
 
 
@@ -221,7 +221,7 @@ def _ban_lines(response: Response) -> Iterable[str]:
 
 def _unban_lines(response: Response) -> Iterable[str]:
     _warn_if_not_persisted(response)
-    result = parsed(_UnbanResult, response, "an unban result")
+    result = parse_response(_UnbanResult, response, "an unban result")
     prefix = "unbanned" if result.was_banned else "was not banned:"
     return [one_line(f"{prefix} {result.peer_id}")]
 

@@ -12,9 +12,9 @@ from zerostate.cli.output import print_json, print_lines, print_notes, print_tex
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import (
     columns,
-    counted,
     display_name,
     format_age,
+    format_count,
     format_time,
     number,
 )
@@ -113,7 +113,7 @@ async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool)
     since_s = seconds_of("--since", since or DEFAULT_SINCE)
     text = read_text(file)
     count = sum(1 for _ in parse_rules(text, file).rules())
-    summary = f"{file}: OK, {counted(count, 'rule')} found"
+    summary = f"{file}: OK, {format_count(count, 'rule')} found"
     try:
         async with open_query(url) as query:
             rules = await backtest(query, text, since_s)
@@ -161,7 +161,9 @@ def report(rules: list[Any], since: str) -> Iterator[str]:
             yield f"{name}: {one_line(rule['error'])}"
             continue
         times = (
-            f"have fired {counted(len(fired), 'time')}" if fired else "not have fired"
+            f"have fired {format_count(len(fired), 'time')}"
+            if fired
+            else "not have fired"
         )
         yield f"{name}: would {times}"
         if len(fired) > MAX_SHOWN:

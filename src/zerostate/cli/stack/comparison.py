@@ -8,7 +8,7 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
-from zerostate.cli.text import columns, counted, display_name, number
+from zerostate.cli.text import columns, display_name, format_count, number
 from zerostate.errors import ConfigError, QueryError
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
@@ -78,7 +78,7 @@ async def compare(
 def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str]:
     """Yield a table of attribute values and their shares in both sets."""
     selected, others = (response[side]["spans"] for side in ("selection", "baseline"))
-    yield f"{counted(selected, 'span')}, compared with {counted(others, 'other')}"
+    yield f"{format_count(selected, 'span')}, compared with {format_count(others, 'other')}"
     attributes = [
         item for item in response["attributes"] if not item["restatesSelection"]
     ]
@@ -94,7 +94,7 @@ def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str
     else:
         yield "No distinguishing attributes found."
     if len(attributes) > MAX_SHOWN:
-        yield f"… {counted(len(attributes) - MAX_SHOWN, 'more attribute')}; use --json to see all"
+        yield f"… {format_count(len(attributes) - MAX_SHOWN, 'more attribute')}; use --json to see all"
     if redundant:
         names = ", ".join(
             display_name(name, _MAX_COLUMNS) for name in redundant[:MAX_SHOWN]
@@ -104,7 +104,7 @@ def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str
         yield ""
         yield from columns(_operation_rows(operations[:MAX_SHOWN]))
         if len(operations) > MAX_SHOWN:
-            more = counted(len(operations) - MAX_SHOWN, "more operation")
+            more = format_count(len(operations) - MAX_SHOWN, "more operation")
             yield f"… {more}; use --json to see the first 100"
 
 

@@ -21,12 +21,12 @@ from zerostate.cli.options import seconds_of
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
 from zerostate.cli.stack import services
 from zerostate.cli.stack.comparison import compare, table
-from zerostate.cli.stack.metrics import Series, compute, default_step_s, times_of
+from zerostate.cli.stack.metrics import Series, compute, default_step_s, step_times_ms
 from zerostate.cli.stack.services import service_calls, service_graph_table
 from zerostate.cli.text import (
     columns,
-    counted,
     display_name,
+    format_count,
     format_time,
     number,
     value_text,
@@ -99,7 +99,7 @@ class TraceTools:
         since_s = seconds_of("since", since)
         async with self._stack() as query:
             operations = await services.operations(query, since_s=since_s)
-        return bounded(
+        return join_truncated(
             services.lines_of(operations), "use find_traces to query one service"
         )
 
@@ -134,7 +134,7 @@ class TraceTools:
         if is_partial:
             timed_out = "The search timed out; newer traces may be missing."
             lines.append(query.warning or timed_out)
-        return bounded(lines, "lower the limit")
+        return join_truncated(lines, "lower the limit")
 
     async def show_trace(self, trace_id: str) -> str:
         """Show a trace as a tree of its spans.
@@ -143,9 +143,9 @@ class TraceTools:
         service, kind and error. trace_id: trace id or unique prefix.
         """
         trace = await self._trace(trace_id)
-        lines = [f"Trace {trace.trace_id}, {counted(len(trace.spans), 'span')}"]
+        lines = [f"Trace {trace.trace_id}, {format_count(len(trace.spans), 'span')}"]
         lines += [line for line, _ in render_tree(trace, path_shares(trace))]
-        return bounded(lines, "use critical_path to find the slowest spans")
+        return join_truncated(lines, "use critical_path to find the slowest spans")
 
     async def show_span(self, trace_id: str, name: str) -> str:
         """Show the attributes and events of all spans with a given name in a trace.
@@ -167,7 +167,7 @@ class TraceTools:
                 lines.append(f"  event after {offset}: {one_line(event.name)}")
                 for key, value in event.attributes.items():
                     lines.append(f"    {one_line(key)} = {one_line(value_text(value))}")
-        return bounded(lines, "")
+        return join_truncated(lines, "")
 
     async def critical_path(self, trace_id: str) -> str:
         """List the spans on a trace's critical path, largest share first.
@@ -187,7 +187,9 @@ class TraceTools:
             )
             for span_id, share in sorted(shares.items(), key=lambda item: -item[1])
         ]
-        return bounded(columns([(" SHARE", "DURATION", "SPAN", "SERVICE"), *rows]), "")
+        return join_truncated(
+            columns([(" SHARE", "DURATION", "SPAN", "SERVICE"), *rows]), ""
+        )
 
     async def query_metrics(
         self, traceql: str, since: str = "1h", step: str = ""
@@ -205,13 +207,13 @@ class TraceTools:
             results, warning = await compute(
                 query, traceql, since_s=since_s, step_s=step_s
             )
-        times_ms = times_of(results, step_s)
+        times_ms = step_times_ms(results, step_s)
         if not times_ms:
             return "no data"
         start = format_time(times_ms[0] * NS_PER_MS)
         lines = [f"One value every {step_s} s from {start}; - means no data"]
         lines += [_series_line(series, times_ms) for series in results]
-        return bounded(
+        return join_truncated(
             [*lines, *([warning] if warning else [])], "choose a longer step"
         )
 
@@ -224,7 +226,7 @@ class TraceTools:
         since_s = seconds_of("since", since)
         async with self._stack() as query:
             calls = await service_calls(query, since_s=since_s)
-        return bounded(service_graph_table(calls) if calls else ["no calls"], "")
+        return join_truncated(service_graph_table(calls) if calls else ["no calls"], "")
 
     async def compare_spans(
         self, selection: str, others: str = "", since: str = "1h"
@@ -241,7 +243,7 @@ class TraceTools:
             response = await compare(
                 query, selection, others=others, since_s=since_s, ago_s=0
             )
-        return bounded(table(response, ("SELECTED", "OTHERS")), "")
+        return join_truncated(table(response, ("SELECTED", "OTHERS")), "")
 
     async def _trace(self, trace_id: str) -> Trace:
         prefix = trace_prefix(trace_id)
@@ -249,7 +251,7 @@ class TraceTools:
             return await query.trace(prefix)
 
 
-def bounded(lines: Iterable[str], advice: str) -> str:
+def join_truncated(lines: Iterable[str], advice: str) -> str:
     """Join `lines`, truncating at about `MAX_RESPONSE_CHARS` with a notice that ends in `advice`."""
     escaped = [escape(line, keep="\t") for line in lines]
     included: Sequence[str] = escaped
@@ -261,7 +263,7 @@ def bounded(lines: Iterable[str], advice: str) -> str:
             break
     if len(included) == len(escaped):
         return "\n".join(escaped)
-    notice = f"… truncated: {counted(len(escaped) - len(included), 'more line')}"
+    notice = f"… truncated: {format_count(len(escaped) - len(included), 'more line')}"
     return "\n".join([*included, f"{notice}; {advice}" if advice else notice])
 
 

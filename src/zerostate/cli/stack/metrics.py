@@ -143,7 +143,7 @@ def draw(
 
     All series share a scale from 0 to the highest value. `write` formats values.
     """
-    times_ms = times_of(results, step_s)
+    times_ms = step_times_ms(results, step_s)
     if not times_ms:
         yield "no data"
         return
@@ -154,7 +154,7 @@ def draw(
     top = max(samples)
     if len(results) == 1:
         width = max(columns - _NUMBER_COLUMNS - 2, _MIN_CHART_COLUMNS)
-        values = fitted(results[0].values(times_ms), width)
+        values = downsample(results[0].values(times_ms), width)
         yield display_name(results[0].name(("__name__",)), columns)
         scale = [write(top), *[""] * (_HEIGHT - 2), "0"]
         for mark, row in zip(scale, bars(values, _HEIGHT, top), strict=True):
@@ -176,7 +176,7 @@ def draw(
     label = max(map(cell_len, names))
     width = max(columns - label - 2 * (_NUMBER_COLUMNS + 2) - 2, _MIN_CHART_COLUMNS)
     numbers = f"{'MAX'.rjust(_NUMBER_COLUMNS)}  {'LAST'.rjust(_NUMBER_COLUMNS)}"
-    drawn = [fitted(series.values(times_ms), width) for series in plotted]
+    drawn = [downsample(series.values(times_ms), width) for series in plotted]
     yield f"{fill(names[0], label)}  {numbers}  {_axis(times_ms, len(drawn[0]), width)}"
     for name, series, values in zip(names[1:], plotted, drawn, strict=True):
         yield f"{fill(name, label)}  {_numbers(series, write)}  {bars(values, 1, top)[0]}".rstrip()
@@ -184,7 +184,7 @@ def draw(
         yield f"… {len(results) - len(plotted)} more series; use --json to see all"
 
 
-def times_of(results: Sequence[Series], step_s: int) -> range:
+def step_times_ms(results: Sequence[Series], step_s: int) -> range:
     """Return the timestamps of all steps from the first sample to the last."""
     timestamps = [time_ms for series in results for time_ms in series.points]
     return (
@@ -194,7 +194,7 @@ def times_of(results: Sequence[Series], step_s: int) -> range:
     )
 
 
-def fitted(values: Values, width: int) -> list[float | None]:
+def downsample(values: Values, width: int) -> list[float | None]:
     """Downsample to at most `width` values, taking maxima so that short peaks stay visible."""
     count = max(1, math.ceil(len(values) / max(1, width)))
     buckets = (values[start : start + count] for start in range(0, len(values), count))

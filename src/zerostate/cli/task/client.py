@@ -25,16 +25,16 @@ from zerostate.cli.task.files import (
     default_deadline_s,
     has_piped_input,
     parse_file_options,
-    readable_by_node,
+    shareable_input,
 )
 from zerostate.cli.task.text import (
     Line,
     all_lines,
     list_lines,
+    required_string,
     short_lines,
     state_line,
     status_lines,
-    text_of,
 )
 from zerostate.errors import ZeroStateError
 from zerostate.units import NS_PER_S
@@ -92,16 +92,18 @@ def submit(
             "manifest": fields,
             "files": parse_file_options(options.files),
         }
-        with readable_by_node(options.input) as path:
+        with shareable_input(options.input) as path:
             task["input_path"] = path
             response = await call_node(
                 request.node, "task_submit", task, timeout_s=RESPONSE_TIMEOUT_S
             )
         accepted.update(response)
-        task_id = text_of(response, "task_id")
+        task_id = required_string(response, "task_id")
         if response.get("trace_url"):
             # Print it now, in case the command is interrupted.
-            print_notes([f"Follow it at {one_line(text_of(response, 'trace_url'))}"])
+            print_notes(
+                [f"Follow it at {one_line(required_string(response, 'trace_url'))}"]
+            )
         if not detach:
             total_s = options.queue_s + deadline_s + TASK_OVERHEAD_S
             wait_s = min(total_s, MAX_WAIT_S)

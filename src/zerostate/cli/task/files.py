@@ -193,7 +193,7 @@ def variables(values: Iterable[str]) -> dict[str, str]:
 
 
 @contextmanager
-def readable_by_node(path: Path | None) -> Iterator[str | None]:
+def shareable_input(path: Path | None) -> Iterator[str | None]:
     """Yield a path from which the node can read the input during the block.
 
     Stdin and pipes are copied to a temporary file.

@@ -22,7 +22,7 @@ from zerostate.cli.task.files import (
     TaskOptions,
     build_manifest_fields,
     parse_file_options,
-    readable_by_node,
+    shareable_input,
 )
 from zerostate.errors import ConfigError
 from zerostate.units import NS_PER_S
@@ -104,7 +104,7 @@ def _read_task(options: TaskOptions, outputs: OutputTargets) -> "TaskFiles":
     source = options.input
     if source is None and sys.stdin is not None and not sys.stdin.isatty():
         source = STANDARD
-    with readable_by_node(source) as path:
+    with shareable_input(source) as path:
         return load_files(
             TaskSubmission(
                 module_path=options.module,

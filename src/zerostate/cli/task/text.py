@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.node.client import parsed
+from zerostate.cli.node.client import parse_response
 from zerostate.cli.output import Response, object_field
 from zerostate.cli.report import Report, printed_lines
 from zerostate.cli.text import columns
@@ -88,7 +88,7 @@ def short_lines(response: Response) -> Iterator[Line]:
 def status_lines(response: Response) -> Iterator[Line]:
     """Yield a task's state and stages."""
     yield state_line(response)
-    status = parsed(_Status, response, "a task's status")
+    status = parse_response(_Status, response, "a task's status")
     for stage in status.stages:
         at = time.strftime("%H:%M:%S", time.localtime(stage.at_unix_ns // NS_PER_S))
         yield one_line(f"  {at}  {stage.text}"), False
@@ -98,24 +98,26 @@ def status_lines(response: Response) -> Iterator[Line]:
 
 def state_line(response: Response) -> Line:
     """Return a task's id and state, with its queue position or transfer progress."""
-    state, ahead = text_of(response, "state"), response.get("tasks_ahead")
+    state, ahead = required_string(response, "state"), response.get("tasks_ahead")
     detail = response.get("transfer")
     if ahead is not None:
         detail = f"behind {ahead} of your tasks" if ahead else "next in the queue"
     text = state if detail is None else f"{state}, {detail}"
-    return one_line(f"{text_of(response, 'task_id')}  {text}"), state == "failed"
+    return one_line(
+        f"{required_string(response, 'task_id')}  {text}"
+    ), state == "failed"
 
 
 def list_lines(response: Response) -> Iterator[str]:
     """Yield a table of tasks."""
-    tasks = parsed(_Tasks, response, "a list of tasks").tasks
+    tasks = parse_response(_Tasks, response, "a list of tasks").tasks
     if tasks:
         yield from columns([_TITLES, *map(_row, tasks)])
     else:
         yield "No tasks. Use 'zerostate task submit' to submit one."
 
 
-def text_of(response: Response, name: str) -> str:
+def required_string(response: Response, name: str) -> str:
     """Return a required string field; raise `ProcessError` if it is missing."""
     value = response.get(name)
     if not isinstance(value, str):

@@ -10,8 +10,8 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import FileFormat
 from zerostate.cli.output import print_bytes, print_notes
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
-from zerostate.cli.text import counted
-from zerostate.cli.trace.search import Conditions, note_if_more, search
+from zerostate.cli.text import format_count
+from zerostate.cli.trace.search import Conditions, note_if_truncated, search
 from zerostate.errors import (
     ConfigError,
     OutputError,
@@ -58,13 +58,15 @@ async def export(
             matches, _ = await search(client, conditions, start_ns=0, limit=limit)
             if not matches:
                 raise TraceNotFoundError("no traces match the query")
-            note_if_more(limit, count=len(matches))
+            note_if_truncated(limit, count=len(matches))
             prefixes += [match.trace_id for match in matches]
         with TraceWriter(output, file_format) as writer:
             for trace_id in dict.fromkeys(prefixes):
                 writer.write(await fetch_trace(client, trace_id, file_format))
     if output is not None:
-        print_notes([f"{counted(writer.trace_count, 'trace')} written to {output}"])
+        print_notes(
+            [f"{format_count(writer.trace_count, 'trace')} written to {output}"]
+        )
     return EXIT_OK
 
 

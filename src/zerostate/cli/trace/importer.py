@@ -20,7 +20,7 @@ from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import connection_error, open_query
-from zerostate.cli.text import counted
+from zerostate.cli.text import format_count
 from zerostate.errors import ConfigError, InputFileError, QueryError, TraceNotFoundError
 from zerostate.stack.otlp import TraceBatch, read_export_response, read_status
 from zerostate.stack.trace_files import Portion, read_trace_file, requests_of
@@ -82,8 +82,8 @@ class ImportedFile:
             "spans": self.span_count,
             "trace_ids": list(self.trace_ids),
             "left_out": [
-                {"count": count, "what": what, "because": because}
-                for (what, because), count in self.left_out.items()
+                {"count": count, "what": kind, "because": reason}
+                for (kind, reason), count in self.left_out.items()
             ],
         }
         if self.failure is not None:
@@ -94,14 +94,14 @@ class ImportedFile:
         """Yield the text report as ``(line, is_error)`` pairs."""
         if self.failure is None or self.span_count:
             is_capped = len(self.trace_ids) == MAX_COUNTED_TRACES
-            traces = counted(len(self.trace_ids), "trace") + " or more" * is_capped
+            traces = format_count(len(self.trace_ids), "trace") + " or more" * is_capped
             format_note = f" ({self.format})" if self.format else ""
             yield (
-                f"{self.path}: {counted(self.span_count, 'span')}, {traces}{format_note}",
+                f"{self.path}: {format_count(self.span_count, 'span')}, {traces}{format_note}",
                 False,
             )
-        for (what, because), count in self.left_out.items():
-            yield f"  skipped {counted(count, what)}: {because}", True
+        for (kind, reason), count in self.left_out.items():
+            yield f"  skipped {format_count(count, kind)}: {reason}", True
         # Strip the query string so that no token is printed.
         url_option = url and f" --url {shlex.quote(url.partition('?')[0])}"
         for trace_id in list(self.trace_ids)[: _MAX_SHOWN if self.span_count else 0]:

@@ -157,13 +157,13 @@ async def find(
         print_text(lines_of(matches, has_header=True))
     else:
         print_notes(["no traces found"])
-    note_if_more(limit, count=len(matches))
+    note_if_truncated(limit, count=len(matches))
     if is_partial and not query.warning:
         print_notes(["the search timed out; newer traces may be missing"])
     return EXIT_OK
 
 
-def note_if_more(limit: int, *, count: int) -> None:
+def note_if_truncated(limit: int, *, count: int) -> None:
     """Print a note if the result may have been truncated at `limit`."""
     if count == limit:
         print_notes([f"showing the newest {limit}; increase --limit for more"])

@@ -144,14 +144,14 @@ def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> Verifi
         ChainError: The chain is unreachable or lacks the channel contract.
     """
     prefix = trace_prefix(trace_id)
-    story = asyncio.run(_read(prefix, url))
-    return VerifiedTrace(verify_story(story, chain=chain), chain)
+    traces = asyncio.run(_read(prefix, url))
+    return VerifiedTrace(verify_story(traces, chain=chain), chain)
 
 
-def verify_story(story: StoredStory, *, chain: str | None = None) -> TraceVerdict:
+def verify_story(traces: StoredStory, *, chain: str | None = None) -> TraceVerdict:
     """Verify traces that are already fetched; see `verify_trace`."""
     return judge_story(
-        story, None if chain is None else partial(_with_chain_state, chain)
+        traces, None if chain is None else partial(_with_chain_state, chain)
     )
 
 

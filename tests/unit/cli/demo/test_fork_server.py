@@ -3,7 +3,7 @@
 import os
 from contextlib import ExitStack
 
-from zerostate.cli.demo.fork_server import nursery
+from zerostate.cli.demo.fork_server import run_fork_server
 
 PROGRAM = """
 import fcntl, os, signal, sys
@@ -33,7 +33,7 @@ def test_child_cancelled_during_preload_is_killed_before_next_fork(
     with (
         os.fdopen(reader) as stdout,
         ExitStack() as sockets,
-        nursery(["lock_holder"], {**os.environ, "GATE": str(gate)}) as server,
+        run_fork_server(["lock_holder"], {**os.environ, "GATE": str(gate)}) as server,
     ):
 
         def fork(lock, output):

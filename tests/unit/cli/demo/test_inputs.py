@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from zerostate.cli.demo.inputs import MAX_COPY_BYTES, default_input, sendable_path
+from zerostate.cli.demo.inputs import MAX_COPY_BYTES, default_input, shareable_path
 from zerostate.errors import InputFileError
 
 
@@ -28,7 +28,7 @@ def test_default_input_ignores_other_projects_readme(tmp_path):
 @pytest.fixture
 def copied(tmp_path):
     def copy(path, **options):
-        return asyncio.run(sendable_path(path, tmp_path / "copy", **options))
+        return asyncio.run(shareable_path(path, tmp_path / "copy", **options))
 
     return copy
 

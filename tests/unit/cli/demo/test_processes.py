@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from zerostate.cli.demo.fork_server import nursery
+from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.processes import (
     MAX_LOG_BYTES,
     TAIL_LINES,
@@ -56,7 +56,7 @@ def supervised(scenario, program="fake_process", **options):
         finally:
             await supervisor.stop()
 
-    with nursery([program], dict(os.environ)) as forks:
+    with run_fork_server([program], dict(os.environ)) as forks:
         return asyncio.run(run(forks))
 
 
@@ -249,7 +249,7 @@ def test_cancelled_start_leaves_no_process(make_spec):
 def test_children_die_with_killed_parent(tmp_path):
     script = f"""
 import asyncio, pathlib, sys
-from zerostate.cli.demo.fork_server import nursery
+from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.processes import ProcessSpec, Supervisor
 async def main(forks):
     spec = ProcessSpec(name="p", program="fake_process", arguments=("stubborn",),
@@ -258,7 +258,7 @@ async def main(forks):
     print(process.pid, flush=True)
     await asyncio.sleep(600)
 sys.path.insert(0, {str(FAKES)!r})
-with nursery(["fake_process"], {{}}) as forks:
+with run_fork_server(["fake_process"], {{}}) as forks:
     asyncio.run(main(forks))
 """
     with subprocess.Popen(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from zerostate.cli.demo.fork_server import nursery
+from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.network import Network, Peer
 from zerostate.cli.demo.plan import roles
 from zerostate.cli.demo.processes import ProcessSpec, Supervisor
@@ -176,7 +176,7 @@ def run_scenario(
                 raise
 
     try:
-        with nursery(["fake_process"], {}) as forks:
+        with run_fork_server(["fake_process"], {}) as forks:
             asyncio.run(run(forks))
     except (Exception, asyncio.CancelledError) as exc:  # noqa: BLE001  # returned
         return report, exc

@@ -11,7 +11,7 @@ import trio
 from kit.payment.one_channel import CHANNEL, SETTLEMENT, VIEW, OneChannel
 from zerostate.cli.main import main
 from zerostate.cli.node.channel import ChannelEntry, details, table, transaction
-from zerostate.cli.node.client import parsed
+from zerostate.cli.node.client import parse_response
 from zerostate.errors import ChainUnreachableError, InsufficientGasError, ProcessError
 from zerostate.node.control.channels import ChannelCommands
 from zerostate.node.control.server import ControlServer
@@ -235,12 +235,14 @@ def text(lines):
 
 
 def render(raw):
-    return text(details(parsed(ChannelEntry, raw, "a channel"), now_unix_ns=NOW_NS))
+    return text(
+        details(parse_response(ChannelEntry, raw, "a channel"), now_unix_ns=NOW_NS)
+    )
 
 
 def test_table_has_row_per_channel():
     channels = [
-        parsed(ChannelEntry, raw, "a channel")
+        parse_response(ChannelEntry, raw, "a channel")
         for raw in (OPEN, UNFUNDED, DISPUTED, SETTLED)
     ]
 
@@ -299,7 +301,7 @@ def test_restored_channel_is_marked():
     assert "Phase        open (restored)" in lines
     assert any(line.startswith("Restored     from a backup; ") for line in lines)
     listed = text(
-        table([parsed(ChannelEntry, restored, "a channel")], now_unix_ns=NOW_NS)
+        table([parse_response(ChannelEntry, restored, "a channel")], now_unix_ns=NOW_NS)
     )
     assert "open (restored)" in listed
 
@@ -315,7 +317,7 @@ def test_elapsed_window_is_marked():
     over = DISPUTED | {"deadline_s": NOW_S - 1}
     assert "(elapsed)" in render(over)
     assert "window: elapsed" in text(
-        table([parsed(ChannelEntry, over, "a channel")], now_unix_ns=NOW_NS)
+        table([parse_response(ChannelEntry, over, "a channel")], now_unix_ns=NOW_NS)
     )
 
 
@@ -366,13 +368,13 @@ def test_malformed_channel_is_rejected(raw):
     with pytest.raises(
         ProcessError, match="invalid response from the node: expected a channel"
     ):
-        parsed(ChannelEntry, raw, "a channel")
+        parse_response(ChannelEntry, raw, "a channel")
 
 
 def test_unknown_fields_are_ignored():
-    assert parsed(ChannelEntry, OPEN | {"mood": "good"}, "a channel") == parsed(
-        ChannelEntry, OPEN, "a channel"
-    )
+    assert parse_response(
+        ChannelEntry, OPEN | {"mood": "good"}, "a channel"
+    ) == parse_response(ChannelEntry, OPEN, "a channel")
 
 
 def test_transaction_details():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.cli.node.client import parsed
+from zerostate.cli.node.client import parse_response
 from zerostate.cli.node.guild import GuildEntry, details, table
 from zerostate.cli.text import format_age
 from zerostate.errors import ProcessError
@@ -54,7 +54,7 @@ def text(lines):
 
 
 def test_table_has_row_per_guild():
-    guilds = [parsed(GuildEntry, raw, "a guild") for raw in (OPEN, ENDED)]
+    guilds = [parse_response(GuildEntry, raw, "a guild") for raw in (OPEN, ENDED)]
 
     assert text(table(guilds, now_unix_ns=NOW_NS)) == (
         "GUILD     STATE    ROLE     MEMBERS  TIME\n"
@@ -68,7 +68,9 @@ def test_empty_table_prints_placeholder():
 
 
 def test_details_list_members():
-    assert text(details(parsed(GuildEntry, OPEN, "a guild"), now_unix_ns=NOW_NS)) == (
+    assert text(
+        details(parse_response(GuildEntry, OPEN, "a guild"), now_unix_ns=NOW_NS)
+    ) == (
         "Guild      guild-1\n"
         "State      open\n"
         "Time       2 h left\n"
@@ -87,7 +89,8 @@ def test_details_list_members():
 def test_control_characters_are_escaped():
     member = MEMBER | {"capabilities": ["\x1b[2Jwasm\n"]}
     shown = details(
-        parsed(GuildEntry, OPEN | {"members": [member]}, "a guild"), now_unix_ns=NOW_NS
+        parse_response(GuildEntry, OPEN | {"members": [member]}, "a guild"),
+        now_unix_ns=NOW_NS,
     )
 
     assert "\\x1b[2Jwasm\\n" in text(shown)
@@ -109,13 +112,13 @@ def test_malformed_guild_is_rejected(raw):
     with pytest.raises(
         ProcessError, match="invalid response from the node: expected a guild"
     ):
-        parsed(GuildEntry, raw, "a guild")
+        parse_response(GuildEntry, raw, "a guild")
 
 
 def test_unknown_fields_are_ignored():
-    assert parsed(GuildEntry, OPEN | {"mood": "good"}, "a guild") == parsed(
-        GuildEntry, OPEN, "a guild"
-    )
+    assert parse_response(
+        GuildEntry, OPEN | {"mood": "good"}, "a guild"
+    ) == parse_response(GuildEntry, OPEN, "a guild")
 
 
 @pytest.mark.parametrize(

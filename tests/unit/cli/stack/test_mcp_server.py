@@ -9,7 +9,11 @@ import pytest
 import kit.stack.spans as kit
 from kit.stack.asked import stack_of
 from kit.stack.spans import batch, of_service, span, trace_id
-from zerostate.cli.stack.mcp_server import MAX_RESPONSE_CHARS, TraceTools, bounded
+from zerostate.cli.stack.mcp_server import (
+    MAX_RESPONSE_CHARS,
+    TraceTools,
+    join_truncated,
+)
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.otlp import Event, SpanKind
 
@@ -168,7 +172,7 @@ def test_long_response_is_truncated_with_notice():
     assert lines[-1].endswith(
         " more lines; use critical_path to find the slowest spans"
     )
-    assert bounded(["a", "b"], "unused") == "a\nb"
+    assert join_truncated(["a", "b"], "unused") == "a\nb"
 
 
 def test_invalid_arguments_are_rejected():

@@ -13,8 +13,8 @@ from zerostate.cli.stack.metrics import (
     Series,
     bars,
     compute,
+    downsample,
     draw,
-    fitted,
     value_formatter,
 )
 from zerostate.cli.text import number
@@ -195,9 +195,9 @@ def test_bars_show_small_values_and_blank_non_positive_ones():
 
 
 def test_downsampling_preserves_peaks():
-    assert fitted([1, 9, 2, None, None, None, 3], 4) == [9, 2, None, 3]
-    assert fitted([1, 2], 4) == [1, 2]
-    assert len(fitted([1.0] * 11_000, 60)) <= 60
+    assert downsample([1, 9, 2, None, None, None, 3], 4) == [9, 2, None, 3]
+    assert downsample([1, 2], 4) == [1, 2]
+    assert len(downsample([1.0] * 11_000, 60)) <= 60
 
 
 @pytest.mark.parametrize(

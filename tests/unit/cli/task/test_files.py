@@ -7,7 +7,7 @@ import pytest
 from zerostate.cli.task.files import (
     copy_archived_output,
     parse_file_options,
-    readable_by_node,
+    shareable_input,
     variables,
 )
 from zerostate.errors import ConfigError, OutputError
@@ -42,16 +42,16 @@ def test_pipe_is_copied_to_temporary_file(tmp_path):
     os.mkfifo(pipe)
     writing = threading.Thread(target=pipe.write_bytes, args=(b"through",))
     writing.start()
-    with readable_by_node(pipe) as path:
+    with shareable_input(pipe) as path:
         assert Path(path).read_bytes() == b"through"
     writing.join()
     assert not Path(path).exists()
 
 
 def test_regular_file_is_not_copied(tmp_path):
-    with readable_by_node(tmp_path / "file") as path:
+    with shareable_input(tmp_path / "file") as path:
         assert path == str(tmp_path / "file")
-    with readable_by_node(None) as path:
+    with shareable_input(None) as path:
         assert path is None
 
 

@@ -213,7 +213,9 @@ def test_rerun_is_default_with_module_and_input(verify, beside):
     assert (code, verdict["rerun"]["outcome"]) == (5, "invalid_module")
     assert verdict["verdict"] == "undecided"
     # The local engine version differs from the receipt's.
-    assert verdict["reasons"][0].startswith("engine_version: wasmtime 50.0.1 in the receipt")
+    assert verdict["reasons"][0].startswith(
+        "engine_version: wasmtime 50.0.1 in the receipt"
+    )
     assert verdict["notes"] == [ORDER_CAVEAT]
 
 

@@ -13,7 +13,7 @@ from zerostate.cli.trace.search import (
     Tail,
     TraceSummary,
     lines_of,
-    note_if_more,
+    note_if_truncated,
     search,
 )
 from zerostate.errors import ConfigError, InvalidQueryError
@@ -137,7 +137,7 @@ def test_since_without_unit_is_rejected(capsys):
 
 def test_note_is_printed_when_limit_is_reached(capsys):
     for limit in (3, 4):
-        note_if_more(limit, count=3)
+        note_if_truncated(limit, count=3)
 
     assert (
         capsys.readouterr().err == "showing the newest 3; increase --limit for more\n"
