@@ -88,7 +88,7 @@ def test_skipped_spans_and_lines_are_reported(tmp_path):
 
     assert "1 span, 2 traces" in _report(imported)[0]
     assert "skipped 2 spans: old" in _report(imported)
-    assert "skipped 1 line: line 2: not JSON" in _report(imported)
+    assert "skipped 1 line: line 2: invalid JSON" in _report(imported)
 
 
 def test_busy_receiver_is_retried_after_retry_after(
@@ -126,7 +126,7 @@ def test_spans_before_truncation_are_sent(tmp_path):
 
     assert import_file(truncated, receiver.sender, Progress())
     assert (imported.span_count, truncated.span_count) == (6, 3)
-    assert truncated.failure.message == f"{damaged}: the file breaks off"
+    assert truncated.failure.message == f"{damaged}: file is truncated"
 
 
 def test_each_invalid_file_is_reported(tmp_path, capsys):
@@ -137,7 +137,7 @@ def test_each_invalid_file_is_reported(tmp_path, capsys):
     captured = capsys.readouterr()
     assert captured.out == ""
     for path, problem in zip(
-        files, ["Is a directory", "No such file", "it begins with"], strict=True
+        files, ["Is a directory", "No such file", "the file starts with"], strict=True
     ):
         assert f"error: {path}: " in captured.err
         assert problem in captured.err
