@@ -91,8 +91,8 @@ def test_redirected_stdin_is_copied(how, tmp_path):
     script = """
 import asyncio, sys
 from pathlib import Path
-from zerostate.cli.demo.inputs import sendable_path
-print(asyncio.run(sendable_path(Path("/dev/stdin"), Path(sys.argv[1]))))
+from zerostate.cli.demo.inputs import shareable_path
+print(asyncio.run(shareable_path(Path("/dev/stdin"), Path(sys.argv[1]))))
 """
     line = f'"$0" -c "$1" "$2" {how.format(file=file)}'
 
