@@ -39,8 +39,6 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class ValueCounts:
-    """Span counts of one attribute value in each set."""
-
     value: Value
     selected: int
     others: int

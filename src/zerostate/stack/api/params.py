@@ -21,7 +21,6 @@ MAX_TAGS: Final = 32
 """Maximum tags per search; each is evaluated on every span that passes the other filters."""
 
 MAX_TEXT_CHARS: Final = 4_096
-"""Maximum parameter length."""
 
 MAX_TIME_NS: Final = 2**63 - 1
 """Maximum timestamp and duration: a signed 64-bit integer, as in Jaeger."""
@@ -121,7 +120,6 @@ def parse_trace(name: str, text: str) -> bytes:
 
 
 def parse_span_id(name: str, text: str) -> bytes:
-    """Parse a span id of 16 hex digits."""
     try:
         span_id = bytes.fromhex(bounded(name, text))
     except ValueError:
@@ -147,7 +145,6 @@ def parse_tag_map(name: str, text: str) -> Iterable[TagCondition]:
 
 
 def parse_tag_pair(name: str, text: str) -> TagCondition:
-    """Parse ``key:value`` into a tag condition."""
     key, colon, value = text.partition(":")
     if not colon or not key:
         raise InvalidQueryError(

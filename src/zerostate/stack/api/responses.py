@@ -41,7 +41,6 @@ HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosnif
 
 
 def answer(content: object, status: int = 200) -> Response:
-    """Return `content` as JSON."""
     return _encoded_response(_encode_chunked(content, _CHUNK_DEPTH), status)
 
 
@@ -97,7 +96,6 @@ def v1_response(
 
 
 def v1_error(status: int, message: str, **fields: object) -> Response:
-    """Return an error in the v1 envelope."""
     errors = [{"code": status, "msg": message, **fields}]
     return v1_response(None, errors=errors, status=status)
 
@@ -176,7 +174,6 @@ def _encoded_response(text: str, status: int) -> Response:
 
 
 def error_status(error: QueryError | StoreUnavailableError) -> int:
-    """Return the HTTP status for an error."""
     match error:
         case TraceNotFoundError():
             return NOT_FOUND

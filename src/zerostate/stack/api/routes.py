@@ -19,11 +19,7 @@ from zerostate.stack.api.native.outlines import OutlinesApi
 from zerostate.stack.api.native.service_graph import ServiceGraphApi
 from zerostate.stack.api.native.spans import SpansApi
 from zerostate.stack.api.native.tasks import TasksApi
-from zerostate.stack.api.responses import (
-    NOT_FOUND,
-    v1_error,
-    v1_errors,
-)
+from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
 from zerostate.stack.store import Reader
 
 

@@ -67,10 +67,7 @@ def _warnings(spans: tuple[StoredSpan, ...]) -> Iterator[tuple[int, str]]:
     by_id: dict[bytes, int] = {}
     for index, stored in enumerate(spans):
         if by_id.setdefault(stored.span.span_id, index) != index:
-            yield (
-                index,
-                "duplicate span ID; skipping clock skew detection",
-            )
+            yield (index, "duplicate span ID; skipping clock skew detection")
     for index in by_id.values():
         parent_id = spans[index].span.parent_span_id
         if parent_id and parent_id not in by_id:

@@ -155,11 +155,7 @@ def _tag(key: str, value: AnyValue) -> JsonDict:
             return {"key": key, "type": "bool", "value": value}
         case int():
             safe = abs(value) <= MAX_SAFE_INTEGER
-            return {
-                "key": key,
-                "type": "int64",
-                "value": value if safe else str(value),
-            }
+            return {"key": key, "type": "int64", "value": value if safe else str(value)}
         case float():
             return {"key": key, "type": "float64", "value": json_double(value)}
         case bytes():

@@ -2,12 +2,7 @@
 
 from collections.abc import Iterable
 
-from zerostate.stack.otlp import (
-    ResourceSpans,
-    ScopeSpans,
-    Span,
-    resource_spans_to_json,
-)
+from zerostate.stack.otlp import ResourceSpans, ScopeSpans, Span, resource_spans_to_json
 from zerostate.stack.store import SpanOrigin, Trace
 
 

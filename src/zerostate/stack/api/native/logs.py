@@ -20,11 +20,7 @@ from zerostate.stack.api.params import (
     parse_tag_map,
     parse_trace,
 )
-from zerostate.stack.api.responses import (
-    answer,
-    build_in_thread,
-    v3_errors,
-)
+from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import attributes_to_json, log_record_to_json
@@ -114,9 +110,6 @@ def log_query(params: QueryParams, now_ns: int) -> LogQuery:
     """Parse log search parameters.
 
     A search by trace id covers all time unless a time range is specified.
-
-    Raises:
-        InvalidQueryError: A parameter is malformed.
     """
     trace, span, severity, tags, limit = (
         first(params, name)

@@ -13,10 +13,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.jaeger.v1 import kind_name
-from zerostate.stack.api.params import (
-    first,
-    parse_duration_ns,
-)
+from zerostate.stack.api.params import first, parse_duration_ns
 from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode

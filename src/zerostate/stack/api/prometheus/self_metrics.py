@@ -121,12 +121,7 @@ class FlowMetrics:
         used = os.times()
         for kind, name, help_text, value in (
             ("counter", "cpu_seconds", "CPU time.", used.user + used.system),
-            (
-                "gauge",
-                "memory_rss",
-                "Resident memory in bytes.",
-                used_bytes(),
-            ),
+            ("gauge", "memory_rss", "Resident memory in bytes.", used_bytes()),
             (
                 "counter",
                 "uptime",

@@ -130,8 +130,8 @@ class AttributesApi:
         plain = Field(known) if known else Attribute(Scope.ANY, tag)
         field = LEGACY_FIELDS.get(tag, plain)
         values, is_partial = await self._field_values(request.query_params, field)
-        texts = sorted({_text(value) for value in values})
-        return answer({"tagValues": texts, "metrics": progress(is_partial)})
+        strings = sorted({_text(value) for value in values})
+        return answer({"tagValues": strings, "metrics": progress(is_partial)})
 
     async def _values_v2(self, request: Request) -> Response:
         field = _field(_tag(request))

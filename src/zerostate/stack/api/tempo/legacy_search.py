@@ -43,9 +43,6 @@ def parse_tags(params: QueryParams) -> Spans:
     """Parse the parameters ``tags``, ``minDuration`` and ``maxDuration``.
 
     Each condition may match a different span of the trace.
-
-    Raises:
-        InvalidQueryError: A parameter is malformed.
     """
     conditions: list[Expression] = []
     for name, operator in (("minDuration", ">="), ("maxDuration", "<=")):

@@ -5,12 +5,7 @@ from typing import Final
 from starlette.datastructures import QueryParams
 
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.api.params import (
-    MAX_TIME_NS,
-    first,
-    parse_duration_ns,
-    parse_int,
-)
+from zerostate.stack.api.params import MAX_TIME_NS, first, parse_duration_ns, parse_int
 from zerostate.stack.api.time_range import decimal_ns, invalid_range
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import Metrics, Spans
