@@ -1,8 +1,8 @@
-"""How long requests wait while others search: `python benchmarks/busy_store.py DIR`.
+"""Ingest latency under query load: `python benchmarks/busy_store.py DIR`.
 
-DIR holds a store of `trace_store.py --keep DIR`; what is sent here is added to it. A
-batch of `BATCH_SPANS` spans is sent every `PERIOD_S` seconds, first to a stack that has
-nothing else to do, then while `ASKERS` people ask the same kind of question all the time.
+DIR is a store created by `trace_store.py --keep DIR`; this benchmark adds spans to it. A
+batch of `BATCH_SPANS` spans is sent every `PERIOD_S` seconds, first to an idle stack, then
+while `QUERY_CLIENTS` clients repeat each expensive query.
 """
 
 import argparse
@@ -26,79 +26,80 @@ from zerostate.stack.otlp import encode_protobuf
 BATCH_SPANS = 512
 PERIOD_S = 0.1
 RUN_S = 10.0
-ASKERS = 4
+QUERY_CLIENTS = 4
 HOUR_MS = 3_600_000
 
 
-def questions(now_ms: int) -> dict[str, str]:
-    """Return paths of heavy questions, by what they ask."""
+def heavy_queries(now_ms: int) -> dict[str, str]:
+    """Return the request paths of expensive queries, by label."""
 
     def traces(**conditions: str) -> str:
         return "/api/traces?" + urllib.parse.urlencode(conditions)
 
     return {
-        "a value of many spans": traces(tags='{"user.id":"user-4711"}', service="web"),
-        "what nobody has": traces(tags='{"rare.7":"none"}', service="web"),
-        "the slowest": traces(service="web", minDuration="10s"),
+        "common tag value": traces(tags='{"user.id":"user-4711"}', service="web"),
+        "absent tag value": traces(tags='{"rare.7":"none"}', service="web"),
+        "minimum duration": traces(service="web", minDuration="10s"),
         "1000 traces": traces(service="web", limit="1000"),
-        "the service map": f"/api/dependencies?endTs={now_ms}&lookback={HOUR_MS}",
+        "service graph": f"/api/dependencies?endTs={now_ms}&lookback={HOUR_MS}",
     }
 
 
 def send(port: int, until_s: float) -> list[float]:
-    """Send batches until then and return how many ms each waited for its answer."""
+    """Send batches until `until_s`; return their latencies in ms."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-    waited_ms = []
+    latencies_ms = []
     number = int(time.time())
-    while (began_s := time.perf_counter()) < until_s:
+    while (started_s := time.perf_counter()) < until_s:
         number += 1
         body = encode_protobuf(make_batch(number))
-        asked_s = time.perf_counter()
+        sent_s = time.perf_counter()
         connection.request("POST", "/v1/traces", body, {"Content-Type": PROTOBUF})
-        answer = connection.getresponse()
-        answer.read()
-        if answer.status != http.client.OK:
-            raise SystemExit(f"refused: {answer.status}")
-        waited_ms.append((time.perf_counter() - asked_s) * 1e3)
-        time.sleep(max(0.0, began_s + PERIOD_S - time.perf_counter()))
-    return waited_ms
+        response = connection.getresponse()
+        response.read()
+        if response.status != http.client.OK:
+            raise SystemExit(f"export failed with HTTP {response.status}")
+        latencies_ms.append((time.perf_counter() - sent_s) * 1e3)
+        time.sleep(max(0.0, started_s + PERIOD_S - time.perf_counter()))
+    return latencies_ms
 
 
-def ask(url: str, until_s: float, took_ms: list[float]) -> None:
-    """Ask the same again and again."""
-    while (began_s := time.perf_counter()) < until_s:
-        # A question that takes too much is refused, after some work.
+def query_repeatedly(url: str, until_s: float, durations_ms: list[float]) -> None:
+    while (started_s := time.perf_counter()) < until_s:
+        # A query that exceeds a limit is rejected, but only after doing some work.
         with (
             suppress(urllib.error.HTTPError),
-            urllib.request.urlopen(url, timeout=600) as answer,
+            urllib.request.urlopen(url, timeout=600) as response,
         ):
-            answer.read()
-        took_ms.append((time.perf_counter() - began_s) * 1e3)
+            response.read()
+        durations_ms.append((time.perf_counter() - started_s) * 1e3)
 
 
 def load(ready: dict[str, str]) -> None:
-    """Run the phases and print a line for each."""
+    """Run one phase per query and print its latencies."""
     port = int(ready["otlp_http"].rpartition(":")[2])
-    phases = {"nothing": ""} | questions(int(time.time() * 1e3))
+    phases = {"none": ""} | heavy_queries(int(time.time() * 1e3))
     for name, path in phases.items():
         until_s = time.perf_counter() + RUN_S
-        took_ms: list[float] = []
-        askers = [
-            threading.Thread(target=ask, args=(ready["ui"] + path, until_s, took_ms))
-            for _ in range(ASKERS if path else 0)
+        durations_ms: list[float] = []
+        clients = [
+            threading.Thread(
+                target=query_repeatedly,
+                args=(ready["ui"] + path, until_s, durations_ms),
+            )
+            for _ in range(QUERY_CLIENTS if path else 0)
         ]
-        for one in askers:
-            one.start()
-        waited_ms = send(port, until_s)
-        for one in askers:
-            one.join()
-        print(f"asked {name}", f"  sent: {quantiles(waited_ms)}", sep="\n")
-        if took_ms:
-            print(f"  {len(took_ms)} answers: {quantiles(took_ms)}")
+        for client in clients:
+            client.start()
+        latencies_ms = send(port, until_s)
+        for client in clients:
+            client.join()
+        print(f"query: {name}", f"  exports: {quantiles(latencies_ms)}", sep="\n")
+        if durations_ms:
+            print(f"  {len(durations_ms)} queries: {quantiles(durations_ms)}")
 
 
 def main() -> None:
-    """Start a stack on the store, load it, end it."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("data", type=Path, metavar="DIR")
     data = parser.parse_args().data
@@ -108,7 +109,7 @@ def main() -> None:
         command, stdout=subprocess.PIPE, text=True, start_new_session=True
     ) as stack:
         if stack.stdout is None:
-            raise SystemExit("the stack has no output")
+            raise SystemExit("cannot read the stack's standard output")
         ready = json.loads(stack.stdout.readline())
         try:
             load(ready)

@@ -1,8 +1,10 @@
-"""What ClickHouse makes of our spans: `python benchmarks/clickhouse.py clickhouse://HOST/DB 1`.
+"""Ingest rate, disk usage and query latency of the ClickHouse store.
 
-Writes that many million spans of 8 attributes into an empty database, as senders' requests
-of 512 spans, then asks what its users ask. CPU is this process's, which decodes and converts
-them; the server's is its own affair.
+    python benchmarks/clickhouse.py clickhouse://HOST/DB MILLIONS
+
+Writes MILLIONS million spans with 8 attributes to an empty database, in requests of 512
+spans, then runs typical queries. CPU time covers this process, which decodes and converts
+the spans, but not the server.
 """
 
 import asyncio
@@ -31,20 +33,20 @@ WEEK_S = 7 * 24 * 3600
 
 
 def bodies(count: int) -> Iterator[bytes]:
-    """Yield requests with `count` spans in all, an hour's worth each million."""
+    """Yield requests with `count` spans in total; each million covers one hour."""
     now_ns = time.time_ns()
     for first in range(0, count, REQUEST_SPANS):
         spans = []
         for number in range(first, first + REQUEST_SPANS):
-            trace, place = divmod(number, TRACE_SPANS)
+            trace, position = divmod(number, TRACE_SPANS)
             start_ns = now_ns - (count - number) * 3_600_000
             spans.append(
                 Span(
                     trace_id=((trace + 1) * 0x9E3779B97F4A7C15 % 2**128).to_bytes(16),
                     span_id=(number + 1).to_bytes(8),
-                    parent_span_id=number.to_bytes(8) if place else b"",
-                    name=f"operation {place}",
-                    kind=1 + place % 5,
+                    parent_span_id=number.to_bytes(8) if position else b"",
+                    name=f"operation {position}",
+                    kind=1 + position % 5,
                     start_ns=start_ns,
                     end_ns=start_ns + number * 7919 % 10**8,
                     attributes=(
@@ -53,7 +55,7 @@ def bodies(count: int) -> Iterator[bytes]:
                         ("network.peer.port", 1024 + number * 31 % 28_000),
                         ("http.request.method", "GET"),
                         ("http.response.status_code", 200),
-                        ("url.path", f"/api/v1/{place}"),
+                        ("url.path", f"/api/v1/{position}"),
                         ("cache.hit", number % 2 == 0),
                         ("server.address", f"node-{number % 40}"),
                     ),
@@ -67,22 +69,22 @@ def bodies(count: int) -> Iterator[bytes]:
 
 
 async def fill(store: ClickHouseStore, count: int) -> None:
-    """Write `count` spans, as `SENDERS` clients at once, and print what it took."""
-    waiting = bodies(count)
+    """Write `count` spans from `SENDERS` concurrent clients and print the throughput."""
+    pending = bodies(count)
     took_s = cpu_s = 0.0
-    while group := [body for _, body in zip(range(SENDERS), waiting, strict=False)]:
-        began_s, cpu_began_s = time.perf_counter(), time.process_time()
+    while group := [body for _, body in zip(range(SENDERS), pending, strict=False)]:
+        started_s, cpu_started_s = time.perf_counter(), time.process_time()
         await asyncio.gather(*map(store.write_protobuf, group))
-        took_s += time.perf_counter() - began_s
-        cpu_s += time.process_time() - cpu_began_s
+        took_s += time.perf_counter() - started_s
+        cpu_s += time.process_time() - cpu_started_s
     print(f"written     {count / took_s:10,.0f} spans/s")
     print(f"CPU         {cpu_s / count * 1e6:10.1f} µs per span")
 
 
-def questions(
+def queries(
     store: ClickHouseStore,
 ) -> Iterator[tuple[str, Callable[[int], Awaitable[object]]]]:
-    """Yield what is asked; each question takes the number of its round."""
+    """Yield labelled queries; each takes the round number."""
     reader = store.reader
 
     def tagged(text: str) -> Awaitable[object]:
@@ -98,11 +100,10 @@ def questions(
         lambda n: reader.find_traces(TraceQuery(service=f"service {n}", limit=20)),
     )
     yield "rare tag", lambda n: tagged(f"{n * 977:08x}")
-    yield "tag that nobody has", lambda n: tagged(f"no {n}")
+    yield "absent tag", lambda n: tagged(f"no {n}")
 
 
 async def main() -> None:
-    """Fill the database, ask, and print."""
     address = StoreAddress.parse(sys.argv[1])
     count = int(float(sys.argv[2]) * 10**6)
     store = ClickHouseStore.open(address, WEEK_S)
@@ -114,16 +115,14 @@ async def main() -> None:
     )
     client.close()
     print(f"on disk     {size_bytes / count:10.0f} bytes per span")
-    for name, ask in questions(store):
+    for name, run_query in queries(store):
         times_ms = []
         for number in range(ROUNDS):
-            began_s = time.perf_counter()
-            await ask(number)
-            times_ms.append((time.perf_counter() - began_s) * 1e3)
+            started_s = time.perf_counter()
+            await run_query(number)
+            times_ms.append((time.perf_counter() - started_s) * 1e3)
         times_ms.sort()
-        print(
-            f"{name:24} {times_ms[ROUNDS // 2]:6.0f} ms, at most {times_ms[-1]:.0f} ms"
-        )
+        print(f"{name:24} {times_ms[ROUNDS // 2]:6.0f} ms, max {times_ms[-1]:.0f} ms")
     await store.aclose()
 
 

@@ -1,10 +1,10 @@
-"""How long one task takes, from the command to its trace: ``zerostate demo --once``.
-
-Runs the installed command as a user would, warm: stack and peers are started, the task
-is run and paid, its trace is read back, everything is ended. Prints the wall time of
-each run and of what the trace says of the task itself. Takes about 20 s.
+"""End-to-end latency of ``zerostate demo --once``.
 
     python benchmarks/demo.py [RUNS]
+
+After one warm-up, each run starts the stack and the peers, executes and pays for a task,
+queries its trace and shuts down. Prints the wall time of each run and the duration of its
+``task.run`` span. Takes about 20 s.
 """
 
 import json
@@ -15,14 +15,13 @@ import time
 from pathlib import Path
 
 TARGET_S = 8.0
-"""Most that a warm run may take on 2 cores, in seconds."""
+"""Target duration of a warm run on 2 cores, in seconds."""
 
 RUNS = 3
 RUN_TIMEOUT_S = 60
 
 
 def main() -> None:
-    """Print one line a run, and the median against the target."""
     runs = int(sys.argv[1]) if len(sys.argv) > 1 else RUNS
     command = [str(Path(sys.executable).parent / "zerostate")]
     command += ["demo", "--once", "--json"]
@@ -37,15 +36,15 @@ def main() -> None:
         task_ms = root["duration_ns"] / 1e6
         print(f"{number:>5} {wall_s:>8.2f} {task_ms:>12.0f} {len(report['spans']):>6}")
     median_s = statistics.median(walls_s)
-    print(f"median {median_s:.2f} s; the target is {TARGET_S:.0f} s at most")
+    print(f"median {median_s:.2f} s; target: at most {TARGET_S:.0f} s")
 
 
 def _run(command: list[str]) -> tuple[float, dict]:
     started = time.perf_counter()
-    done = subprocess.run(
+    result = subprocess.run(
         command, capture_output=True, check=True, timeout=RUN_TIMEOUT_S
     )
-    return time.perf_counter() - started, json.loads(done.stdout)
+    return time.perf_counter() - started, json.loads(result.stdout)
 
 
 if __name__ == "__main__":

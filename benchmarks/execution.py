@@ -1,8 +1,10 @@
-"""What running a task costs, beside the WebAssembly engine alone.
+"""Overhead of running a task, compared with bare wasmtime.
 
-Run: python benchmarks/execution.py (about 30 s). Overhead and phases are of sha256 over
-1 KiB on a warm worker; phases are read off the spans, so they include the round trip to
-the worker process. Other work on the machine lengthens everything: read medians.
+    python benchmarks/execution.py
+
+Takes about 30 s. The task computes the SHA-256 of 1 KiB on a warm worker. Phase durations
+come from spans, so they include the round trip to the worker process. Compare medians:
+other load on the machine inflates every figure.
 """
 
 import hashlib
@@ -59,7 +61,7 @@ def make_order(module: bytes, task_input: bytes = INPUT) -> TaskOrder:
     )
 
 
-def opened(provider=None, **settings):
+def runner_with(provider=None, **settings):
     return open_runner(
         ExecutionConfig(**settings),
         EXECUTOR,
@@ -68,12 +70,12 @@ def opened(provider=None, **settings):
     )
 
 
-def head(what: str) -> None:
-    print(f"\n{what}")
+def print_heading(title: str) -> None:
+    print(f"\n{title}")
 
 
-def bars(values: dict[str, float], unit: str) -> None:
-    """Print a bar for each value, the largest at full length."""
+def print_bars(values: dict[str, float], unit: str) -> None:
+    """Print a bar chart scaled to the largest value."""
     largest = max(values.values())
     for name, value in values.items():
         bar = "#" * max(1, round(BAR_CHARS * value / largest))
@@ -85,7 +87,7 @@ def median_us(durations_ns: list[int]) -> float:
 
 
 def bare_wasmtime() -> list[int]:
-    """Time the same task on the engine alone: module ready, stock WASI, no process."""
+    """Time the task in-process, with a precompiled module and wasmtime's own WASI."""
     config = wasmtime.Config()
     config.consume_fuel = True
     engine = wasmtime.Engine(config)
@@ -94,21 +96,21 @@ def bare_wasmtime() -> list[int]:
     linker.define_wasi()
     durations_ns = []
     with tempfile.TemporaryDirectory() as directory:
-        given, taken = Path(directory) / "input", Path(directory) / "output"
-        given.write_bytes(INPUT)
+        input_path, output_path = Path(directory) / "input", Path(directory) / "output"
+        input_path.write_bytes(INPUT)
         for _ in range(TASKS):
             started_ns = time.perf_counter_ns()
             store = wasmtime.Store(engine)
             store.set_fuel(10**10)
             wasi = wasmtime.WasiConfig()
-            wasi.stdin_file = str(given)
-            wasi.stdout_file = str(taken)
+            wasi.stdin_file = str(input_path)
+            wasi.stdout_file = str(output_path)
             store.set_wasi(wasi)
             instance = linker.instantiate(store, module)
             instance.exports(store)["_start"](store)
             store.close()
             durations_ns.append(time.perf_counter_ns() - started_ns)
-        assert taken.read_text() == hashlib.sha256(INPUT).hexdigest()
+        assert output_path.read_text() == hashlib.sha256(INPUT).hexdigest()
     return durations_ns
 
 
@@ -122,20 +124,20 @@ async def timed(runner, order: TaskOrder, count: int) -> list[int]:
 
 
 async def overhead() -> bytes:
-    """Print a warm task beside bare wasmtime; return a receipt."""
+    """Compare a warm task with bare wasmtime; return a receipt."""
     order = make_order(sha256_module())
-    async with opened() as runner:
-        done = await runner.execute(order)
+    async with runner_with() as runner:
+        result = await runner.execute(order)
         plain_ns = await timed(runner, order, TASKS)
     recorder = SpanRecorder()
-    async with opened(recorder.provider) as runner:
+    async with runner_with(recorder.provider) as runner:
         await runner.execute(order)
         recorder.clear()
         traced_ns = await timed(runner, order, TASKS)
     bare_ns = bare_wasmtime()
     bare_us = median_us(bare_ns)
-    head("A warm task, sha256 of 1 KiB (median)")
-    bars(
+    print_heading("A warm task, sha256 of 1 KiB (median)")
+    print_bars(
         {
             "bare wasmtime, this process": bare_us,
             "task with receipt": median_us(plain_ns),
@@ -145,46 +147,49 @@ async def overhead() -> bytes:
     )
     best_us = (min(plain_ns) - min(bare_ns)) / 1e3
     print(
-        f"  overhead of a task: {median_us(plain_ns) - bare_us:,.0f} us in the median,"
-        f" {best_us:,.0f} us of the best of {TASKS} each"
+        f"  overhead of a task: {median_us(plain_ns) - bare_us:,.0f} us (median),"
+        f" {best_us:,.0f} us (best of {TASKS})"
     )
     durations_us = defaultdict(list)
     for span in recorder.spans:
         durations_us[span.name].append((span.end_time - span.start_time) / 1e3)
-    head("Its phases (median)")
-    bars(
-        {name: statistics.median(of) for name, of in reversed(durations_us.items())},
+    print_heading("Phases (median)")
+    print_bars(
+        {
+            name: statistics.median(values)
+            for name, values in reversed(durations_us.items())
+        },
         "us",
     )
-    return done.receipt
+    return result.receipt
 
 
 async def rates() -> None:
-    head(f"Tasks a second, {os.cpu_count()} cores")
+    print_heading(f"Tasks per second, {os.cpu_count()} cores")
     order = make_order(sha256_module())
-    found = {}
+    rates_per_s = {}
     for workers in WORKERS:
-        async with opened(workers=workers) as runner:
+        async with runner_with(workers=workers) as runner:
             await runner.execute(order)
-            found[f"with {workers} at work"] = await rate(runner, order, workers)
-    bars(found, "/s")
+            rates_per_s[f"workers: {workers}"] = await rate(runner, order, workers)
+    print_bars(rates_per_s, "/s")
 
 
 async def rate(runner, order: TaskOrder, workers: int) -> float:
-    done = 0
+    completed = 0
 
     async def keep_busy() -> None:
-        nonlocal done
+        nonlocal completed
         while True:
             await runner.execute(order)
-            done += 1
+            completed += 1
 
     started = time.perf_counter()
     with trio.move_on_after(RATE_SECONDS):
         async with trio.open_nursery() as nursery:
             for _ in range(workers):
                 nursery.start_soon(keep_busy)
-    return done / (time.perf_counter() - started)
+    return completed / (time.perf_counter() - started)
 
 
 async def compile_cache() -> None:
@@ -192,9 +197,11 @@ async def compile_cache() -> None:
     order = make_order(JAVASCRIPT, b"print(1)")
     for _ in range(COMPILATIONS):
         with tempfile.TemporaryDirectory() as directory:
-            place = Path(directory) / "modules"
+            cache_dir = Path(directory) / "modules"
             for _ in range(2):
-                async with opened(recorder.provider, cache_dir=place) as runner:
+                async with runner_with(
+                    recorder.provider, cache_dir=cache_dir
+                ) as runner:
                     await runner.execute(order)
                     await runner.execute(order)
     durations_us = defaultdict(list)
@@ -202,23 +209,25 @@ async def compile_cache() -> None:
         if span.name == "execution.wasm.compile":
             origin = span.attributes["wasm.code.origin"]
             durations_us[origin].append((span.end_time - span.start_time) / 1e3)
-    head(
+    print_heading(
         f"execution.wasm.compile of {len(JAVASCRIPT) >> 10} KiB (best of {COMPILATIONS})"
     )
     labels = {
         "compiled": "miss: compiled",
         "kept": "hit: from disk, MAC checked",
-        "held": "hit: held by the worker",
+        "held": "hit: in worker memory",
     }
-    bars({label: min(durations_us[one]) for one, label in labels.items()}, "us")
+    print_bars(
+        {label: min(durations_us[origin]) for origin, label in labels.items()}, "us"
+    )
 
 
 async def start() -> None:
     started = time.perf_counter()
-    async with opened():
-        taken_us = (time.perf_counter() - started) * 1e6
-    head("Once")
-    bars({"start of a runner, one worker": taken_us}, "us")
+    async with runner_with():
+        elapsed_us = (time.perf_counter() - started) * 1e6
+    print_heading("One-time costs")
+    print_bars({"start of a runner, one worker": elapsed_us}, "us")
 
 
 def verification(receipt: bytes) -> None:
@@ -227,7 +236,7 @@ def verification(receipt: bytes) -> None:
         started_ns = time.perf_counter_ns()
         open_receipt(receipt)
         durations_ns.append(time.perf_counter_ns() - started_ns)
-    bars({"verify a receipt": median_us(durations_ns)}, "us")
+    print_bars({"verify a receipt": median_us(durations_ns)}, "us")
     print(f"  {len(receipt)} bytes; fuel {open_receipt(receipt).fuel_used:,}")
 
 

@@ -1,12 +1,12 @@
-"""How fast a stack takes spans over OTLP/HTTP, durably: `python benchmarks/ingest.py`.
+"""Durable OTLP/HTTP ingest throughput: `python benchmarks/ingest.py`.
 
-One stack process, `CONNECTIONS` senders in this process, batches of `BATCH_SPANS` spans
-with 8 attributes, two of them different for each span, each batch answered after
-fdatasync. CPU is the stack's alone, user and system, until its segments are written. The
-senders share the machine, so that spans/s is what both together reach.
+`CONNECTIONS` senders in this process export to one stack process. A batch has `BATCH_SPANS`
+spans with 8 attributes, two of them unique per span, and is acknowledged after fdatasync.
+CPU is the stack's user and system time until its segments are written. The senders share
+the machine with the stack, which lowers spans/s.
 
-CPU times differ between machines and hours. Each row therefore also tells how many times
-as long the protobuf library takes, in the same minute, to only read the same requests.
+CPU times vary between machines and runs, so each row also gives the ratio to the time that
+the protobuf library needs just to parse the same requests, measured in the same run.
 """
 
 import gzip
@@ -40,29 +40,28 @@ from zerostate.stack.otlp import (
 
 BATCH_SPANS = 512
 PAYLOADS = 160
-"""More than a segment holds, so that it never sees a batch twice."""
+"""More than fit in a segment, so that no segment contains a batch twice."""
 
 CONNECTIONS = 4
 RUN_S = 5.0
 WARM_UP_S = 3.0
-"""For the first segment, which loads some libraries."""
+"""Covers the first segment, whose write imports some libraries."""
 
 PROTOBUF = "application/x-protobuf"
 
 MARK = b"sent 0000000000"
-"""Stands in each payload, and is another one each time: the same bytes again would not be
-stored."""
+"""Placeholder that is made unique in each request, to defeat request deduplication."""
 
 Sample = tuple[int, list[float]]
-Coding = Callable[[bytes], bytes]
-Way = tuple[list[tuple[bytes, bytes]], dict[str, str], Coding]
-"""What is before and, encoded, after the mark of each payload; headers; and the coding."""
+Compressor = Callable[[bytes], bytes]
+Encoding = tuple[list[tuple[bytes, bytes]], dict[str, str], Compressor]
+"""Each payload split at `MARK` (the tail precompressed), the headers and the compressor."""
 
 numbers = itertools.count(1)
 
 
 def make_batch(seed: int) -> list[ResourceSpans]:
-    """Return one batch: traces of 8 spans, a tree each."""
+    """Return a batch of traces with 8 spans each."""
     spans = []
     for number in range(BATCH_SPANS):
         span = seed * BATCH_SPANS + number
@@ -96,15 +95,17 @@ def make_batch(seed: int) -> list[ResourceSpans]:
     return [ResourceSpans(resource, (ScopeSpans(Scope("bench", "1"), tuple(spans)),))]
 
 
-def encoded(payloads: list[bytes], encode: Coding, headers: dict[str, str]) -> Way:
-    """Return a way to send payloads, encoded as far as they stay the same."""
+def encoded(
+    payloads: list[bytes], encode: Compressor, headers: dict[str, str]
+) -> Encoding:
+    """Precompress the constant part of each payload."""
     parts = [payload.partition(MARK) for payload in payloads]
     return [(head, encode(rest)) for head, _, rest in parts], headers, encode
 
 
-def send(port: int, way: Way, first: int, run_s: float) -> Sample:
-    """Send until the time is over; return requests made and their latencies in ms."""
-    bodies, headers, encode = way
+def send(port: int, encoding: Encoding, first: int, run_s: float) -> Sample:
+    """Send for `run_s` seconds; return the request count and the latencies in ms."""
+    bodies, headers, encode = encoding
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
     end = time.perf_counter() + run_s
     latencies_ms = []
@@ -112,13 +113,13 @@ def send(port: int, way: Way, first: int, run_s: float) -> Sample:
     while time.perf_counter() < end:
         head, rest = bodies[(first + sent * CONNECTIONS) % len(bodies)]
         body = encode(head + b"sent %010d" % next(numbers)) + rest
-        began = time.perf_counter()
+        started = time.perf_counter()
         connection.request("POST", "/v1/traces", body, headers)
         response = connection.getresponse()
         response.read()
         if response.status != http.client.OK:
-            raise SystemExit(f"the stack answered {response.status}")
-        latencies_ms.append((time.perf_counter() - began) * 1e3)
+            raise SystemExit(f"export failed with HTTP {response.status}")
+        latencies_ms.append((time.perf_counter() - started) * 1e3)
         sent += 1
     connection.close()
     return sent, latencies_ms
@@ -131,7 +132,7 @@ def cpu_s(pid: int) -> float:
 
 
 def cpu_when_idle_s(pid: int) -> float:
-    """Return the same, once it has stopped rising."""
+    """Wait until a process is idle and return its CPU seconds."""
     before_s = -1.0
     while (used_s := cpu_s(pid)) > before_s:
         before_s = used_s
@@ -140,34 +141,36 @@ def cpu_when_idle_s(pid: int) -> float:
 
 
 def reference_us(bodies: list[bytes]) -> float:
-    """Return the CPU time that the protobuf library takes to read a span."""
-    began_s = time.thread_time()
+    """Return the CPU time that the protobuf library needs to parse one span."""
+    started_s = time.thread_time()
     for body in bodies:
         ExportTraceServiceRequest.FromString(body)
-    return (time.thread_time() - began_s) * 1e6 / (len(bodies) * BATCH_SPANS)
+    return (time.thread_time() - started_s) * 1e6 / (len(bodies) * BATCH_SPANS)
 
 
-def measure(ready: dict[str, str], way: Way, protobuf: list[bytes]) -> str:
+def measure(ready: dict[str, str], encoding: Encoding, protobuf: list[bytes]) -> str:
     """Return the cells of one row of the table."""
     port, pid = int(ready["otlp_http"].rpartition(":")[2]), int(ready["pid"])
     samples: list[Sample] = []
     threads = [
         threading.Thread(
-            target=lambda one=one: samples.append(send(port, way, one, RUN_S))
+            target=lambda index=index: samples.append(
+                send(port, encoding, index, RUN_S)
+            )
         )
-        for one in range(CONNECTIONS)
+        for index in range(CONNECTIONS)
     ]
     reference = [reference_us(protobuf)]
-    before_s, began = cpu_when_idle_s(pid), time.perf_counter()
+    before_s, started = cpu_when_idle_s(pid), time.perf_counter()
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    took_s = time.perf_counter() - began
+    took_s = time.perf_counter() - started
     spans = sum(count for count, _ in samples) * BATCH_SPANS
     used_us = (cpu_when_idle_s(pid) - before_s) * 1e6 / spans
     ratio = used_us / statistics.mean([*reference, reference_us(protobuf)])
-    latencies_ms = sorted(one for _, many in samples for one in many)
+    latencies_ms = sorted(latency for _, latencies in samples for latency in latencies)
     p50 = statistics.median(latencies_ms)
     p99 = latencies_ms[int(len(latencies_ms) * 0.99)]
     return f"{spans / took_s:>9,.0f} {used_us:>12.1f} {ratio:>10.1f} {p50:>8.1f} {p99:>8.1f}"
@@ -175,7 +178,7 @@ def measure(ready: dict[str, str], way: Way, protobuf: list[bytes]) -> str:
 
 @contextmanager
 def running_stack(**variables: str) -> Iterator[dict[str, str]]:
-    """Run a stack with an empty store; yield what it says when it is ready."""
+    """Run a stack with an empty store; yield its readiness message."""
     with tempfile.TemporaryDirectory() as data:
         ports = ["--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0", "--ready-json"]
         with subprocess.Popen(
@@ -185,18 +188,20 @@ def running_stack(**variables: str) -> Iterator[dict[str, str]]:
             env={**os.environ, **variables},
         ) as stack:
             if stack.stdout is None:
-                raise SystemExit("the stack has no output")
+                raise SystemExit("cannot read the stack's standard output")
             yield json.loads(stack.stdout.readline())
             stack.terminate()
 
 
 def main() -> None:
-    """Measure each way of sending, with and without compiled modules; print a table."""
+    """Measure each encoding, with and without compiled modules."""
     batches = [make_batch(seed) for seed in range(PAYLOADS)]
-    protobuf = [encode_protobuf(one) for one in batches]
-    texts = [json.dumps(resource_spans_to_json(one)).encode() for one in batches]
+    protobuf = [encode_protobuf(batch) for batch in batches]
+    json_bodies = [
+        json.dumps(resource_spans_to_json(batch)).encode() for batch in batches
+    ]
     json_type = "application/json"
-    ways = {
+    encodings = {
         "protobuf": encoded(protobuf, bytes, {"Content-Type": PROTOBUF}),
         "protobuf, gzip": encoded(
             protobuf,
@@ -204,7 +209,7 @@ def main() -> None:
             {"Content-Type": PROTOBUF, "Content-Encoding": "gzip"},
         ),
         "JSON, gzip": encoded(
-            texts,
+            json_bodies,
             gzip.compress,
             {"Content-Type": json_type, "Content-Encoding": "gzip"},
         ),
@@ -217,12 +222,12 @@ def main() -> None:
         with running_stack(ZEROSTATE_COMPILED=variable) as ready:
             send(
                 int(ready["otlp_http"].rpartition(":")[2]),
-                ways["protobuf"],
+                encodings["protobuf"],
                 0,
                 WARM_UP_S,
             )
-            for name, way in ways.items():
-                print(f"  {name:<14} {measure(ready, way, protobuf)}", flush=True)
+            for name, encoding in encodings.items():
+                print(f"  {name:<14} {measure(ready, encoding, protobuf)}", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,11 +1,13 @@
-"""Whether a stack keeps up with many services: `python benchmarks/many_clients.py`.
+"""Ingest from many concurrent services.
 
-Each service has a connection of its own, kept open, and sends a batch every `PERIOD_S`
-seconds, as SDKs do by default. One that is refused or cut off tries again, as they do,
-until its time is over; then its spans count as lost. Meanwhile the page is asked once a
-second. All services live in this process, which shares the machine with the stack.
+    python benchmarks/many_clients.py [SERVICES] [SPANS_PER_BATCH] [SECONDS]
 
-    python benchmarks/many_clients.py [SERVICES] [SPANS A BATCH] [SECONDS]
+Each service has a persistent connection and sends a batch every `PERIOD_S` seconds, the SDK
+default. Like an SDK, it retries after a rejection or a disconnect; when the export
+times out,
+its spans count as lost. The query API is polled once a second meanwhile. All services
+run in
+this process, which shares the machine with the stack.
 """
 
 import asyncio
@@ -30,14 +32,14 @@ BATCH_SPANS = 20
 RUN_S = 30.0
 PERIOD_S = 5.0
 EXPORT_TIMEOUT_S = 10.0
-"""How long an SDK tries to get rid of one batch, by default."""
+"""Default export timeout of the SDKs, including retries."""
 
 MARK = b"\x5a" * 8
-"""Stands for what tells one batch's trace ids from another's."""
+"""Placeholder in trace ids that is made unique for each batch."""
 
 
 class Fleet:
-    """What all services share: the clock, the batch and the books."""
+    """The request template and the counters that all services share."""
 
     def __init__(self, port: int, spans: int) -> None:
         self.port = port
@@ -54,7 +56,7 @@ class Fleet:
         self._head = head.encode()
 
     def request(self) -> bytes:
-        """Return the next batch as a request, with trace ids of its own."""
+        """Return the next HTTP request, with unique trace ids."""
         self.sent += 1
         return self._head + self._body.replace(MARK, self.sent.to_bytes(8, "big"))
 
@@ -77,23 +79,23 @@ class Service:
         self._disconnect()
 
     async def _export(self, request: bytes) -> None:
-        fleet, began = self._fleet, time.perf_counter()
+        fleet, started = self._fleet, time.perf_counter()
         backoff_s = 1.0
         try:
             async with asyncio.timeout(EXPORT_TIMEOUT_S):
-                while (problem := await self._try(request)) is not None:
+                while (problem := await self._attempt(request)) is not None:
                     fleet.errors[problem] += 1
                     await asyncio.sleep(backoff_s)
                     backoff_s *= 2
         except TimeoutError:
-            fleet.errors["given up"] += 1
+            fleet.errors["timed out"] += 1
             self._disconnect()
             return
         fleet.acknowledged += 1
-        fleet.latencies_ms.append((time.perf_counter() - began) * 1e3)
+        fleet.latencies_ms.append((time.perf_counter() - started) * 1e3)
 
-    async def _try(self, request: bytes) -> str | None:
-        """Send once and return what went wrong."""
+    async def _attempt(self, request: bytes) -> str | None:
+        """Send the request once; return the error, or None on success."""
         try:
             if self._streams is None:
                 self._streams = await asyncio.open_connection(
@@ -123,14 +125,16 @@ def _body(spans: int) -> bytes:
     """Return one trace of `spans` spans as an export request."""
     (group,) = make_batch(1)
     (scope,) = group.scope_spans
-    few = tuple(
+    selected = tuple(
         replace(span, trace_id=MARK + b"benchmrk") for span in scope.spans[:spans]
     )
-    return encode_protobuf([replace(group, scope_spans=(replace(scope, spans=few),))])
+    return encode_protobuf(
+        [replace(group, scope_spans=(replace(scope, spans=selected),))]
+    )
 
 
-class Page:
-    """Somebody who looks at the page all the while."""
+class UiClient:
+    """A client that polls the query API and the health check."""
 
     def __init__(self, ready: dict[str, str]) -> None:
         self._urls = (
@@ -140,63 +144,62 @@ class Page:
         self.latencies_ms: list[float] = []
 
     async def run(self) -> None:
-        """Ask once a second, until cancelled."""
         while True:
             for url in self._urls:
-                began = time.perf_counter()
+                started = time.perf_counter()
                 await asyncio.to_thread(get, url)
-                self.latencies_ms.append((time.perf_counter() - began) * 1e3)
+                self.latencies_ms.append((time.perf_counter() - started) * 1e3)
             await asyncio.sleep(1)
 
 
 def get(url: str) -> dict:
-    """Return the JSON at `url`."""
-    with urllib.request.urlopen(url, timeout=EXPORT_TIMEOUT_S) as answer:
-        return json.load(answer)
+    with urllib.request.urlopen(url, timeout=EXPORT_TIMEOUT_S) as response:
+        return json.load(response)
 
 
 async def load(ready: dict[str, str], services: int, spans: int, run_s: float) -> None:
-    """Run all services and print what became of their spans."""
+    """Run all services and report the outcome."""
     fleet = Fleet(int(ready["otlp_http"].rpartition(":")[2]), spans)
-    page = Page(ready)
+    ui_client = UiClient(ready)
     loop = asyncio.get_running_loop()
-    before_s, began_s = cpu_s(int(ready["pid"])), loop.time()
-    looking = asyncio.create_task(page.run())
+    before_s, started_s = cpu_s(int(ready["pid"])), loop.time()
+    polling = asyncio.create_task(ui_client.run())
     async with asyncio.TaskGroup() as tasks:
         for number in range(services):
-            first_s = began_s + PERIOD_S * number / services
-            tasks.create_task(Service(fleet).run(first_s, began_s + run_s))
-    took_s = loop.time() - began_s
+            first_s = started_s + PERIOD_S * number / services
+            tasks.create_task(Service(fleet).run(first_s, started_s + run_s))
+    took_s = loop.time() - started_s
     used_s = cpu_s(int(ready["pid"])) - before_s
-    looking.cancel()
-    await asyncio.wait([looking])
-    books = await asyncio.to_thread(get, f"{ready['ui']}/api/zs/ledger")
-    report(fleet, page, books, took_s, used_s)
+    polling.cancel()
+    await asyncio.wait([polling])
+    ledger = await asyncio.to_thread(get, f"{ready['ui']}/api/zs/ledger")
+    report(fleet, ui_client, ledger, took_s, used_s)
 
 
-def report(fleet: Fleet, page: Page, books: dict, took_s: float, used_s: float) -> None:
-    """Print the figures."""
+def report(
+    fleet: Fleet, ui_client: UiClient, ledger: dict, took_s: float, used_s: float
+) -> None:
     sent = fleet.sent * fleet.spans
     acknowledged = fleet.acknowledged * fleet.spans
-    held = books["store"]["spans"] + books["store"]["retiredSpans"]
+    stored = ledger["store"]["spans"] + ledger["store"]["retiredSpans"]
     print(f"sent        {sent:>9,} spans in {fleet.sent:,} batches, {took_s:.0f} s")
-    print(f"stored      {held:>9,} (those sent twice count twice)")
+    print(f"stored      {stored:>9,} (including duplicates from retries)")
     print(f"lost        {sent - acknowledged:>9,}")
     print(f"errors      {dict(fleet.errors) or 'none'}")
-    print(f"answered    {quantiles(fleet.latencies_ms)}")
-    print(f"page        {quantiles(page.latencies_ms)}")
+    print(f"exports     {quantiles(fleet.latencies_ms)}")
+    print(f"queries     {quantiles(ui_client.latencies_ms)}")
     print(
         f"stack       {used_s / took_s:.0%} of a core, {used_s / fleet.sent * 1e6:.0f} us "
-        f"a batch, refused {books['refusedRequests']}"
+        f"per batch, rejected {ledger['refusedRequests']}"
     )
     load = os.getloadavg()[0]
-    print(f"machine     {os.cpu_count()} cores, {load:.0f} processes want one")
-    if held < acknowledged:
-        raise SystemExit(f"{acknowledged - held} acknowledged spans are missing")
+    print(f"machine     {os.cpu_count()} cores, load average {load:.0f}")
+    if stored < acknowledged:
+        raise SystemExit(f"{acknowledged - stored} acknowledged spans are missing")
 
 
 def quantiles(latencies_ms: list[float]) -> str:
-    """Return median, 99th percentile and maximum in words."""
+    """Format the median, 99th percentile and maximum."""
     ordered = sorted(latencies_ms)
     p99 = ordered[int(len(ordered) * 0.99)]
     return (
@@ -206,21 +209,21 @@ def quantiles(latencies_ms: list[float]) -> str:
 
 
 def main() -> None:
-    """Start a stack, load it, end it."""
-    given = [float(one) for one in sys.argv[1:]]
+    arguments = [float(argument) for argument in sys.argv[1:]]
     defaults = (SERVICES, BATCH_SPANS, RUN_S)
-    services, spans, run_s = (*given, *defaults[len(given) :])
+    services, spans, run_s = (*arguments, *defaults[len(arguments) :])
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     with tempfile.TemporaryDirectory() as data:
         ports = ["--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0", "--ready-json"]
         command = [sys.executable, "-m", "zerostate.stack", "--data", data, *ports]
-        # In a session of its own, as a service: the scheduler shares by session.
+        # Linux schedules by session, so give the stack its own, as a service would
+        # have.
         with subprocess.Popen(
             command, stdout=subprocess.PIPE, text=True, start_new_session=True
         ) as stack:
             if stack.stdout is None:
-                raise SystemExit("the stack has no output")
+                raise SystemExit("cannot read the stack's standard output")
             ready = json.loads(stack.stdout.readline())
             try:
                 asyncio.run(load(ready, int(services), int(spans), run_s))

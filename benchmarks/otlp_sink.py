@@ -1,8 +1,8 @@
-"""A receiver that takes everything and keeps nothing: `python benchmarks/otlp_sink.py`.
+"""OTLP/HTTP receiver that discards everything: `python benchmarks/otlp_sink.py`.
 
-In a process of its own, so that its work is not counted as the exporter's. Prints its
-port, then answers OTLP/HTTP (and a Datadog agent's requests) until it is ended. A GET
-of ``/bytes`` tells how many bytes of bodies came.
+It runs in a separate process so that its CPU time is not attributed to the exporter. It
+prints its port, and also accepts requests for a Datadog agent. ``GET /bytes`` returns the
+total size of the request bodies received.
 """
 
 import json
@@ -12,29 +12,26 @@ received_bytes = 0
 
 
 class Sink(BaseHTTPRequestHandler):
-    """Answers every request with success."""
-
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
     def do_POST(self) -> None:
-        """Read and forget the body."""
         global received_bytes  # noqa: PLW0603  # one counter for a one-page program
         received_bytes += self._read_body()
         if self.path.startswith("/v0."):
-            self._answer(b'{"rate_by_service":{}}', "application/json")
+            self._respond(b'{"rate_by_service":{}}', "application/json")
         else:
-            self._answer(b"", "application/x-protobuf")
+            self._respond(b"", "application/x-protobuf")
 
     do_PUT = do_POST  # noqa: N815  # the standard library's naming
 
     def do_GET(self) -> None:
-        """Tell what came, or what a Datadog agent would say of itself."""
+        """Return the byte count, or a Datadog agent's endpoint information."""
         if self.path == "/bytes":
-            self._answer(str(received_bytes).encode(), "text/plain")
+            self._respond(str(received_bytes).encode(), "text/plain")
             return
         info = {"endpoints": ["/v0.4/traces", "/v0.5/traces"], "client_drop_p0s": False}
-        self._answer(json.dumps(info).encode(), "application/json")
+        self._respond(json.dumps(info).encode(), "application/json")
 
     def _read_body(self) -> int:
         if "chunked" not in self.headers.get("Transfer-Encoding", ""):
@@ -46,7 +43,7 @@ class Sink(BaseHTTPRequestHandler):
         self.rfile.readline()
         return total
 
-    def _answer(self, body: bytes, content_type: str) -> None:
+    def _respond(self, body: bytes, content_type: str) -> None:
         self.send_response(200)
         self.send_header("Content-Type", content_type)
         self.send_header("Content-Length", str(len(body)))
@@ -54,7 +51,7 @@ class Sink(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_arguments: object) -> None:
-        """Say nothing."""
+        """Suppress the access log."""
 
 
 if __name__ == "__main__":

@@ -1,15 +1,18 @@
-"""What a message costs between two peers, beside py-libp2p alone.
-
-Each contender is two processes on loopback, and all take turns in many short rounds,
-first to ask one by one, then many at once; every second round in the other order. A
-figure is the median over the rounds, a ratio the median of the rounds' ratios: what else
-the machine does changes within seconds, and then both sides of a ratio have it. Ours
-signs and verifies an envelope each way; "tracing on" records a CLIENT and a SERVER span
-a request and exports them to a local sink, whose time at the end of a round is part of
-its rate. Then gossip, paced, between three and five processes, and the DHT. Takes about
-75 s. Bare is used as its own examples do: one read for the length, one for the rest.
+"""Cost of a message between two peers, compared with bare py-libp2p.
 
     python benchmarks/p2p.py [ROUNDS]
+
+Each variant is two processes on loopback. The variants alternate in many short rounds, with
+sequential and then concurrent requests, and their order is reversed in every other round.
+Figures are medians over rounds, and ratios are medians of per-round ratios, so that changes
+in machine load affect both sides.
+
+ZeroState signs and verifies an envelope in each direction. "Tracing on" records a
+CLIENT and
+a SERVER span per request and exports them to a local sink; throughput includes the final
+flush. Bare py-libp2p reads the length and then the body, as its own examples do.
+Rate-limited
+gossip between three and five processes and the DHT are measured last. Takes about 75 s.
 """
 
 import json
@@ -29,31 +32,30 @@ from zerostate.evidence.identity import Identity
 HERE = Path(__file__).parent
 
 ROUNDS = 20
-"""Even, so that each contender is as often the first as the last."""
+"""Even, so that each variant runs first as often as last."""
 
 SIZES = (64, 4096)
-"""Bytes of a request's body, and of its reply's."""
+"""Body sizes of requests and replies, in bytes."""
 
-ASKED_ONE_BY_ONE = 40
-ASKED_AT_ONCE = 160
+SEQUENTIAL_REQUESTS = 40
+CONCURRENT_REQUESTS = 160
 IN_FLIGHT = 16
 HANDSHAKES = 7
 
 GOSSIP_NODES = (3, 5)
 GOSSIP_MESSAGES = 60
 GOSSIP_RATE_PER_S = 20.0
-"""Five peers on two cores keep up with this: the figure is a message's way, not a
-queue's length."""
+"""A rate that five peers on two cores sustain, so that latency excludes queueing."""
 DHT_RECORDS = 10
 
-GOSSIP_PATIENCE_S = 5.0
-"""A message that is not there this long after the last one was published is lost."""
+GOSSIP_TIMEOUT_S = 5.0
+"""A message counts as lost if it has not arrived this long after the last publish."""
 
 MAX_ON_OFF = 1.2
-"""Tracing on may cost this many times tracing off."""
+"""Target ratio of tracing on to tracing off."""
 
-MAX_WHOLE_BARE = 1.5
-"""The whole, with envelope, signature and tracing, may cost this many times bare."""
+MAX_ON_BARE = 1.5
+"""Target ratio of ZeroState, with envelopes, signatures and tracing, to bare py-libp2p."""
 
 END_TIMEOUT_S = 10.0
 
@@ -66,7 +68,7 @@ TITLES = {
 
 
 class PeerProcess:
-    """`benchmarks/p2p_peer.py`, told what to do line by line."""
+    """A `benchmarks/p2p_peer.py` process, controlled through JSON lines."""
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self._process = subprocess.Popen(
@@ -94,28 +96,28 @@ class PeerProcess:
             self._process.wait()
 
     def wait_ready(self) -> None:
-        self.address = self.answer()["address"]
+        self.address = self.receive()["address"]
 
-    def tell(self, do: str, **params: object) -> None:
+    def send(self, do: str, **params: object) -> None:
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps({"do": do, **params}) + "\n")
         self._process.stdin.flush()
 
-    def answer(self) -> dict[str, Any]:
+    def receive(self) -> dict[str, Any]:
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         if not line:
-            raise SystemExit("a peer of the benchmark ended early")
+            raise SystemExit("a benchmark peer exited unexpectedly")
         return json.loads(line)
 
     def do(self, do: str, **params: object) -> dict[str, Any]:
-        self.tell(do, **params)
-        return self.answer()
+        self.send(do, **params)
+        return self.receive()
 
 
 @contextmanager
 def sink() -> Iterator[str]:
-    """Run a receiver of spans in a process of its own; yield its endpoint."""
+    """Run an OTLP sink in a separate process; yield its endpoint."""
     with subprocess.Popen(
         [sys.executable, str(HERE / "otlp_sink.py")], stdout=subprocess.PIPE, text=True
     ) as process:
@@ -128,7 +130,7 @@ def sink() -> Iterator[str]:
 
 @contextmanager
 def peers(modes: Sequence[str], endpoint: str) -> Iterator[list[PeerProcess]]:
-    """Run one process for each of `modes`; all know each other."""
+    """Run one peer per mode, each with the others as known peers."""
     identities = [Identity.generate() for _ in modes]
     with ExitStack() as stack:
         running = [
@@ -150,67 +152,67 @@ def peers(modes: Sequence[str], endpoint: str) -> Iterator[list[PeerProcess]]:
 
 
 class Pair:
-    """One contender: who asks, and who answers."""
+    """The client and the server of one variant."""
 
-    def __init__(self, mode: str, asking: PeerProcess, answering: PeerProcess) -> None:
+    def __init__(self, mode: str, client: PeerProcess, server: PeerProcess) -> None:
         self.mode = mode
-        self._asking = asking
-        self._answering = answering
+        self._client = client
+        self._server = server
         self.latency_us: dict[int, list[float]] = {size: [] for size in SIZES}
         self.all_us: dict[int, list[float]] = {size: [] for size in SIZES}
-        """What each request of all rounds took, asked one by one."""
+        """Latency of every sequential request, over all rounds."""
         self.each_us: dict[int, list[float]] = {size: [] for size in SIZES}
-        """Time for one of many requests in flight, export included."""
+        """Time per request under concurrency, including export."""
         self.cpu_us: dict[int, list[float]] = {size: [] for size in SIZES}
-        """CPU time of both processes for a request, export included: what a busy
-        machine does not change much."""
+        """CPU time of both processes per request, including export; robust to load."""
         self._cpu_used_s = 0.0
         self.handshake_ms = 0.0
 
     def pin(self) -> None:
-        """Give each end's event loop a core of its own, if there are two.
+        """Pin the client and the server to separate cores, if there are two.
 
-        Left alone, Linux has both ends of some pairs on one core and of others on two,
-        which makes a request of the same contender take 1.1 or 1.9 ms.
+        Otherwise Linux puts some pairs on one core and others on two, and the same
+        request takes either 1.1 or 1.9 ms.
         """
         cores = sorted(os.sched_getaffinity(0))[:2]
-        for core, end in zip(cores, (self._asking, self._answering), strict=False):
+        for core, end in zip(cores, (self._client, self._server), strict=False):
             os.sched_setaffinity(end.pid, {core})
 
     def warm_up(self) -> None:
-        address = self._answering.address
-        self.handshake_ms = self._asking.do(
+        address = self._server.address
+        self.handshake_ms = self._client.do(
             "handshakes", address=address, count=HANDSHAKES
         )["p50_ms"]
-        self._asking.do("connect", address=address)
-        self._ask(SIZES[0], ASKED_ONE_BY_ONE, 1)
+        self._client.do("connect", address=address)
+        self._request(SIZES[0], SEQUENTIAL_REQUESTS, 1)
         self._flush()
 
-    def one_by_one(self, size: int) -> None:
-        """Ask, and ask again when the reply is there."""
+    def run_sequential(self, size: int) -> None:
         cpu_before_s = self._cpu_s()
-        alone = self._ask(size, ASKED_ONE_BY_ONE, 1)
-        self.latency_us[size].append(statistics.median(alone["took_us"]))
-        self.all_us[size] += alone["took_us"]
+        result = self._request(size, SEQUENTIAL_REQUESTS, 1)
+        self.latency_us[size].append(statistics.median(result["took_us"]))
+        self.all_us[size] += result["took_us"]
         self._flush()
         self._cpu_used_s = self._cpu_s() - cpu_before_s
 
-    def at_once(self, size: int) -> None:
-        """Have `IN_FLIGHT` requests under way; after `one_by_one`."""
+    def run_concurrent(self, size: int) -> None:
+        """Keep `IN_FLIGHT` requests in flight. Call it after `run_sequential`."""
         cpu_before_s = self._cpu_s()
-        together = self._ask(size, ASKED_AT_ONCE, IN_FLIGHT)
-        total_s = together["total_s"] + self._flush()
-        self.each_us[size].append(total_s / ASKED_AT_ONCE * 1e6)
+        result = self._request(size, CONCURRENT_REQUESTS, IN_FLIGHT)
+        total_s = result["total_s"] + self._flush()
+        self.each_us[size].append(total_s / CONCURRENT_REQUESTS * 1e6)
         cpu_s = self._cpu_used_s + self._cpu_s() - cpu_before_s
-        self.cpu_us[size].append(cpu_s / (ASKED_ONE_BY_ONE + ASKED_AT_ONCE) * 1e6)
+        self.cpu_us[size].append(
+            cpu_s / (SEQUENTIAL_REQUESTS + CONCURRENT_REQUESTS) * 1e6
+        )
 
     def _cpu_s(self) -> float:
-        return sum(each.do("cpu")["cpu_s"] for each in (self._asking, self._answering))
+        return sum(each.do("cpu")["cpu_s"] for each in (self._client, self._server))
 
-    def _ask(self, size: int, count: int, parallel: int) -> dict[str, Any]:
-        return self._asking.do(
-            "ask",
-            address=self._answering.address,
+    def _request(self, size: int, count: int, parallel: int) -> dict[str, Any]:
+        return self._client.do(
+            "request",
+            address=self._server.address,
             size=size,
             count=count,
             parallel=parallel,
@@ -220,15 +222,15 @@ class Pair:
         if self.mode != "on":
             return 0.0
         started = time.perf_counter()
-        self._asking.tell("flush")
-        self._answering.tell("flush")
-        self._asking.answer()
-        self._answering.answer()
+        self._client.send("flush")
+        self._server.send("flush")
+        self._client.receive()
+        self._server.receive()
         return time.perf_counter() - started
 
 
 def requests(rounds: int, endpoint: str) -> None:
-    """Measure requests and handshakes, and print them beside the bars."""
+    """Measure requests and handshakes, and compare them with the targets."""
     doubled = [mode for mode in MODES for _ in range(2)]
     with peers(doubled, endpoint) as running:
         pairs = {
@@ -242,9 +244,9 @@ def requests(rounds: int, endpoint: str) -> None:
         for _ in range(rounds):
             for size in SIZES:
                 for pair in turns:
-                    pair.one_by_one(size)
+                    pair.run_sequential(size)
                 for pair in turns:
-                    pair.at_once(size)
+                    pair.run_concurrent(size)
             turns.reverse()
     for size in SIZES:
         _print_requests(size, pairs)
@@ -256,33 +258,39 @@ def requests(rounds: int, endpoint: str) -> None:
 def _print_requests(size: int, pairs: dict[str, Pair]) -> None:
     print(
         f"\n{f'request and reply, {size} B':22s} {'p50 us':>8s} {'p99 us':>8s}"
-        f" {f'/s, {IN_FLIGHT} at once':>16s} {'CPU us':>8s}"
+        f" {f'/s, {IN_FLIGHT} in flight':>16s} {'CPU us':>8s}"
     )
     for mode, pair in pairs.items():
         figures = (pair.latency_us, pair.each_us, pair.cpu_us)
-        p50, each, cpu = (statistics.median(one[size]) for one in figures)
+        p50, each, cpu = (statistics.median(series[size]) for series in figures)
         p99 = statistics.quantiles(pair.all_us[size], n=100)[-1]
         print(
             f"  {TITLES[mode]:20s} {p50:8.0f} {p99:8.0f} {1e6 / each:16,.0f} {cpu:8.0f}"
         )
-    for over, under, bar in (("on", "off", MAX_ON_OFF), ("on", "bare", MAX_WHOLE_BARE)):
+    for numerator, denominator, target in (
+        ("on", "off", MAX_ON_OFF),
+        ("on", "bare", MAX_ON_BARE),
+    ):
         latency, each, cpu = (
-            _ratio(getattr(pairs[over], what)[size], getattr(pairs[under], what)[size])
-            for what in ("latency_us", "each_us", "cpu_us")
+            _ratio(
+                getattr(pairs[numerator], metric)[size],
+                getattr(pairs[denominator], metric)[size],
+            )
+            for metric in ("latency_us", "each_us", "cpu_us")
         )
-        verdict = "" if max(latency, each) <= bar else "  MISSED"
+        verdict = "" if max(latency, each) <= target else "  MISSED"
         print(
-            f"  {f'{over} / {under}':20s} {latency:8.2f} {'':8s} {each:16.2f}"
-            f" {cpu:8.2f}  at most {bar}{verdict}"
+            f"  {f'{numerator} / {denominator}':20s} {latency:8.2f} {'':8s} {each:16.2f}"
+            f" {cpu:8.2f}  at most {target}{verdict}"
         )
 
 
-def _ratio(over: list[float], under: list[float]) -> float:
-    return statistics.median(a / b for a, b in zip(over, under, strict=True))
+def _ratio(numerator: list[float], denominator: list[float]) -> float:
+    return statistics.median(a / b for a, b in zip(numerator, denominator, strict=True))
 
 
 def gossip(nodes: int, endpoint: str) -> None:
-    """Publish from one of `nodes` peers and count what the others heard."""
+    """Publish from one of `nodes` peers; print delivery latency and losses."""
     with peers(["on"] * nodes, endpoint) as running:
         for dialer, listener in combinations(running, 2):
             dialer.do("connect", address=listener.address)
@@ -291,16 +299,16 @@ def gossip(nodes: int, endpoint: str) -> None:
         time.sleep(1.5)  # gossipsub fills its mesh once a second
         running[0].do("publish", count=GOSSIP_MESSAGES, rate_per_s=GOSSIP_RATE_PER_S)
         ages_ms: list[float] = []
-        wanted = GOSSIP_MESSAGES * (nodes - 1)
-        deadline_s = time.monotonic() + GOSSIP_PATIENCE_S
-        while len(ages_ms) < wanted and time.monotonic() < deadline_s:
+        expected = GOSSIP_MESSAGES * (nodes - 1)
+        deadline_s = time.monotonic() + GOSSIP_TIMEOUT_S
+        while len(ages_ms) < expected and time.monotonic() < deadline_s:
             time.sleep(0.1)
             for each in running[1:]:
-                ages_ms += each.do("heard")["ages_ms"]
+                ages_ms += each.do("received")["ages_ms"]
     p99 = statistics.quantiles(ages_ms, n=100)[-1]
     print(
         f"  {nodes} peers {statistics.median(ages_ms):14.1f} {p99:9.1f}"
-        f" {wanted - len(ages_ms):6d} of {wanted}"
+        f" {expected - len(ages_ms):6d} of {expected}"
     )
 
 
@@ -309,19 +317,18 @@ def dht(nodes: int, endpoint: str) -> None:
     with peers(["on"] * nodes, endpoint) as running:
         for dialer, listener in combinations(running, 2):
             dialer.do("connect", address=listener.address)
-        time.sleep(1.5)  # until each has the others in its table
+        time.sleep(1.5)  # until the routing tables are filled
         put = running[0].do("dht_puts", count=DHT_RECORDS)
         author = running[0].address.rpartition("/")[2]
         got = running[-1].do("dht_gets", author=author, count=DHT_RECORDS)
     print(
         f"  {nodes} peers: put p50 {statistics.median(put['took_ms']):.1f} ms, held by"
         f" {put['holders']:.0f}; get p50 {statistics.median(got['took_ms']):.1f} ms,"
-        f" longest {max(got['took_ms']):.1f} ms; {got['found']} of {DHT_RECORDS} found"
+        f" max {max(got['took_ms']):.1f} ms; {got['found']} of {DHT_RECORDS} found"
     )
 
 
 def main() -> None:
-    """Print everything."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
     with sink() as endpoint:
         requests(rounds, endpoint)

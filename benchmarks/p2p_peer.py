@@ -1,7 +1,7 @@
-"""One peer of `benchmarks/p2p.py`, as a process that is told what to do.
+"""Peer process for `benchmarks/p2p.py`.
 
-Reads one JSON object a line from stdin, ``{"do": …}``, and answers each with one on
-stdout. Ends when stdin ends.
+Reads one JSON command per line from stdin, ``{"do": …}``, and writes each result to stdout.
+Exits at end of input.
 """
 
 import json
@@ -24,20 +24,20 @@ from zerostate.telemetry import BatchConfig, TelemetryConfig, init_tracer
 from zerostate.telemetry.trust import Treatment, TrustPolicy
 
 REQUEST = "guild_heartbeat"
-"""Any registered type does: the body is the benchmark's."""
+"""Any registered message type works, because the body is opaque."""
 
 GOSSIP = "guild_announce"
 TOPIC = "bench/1"
 ECHO_PROTOCOL = "/bench/echo/1"
 LENGTH_BYTES = 4
-EVERYBODYS_TRACE = TrustPolicy(known=Treatment.CONTINUE)
-"""Continue as for a guild member: without the token bucket of known peers."""
+CONTINUE_KNOWN_PEERS = TrustPolicy(known=Treatment.CONTINUE)
+"""Continue the traces of known peers without rate limiting, as for guild members."""
 
-Ask = Callable[[bytes], Awaitable[bytes]]
+SendRequest = Callable[[bytes], Awaitable[bytes]]
 
 
 class Peer(Protocol):
-    """What each contender can do."""
+    """Interface of a benchmark variant."""
 
     addresses: tuple[str, ...]
 
@@ -45,24 +45,24 @@ class Peer(Protocol):
 
     async def disconnect(self, address: str) -> None: ...
 
-    async def asker(self, address: str) -> Ask: ...
+    async def open_requester(self, address: str) -> SendRequest: ...
 
 
-class Ours:
-    """A `PeerNode` that echoes requests and notes how old gossip is."""
+class ZeroStatePeer:
+    """A `PeerNode` that echoes requests and records gossip latency."""
 
     def __init__(self, node: PeerNode) -> None:
         self.node = node
         self.addresses = node.addresses
         self.ages_ms: list[float] = []
         node.handle(REQUEST, self._echo)
-        node.on_gossip(GOSSIP, self._note)
+        node.on_gossip(GOSSIP, self._record_latency)
 
     async def _echo(self, message) -> bytes:
         return message.body
 
-    async def _note(self, message) -> None:
-        # CLOCK_MONOTONIC is one clock for all processes of a machine.
+    async def _record_latency(self, message) -> None:
+        # CLOCK_MONOTONIC is shared by all processes on a machine.
         sent_ns = int.from_bytes(message.body, "big")
         self.ages_ms.append((time.monotonic_ns() - sent_ns) / 1e6)
 
@@ -72,13 +72,13 @@ class Ours:
     async def disconnect(self, address: str) -> None:
         await self.node.disconnect(_peer_of(address))
 
-    async def asker(self, address: str) -> Ask:
+    async def open_requester(self, address: str) -> SendRequest:
         peer_id = _peer_of(address)
         return lambda body: self.node.request(peer_id, REQUEST, body)
 
 
-class Bare:
-    """py-libp2p alone: a length-framed echo on one long-lived stream."""
+class BarePeer:
+    """Bare py-libp2p: a length-prefixed echo on one long-lived stream."""
 
     def __init__(self, host) -> None:
         self.host = host
@@ -93,7 +93,7 @@ class Bare:
             while True:
                 await _write_frame(stream, await _read_frame(stream))
         except (BaseLibp2pError, EOFError):
-            return  # the other end has closed it
+            return  # closed by the other peer
 
     async def connect(self, address: str) -> None:
         from libp2p.peer.peerinfo import info_from_p2p_addr
@@ -106,7 +106,7 @@ class Bare:
 
         await self.host.disconnect(ID.from_string(_peer_of(address)))
 
-    async def asker(self, address: str) -> Ask:
+    async def open_requester(self, address: str) -> SendRequest:
         from libp2p.peer.id import ID
 
         stream = await self.host.new_stream(
@@ -114,14 +114,14 @@ class Bare:
         )
         writing, reading = trio.Lock(), trio.Lock()
 
-        async def ask(body: bytes) -> bytes:
+        async def send_request(body: bytes) -> bytes:
             async with writing:
                 await _write_frame(stream, body)
             async with reading:
-                # Echoes come in order, and all bodies of a round are alike.
+                # Echoes arrive in order, and all bodies in a round are identical.
                 return await _read_frame(stream)
 
-        return ask
+        return send_request
 
 
 async def _read_frame(stream) -> bytes:
@@ -130,13 +130,13 @@ async def _read_frame(stream) -> bytes:
 
 
 async def _read_exactly(stream, size: int) -> bytes:
-    gathered = b""
-    while len(gathered) < size:
-        part = await stream.read(size - len(gathered))
+    data = b""
+    while len(data) < size:
+        part = await stream.read(size - len(data))
         if not part:
             raise EOFError
-        gathered += part
-    return gathered
+        data += part
+    return data
 
 
 async def _write_frame(stream, body: bytes) -> None:
@@ -144,8 +144,8 @@ async def _write_frame(stream, body: bytes) -> None:
 
 
 @asynccontextmanager
-async def open_bare(identity: Identity) -> AsyncIterator[Bare]:
-    """Run a bare host with the settings of ours."""
+async def open_bare(identity: Identity) -> AsyncIterator[BarePeer]:
+    """Run a bare host with ZeroState's libp2p settings."""
     from multiaddr import Multiaddr
 
     from zerostate.p2p._libp2p.startup import build_host
@@ -153,21 +153,23 @@ async def open_bare(identity: Identity) -> AsyncIterator[Bare]:
     listen = "/ip4/127.0.0.1/tcp/0"
     host = build_host(identity, (listen,))
     async with host.run(listen_addrs=[Multiaddr(listen)]):
-        yield Bare(host)
+        yield BarePeer(host)
 
 
-async def measure(ask: Ask, *, count: int, size: int, parallel: int) -> dict[str, Any]:
-    """Ask `count` times with bodies of `size` bytes, `parallel` at once."""
+async def measure(
+    send_request: SendRequest, *, count: int, size: int, parallel: int
+) -> dict[str, Any]:
+    """Send `count` requests of `size` bytes, with `parallel` in flight."""
     body = os.urandom(size)
     took_us: list[float] = []
-    left = iter(range(count))
+    remaining = iter(range(count))
 
     async def work() -> None:
-        for _ in left:
+        for _ in remaining:
             started = time.perf_counter()
-            answer = await ask(body)
+            reply = await send_request(body)
             took_us.append((time.perf_counter() - started) * 1e6)
-            assert len(answer) == size
+            assert len(reply) == size
 
     started = time.perf_counter()
     async with trio.open_nursery() as nursery:
@@ -192,7 +194,7 @@ async def handshakes(peer: Peer, address: str, count: int) -> dict[str, Any]:
 
 
 async def publish(node: PeerNode, count: int, rate_per_s: float) -> dict[str, Any]:
-    """Publish `count` messages at a steady pace; each says when it was sent."""
+    """Publish `count` timestamped messages at a constant rate."""
     for _ in range(count):
         sent = time.monotonic_ns().to_bytes(8, "big")
         await node.publish(TOPIC, GOSSIP, sent)
@@ -227,12 +229,12 @@ def _record(number: int) -> str:
 
 
 class Commands:
-    """What the parent may ask of this process."""
+    """Handler for the parent's commands."""
 
     def __init__(self, peer: Peer, flush: Callable[[], object]) -> None:
         self._peer = peer
         self._flush = flush
-        self._askers: dict[str, Ask] = {}
+        self._requesters: dict[str, SendRequest] = {}
 
     async def run(self, do: str, params: dict[str, Any]) -> dict[str, Any]:
         peer = self._peer
@@ -242,19 +244,21 @@ class Commands:
                 return {}
             case "handshakes":
                 return await handshakes(peer, **params)
-            case "ask":
-                return await measure(await self._asker(params.pop("address")), **params)
+            case "request":
+                return await measure(
+                    await self._requester(params.pop("address")), **params
+                )
             case "cpu":
                 return {"cpu_s": time.process_time()}
             case "flush":
                 started = time.perf_counter()
                 await trio.to_thread.run_sync(self._flush)
                 return {"flush_s": time.perf_counter() - started}
-        assert isinstance(peer, Ours), f"bare libp2p cannot {do}"
-        return await self._ours(peer, do, params)
+        assert isinstance(peer, ZeroStatePeer), f"bare libp2p cannot {do}"
+        return await self._run_zerostate(peer, do, params)
 
-    async def _ours(
-        self, peer: Ours, do: str, params: dict[str, Any]
+    async def _run_zerostate(
+        self, peer: ZeroStatePeer, do: str, params: dict[str, Any]
     ) -> dict[str, Any]:
         match do:
             case "subscribe":
@@ -262,7 +266,7 @@ class Commands:
                 return {}
             case "publish":
                 return await publish(peer.node, **params)
-            case "heard":
+            case "received":
                 ages_ms, peer.ages_ms = peer.ages_ms, []
                 return {"ages_ms": ages_ms}
             case "dht_puts":
@@ -271,20 +275,19 @@ class Commands:
                 return await dht_gets(peer.node, **params)
         raise ValueError(do)
 
-    async def _asker(self, address: str) -> Ask:
-        if address not in self._askers:
-            self._askers[address] = await self._peer.asker(address)
-        return self._askers[address]
+    async def _requester(self, address: str) -> SendRequest:
+        if address not in self._requesters:
+            self._requesters[address] = await self._peer.open_requester(address)
+        return self._requesters[address]
 
 
 async def serve(mode: str, endpoint: str, known: frozenset[PeerId], seed: str) -> None:
-    """Be a peer until stdin ends.
+    """Run a peer until end of input.
 
     Args:
-        mode: ``bare``, ``off`` (ours, tracing off) or ``on``.
-        endpoint: Where spans go.
+        mode: ``bare``, ``off`` (ZeroState without tracing) or ``on``.
         known: Peers whose traces are continued.
-        seed: Hex of the identity's seed.
+        seed: The identity's seed, in hex.
     """
     identity = Identity(bytes.fromhex(seed))
     async with AsyncExitStack() as stack:
@@ -304,19 +307,19 @@ async def serve(mode: str, endpoint: str, known: frozenset[PeerId], seed: str) -
             stack.callback(telemetry.shutdown, 2.0)
             node = await stack.enter_async_context(
                 open_peer_node(
-                    P2PConfig(known=known, trust=EVERYBODYS_TRACE),
+                    P2PConfig(known=known, trust=CONTINUE_KNOWN_PEERS),
                     identity,
                     tracer=P2PTracer(telemetry.provider),
                     clock=SystemClock(),
                 )
             )
-            peer = Ours(node)
+            peer = ZeroStatePeer(node)
             commands = Commands(peer, lambda: telemetry.force_flush(30.0))
-        _tell({"address": peer.addresses[0], "peer_id": identity.peer_id})
-        await _obey(commands)
+        _write_line({"address": peer.addresses[0], "peer_id": identity.peer_id})
+        await _serve_commands(commands)
 
 
-async def _obey(commands: Commands) -> None:
+async def _serve_commands(commands: Commands) -> None:
     buffer = b""
     async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
         while chunk := await stdin.receive_some():
@@ -324,20 +327,20 @@ async def _obey(commands: Commands) -> None:
             while b"\n" in buffer:
                 line, _, buffer = buffer.partition(b"\n")
                 request = json.loads(line)
-                _tell(await commands.run(request.pop("do"), request))
+                _write_line(await commands.run(request.pop("do"), request))
 
 
 def _peer_of(address: str) -> PeerId:
     return PeerId(address.rpartition("/")[2])
 
 
-def _tell(answer: dict[str, Any]) -> None:
-    sys.stdout.write(json.dumps(answer) + "\n")
+def _write_line(reply: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(reply) + "\n")
     sys.stdout.flush()
 
 
 if __name__ == "__main__":
-    logging.disable()  # libp2p reports at ERROR what is normal when peers come and go
+    logging.disable()  # libp2p logs routine disconnects at ERROR
     settings = json.loads(sys.argv[1])
     trio.run(
         serve,

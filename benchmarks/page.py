@@ -1,11 +1,12 @@
-"""How fast the page is: `python benchmarks/page.py`, in headless Chromium.
+"""Web UI latency in headless Chromium: `python benchmarks/page.py`.
 
-Opens a trace of 50,000 spans, scrolls and zooms through it, and searches a store of 10 million
-spans (`--millions 1` for fewer; filling it takes a minute or two). Times are from the click or
-the key to what is drawn; a frame is the time between two calls of requestAnimationFrame. They
-grow with whatever else the machine does. CPU, of the stack and the browser together, tells more
-then; it includes work that nobody waits for. With `--keep DIR` the spans are generated there
-once, and each run works on a copy.
+Opens, scrolls and zooms a trace of 50,000 spans, and searches a store of 10 million spans
+(`--millions` changes that; generating them takes a minute or two). Times run from the input
+event to the rendered result; a frame is the interval between requestAnimationFrame
+callbacks.
+The combined CPU time of stack and browser is the better guide on a busy machine, but
+includes
+background work. `--keep DIR` generates the store once, and each run works on a copy.
 """
 
 import argparse
@@ -46,14 +47,14 @@ OPERATIONS = ("GET /items/{id}", "query", "get", "publish", "render", "authorise
 ROUNDS = 9
 FLAGS = ["--headless", "--no-sandbox", "--disable-gpu"]
 
-WHEN_DRAWN = """(selector) => new Promise((resolve) => {
+WHEN_RENDERED = """(selector) => new Promise((resolve) => {
   const look = () => {
     if (document.querySelector(selector)) setTimeout(() => resolve(performance.now()));
     else requestAnimationFrame(look);
   };
   look();
 })"""
-"""Resolves with the time, in ms since the page was asked for, when something has been drawn."""
+"""Resolves with the time from navigation until `selector` is rendered, in ms."""
 
 SEARCH = """(selector) => new Promise((resolve) => {
   const before = document.querySelector(selector);
@@ -66,7 +67,7 @@ SEARCH = """(selector) => new Promise((resolve) => {
   document.querySelector("main button[type=submit]").click();
   look();
 })"""
-"""Clicks "Search", and resolves with the time in ms until other results have been drawn."""
+"""Clicks "Search" and resolves with the time until new results are rendered, in ms."""
 
 SCROLL = """(steps) => new Promise((resolve) => {
   const frames = [];
@@ -101,52 +102,52 @@ ZOOM = """(steps) => new Promise((resolve) => {
 
 def large_trace(start_ns: int) -> Iterator[bytes]:
     """Yield requests with a trace whose calls are nested up to eight deep."""
-    chance = random.Random(1)  # the same each time
+    rng = random.Random(1)  # deterministic
     spans: dict[str, list[Span]] = {name: [] for name in SERVICES}
-    waiting = deque([(0, TRACE_NS, b"", 0)])
+    pending = deque([(0, TRACE_NS, b"", 0)])
     for number in range(1, TRACE_SPANS + 1):
-        begin_ns, end_ns, parent_id, depth = waiting.popleft()
+        begin_ns, end_ns, parent_id, depth = pending.popleft()
         span_id = number.to_bytes(8, "big")
-        spans[SERVICES[(depth * 3 + chance.randrange(3)) % len(SERVICES)]].append(
+        spans[SERVICES[(depth * 3 + rng.randrange(3)) % len(SERVICES)]].append(
             Span(
                 trace_id=TRACE_ID,
                 span_id=span_id,
                 parent_span_id=parent_id,
-                name=chance.choice(OPERATIONS),
-                kind=1 + chance.randrange(5),
+                name=rng.choice(OPERATIONS),
+                kind=1 + rng.randrange(5),
                 start_ns=start_ns + begin_ns,
                 end_ns=start_ns + end_ns,
                 attributes=(
                     ("url.path", f"/api/v1/items/{number}"),
-                    ("user.id", f"user-{chance.randrange(9_999)}"),
+                    ("user.id", f"user-{rng.randrange(9_999)}"),
                     ("db.query.text", "SELECT id, name, price FROM items WHERE id = ?"),
                     ("http.response.status_code", 200),
                 ),
             )
         )
-        children = chance.choice((3, 5, 8))
+        children = rng.choice((3, 5, 8))
         each_ns = (end_ns - begin_ns) // children
-        waiting.extend(
+        pending.extend(
             (
-                begin_ns + place * each_ns,
-                begin_ns + place * each_ns + each_ns * chance.randrange(50, 99) // 100,
+                begin_ns + index * each_ns,
+                begin_ns + index * each_ns + each_ns * rng.randrange(50, 99) // 100,
                 span_id,
                 depth + 1,
             )
-            for place in range(children)
+            for index in range(children)
         )
-    for service, every in spans.items():
-        for first in range(0, len(every), REQUEST_SPANS):
-            some = ScopeSpans(
-                Scope("bench"), tuple(every[first : first + REQUEST_SPANS])
+    for service, service_spans in spans.items():
+        for first in range(0, len(service_spans), REQUEST_SPANS):
+            scope_spans = ScopeSpans(
+                Scope("bench"), tuple(service_spans[first : first + REQUEST_SPANS])
             )
             resource = Resource((("service.name", service), ("host.name", service)))
-            yield encode_protobuf([ResourceSpans(resource, (some,))])
+            yield encode_protobuf([ResourceSpans(resource, (scope_spans,))])
 
 
 @contextmanager
 def running_stack(data: Path) -> Iterator[dict[str, str]]:
-    """Run a stack over `data`, and yield its addresses."""
+    """Run a stack on `data`; yield its addresses."""
     ports = ["--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0", "--ready-json"]
     command = [sys.executable, "-m", "zerostate.stack", "--data", str(data), *ports]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as stack:
@@ -158,80 +159,85 @@ def running_stack(data: Path) -> Iterator[dict[str, str]]:
 
 
 def cpu_ms() -> float:
-    """Return how long the processes begun by this one have computed, and theirs."""
-    parents, times, of_ended = {}, {}, {}
+    """Return the total CPU time of this process's descendants."""
+    parents, times, child_times = {}, {}, {}
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
-            # Behind the name, in which there may be anything.
+            # Skip the command name, which may contain any character.
             fields = path.read_text().rpartition(")")[2].split()
         except OSError:
             continue
         pid = int(path.parent.name)
         parents[pid], times[pid] = int(fields[1]), int(fields[11]) + int(fields[12])
-        # Each view ends a process of the browser, whose time its parent then has.
-        of_ended[pid] = int(fields[13]) + int(fields[14])
-    own = {os.getpid()}
-    while more := {pid for pid, parent in parents.items() if parent in own} - own:
-        own |= more
-    ticks = sum(times[pid] + of_ended[pid] for pid in own if pid in times)
+        # Each navigation ends a renderer process, whose time is added to its parent.
+        child_times[pid] = int(fields[13]) + int(fields[14])
+    descendants = {os.getpid()}
+    while (
+        more := {pid for pid, parent in parents.items() if parent in descendants}
+        - descendants
+    ):
+        descendants |= more
+    ticks = sum(times[pid] + child_times[pid] for pid in descendants if pid in times)
     ticks -= times.get(os.getpid(), 0)
     return ticks * 1000 / os.sysconf("SC_CLK_TCK")
 
 
-def tell(name: str, times_ms: list[float], cpu_each_ms: float) -> None:
-    """Print a row of the table."""
+def print_row(name: str, times_ms: list[float], cpu_each_ms: float) -> None:
     median, slowest = statistics.median(times_ms), max(times_ms)
     print(f"{name:34} {median:9.0f} {slowest:8.0f} {cpu_each_ms:8.0f}", flush=True)
 
 
-def measure(name: str, act: Callable[[], list[float]]) -> None:
-    """Print what `act` returns, and the CPU time for each of it."""
+def measure(name: str, action: Callable[[], list[float]]) -> None:
+    """Print the times that `action` returns, and the CPU time per sample."""
     before_ms = cpu_ms()
-    times_ms = act()
-    tell(name, times_ms, (cpu_ms() - before_ms) / len(times_ms))
+    times_ms = action()
+    print_row(name, times_ms, (cpu_ms() - before_ms) / len(times_ms))
 
 
-def drawn_after(page: Page, address: str, selector: str) -> float:
-    """Return how long a view takes until it has drawn something."""
+def time_to_render(page: Page, address: str, selector: str) -> float:
+    """Return the time in ms from navigation until `selector` is rendered."""
     page.goto("about:blank")
     page.goto(address, wait_until="commit")
-    return float(page.evaluate(WHEN_DRAWN, selector))
+    return float(page.evaluate(WHEN_RENDERED, selector))
 
 
 def measure_page(page: Page, url: str) -> None:
-    """Use the page as a reader does."""
+    """Measure typical interactions."""
     trace = f"{url}/trace/{TRACE_ID.hex()}"
 
-    def opened() -> float:
-        time_ms = drawn_after(page, trace, "[data-testid=span-row]")
-        # The stack still works out the critical path, for which the next would wait.
+    def open_trace() -> float:
+        time_ms = time_to_render(page, trace, "[data-testid=span-row]")
+        # Wait for the critical path, whose computation would delay the next round.
         page.wait_for_selector("[data-testid=where-time-went] b")
         return time_ms
 
-    measure("open a trace of 50,000 spans", lambda: [opened() for _ in range(ROUNDS)])
+    measure(
+        "open a trace of 50,000 spans", lambda: [open_trace() for _ in range(ROUNDS)]
+    )
     measure("frames while scrolling", lambda: page.evaluate(SCROLL, 200))
     page.evaluate("scrollTo(0, 0)")
     measure("frames while zooming", lambda: page.evaluate(ZOOM, 60))
-    # Their traces are all over the store.
-    searches = [f"{url}/search?service={one}&lookback=7d" for one in SEARCHED * 2]
-    found = "[data-testid=trace-row]"
+    # These services have traces in every segment.
+    searches = [f"{url}/search?service={item}&lookback=7d" for item in SEARCHED * 2]
+    result_row = "[data-testid=trace-row]"
     measure(
         "search results in a new tab",
-        lambda: [drawn_after(page, one, found) for one in searches],
+        lambda: [time_to_render(page, item, result_row) for item in searches],
     )
 
-    def searched(service: str) -> float:
+    def search(service: str) -> float:
         page.get_by_label("Service").select_option(service)
-        return float(page.evaluate(SEARCH, found))
+        return float(page.evaluate(SEARCH, result_row))
 
-    measure("search results after a click", lambda: list(map(searched, SEARCHED * 2)))
+    measure("search results after a click", lambda: list(map(search, SEARCHED * 2)))
 
 
 def main() -> None:
-    """Measure and print a table."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--millions", type=float, default=10)
-    parser.add_argument("--keep", type=Path, metavar="DIR", help="use this store again")
+    parser.add_argument(
+        "--keep", type=Path, metavar="DIR", help="keep the store for reuse"
+    )
     options = parser.parse_args()
     chromium = (
         os.environ.get("CHROMIUM")
@@ -239,9 +245,7 @@ def main() -> None:
         or shutil.which("chromium")
     )
     if chromium is None:
-        sys.exit(
-            "benchmarks/page.py needs Chromium: install it, or name it in CHROMIUM"
-        )
+        sys.exit("benchmarks/page.py requires Chromium; install it or set CHROMIUM")
     segments = max(1, round(options.millions * 10**6 / SEGMENT_SPANS))
     with tempfile.TemporaryDirectory() as scratch, sync_playwright() as playwright:
         data = Path(scratch)
@@ -249,7 +253,7 @@ def main() -> None:
         if not (generated / "catalog.db").exists():
             fill(generated, segments, 0, HOUR_NS * SEGMENT_SPANS // 10**6)
         if options.keep:
-            # Or each run would leave one more large trace for the next one's searches.
+            # Otherwise each run would add a large trace to later runs' searches.
             shutil.copytree(options.keep, data, dirs_exist_ok=True)
         browser = playwright.chromium.launch(executable_path=chromium, args=FLAGS)
         page = browser.new_page(viewport={"width": 1440, "height": 900})

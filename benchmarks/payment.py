@@ -1,17 +1,17 @@
-"""What a payment costs: signatures, and whole payments with full durability.
-
-A payer and a payee, two processes, each with its store on this directory's disk
-(``synchronous=FULL``). First joined by a socket pair, where 64 channels pay at once,
-for 16 tasks at a time on each, with tracing off and on: each task has its own receipt,
-its own payment and its own trace, and those that wait for a channel together share a
-state (up to 16). Then one task at a time on each channel, where nothing is shared; then
-one channel alone; then 64 tasks paid while they go on, 16 units of work waiting on each,
-which one cumulative state pays together; then over libp2p. All take turns, round by
-round: a figure is the median over the rounds. States a second are those that were
-signed. CPU time tells more than the rate where the machine is busy, so each process's
-is printed, with the load. Takes about two minutes.
+"""Cost of signatures and of durable payments.
 
     python benchmarks/payment.py [ROUNDS]
+
+The payer and the payee are separate processes, each with its store in the current directory
+(``synchronous=FULL``). Every task has its own receipt, payment and trace, and up to 16
+tasks
+that wait for the same channel share one signed state. The scenarios in `COUNTS` vary the
+number of channels, the concurrent tasks per channel, tracing and the transport (a
+socket pair
+or libp2p). In the streaming scenario, one cumulative state pays for up to 16 units of work.
+
+Scenarios alternate, and figures are medians over rounds. "states/s" counts signed states.
+CPU time per process is the better guide on a busy machine. Takes about two minutes.
 """
 
 import json
@@ -47,8 +47,8 @@ HERE = Path(__file__).parent
 
 ROUNDS = 5
 CHANNELS = 64
-BAR_PER_S = 5_000
-"""Payments a second that the channel manager should make: 64 channels, no libp2p."""
+TARGET_PER_S = 5_000
+"""Target rate of the channel manager, with 64 channels and without libp2p."""
 
 COUNTS = {
     "64 channels x 16 tasks, tracing off": 12_000,
@@ -63,16 +63,15 @@ COUNTS = {
     "32 channels x 1 over libp2p, tracing on": 400,
     "1 channel x 1 over libp2p, tracing off": 100,
 }
-"""What is measured, and how many payments a round has. A peer serves 32 requests of
-another at once."""
+"""Payments per round, by scenario. A peer serves 32 concurrent requests from another."""
 
-BAR = "64 channels x 16 tasks, tracing off"
+TARGET_SCENARIO = "64 channels x 16 tasks, tracing off"
 CALLS = 300
 END_TIMEOUT_S = 10.0
 
 
 def measure(name: str, call: Callable[[int], object]) -> None:
-    """Print the median over rounds of one call's time."""
+    """Print the median time per call."""
     rounds_us = []
     for number in range(2 * ROUNDS):
         start = time.perf_counter()
@@ -84,7 +83,7 @@ def measure(name: str, call: Callable[[int], object]) -> None:
 
 
 def signatures() -> None:
-    """Measure the parts that are pure computing."""
+    """Measure the CPU-bound primitives."""
     payer, payee = Identity.generate(), Identity.generate()
     payer_key, payee_key = EthKey.generate(), EthKey.generate()
     terms = ChannelTerms(
@@ -117,8 +116,8 @@ def signatures() -> None:
     measure("verify a co-signed state (known terms)", lambda _: verify_cosigned(state))
 
 
-class End:
-    """`benchmarks/payment_end.py`, told what to do line by line."""
+class PartyProcess:
+    """A `benchmarks/payment_end.py` process, controlled through JSON lines."""
 
     def __init__(self, settings: dict[str, Any], descriptor: int | None) -> None:
         self._process = subprocess.Popen(
@@ -128,7 +127,7 @@ class End:
             text=True,
             pass_fds=() if descriptor is None else (descriptor,),
         )
-        self.told = self.answer()
+        self.ready = self.receive()
 
     def __enter__(self) -> Self:
         return self
@@ -142,111 +141,115 @@ class End:
             self._process.kill()
             self._process.wait()
 
-    def tell(self, do: str, **params: object) -> None:
+    def send(self, do: str, **params: object) -> None:
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps({"do": do, **params}) + "\n")
         self._process.stdin.flush()
 
-    def answer(self) -> dict[str, Any]:
+    def receive(self) -> dict[str, Any]:
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         if not line:
-            raise SystemExit("an end of the benchmark ended early")
+            raise SystemExit("a benchmark process exited unexpectedly")
         return json.loads(line)
 
     def do(self, do: str, **params: object) -> dict[str, Any]:
-        self.tell(do, **params)
-        return self.answer()
+        self.send(do, **params)
+        return self.receive()
 
 
-class Couple:
+class PartyPair:
     """A payer and a payee with their channels."""
 
-    def __init__(self, payer: End, payee: End, *, tracing: bool) -> None:
-        self._ends = (payer, payee)
+    def __init__(
+        self, payer: PartyProcess, payee: PartyProcess, *, tracing: bool
+    ) -> None:
+        self._parties = (payer, payee)
         self._tracing = tracing
-        self._channels = payer.do("open", payee=payee.told["peer_id"], count=CHANNELS)[
+        self._channels = payer.do("open", payee=payee.ready["peer_id"], count=CHANNELS)[
             "channels"
         ]
 
     def pay(
-        self, *, count: int, channels: int, at_once: int, streams: bool
+        self, *, count: int, channels: int, concurrency: int, streams: bool
     ) -> dict[str, float]:
-        """Make `count` payments; return rate, latency and each end's CPU time."""
-        payer, payee = self._ends
+        """Make `count` payments; return the rate, latency and each party's CPU time."""
+        payer, payee = self._parties
         payee.do("expect", streams=streams)
         before_s = self._cpu_s()
-        done = payer.do(
+        result = payer.do(
             "stream" if streams else "pay",
             channels=self._channels[:channels],
             count=count,
-            at_once=at_once,
+            concurrency=concurrency,
         )
-        total_s = done["total_s"] + self._flush()
+        total_s = result["total_s"] + self._flush()
         cpu_us = [
             (after - before) / count * 1e6
             for before, after in zip(before_s, self._cpu_s(), strict=True)
         ]
         return {
             "rate_per_s": count / total_s,
-            "p50_ms": done["p50_ms"],
-            "p99_ms": done["p99_ms"],
-            "states_per_s": done["states"] / total_s,
+            "p50_ms": result["p50_ms"],
+            "p99_ms": result["p99_ms"],
+            "states_per_s": result["states"] / total_s,
             "payer_us": cpu_us[0],
             "payee_us": cpu_us[1],
         }
 
     def _cpu_s(self) -> list[float]:
-        return [end.do("cpu")["cpu_s"] for end in self._ends]
+        return [party.do("cpu")["cpu_s"] for party in self._parties]
 
     def _flush(self) -> float:
         if not self._tracing:
             return 0.0
         started = time.perf_counter()
-        for end in self._ends:
-            end.tell("flush")
-        for end in self._ends:
-            end.answer()
+        for party in self._parties:
+            party.send("flush")
+        for party in self._parties:
+            party.receive()
         return time.perf_counter() - started
 
 
 @contextmanager
-def couple(way: str, *, tracing: bool, endpoint: str, root: Path) -> Iterator[Couple]:
-    """Run both ends, joined by a socket pair or by libp2p."""
+def party_pair(
+    transport: str, *, tracing: bool, endpoint: str, root: Path
+) -> Iterator[PartyPair]:
+    """Run a payer and a payee, connected by a socket pair or by libp2p."""
     payer, payee = Identity.generate(), Identity.generate()
-    sockets = socket.socketpair() if way == "pair" else (None, None)
+    sockets = socket.socketpair() if transport == "pair" else (None, None)
 
     def settings(
-        mine: Identity, other: Identity, end: socket.socket | None
+        identity: Identity, other: Identity, end: socket.socket | None
     ) -> dict[str, Any]:
         return {
-            "way": way,
+            "transport": transport,
             "tracing": tracing,
             "endpoint": endpoint,
-            "directory": str(root / mine.peer_id),
-            "seed": mine.seed.hex(),
+            "directory": str(root / identity.peer_id),
+            "seed": identity.seed.hex(),
             "other": other.peer_id,
             "fd": end.fileno() if end else None,
         }
 
     with ExitStack() as stack:
         descriptors = [end and stack.enter_context(end).fileno() for end in sockets]
-        paid = stack.enter_context(
-            End(settings(payee, payer, sockets[1]), descriptors[1])
+        payee_process = stack.enter_context(
+            PartyProcess(settings(payee, payer, sockets[1]), descriptors[1])
         )
-        paying = stack.enter_context(
-            End(
+        payer_process = stack.enter_context(
+            PartyProcess(
                 settings(payer, payee, sockets[0])
-                | {"address": paid.told.get("address")},
+                | {"address": payee_process.ready.get("address")},
                 descriptors[0],
             )
         )
-        yield Couple(paying, paid, tracing=tracing)
+        yield PartyPair(payer_process, payee_process, tracing=tracing)
 
 
 @contextmanager
 def sink() -> Iterator[str]:
-    """Run a receiver of spans in a process of its own; yield its endpoint."""
+    """Run an OTLP sink in a separate process; yield its endpoint."""
     with subprocess.Popen(
         [sys.executable, str(HERE / "otlp_sink.py")], stdout=subprocess.PIPE, text=True
     ) as process:
@@ -258,23 +261,23 @@ def sink() -> Iterator[str]:
 
 
 def payments(rounds: int, endpoint: str, root: Path) -> None:
-    """Measure whole payments, all kinds in turn."""
+    """Measure all payment scenarios in alternating rounds."""
     with ExitStack() as stack:
-        couples = {
-            (way, tracing): stack.enter_context(
-                couple(way, tracing=tracing, endpoint=endpoint, root=root)
+        pairs = {
+            (transport, tracing): stack.enter_context(
+                party_pair(transport, tracing=tracing, endpoint=endpoint, root=root)
             )
-            for way in ("pair", "libp2p")
+            for transport in ("pair", "libp2p")
             for tracing in (False, True)
         }
 
         def run(name: str, count: int) -> dict[str, float]:
-            way = "libp2p" if "libp2p" in name else "pair"
-            channels, _, _, at_once, *_ = name.replace(",", "").split()
-            return couples[way, "tracing on" in name].pay(
+            transport = "libp2p" if "libp2p" in name else "pair"
+            channels, _, _, concurrency, *_ = name.replace(",", "").split()
+            return pairs[transport, "tracing on" in name].pay(
                 count=count,
                 channels=int(channels),
-                at_once=int(at_once),
+                concurrency=int(concurrency),
                 streams="streams" in name,
             )
 
@@ -288,7 +291,7 @@ def payments(rounds: int, endpoint: str, root: Path) -> None:
 
 
 def report(figures: dict[str, list[dict[str, float]]]) -> None:
-    """Print the medians, and whether the bar is met."""
+    """Print the medians and compare them with the target."""
     columns = (
         *("rate_per_s", "states_per_s", "p50_ms", "p99_ms"),
         *("payer_us", "payee_us"),
@@ -297,21 +300,27 @@ def report(figures: dict[str, list[dict[str, float]]]) -> None:
         *("per second", "states/s", "p50 ms", "p99 ms"),
         *("payer CPU us", "payee CPU us"),
     )
-    print(f"\n  {'whole payments':42s}" + "".join(f"{title:>13s}" for title in titles))
+    print(
+        f"\n  {'end-to-end payments':42s}"
+        + "".join(f"{title:>13s}" for title in titles)
+    )
     for name, rounds in figures.items():
         medians = [
-            statistics.median(one[column] for one in rounds) for column in columns
+            statistics.median(sample[column] for sample in rounds) for column in columns
         ]
         print(f"  {name:42s}" + "".join(f"{median:13,.1f}" for median in medians))
-    rate_per_s = statistics.median(one["rate_per_s"] for one in figures[BAR])
-    verdict = "met" if rate_per_s >= BAR_PER_S else "MISSED"
-    print(f"\n  bar: {BAR_PER_S:,}/s with {BAR}: {rate_per_s:,.0f}/s, {verdict}")
+    rate_per_s = statistics.median(
+        sample["rate_per_s"] for sample in figures[TARGET_SCENARIO]
+    )
+    verdict = "met" if rate_per_s >= TARGET_PER_S else "MISSED"
+    print(
+        f"\n  target: {TARGET_PER_S:,}/s with {TARGET_SCENARIO}: {rate_per_s:,.0f}/s, {verdict}"
+    )
     load = ", ".join(f"{load:.1f}" for load in os.getloadavg())
-    print(f"  load of this machine ({os.cpu_count()} cores): {load}")
+    print(f"  load average ({os.cpu_count()} cores): {load}")
 
 
 def main() -> None:
-    """Print everything."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
     signatures()
     with sink() as endpoint, tempfile.TemporaryDirectory(dir=Path.cwd()) as directory:

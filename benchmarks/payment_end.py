@@ -1,8 +1,7 @@
-"""One end of the channels of `benchmarks/payment.py`, as a process told what to do.
+"""Payer or payee process for `benchmarks/payment.py`.
 
-Reads one JSON object a line from stdin, ``{"do": …}``, and answers each with one on
-stdout. Ends when stdin ends. The other end is reached over a socket pair, or over
-libp2p.
+Reads one JSON command per line from stdin, ``{"do": …}``, and writes each result to stdout.
+Exits at end of input. The counterparty is reached over a socket pair or libp2p.
 """
 
 import json
@@ -49,13 +48,13 @@ EXPECTED = ExpectedPayment(receipt_sha256(RECEIPT), PRICE)
 DEPOSIT = Minor(1 << 40)
 STREAM = ExpectedStream(manifest_sha256="ab" * 32, max_total=DEPOSIT)
 KINDS = ("channel_open", "payment_update")
-EVERYBODYS_TRACE = TrustPolicy(known=Treatment.CONTINUE)
+CONTINUE_KNOWN_PEERS = TrustPolicy(known=Treatment.CONTINUE)
 
 HEADER = struct.Struct(">IIB")
-"""Of a frame on the socket pair: the body's length, the request's number, its kind."""
+"""Frame header on the socket pair: body length, request number and kind."""
 
 REPLY = 255
-"""Kind of a frame that is a reply; others are places in `KINDS`."""
+"""Kind of a reply frame; other kinds are indexes into `KINDS`."""
 
 CHUNK_BYTES = 1 << 18
 
@@ -64,68 +63,66 @@ Register = Callable[[str, Handler], None]
 
 
 @dataclass(slots=True)
-class Asked:
-    """A request that waits for its reply."""
-
-    answered: trio.Event = field(default_factory=trio.Event)
+class PendingRequest:
+    completed: trio.Event = field(default_factory=trio.Event)
     reply: bytes = b""
 
 
-class Pair:
-    """Requests and replies over a socket pair: what waits is sent together."""
+class SocketPairTransport:
+    """Requests and replies over a socket pair, with batched writes."""
 
     def __init__(self, stream: trio.SocketStream, peer_id: PeerId) -> None:
         self._stream = stream
         self._peer_id = peer_id
         self._outgoing: list[bytes] = []
-        self._more = trio.Event()
-        self._asked: dict[int, Asked] = {}
+        self._has_output = trio.Event()
+        self._pending: dict[int, PendingRequest] = {}
         self._next = 0
         self.handlers: dict[int, Handler] = {}
 
     async def request(self, peer_id: PeerId, message_type: str, body: bytes) -> bytes:
-        """Ask the other end, which is always the same."""
+        """Send a request to the only counterparty."""
         del peer_id
         self._next += 1
-        asked = self._asked[self._next] = Asked()
+        pending = self._pending[self._next] = PendingRequest()
         self._send(self._next, KINDS.index(message_type), body)
-        await asked.answered.wait()
-        return asked.reply
+        await pending.completed.wait()
+        return pending.reply
 
     async def serve(self) -> None:
-        """Carry frames both ways until the other end is gone."""
+        """Exchange frames until the counterparty disconnects."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write)
             buffer = b""
             while chunk := await self._stream.receive_some(CHUNK_BYTES):
                 buffer += chunk
-                done = 0
-                while len(buffer) >= done + HEADER.size:
-                    size, number, kind = HEADER.unpack_from(buffer, done)
-                    begin, end = done + HEADER.size, done + HEADER.size + size
+                offset = 0
+                while len(buffer) >= offset + HEADER.size:
+                    size, number, kind = HEADER.unpack_from(buffer, offset)
+                    start, end = offset + HEADER.size, offset + HEADER.size + size
                     if len(buffer) < end:
                         break
-                    done, body = end, buffer[begin:end]
+                    offset, body = end, buffer[start:end]
                     if kind == REPLY:
-                        asked = self._asked.pop(number)
-                        asked.reply = body
-                        asked.answered.set()
+                        pending = self._pending.pop(number)
+                        pending.reply = body
+                        pending.completed.set()
                     else:
-                        nursery.start_soon(self._answer, kind, number, body)
-                buffer = buffer[done:]
+                        nursery.start_soon(self._handle, kind, number, body)
+                buffer = buffer[offset:]
             nursery.cancel_scope.cancel()
 
-    async def _answer(self, kind: int, number: int, body: bytes) -> None:
+    async def _handle(self, kind: int, number: int, body: bytes) -> None:
         self._send(number, REPLY, await self.handlers[kind](self._peer_id, body))
 
     def _send(self, number: int, kind: int, body: bytes) -> None:
         self._outgoing += (HEADER.pack(len(body), number, kind), body)
-        self._more.set()
+        self._has_output.set()
 
     async def _write(self) -> None:
         while True:
-            await self._more.wait()
-            self._more = trio.Event()
+            await self._has_output.wait()
+            self._has_output = trio.Event()
             frames, self._outgoing = self._outgoing, []
             await self._stream.send_all(b"".join(frames))
 
@@ -134,9 +131,9 @@ class Pair:
 async def open_pair(
     settings: dict[str, Any], _identity: Identity, _telemetry: TelemetryHandle
 ) -> AsyncIterator[tuple[Counterparty, Register, dict[str, str]]]:
-    """Reach the other end over the socket pair whose end is open here."""
+    """Connect to the counterparty over the inherited socket."""
     end = trio.socket.from_stdlib_socket(socket.socket(fileno=settings["fd"]))
-    pair = Pair(trio.SocketStream(end), PeerId(settings["other"]))
+    pair = SocketPairTransport(trio.SocketStream(end), PeerId(settings["other"]))
 
     def register(message_type: str, handler: Handler) -> None:
         pair.handlers[KINDS.index(message_type)] = handler
@@ -151,12 +148,12 @@ async def open_pair(
 async def open_libp2p(
     settings: dict[str, Any], identity: Identity, telemetry: TelemetryHandle
 ) -> AsyncIterator[tuple[Counterparty, Register, dict[str, str]]]:
-    """Be a libp2p peer on loopback."""
+    """Connect to the counterparty over libp2p on loopback."""
     from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
 
     known = frozenset((PeerId(settings["other"]),))
     async with open_peer_node(
-        P2PConfig(known=known, trust=EVERYBODYS_TRACE),
+        P2PConfig(known=known, trust=CONTINUE_KNOWN_PEERS),
         identity,
         tracer=P2PTracer(telemetry.provider),
         clock=SystemClock(),
@@ -171,7 +168,7 @@ async def open_libp2p(
 
 
 class Commands:
-    """What the parent may ask of this process."""
+    """Handler for the parent's commands."""
 
     def __init__(self, manager: ChannelManager, telemetry: TelemetryHandle) -> None:
         self._manager = manager
@@ -202,7 +199,7 @@ class Commands:
         self._manager.expects_stream = lambda _task_id: stream
 
     async def _open(self, payee: str, count: int) -> list[str]:
-        # One that has the deposit left is taken again: ask for more than that.
+        # Need more than any open channel has left, so that none is reused.
         return [
             await self._manager.open_channel(
                 PeerId(payee), DEPOSIT, needed=Minor(DEPOSIT + 1)
@@ -211,16 +208,16 @@ class Commands:
         ]
 
     async def _pay(
-        self, channels: list[str], count: int, at_once: int
+        self, channels: list[str], count: int, concurrency: int
     ) -> dict[str, Any]:
-        """Pay for `count` tasks on the channels, `at_once` at a time on each."""
-        # A task has its id long before it is paid.
-        left = iter([new_task_id() for _ in range(count)])
+        """Pay for `count` tasks, with `concurrency` in flight per channel."""
+        # Generating task ids is not part of a payment's cost.
+        remaining = iter([new_task_id() for _ in range(count)])
         took_ms: list[float] = []
         states: set[tuple[ChannelId, int]] = set()
 
         async def work(channel_id: ChannelId) -> None:
-            for task_id in left:
+            for task_id in remaining:
                 started = time.perf_counter()
                 payment = await self._manager.pay(
                     channel_id, PRICE, task_id=task_id, receipt=RECEIPT
@@ -229,14 +226,14 @@ class Commands:
                 states.add((channel_id, payment.nonce))
                 assert payment.amount == PRICE
 
-        done = await timed(work, channels * at_once, took_ms)
-        return done | {"states": len(states)}
+        timings = await timed(work, channels * concurrency, took_ms)
+        return timings | {"states": len(states)}
 
     async def _stream(
-        self, channels: list[str], count: int, at_once: int
+        self, channels: list[str], count: int, concurrency: int
     ) -> dict[str, Any]:
-        """Pay `count` units of work, all those of a channel for one task."""
-        left = iter(range(count))
+        """Pay for `count` units of work, as one streamed task per channel."""
+        remaining = iter(range(count))
         took_ms: list[float] = []
         states: set[tuple[ChannelId, int]] = set()
 
@@ -250,16 +247,16 @@ class Commands:
 
             async def pay_units() -> None:
                 nonlocal total
-                for _ in left:
+                for _ in remaining:
                     total += PRICE
-                    asked, started = total, time.perf_counter()
-                    payment = await stream.pay(Minor(asked))
+                    requested, started = total, time.perf_counter()
+                    payment = await stream.pay(Minor(requested))
                     took_ms.append((time.perf_counter() - started) * 1e3)
                     states.add((channel_id, payment.nonce))
-                    assert payment.amount >= asked
+                    assert payment.amount >= requested
 
             async with trio.open_nursery() as nursery:
-                for _ in range(at_once):
+                for _ in range(concurrency):
                     nursery.start_soon(pay_units)
 
         return await timed(work, channels, took_ms) | {"states": len(states)}
@@ -270,7 +267,7 @@ async def timed(
     channels: list[str],
     took_ms: list[float],
 ) -> dict[str, Any]:
-    """Work on all channels at once; return what came of it."""
+    """Run `work` on all channels concurrently; return the duration and latencies."""
     started = time.perf_counter()
     async with trio.open_nursery() as nursery:
         for channel_id in channels:
@@ -283,9 +280,9 @@ async def timed(
 
 
 async def serve(settings: dict[str, Any]) -> None:
-    """Be one end until stdin ends."""
+    """Run one party until end of input."""
     identity = Identity(bytes.fromhex(settings["seed"]))
-    way = open_libp2p if settings["way"] == "libp2p" else open_pair
+    open_transport = open_libp2p if settings["transport"] == "libp2p" else open_pair
     telemetry = init_tracer(
         TelemetryConfig(
             service_name="bench",
@@ -296,8 +293,8 @@ async def serve(settings: dict[str, Any]) -> None:
     )
     async with AsyncExitStack() as stack:
         stack.callback(telemetry.shutdown, 2.0)
-        counterparty, register, told = await stack.enter_async_context(
-            way(settings, identity, telemetry)
+        counterparty, register, ready = await stack.enter_async_context(
+            open_transport(settings, identity, telemetry)
         )
         manager = await stack.enter_async_context(
             open_channels(
@@ -310,12 +307,11 @@ async def serve(settings: dict[str, Any]) -> None:
         )
         register("channel_open", manager.on_channel_open)
         register("payment_update", manager.on_payment_update)
-        tell({"peer_id": identity.peer_id, **told})
-        await obey(Commands(manager, telemetry))
+        write_line({"peer_id": identity.peer_id, **ready})
+        await serve_commands(Commands(manager, telemetry))
 
 
-async def obey(commands: Commands) -> None:
-    """Do what stdin asks for, line by line."""
+async def serve_commands(commands: Commands) -> None:
     buffer = b""
     async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
         while chunk := await stdin.receive_some():
@@ -323,15 +319,14 @@ async def obey(commands: Commands) -> None:
             while b"\n" in buffer:
                 line, _, buffer = buffer.partition(b"\n")
                 request = json.loads(line)
-                tell(await commands.run(request.pop("do"), request))
+                write_line(await commands.run(request.pop("do"), request))
 
 
-def tell(answer: dict[str, Any]) -> None:
-    """Answer the parent."""
-    sys.stdout.write(json.dumps(answer) + "\n")
+def write_line(message: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(message) + "\n")
     sys.stdout.flush()
 
 
 if __name__ == "__main__":
-    logging.disable()  # libp2p reports at ERROR what is normal when peers come and go
+    logging.disable()  # libp2p logs routine disconnects at ERROR
     trio.run(serve, json.loads(sys.argv[1]))

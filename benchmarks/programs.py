@@ -1,10 +1,13 @@
-"""How long programs take as tasks, compared with plain wasmtime.
+"""CPU time of example programs as tasks, compared with plain wasmtime.
 
-Run: python benchmarks/programs.py [NAME ...] (some minutes; Go's modules are built first).
-NAME picks programs of examples/programs, such as ``words`` or ``words.go``. Both sides run
-the same module from the same wasmtime package, one after the other. Plain wasmtime has no
-fuel and no deadline, and reads and writes files. The figures are CPU time, which other work
-on the machine hardly changes, without compiling.
+    python benchmarks/programs.py [NAME ...]
+
+NAME selects programs in examples/programs, such as ``words`` or ``words.go``. Both
+sides run
+the same module with the same wasmtime package, in alternation. Plain wasmtime has no
+fuel or
+deadline, and uses files for input and output. Figures exclude compilation. Takes several
+minutes; the Go modules are built first.
 """
 
 import json
@@ -28,13 +31,13 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "tools"))
 import build_programs
 
 ROUNDS = 7
-MOST_RATIO = 1.5
+MAX_RATIO = 1.5
 LANGUAGES = (".c", ".go", ".rs", ".zig")
 
 
 def words(rng):
-    known = [f"w{rng.randrange(10**6)}" for _ in range(40_000)]
-    return " ".join(rng.choice(known) for _ in range(600_000)).encode(), ()
+    vocabulary = [f"w{rng.randrange(10**6)}" for _ in range(40_000)]
+    return " ".join(rng.choice(vocabulary) for _ in range(600_000)).encode(), ()
 
 
 def csv_totals(rng):
@@ -60,19 +63,19 @@ def orbits(rng):
 
 
 class PlainWasmtime:
-    """One module on the engine alone."""
+    """A module run directly by wasmtime."""
 
-    def __init__(self, module: bytes, given: bytes, args, directory: Path) -> None:
+    def __init__(self, module: bytes, task_input: bytes, args, directory: Path) -> None:
         self._engine = wasmtime.Engine()
         self._module = wasmtime.Module(self._engine, module)
         self._linker = wasmtime.Linker(self._engine)
         self._linker.define_wasi()
         self._args = args
         self._input, self._output = directory / "input", directory / "output"
-        self._input.write_bytes(given)
+        self._input.write_bytes(task_input)
 
     def run(self) -> int:
-        """Return the CPU time that the module took, in nanoseconds."""
+        """Run the module and return its CPU time in nanoseconds."""
         wasi = wasmtime.WasiConfig()
         wasi.argv = ["program", *self._args]
         wasi.stdin_file = str(self._input)
@@ -86,51 +89,51 @@ class PlainWasmtime:
         except wasmtime.ExitTrap as exc:
             if exc.code != 0:
                 raise
-        taken_ns = time.process_time_ns() - started_ns
+        elapsed_ns = time.process_time_ns() - started_ns
         store.close()
-        return taken_ns
+        return elapsed_ns
 
     @property
     def output(self) -> bytes:
         return self._output.read_bytes()
 
 
-async def compare(runner, name: str, module: bytes, given: bytes, args) -> float:
-    """Print one line; return how many times as long the task took."""
-    chosen = {"args": list(args), "limits": {"output_bytes": 8 << 20}}
-    manifest = manifest_of(chosen, module, path=Path(name))
+async def compare(runner, name: str, module: bytes, task_input: bytes, args) -> float:
+    """Print and return the ratio of the task's CPU time to plain wasmtime's."""
+    settings = {"args": list(args), "limits": {"output_bytes": 8 << 20}}
+    manifest = manifest_of(settings, module, path=Path(name))
     with tempfile.TemporaryDirectory() as directory:
-        plain = PlainWasmtime(module, given, args, Path(directory))
+        plain = PlainWasmtime(module, task_input, args, Path(directory))
         plain_ns, task_ns = [], []
         # The first round compiles the task's module.
         for _ in range(ROUNDS + 1):
             plain_ns.append(plain.run())
-            ended = await runner.run_again(manifest, module, given)
-            task_ns.append(ended.usage.cpu_time_ns)
-            assert ended.failure is None, ended.failure
-            assert ended.output == plain.output
+            result = await runner.run_again(manifest, module, task_input)
+            task_ns.append(result.usage.cpu_time_ns)
+            assert result.failure is None, result.failure
+            assert result.output == plain.output
     best_plain_ns, best_task_ns = min(plain_ns[1:]), min(task_ns[1:])
     ratio = best_task_ns / best_plain_ns
     print(
         f"  {name:<18}{best_plain_ns / 1e6:>8.1f} ms {best_task_ns / 1e6:>8.1f} ms"
-        f"{ratio:>8.2f}{'  too slow' if ratio > MOST_RATIO else ''}",
+        f"{ratio:>8.2f}{'  too slow' if ratio > MAX_RATIO else ''}",
         flush=True,
     )
     return ratio
 
 
-def built(name: str) -> bytes | None:
-    """Return a program's module, built now if it is not there."""
+def load_module(name: str) -> bytes | None:
+    """Return a program's module, building it if necessary."""
     path = build_programs.MODULES / f"{name}.wasm"
     if not path.exists():
         if reason := build_programs.missing(Path(name).suffix):
-            print(f"  {name}: left out; {reason}")
+            print(f"  {name}: skipped; {reason}")
             return None
         build_programs.build(build_programs.PROGRAMS / name, path)
     return path.read_bytes()
 
 
-async def main(chosen: list[str]) -> None:
+async def main(selected: list[str]) -> None:
     print(f"  {'best of ' + str(ROUNDS):<18}{'wasmtime':>11} {'task':>11}{'ratio':>8}")
     ratios = []
     async with open_runner(
@@ -140,14 +143,14 @@ async def main(chosen: list[str]) -> None:
         clock=SystemClock(),
     ) as runner:
         for program in (words, csv_totals, json_filter, compress, orbits):
-            given, args = program(random.Random(1))
+            task_input, args = program(random.Random(1))
             for name in (program.__name__ + language for language in LANGUAGES):
-                if chosen and not {name, program.__name__} & set(chosen):
+                if selected and not {name, program.__name__} & set(selected):
                     continue
-                if module := built(name):
-                    ratios.append(await compare(runner, name, module, given, args))
-    fast = sum(ratio <= MOST_RATIO for ratio in ratios)
-    print(f"  {fast} of {len(ratios)} within {MOST_RATIO} times plain wasmtime")
+                if module := load_module(name):
+                    ratios.append(await compare(runner, name, module, task_input, args))
+    fast = sum(ratio <= MAX_RATIO for ratio in ratios)
+    print(f"  {fast} of {len(ratios)} within {MAX_RATIO} times plain wasmtime")
 
 
 if __name__ == "__main__":

@@ -1,10 +1,11 @@
-"""What a span costs in our recorder and in OpenTelemetry's SDK, side by side.
+"""Cost per span of ZeroState's recorder, compared with the OpenTelemetry SDK.
 
-Run with `python benchmarks/recorder.py`; takes some 15 seconds. All contenders take
-turns in one process, and each row is the median over rounds of the ratio within the
-round, since the clock of a shared machine drifts by more than the differences. "caller"
-is CPU time of the traced thread; "total" is that of the process, with the export of
-every span over HTTP to another process, uncompressed, sanitising on.
+    python benchmarks/recorder.py
+
+Takes about 15 s. Both run alternately in one process. Each ratio is the median of per-round
+ratios, because the speed of a shared machine drifts by more than the differences. "caller"
+is the CPU time of the traced thread. "total" is that of the process, including sanitising
+and uncompressed HTTP export to another process.
 """
 
 import gc
@@ -64,7 +65,7 @@ print(server.server_address[1], flush=True)
 server.serve_forever()
 """
 
-Story = Callable[[Tracer, int], None]
+Scenario = Callable[[Tracer, int], None]
 
 
 class NullExporter(SpanExporter):
@@ -77,8 +78,8 @@ class Sink(list[RecordedSpan]):
     put = list.append
 
 
-class Ours:
-    """Our recorder with a list as queue, and the encoder that empties it."""
+class ZeroStateTracing:
+    """The recorder, with a list as its queue, and the encoder."""
 
     def __init__(self, sampler: Sampler, port: int | None = None) -> None:
         self.sink = Sink()
@@ -104,11 +105,11 @@ class Ours:
         self._receiver.getresponse().read()
 
 
-class Sdks:
+class SdkTracing:
     """The SDK with its batch processor."""
 
-    def __init__(self, exporter: SpanExporter, *, is_on: bool = True) -> None:
-        sampler = None if is_on else SdkParentBased(ALWAYS_OFF)
+    def __init__(self, exporter: SpanExporter, *, sampled: bool = True) -> None:
+        sampler = None if sampled else SdkParentBased(ALWAYS_OFF)
         provider = SdkProvider(resource=Resource(RESOURCE), sampler=sampler)
         provider.add_span_processor(
             BatchSpanProcessor(exporter, max_queue_size=1 << 20)
@@ -146,7 +147,7 @@ def one_event(tracer: Tracer, number: int) -> None:
 def one_exception(tracer: Tracer, number: int) -> None:
     with tracer.start_as_current_span("op") as span:
         try:
-            raise ValueError(number)  # noqa: TRY301  # what is measured
+            raise ValueError(number)  # noqa: TRY301  # raising is part of the scenario
         except ValueError as exc:
             span.record_exception(exc)
 
@@ -160,16 +161,23 @@ def children(tracer: Tracer, number: int) -> None:
             pass
 
 
-def compare(name: str, story: Story, ours: Ours, sdks: Sdks, *, total: bool) -> None:
-    """Print the cost of `story` in both, by turns."""
+def compare(
+    name: str,
+    scenario: Scenario,
+    ours: ZeroStateTracing,
+    sdk: SdkTracing,
+    *,
+    total: bool,
+) -> None:
+    """Print the cost of `scenario` with both implementations."""
     clock = time.process_time_ns if total else time.thread_time_ns
     rounds: list[tuple[float, float]] = []
     for round_number in range(ROUNDS):
         pair = []
-        for contender in (ours, sdks):
+        for contender in (ours, sdk):
             start = clock()
             for number in range(SPANS):
-                story(contender.tracer, round_number * SPANS + number)
+                scenario(contender.tracer, round_number * SPANS + number)
             if total:
                 contender.flush()
             pair.append((clock() - start) / SPANS / 1000)
@@ -179,13 +187,13 @@ def compare(name: str, story: Story, ours: Ours, sdks: Sdks, *, total: bool) -> 
 
 
 def row(name: str, rounds: Sequence[tuple[float, float]]) -> None:
-    ours, sdks = (statistics.median(column) for column in zip(*rounds, strict=True))
-    share = statistics.median(mine / theirs for mine, theirs in rounds)
-    print(f"{name:44s} {ours:8.2f} {sdks:8.2f} {share:8.2f}   1/{1 / share:.1f}")
+    ours, sdk = (statistics.median(column) for column in zip(*rounds, strict=True))
+    ratio = statistics.median(mine / theirs for mine, theirs in rounds)
+    print(f"{name:44s} {ours:8.2f} {sdk:8.2f} {ratio:8.2f}   1/{1 / ratio:.1f}")
 
 
 def record_message_traces(tracer: Tracer, spans: int, rnd: random.Random) -> None:
-    """The mix of the facts: receiving a message, and four layers below."""
+    """Record typical traces: one receive span with four child spans."""
     for _ in range(0, spans, 5):
         with tracer.start_as_current_span("p2p.message.receive") as span:
             span.set_attribute("messaging.system", "p2p")
@@ -206,8 +214,8 @@ def record_message_traces(tracer: Tracer, spans: int, rnd: random.Random) -> Non
 
 
 def encoding() -> None:
-    """Print the cost and the size of a batch of the facts' mix."""
-    ours = Ours(AlwaysOn())
+    """Print the encoding time and the size of a typical batch."""
+    ours = ZeroStateTracing(AlwaysOn())
     record_message_traces(ours.tracer, BATCH, random.Random(7))
     batch = ours.sink[:BATCH]
     readable = [span.snapshot() for span in batch]
@@ -227,16 +235,16 @@ def encoding() -> None:
     payload = plain.encode(batch).payload
     theirs = encode_spans(readable).SerializeToString()
     print()
-    for name, squeeze in (
-        ("bytes a span on the wire", bytes),
-        ("bytes a span on the wire, gzip", lambda data: gzip.compress(data, 6)),
+    for name, compress in (
+        ("bytes per span on the wire", bytes),
+        ("bytes per span on the wire, gzip", lambda data: gzip.compress(data, 6)),
     ):
-        sizes = [len(squeeze(data)) / BATCH for data in (payload, theirs)]
+        sizes = [len(compress(data)) / BATCH for data in (payload, theirs)]
         print(f"{name:44s} {sizes[0]:8.1f} {sizes[1]:8.1f}")
 
 
-def held_bytes(ours: Ours, count: int = 2048) -> float:
-    """Return the memory one span takes while it waits."""
+def queued_bytes(ours: ZeroStateTracing, count: int = 2048) -> float:
+    """Return the memory used by one queued span."""
     gc.collect()
     tracemalloc.start()
     before = tracemalloc.get_traced_memory()[0]
@@ -264,9 +272,9 @@ def main() -> None:
 
 
 def measure(port: int) -> None:
-    print(f"{'CPU a span':44s} {'ours us':>8s} {'SDK us':>8s} {'share':>8s}")
-    ours, sdks = Ours(AlwaysOn()), Sdks(NullExporter())
-    stories: dict[str, Story] = {
+    print(f"{'CPU per span':44s} {'ours us':>8s} {'SDK us':>8s} {'ratio':>8s}")
+    ours, sdk = ZeroStateTracing(AlwaysOn()), SdkTracing(NullExporter())
+    scenarios: dict[str, Scenario] = {
         "caller, 5 attributes": five_attributes,
         "caller, empty": empty,
         "caller, 3 attributes at start": at_start,
@@ -274,16 +282,20 @@ def measure(port: int) -> None:
         "caller, 1 exception": one_exception,
         "caller, 3 spans in one trace": children,
     }
-    for name, story in stories.items():
-        compare(name, story, ours, sdks, total=False)
-    sdks_off = Sdks(NullExporter(), is_on=False)
+    for name, scenario in scenarios.items():
+        compare(name, scenario, ours, sdk, total=False)
+    sdk_off = SdkTracing(NullExporter(), sampled=False)
     compare(
-        "caller, sampled out", five_attributes, Ours(AlwaysOff()), sdks_off, total=False
+        "caller, sampled out",
+        five_attributes,
+        ZeroStateTracing(AlwaysOff()),
+        sdk_off,
+        total=False,
     )
-    noop = Sdks(NullExporter())
+    noop = SdkTracing(NullExporter())
     noop.tracer = NoOpTracer()
     compare(
-        "caller, beside the API's no-op tracer",
+        "caller, against the API's no-op tracer",
         five_attributes,
         ours,
         noop,
@@ -293,12 +305,12 @@ def measure(port: int) -> None:
     compare(
         "total, exported over HTTP",
         five_attributes,
-        Ours(AlwaysOn(), port),
-        Sdks(exporter),
+        ZeroStateTracing(AlwaysOn(), port),
+        SdkTracing(exporter),
         total=True,
     )
     encoding()
-    print(f"{'bytes a span in the queue':44s} {held_bytes(ours):8.0f}")
+    print(f"{'bytes per span in the queue':44s} {queued_bytes(ours):8.0f}")
 
 
 if __name__ == "__main__":

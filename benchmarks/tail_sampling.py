@@ -1,10 +1,14 @@
-"""What tail sampling adds to receiving and storing spans: `python benchmarks/tail_sampling.py`.
+"""CPU overhead of tail sampling: `python benchmarks/tail_sampling.py`.
 
-Three stacks take the same `SPANS_PER_S` in turn: one stores all, one keeps the traces with an
-error, the slow ones and a tenth of the others, and one keeps all after it held them. Each trace has
-8 spans, and one of 64 has an error. CPU is a stack's alone, until everything is decided and
-written; the columns compare it with that of the first stack in the same round. At the end, some
-failed traces are looked for: each must be complete.
+Three stacks receive `SPANS_PER_S` in alternation. The first has no sampler, the second
+samples
+failed and slow traces and 10% of the rest, and the third buffers and then samples
+everything.
+Each trace has 8 spans, and 1 in 64 has an error. CPU time is the stack's, until every
+trace is
+decided and written; ratios are to the first stack in the same round. Finally, a sample
+of the
+failed traces is checked for completeness.
 """
 
 import http.client
@@ -34,7 +38,7 @@ ROUNDS = 3
 ROUND_S = 3.0
 WAIT_S = 2
 TRACE_SPANS = 8
-LOOKED_AT = 100
+CHECKED_TRACES = 100
 
 CONFIGURATION = """
 receivers: {otlp: }
@@ -49,56 +53,56 @@ service:
     traces: {receivers: [otlp], processors: [tail_sampling], exporters: [zerostate]}
 """
 
-SOME = """
+SELECTIVE_POLICIES = """
       {name: errors, type: status_code, status_code: {status_codes: [ERROR]}},
       {name: slow, type: latency, latency: {threshold_ms: 1000}},
       {name: others, type: probabilistic, probabilistic: {sampling_percentage: 10}}
 """
-ALL = "{name: all, type: always_sample}"
+KEEP_ALL_POLICY = "{name: all, type: always_sample}"
 
 numbers = itertools.count(1)
 
 
 class Requests:
-    """Requests that are alike, but for the ids of their traces."""
+    """Request templates whose trace ids are replaced on each use."""
 
     def __init__(self) -> None:
         self._bodies = []
         for seed in range(40):
             body = encode_protobuf(with_error(make_batch(seed)))
             spans, _ = SpanBatch.decode(body)
-            places = spans.spans.trace_id[:, None] + np.arange(8)
-            self._bodies.append((np.frombuffer(body, np.uint8), places))
+            offsets = spans.spans.trace_id[:, None] + np.arange(8)
+            self._bodies.append((np.frombuffer(body, np.uint8), offsets))
 
     def next(self) -> tuple[bytes, str]:
-        """Return a request with traces that never came before, and the id of the failed one."""
+        """Return a request with new trace ids, and the id of its failed trace."""
         number = next(numbers)
-        body, places = self._bodies[number % len(self._bodies)]
+        body, offsets = self._bodies[number % len(self._bodies)]
         new = body.copy()
         key = np.frombuffer(
             (number * 0x9E3779B97F4A7C15 % 2**64).to_bytes(8, "big"), np.uint8
         )
-        new[places] ^= key
-        failed = new[places[0, 0] : places[0, 0] + 16].tobytes().hex()
+        new[offsets] ^= key
+        failed = new[offsets[0, 0] : offsets[0, 0] + 16].tobytes().hex()
         return new.tobytes(), failed
 
 
 def with_error(batch: list[ResourceSpans]) -> list[ResourceSpans]:
     """Return a batch in which the first span has failed."""
-    [of_resource] = batch
-    [of_scope] = of_resource.scope_spans
-    first = replace(of_scope.spans[0], status=Status("", StatusCode.ERROR))
-    of_scope = replace(of_scope, spans=(first, *of_scope.spans[1:]))
-    return [replace(of_resource, scope_spans=(of_scope,))]
+    [resource_spans] = batch
+    [scope_spans] = resource_spans.scope_spans
+    first = replace(scope_spans.spans[0], status=Status("", StatusCode.ERROR))
+    scope_spans = replace(scope_spans, spans=(first, *scope_spans.spans[1:]))
+    return [replace(resource_spans, scope_spans=(scope_spans,))]
 
 
 def send(port: int, requests: Requests, spans_per_s: float) -> list[str]:
-    """Send at a pace for `ROUND_S`; return a failed trace of each request."""
+    """Send at a constant rate for `ROUND_S`; return each request's failed trace id."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
-    began = time.perf_counter()
+    started = time.perf_counter()
     failed: list[str] = []
-    while (now := time.perf_counter()) < began + ROUND_S:
-        early_s = began + len(failed) * BATCH_SPANS / spans_per_s - now
+    while (now := time.perf_counter()) < started + ROUND_S:
+        early_s = started + len(failed) * BATCH_SPANS / spans_per_s - now
         if early_s > 0:
             time.sleep(early_s)
         body, trace_id = requests.next()
@@ -106,7 +110,7 @@ def send(port: int, requests: Requests, spans_per_s: float) -> list[str]:
         response = connection.getresponse()
         response.read()
         if response.status != http.client.OK:
-            raise SystemExit(f"the stack answered {response.status}")
+            raise SystemExit(f"export failed with HTTP {response.status}")
         failed.append(trace_id)
     connection.close()
     return failed
@@ -115,7 +119,7 @@ def send(port: int, requests: Requests, spans_per_s: float) -> list[str]:
 def measure(
     ready: dict[str, str], requests: Requests
 ) -> tuple[float, float, list[str]]:
-    """Return spans per second, the CPU time of each in microseconds, and failed traces."""
+    """Return spans per second, CPU microseconds per span, and the failed trace ids."""
     port, pid = int(ready["otlp_http"].rpartition(":")[2]), int(ready["pid"])
     failed: list[str] = []
     threads = [
@@ -138,52 +142,53 @@ def measure(
 
 
 def incomplete(ready: dict[str, str], failed: list[str]) -> int:
-    """Return how many of some failed traces lack a span."""
+    """Count the incomplete traces in a random sample of `failed`."""
     count = 0
-    for trace_id in random.sample(failed, LOOKED_AT):
-        with urllib.request.urlopen(f"{ready['ui']}/api/traces/{trace_id}") as answer:
-            [trace] = json.load(answer)["data"]
+    for trace_id in random.sample(failed, CHECKED_TRACES):
+        with urllib.request.urlopen(f"{ready['ui']}/api/traces/{trace_id}") as response:
+            [trace] = json.load(response)["data"]
         count += len(trace["spans"]) != TRACE_SPANS
     return count
 
 
 def peak_mib(pid: str) -> int:
-    """Return the most memory that a process had."""
+    """Return the peak resident memory of a process."""
     status = Path(f"/proc/{pid}/status").read_text()
     return int(status.partition("VmHWM:")[2].split()[0]) // 1024
 
 
 def stacks(resources: ExitStack) -> Iterator[tuple[str, dict[str, str]]]:
-    """Start the stacks."""
     directory = Path(resources.enter_context(tempfile.TemporaryDirectory()))
     yield "all stored", resources.enter_context(running_stack())
-    for name, policies in (("some kept", SOME), ("all kept", ALL)):
+    for name, policies in (
+        ("some sampled", SELECTIVE_POLICIES),
+        ("all sampled", KEEP_ALL_POLICY),
+    ):
         path = directory / f"{name}.yaml"
         path.write_text(CONFIGURATION % (WAIT_S, policies))
         yield name, resources.enter_context(running_stack(ZEROSTATE_CONFIG=str(path)))
 
 
 def main() -> None:
-    """Measure the stacks in turn; print a line for each."""
     requests = Requests()
     with ExitStack() as resources:
         running = dict(stacks(resources))
-        found: dict[str, list[tuple[float, float, list[str]]]] = {
+        results: dict[str, list[tuple[float, float, list[str]]]] = {
             name: [] for name in running
         }
         for _ in range(ROUNDS + 1):
             for name, ready in running.items():
-                found[name].append(measure(ready, requests))
+                results[name].append(measure(ready, requests))
         print(
             f"{'':<12} {'spans/s':>9} {'cpu us/span':>12} {'ratio':>6} {'MiB':>5}"
             f" {'incomplete':>10}"
         )
         # The first round loads libraries.
-        base = [used_us for _, used_us, _ in found["all stored"][1:]]
-        for name, rounds in found.items():
+        base = [used_us for _, used_us, _ in results["all stored"][1:]]
+        for name, rounds in results.items():
             rates, used, failed = zip(*rounds[1:], strict=True)
             ratio = statistics.median(
-                one / of for one, of in zip(used, base, strict=True)
+                cost / baseline for cost, baseline in zip(used, base, strict=True)
             )
             print(
                 f"{name:<12} {statistics.median(rates):>9,.0f} {statistics.median(used):>12.1f}"

@@ -1,11 +1,12 @@
-"""How many of our files one paid task passes through: what a newcomer has to follow.
-
-Runs a requester and an executor as real processes, submits a task with the installed
-command, and counts the files in which either peer called a function from the submission
-to the payment. Regular background work is turned off or counted too, so the number may
-vary by a few. Takes about 20 s.
+"""Number of source files that one paid task executes, as a measure of code complexity.
 
     python benchmarks/task_files.py [--list]
+
+Runs a requester and an executor as real processes, submits a task through the CLI, and
+counts
+the files in which either peer calls a function between submission and payment. Background
+work that cannot be disabled is counted too, so the result varies slightly. Takes about
+20 s.
 """
 
 import json
@@ -26,15 +27,15 @@ from zerostate.execution.examples import sha256_module
 
 SOURCES = Path(zerostate.__file__).parent
 TARGET = 115
-"""Most files that a task may pass through."""
+"""Target for the maximum number of files."""
 
 TIMEOUT_S = 60
-"""Longest that a peer or a command may take, in seconds."""
+"""Timeout for a peer or a command, in seconds."""
 
 
 def main() -> None:
     """Print the number of files in each package, and with --list their names."""
-    passed: set[str] = set()
+    visited: set[str] = set()
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         executor = stack.enter_context(Peer(directory / "executor", ["wasm"]))
@@ -53,18 +54,17 @@ def main() -> None:
         if not report["payment"]["verified"]:
             sys.exit(f"the task was not paid: {report}")
         for peer in peers:
-            passed |= peer.passed()
-    show(passed)
+            visited |= peer.visited()
+    show(visited)
 
 
-def show(passed: set[str]) -> None:
-    """Print the result."""
-    packages = Counter(name.partition("/")[0] for name in passed)
+def show(visited: set[str]) -> None:
+    packages = Counter(name.partition("/")[0] for name in visited)
     for package, files in packages.most_common():
         print(f"{files:>5} {package}")
-    print(f"{len(passed):>5} in all; the target is {TARGET} at most")
+    print(f"{len(visited):>5} total; target: at most {TARGET}")
     if "--list" in sys.argv:
-        print("\n".join(sorted(passed)))
+        print("\n".join(sorted(visited)))
 
 
 def run_command(arguments: list[object]) -> str:
@@ -76,7 +76,7 @@ def run_command(arguments: list[object]) -> str:
 
 
 class Peer:
-    """A node in its own process that records the files it passes through."""
+    """A node process that records which source files it executes."""
 
     def __init__(
         self, directory: Path, capabilities: list[str], *bootstrap: str
@@ -113,11 +113,10 @@ class Peer:
         self._process.communicate(timeout=TIMEOUT_S)
 
     def reset(self) -> None:
-        """Count from zero."""
         self._process.send_signal(signal.SIGUSR1)
 
-    def passed(self) -> set[str]:
-        """Return the files passed through since `reset`."""
+    def visited(self) -> set[str]:
+        """Return the files executed since `reset`."""
         self._process.send_signal(signal.SIGUSR2)
         self._read()
         return set(json.loads(self._record.read_text()))
@@ -125,12 +124,12 @@ class Peer:
     def _read(self) -> str:
         line = self._process.stdout.readline()
         if not line:
-            sys.exit(f"{self.directory.parent.name} has ended")
+            sys.exit(f"{self.directory.parent.name} exited unexpectedly")
         return line
 
 
 def run_peer(record: Path, config: str) -> None:
-    """Run a node and record the files it passes through, in a child process."""
+    """Run a node under a profiler that records source files; the child's entry point."""
     called: set[str] = set()
 
     def count(frame: FrameType, event: str, _argument: object) -> None:
@@ -139,8 +138,8 @@ def run_peer(record: Path, config: str) -> None:
 
     def write(*_signal: object) -> None:
         paths = [Path(name) for name in list(called)]
-        ours = [path for path in paths if path.is_relative_to(SOURCES)]
-        names = [str(path.relative_to(SOURCES)) for path in ours]
+        package_paths = [path for path in paths if path.is_relative_to(SOURCES)]
+        names = [str(path.relative_to(SOURCES)) for path in package_paths]
         record.write_text(json.dumps(names))
         print("written", flush=True)
 

@@ -1,14 +1,14 @@
-"""What a span costs: ours beside the OpenTelemetry SDK's, and rivals' where installed.
-
-All contenders run in this one process, in turn, round by round; a figure is the median
-over the rounds, a ratio the median of the rounds' ratios, so that a slow moment of the
-machine hits both sides. CPU time only: of the calling thread ("caller"), and of the
-whole process until everything is exported ("total").
+"""Cost per span, compared with the OpenTelemetry SDK and other installed libraries.
 
     python benchmarks/telemetry.py [ROUNDS]
 
-Rivals (fastotel, ddtrace, logfire) are shown if they can be imported; ``make bench``
-runs this in an environment that has them.
+All libraries run alternately in one process. Figures are medians over rounds, and
+ratios are
+medians of per-round ratios, so that changes in machine load affect both sides. "caller" is
+the CPU time of the calling thread, and "total" that of the process until export completes.
+
+fastotel, ddtrace and logfire are included if they can be imported; ``make bench``
+installs them.
 """
 
 import argparse
@@ -32,14 +32,14 @@ ROUNDS = 40
 WARM_UP_ROUNDS = 5
 HERE = Path(__file__).parent
 
-# Nobody's telemetry about itself, and nothing outside of this machine.
+# Disable ddtrace's own telemetry and remote configuration, which use the network.
 os.environ.setdefault("DD_INSTRUMENTATION_TELEMETRY_ENABLED", "false")
 os.environ.setdefault("DD_REMOTE_CONFIGURATION_ENABLED", "false")
 
 
 @dataclass
 class Contender:
-    """One way to trace."""
+    """A tracing library under test, and its measurements."""
 
     name: str
     run: Callable[[int], None]
@@ -49,7 +49,7 @@ class Contender:
 
 
 def five_attributes(tracer) -> Callable[[int], None]:
-    """Return what opens a span with 5 attributes, of which 2 differ each time."""
+    """Return a workload that records spans with 5 attributes, 2 of them variable."""
 
     def run(count: int) -> None:
         for number in range(count):
@@ -64,7 +64,7 @@ def five_attributes(tracer) -> Callable[[int], None]:
 
 
 def baseline(count: int) -> None:
-    """Do what the loop does without any tracing."""
+    """Run the workload's loop without tracing."""
     for number in range(count):
         f"/api/v1/items/{number}"  # the same work as the spans' loop
         number * 0.001  # ditto
@@ -128,8 +128,8 @@ def no_op() -> Contender:
     return Contender("API no-op tracer", five_attributes(NoOpTracer()), lambda: None)
 
 
-def rivals(endpoint: str) -> Iterator[Contender]:
-    """Yield the rivals that are installed here."""
+def other_libraries(endpoint: str) -> Iterator[Contender]:
+    """Yield the other libraries that are installed."""
     for make in (_fastotel, _ddtrace, _logfire):
         with suppress(ImportError):
             yield make(endpoint)
@@ -171,7 +171,7 @@ def _logfire(endpoint: str) -> Contender:
 
     exporter = OTLPSpanExporter(endpoint=f"{endpoint}/v1/traces")
     processor = BatchSpanProcessor(exporter, max_queue_size=1 << 20)
-    own = logfire.configure(
+    instance = logfire.configure(
         local=True,
         send_to_logfire=False,
         console=False,
@@ -182,14 +182,14 @@ def _logfire(endpoint: str) -> Contender:
 
     def run(count: int) -> None:
         for number in range(count):
-            with own.span("op") as span:
+            with instance.span("op") as span:
                 span.set_attribute("http.request.method", "GET")
                 span.set_attribute("url.path", f"/api/v1/items/{number}")
                 span.set_attribute("http.response.status_code", 200)
                 span.set_attribute("peer.latency", number * 0.001)
                 span.set_attribute("cache.hit", True)
 
-    return Contender("logfire", run, own.force_flush)
+    return Contender("logfire", run, instance.force_flush)
 
 
 def _rate(rate: float) -> str:
@@ -197,7 +197,7 @@ def _rate(rate: float) -> str:
 
 
 def measure(contenders: list[Contender], rounds: int) -> None:
-    """Run every contender once a round."""
+    """Run every contender once per round."""
     gc.collect()
     for number in range(rounds + WARM_UP_ROUNDS):
         base_us = _caller_us(lambda: baseline(SPANS))
@@ -223,13 +223,13 @@ def show(title: str, contenders: list[Contender], *, total: bool = True) -> None
     print(f"\n{title}")
     heading = f"{'':<28} {'caller µs':>9} {'x ' + first.name:>24}"
     print(heading + (f" {'total µs':>9} {'x':>7}" if total else ""))
-    for each in contenders:
-        caller = statistics.median(each.caller_us)
-        ratio = _ratio(each.caller_us, first.caller_us)
-        line = f"{each.name:<28} {caller:>9.2f} {ratio:>24.3f}"
+    for contender in contenders:
+        caller = statistics.median(contender.caller_us)
+        ratio = _ratio(contender.caller_us, first.caller_us)
+        line = f"{contender.name:<28} {caller:>9.2f} {ratio:>24.3f}"
         if total:
-            line += f" {statistics.median(each.total_us):>9.2f}"
-            line += f" {_ratio(each.total_us, first.total_us):>7.3f}"
+            line += f" {statistics.median(contender.total_us):>9.2f}"
+            line += f" {_ratio(contender.total_us, first.total_us):>7.3f}"
         print(line)
 
 
@@ -242,18 +242,18 @@ def show_memory() -> None:
     """Print private memory, each figure from a fresh process."""
     print("\nPrivate memory above the interpreter with the API loaded")
     for name in ("ZeroState", "OpenTelemetry SDK"):
-        words = [sys.executable, str(HERE / "telemetry_memory.py"), name]
-        done = subprocess.run(words, check=True, capture_output=True, text=True)
-        print(done.stdout.rstrip())
+        command = [sys.executable, str(HERE / "telemetry_memory.py"), name]
+        result = subprocess.run(command, check=True, capture_output=True, text=True)
+        print(result.stdout.rstrip())
 
 
 def show_outage(endpoint: str, rounds: int) -> None:
-    """Print what a span costs its caller while nobody takes what is exported."""
-    # Bound, but not listening: it refuses, and nobody else can have it meanwhile.
+    """Print the caller's cost per span while the receiver is unreachable."""
+    # A bound socket that never listens refuses connections and reserves the port.
     closed = socket.socket()
     closed.bind(("127.0.0.1", 0))
-    nobody = f"http://127.0.0.1:{closed.getsockname()[1]}"
-    up, down = ours(endpoint, queue=2048), ours(nobody, queue=2048)
+    unreachable = f"http://127.0.0.1:{closed.getsockname()[1]}"
+    up, down = ours(endpoint, queue=2048), ours(unreachable, queue=2048)
     for number in range(rounds + WARM_UP_ROUNDS):
         base_us = _caller_us(lambda: baseline(SPANS))
         for contender in (up, down):
@@ -263,18 +263,20 @@ def show_outage(endpoint: str, rounds: int) -> None:
     up.flush()
     closed.close()
     print("\nCaller, collector up and down (default queue, spans dropped and counted)")
-    for name, each in (("up", up), ("down", down)):
-        ratio = _ratio(each.caller_us, up.caller_us)
-        print(f"{name:<28} {statistics.median(each.caller_us):>9.2f} {ratio:>7.3f}")
+    for name, contender in (("up", up), ("down", down)):
+        ratio = _ratio(contender.caller_us, up.caller_us)
+        print(
+            f"{name:<28} {statistics.median(contender.caller_us):>9.2f} {ratio:>7.3f}"
+        )
 
 
 def show_instructions(endpoint: str) -> None:
-    """Print instructions a span, caller and export together, where valgrind is."""
+    """Print instructions per span, including export, if valgrind is installed."""
     valgrind = shutil.which("valgrind")
     if valgrind is None:
-        print("\nInstructions a span: valgrind is not installed here")
+        print("\nInstructions per span: valgrind is not installed")
         return
-    print("\nInstructions a span, export included (callgrind)")
+    print("\nInstructions per span, export included (callgrind)")
     counts = {}
     for name in ("OpenTelemetry SDK", "ZeroState"):
         few, many = (_instructions(valgrind, name, endpoint, n) for n in (256, 1280))
@@ -286,21 +288,21 @@ def show_instructions(endpoint: str) -> None:
 def _instructions(valgrind: str, name: str, endpoint: str, spans: int) -> int:
     tool = [valgrind, "--tool=callgrind", "--callgrind-out-file=/dev/null"]
     program = [sys.executable, str(HERE / "telemetry_instructions.py")]
-    done = subprocess.run(
+    result = subprocess.run(
         [*tool, *program, name, endpoint, str(spans)],
         check=True,
         capture_output=True,
         text=True,
         timeout=300,
     )
-    return int(re.search(r"Collected : (\d+)", done.stderr).group(1))
+    return int(re.search(r"Collected : (\d+)", result.stderr).group(1))
 
 
 @contextmanager
 def sink() -> Iterator[str]:
-    """Run a receiver in a process of its own; yield its address."""
-    words = [sys.executable, str(HERE / "otlp_sink.py")]
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
+    """Run an OTLP sink in a separate process; yield its endpoint."""
+    command = [sys.executable, str(HERE / "otlp_sink.py")]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield f"http://127.0.0.1:{int(process.stdout.readline())}"
         finally:
@@ -308,7 +310,7 @@ def sink() -> Iterator[str]:
 
 
 def bytes_on_the_wire(endpoint: str, contender: Contender) -> float:
-    """Return the bytes of bodies a span, in batches of 512."""
+    """Return the request body bytes per span, for batches of 512."""
     spans = 512 * 8
     contender.flush()
     before = _received(endpoint)
@@ -319,27 +321,26 @@ def bytes_on_the_wire(endpoint: str, contender: Contender) -> float:
 
 
 def _received(endpoint: str) -> int:
-    with urllib.request.urlopen(f"{endpoint}/bytes", timeout=5) as answer:
-        return int(answer.read())
+    with urllib.request.urlopen(f"{endpoint}/bytes", timeout=5) as response:
+        return int(response.read())
 
 
 def main() -> None:
-    """Print all tables."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("rounds", nargs="?", type=int, default=ROUNDS)
     rounds = parser.parse_args().rounds
     with sink() as endpoint:
-        recorded = [sdk(endpoint), ours(endpoint), *rivals(endpoint)]
+        recorded = [sdk(endpoint), ours(endpoint), *other_libraries(endpoint)]
         zipped = [sdk(endpoint, gzip=True), ours(endpoint, gzip=True)]
         unsampled = [sdk(endpoint, rate=0.0), ours(endpoint, rate=0.0)]
         disabled = [no_op(), ours(endpoint, enabled=False)]
         measure([*recorded, *zipped, *unsampled, *disabled], rounds)
         print(f"medians of {rounds} rounds of {SPANS} spans with 5 attributes")
         show("Recorded and exported over OTLP/HTTP, uncompressed", recorded)
-        show("The same, gzip", zipped)
+        show("Recorded and exported over OTLP/HTTP, gzip", zipped)
         show("Sampled out", unsampled, total=False)
         show("Disabled", disabled, total=False)
-        print("\nBytes a span on the wire, batches of 512 of these spans")
+        print("\nBytes per span on the wire, in batches of 512")
         for contender in (recorded[0], recorded[1], *zipped):
             size = bytes_on_the_wire(endpoint, contender)
             print(f"{contender.name:<28} {size:>9.1f}")
@@ -347,7 +348,7 @@ def main() -> None:
         show_instructions(endpoint)
     show_memory()
     sys.stdout.flush()
-    # Threads of rivals may not end by themselves.
+    # Threads of the other libraries may block a normal exit.
     os._exit(0)
 
 

@@ -1,10 +1,10 @@
-"""Spans to be counted by valgrind, for `telemetry.py`: needs a process of its own.
+"""Workload whose instructions `telemetry.py` counts with valgrind.
 
     valgrind --tool=callgrind python benchmarks/telemetry_instructions.py NAME URL SPANS
 
-Makes SPANS spans with 5 attributes and exports them to URL. Instructions, unlike time,
-are nearly the same in each run, whatever else the machine does; the difference of two
-runs leaves start-up out.
+Records SPANS spans with 5 attributes and exports them to URL. Instruction counts barely
+depend
+on machine load, and the difference between two runs excludes start-up.
 """
 
 import os
@@ -16,7 +16,6 @@ CONTENDERS = {"ZeroState": ours, "OpenTelemetry SDK": sdk}
 
 
 def main() -> None:
-    """Run once."""
     name, endpoint, spans = sys.argv[1], sys.argv[2], int(sys.argv[3])
     contender = CONTENDERS[name](endpoint)
     contender.run(spans)

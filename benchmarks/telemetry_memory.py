@@ -1,10 +1,10 @@
-"""Memory of one way to trace, for `telemetry.py`: needs a process of its own.
+"""Memory usage of one tracing library; `telemetry.py` runs this in a fresh process.
 
     python benchmarks/telemetry_memory.py "ZeroState" | "OpenTelemetry SDK"
 
-Prints the private memory that import and init add to an interpreter that has loaded
-the OpenTelemetry API, and what each of 2048 spans with 5 attributes adds while it
-waits in the queue. The receiver is a closed port: nothing leaves.
+Prints the private memory that import and initialisation add to an interpreter with the
+OpenTelemetry API loaded, and the memory per span with 2048 spans of 5 attributes queued.
+Nothing is exported.
 """
 
 import gc
@@ -20,11 +20,11 @@ def private_bytes() -> int:
     for line in Path("/proc/self/smaps_rollup").read_text().splitlines():
         if line.startswith("Private_Dirty:"):
             return int(line.split()[1]) * 1024
-    raise LookupError("smaps_rollup tells no Private_Dirty")
+    raise LookupError("smaps_rollup has no Private_Dirty line")
 
 
 def our_tracer():
-    """Return a tracer of ours that exports nothing for an hour."""
+    """Return a ZeroState tracer that does not export for an hour."""
     from zerostate.telemetry import BatchConfig, TelemetryConfig, init_tracer
 
     batch = BatchConfig(
@@ -39,7 +39,7 @@ def our_tracer():
 
 
 def sdk_tracer():
-    """Return the SDK's, in the same state."""
+    """Return an SDK tracer that does not export for an hour."""
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import BatchSpanProcessor
@@ -57,7 +57,6 @@ def sdk_tracer():
 
 
 def main() -> None:
-    """Print one line."""
     from opentelemetry import trace  # noqa: F401  # loaded before the measurement
 
     name = sys.argv[1]
@@ -77,7 +76,9 @@ def main() -> None:
     queued = private_bytes()
     init_mb = (started - before) / 1e6
     span_bytes = (queued - started) / QUEUED_SPANS
-    print(f"{name:<28} init {init_mb:>5.1f} MB, queued {span_bytes:>6.0f} bytes a span")
+    print(
+        f"{name:<28} init {init_mb:>5.1f} MB, queued {span_bytes:>6.0f} bytes per span"
+    )
     sys.stdout.flush()
     os._exit(0)
 

@@ -1,12 +1,16 @@
-"""How fast a full trace store answers: `python benchmarks/trace_store.py 10`.
+"""Trace query latency on a large store: `python benchmarks/trace_store.py MILLIONS`.
 
-Fills a store with that many million spans of 8 attributes (two of them unique to each
-trace), an hour of time each million, and asks it what its users ask. Times are of the
-whole answer, spans as objects included: the median of `ROUNDS`, each with other values,
-and the slowest; CPU is the process's, and tells more on a busy machine. With `--keep DIR`
-the store is left there, and used again if it is there. With `--keys 300` each span has two
-more attributes, and there are that many different keys of them. With `--days 7` the spans are
-of that many days instead.
+Generates MILLIONS million spans with 8 attributes (two of them unique per trace), one
+million
+per hour, and runs typical queries. Times include building the result objects, and are
+the median
+and maximum of `ROUNDS` rounds with different values. Process CPU time is the better
+guide on a
+busy machine.
+
+`--keep DIR` keeps the store for reuse. `--keys N` adds two attributes per span, drawn
+from N
+distinct keys. `--days N` spreads the spans over N days.
 """
 
 import argparse
@@ -51,7 +55,7 @@ HOUR_NS = 3_600_000_000_000
 SERVICES = ("web", "shop", "stock", "bank", "mail")
 ROUNDS = 15
 
-Question = Callable[[int], Awaitable[object]]
+Query = Callable[[int], Awaitable[object]]
 
 
 def now() -> np.ndarray:
@@ -60,8 +64,8 @@ def now() -> np.ndarray:
 
 
 def first_segment(last_ns: int, keys: int, segment_ns: int) -> Segment:
-    """Return a segment's worth of spans, as the store decodes them."""
-    recent = Recent()
+    """Return one segment of spans, decoded by the store's own code."""
+    memtable = Recent()
     random = np.random.default_rng(1)
     step_ns = segment_ns // SEGMENT_SPANS
     bodies = []
@@ -69,18 +73,18 @@ def first_segment(last_ns: int, keys: int, segment_ns: int) -> Segment:
         spans: dict[str, list[Span]] = {}
         for number in range(first, first + 512):
             trace = number // TRACE_SPANS
-            place = number % TRACE_SPANS
+            position = number % TRACE_SPANS
             start_ns = last_ns - (SEGMENT_SPANS - number) * step_ns
             length_ns = int(random.lognormal(16, 1))
-            spans.setdefault(SERVICES[place % 5], []).append(
+            spans.setdefault(SERVICES[position % 5], []).append(
                 Span(
                     trace_id=((trace + 1) * 0x9E3779B97F4A7C15 % 2**128).to_bytes(
                         16, "little"
                     ),
                     span_id=(number + 1).to_bytes(8, "big"),
-                    parent_span_id=number.to_bytes(8, "big") if place else b"",
-                    name=f"operation {place * 7 % 19}",
-                    kind=1 + place % 5,
+                    parent_span_id=number.to_bytes(8, "big") if position else b"",
+                    name=f"operation {position * 7 % 19}",
+                    kind=1 + position % 5,
                     start_ns=start_ns,
                     end_ns=start_ns + length_ns,
                     attributes=(
@@ -93,7 +97,7 @@ def first_segment(last_ns: int, keys: int, segment_ns: int) -> Segment:
                             "http.response.status_code",
                             500 if number % 997 == 0 else 200,
                         ),
-                        ("url.path", f"/api/v1/{place}"),
+                        ("url.path", f"/api/v1/{position}"),
                         ("cache.hit", number % 2 == 0),
                         *(
                             (f"rare.{(number * 2 + more) % keys}", f"v{number % 999}")
@@ -106,50 +110,50 @@ def first_segment(last_ns: int, keys: int, segment_ns: int) -> Segment:
             encode_protobuf(
                 ResourceSpans(
                     Resource((("service.name", service),)),
-                    (ScopeSpans(Scope("bench", "1"), tuple(of_service)),),
+                    (ScopeSpans(Scope("bench", "1"), tuple(service_spans)),),
                 )
-                for service, of_service in spans.items()
+                for service, service_spans in spans.items()
             )
         )
-    recent.decode(bodies)
-    recent.publish(bodies, range(1, 2))
-    return recent.whole()
+    memtable.decode(bodies)
+    memtable.publish(bodies, range(1, 2))
+    return memtable.whole()
 
 
-def moved(segment: Segment, earlier_ns: int, number: int) -> Segment:
-    """Return the same spans some time earlier, with ids of their own."""
+def shifted_copy(segment: Segment, earlier_ns: int, number: int) -> Segment:
+    """Copy a segment `earlier_ns` into the past, with distinct ids."""
     table, labels = segment.table, segment.labels
 
-    def replaced(name: str, values: pa.Array) -> None:
+    def replace_column(name: str, values: pa.Array) -> None:
         nonlocal table
-        at = table.column_names.index(name)
-        table = table.set_column(at, table.schema.field(name), values)
+        index = table.column_names.index(name)
+        table = table.set_column(index, table.schema.field(name), values)
 
     ids = np.frombuffer(table["trace_id"].combine_chunks().buffers()[1], np.uint32)
     ids = ids.reshape(-1, 4).copy()
-    # The last bytes stay distinct, as those of random ids are.
+    # Keep the last bytes distinct, as they are in random ids.
     ids[:, 3] ^= np.uint32(number * 2_654_435_761 % 2**32)
     ids[:, 1] ^= np.uint32(number)
     buffers = [None, pa.py_buffer(ids.tobytes())]
-    replaced("trace_id", pa.Array.from_buffers(pa.binary(16), len(ids), buffers))
+    replace_column("trace_id", pa.Array.from_buffers(pa.binary(16), len(ids), buffers))
     starts = table["start_ns"].to_numpy() - np.uint64(earlier_ns)
-    replaced("start_ns", pa.array(starts))
+    replace_column("start_ns", pa.array(starts))
     for name in ("order.id:s", "session.id:s"):
         column = table[name].combine_chunks()
-        texts = [f"{text}-{number}" for text in column.dictionary.to_pylist()]
-        replaced(name, pa.DictionaryArray.from_arrays(column.indices, texts))
+        strings = [f"{text}-{number}" for text in column.dictionary.to_pylist()]
+        replace_column(name, pa.DictionaryArray.from_arrays(column.indices, strings))
     keys = (labels.rest_keys, labels.event_keys, labels.link_keys)
-    return Segment.of(Part(table, *(one.values for one in keys)))
+    return Segment.of(Part(table, *(key_set.values for key_set in keys)))
 
 
 def fill(path: Path, segments: int, keys: int, segment_ns: int) -> None:
-    """Write a store of that many full segments, the newest last."""
+    """Generate a store of full segments, oldest first."""
     path.mkdir(parents=True, exist_ok=True)
     catalog, files = Catalog(path / "catalog.db"), SegmentFiles(path)
     clock = StoreTime(MachineClock(), None)
     newest = first_segment(time.time_ns(), keys, segment_ns)
     for number in range(1, segments + 1):
-        part = moved(newest, (segments - number) * segment_ns, number)
+        part = shifted_copy(newest, (segments - number) * segment_ns, number)
         contents = to_parquet(part.table)
         segment = part.on_disk(number, clock.now().store_ns, contents)
         files.write(segment, contents)
@@ -159,27 +163,32 @@ def fill(path: Path, segments: int, keys: int, segment_ns: int) -> None:
     catalog.close()
 
 
-def questions(
+def queries(
     store: DurableStore, segments: int, keys: int, last_ns: int
-) -> Iterator[tuple[str, Question]]:
-    """Yield what is asked; each question takes the number of its round."""
+) -> Iterator[tuple[str, Query]]:
+    """Yield labelled queries; each takes the round number."""
     reader = store.reader
     step = max(1, segments // ROUNDS)
+
+    def segment_of(n: int) -> int:
+        # Wraps around in a store with fewer segments than rounds.
+        return n * step % segments + 1
 
     def tag(key: str, text: str) -> TraceQuery:
         return TraceQuery(tags=(TagCondition.from_text(key, text),), limit=20)
 
     async def by_id(n: int) -> object:
-        found = await reader.find_traces(tag("order.id", f"{n + 7:08x}-{n * step + 1}"))
-        began = now()
-        await reader.trace(found[0].trace_id)
-        return now() - began
+        order_id = f"{n + 7:08x}-{segment_of(n)}"
+        traces = await reader.find_traces(tag("order.id", order_id))
+        started = now()
+        await reader.trace(traces[0].trace_id)
+        return now() - started
 
     def newest(n: int) -> Awaitable[object]:
-        place = n % TRACE_SPANS
+        position = n % TRACE_SPANS
         query = TraceQuery(
-            service=SERVICES[place % 5],
-            operation=f"operation {place * 7 % 19}",
+            service=SERVICES[position % 5],
+            operation=f"operation {position * 7 % 19}",
             limit=20,
         )
         return reader.find_traces(query)
@@ -189,11 +198,11 @@ def questions(
     yield (
         "rare tag, all time",
         lambda n: reader.find_traces(
-            tag("session.id", f"s-{n + 99:08x}-{n * step + 1}")
+            tag("session.id", f"s-{n + 99:08x}-{segment_of(n)}")
         ),
     )
     yield (
-        "tag that nobody has",
+        "absent tag",
         lambda n: reader.find_traces(tag("order.id", f"no {n}")),
     )
     yield (
@@ -202,19 +211,19 @@ def questions(
     )
 
     def quantiles(n: int, step_minutes: int | None) -> Awaitable[object]:
-        async def ask() -> object:
+        async def run_query() -> object:
             query = MetricsQuery(service=SERVICES[n % 5], step_minutes=step_minutes)
             return [
-                one.durations.quantiles_ns((0.5, 0.95, 0.99))
-                for one in await reader.operation_metrics(query)
+                row.durations.quantiles_ns((0.5, 0.95, 0.99))
+                for row in await reader.operation_metrics(query)
             ]
 
-        return ask()
+        return run_query()
 
     yield "percentiles by operation, all time", lambda n: quantiles(n, None)
-    yield "the same for each hour", lambda n: quantiles(n, 60)
+    yield "percentiles by operation and hour", lambda n: quantiles(n, 60)
 
-    def found(query: str) -> Awaitable[object]:
+    def search(query: str) -> Awaitable[object]:
         start_ns = last_ns - HOUR_NS
         traceql = parse(query).root
         return reader.find_traces(
@@ -231,20 +240,23 @@ def questions(
             )
         )
 
-    below = (
+    descendant_query = (
         "{ resource.service.name = `web` } >> { span.http.response.status_code = %d }"
     )
-    yield "structural search, last hour", lambda _: found(below % 500)
-    yield "the same, nothing fits", lambda n: found(below % (700 + n))
+    yield "structural search, last hour", lambda _: search(descendant_query % 500)
     yield (
-        "the same, nothing is related",
-        lambda _: found("{ duration > 1ms } !~ { duration > 1ms } | count() > 99"),
+        "structural search, no span matches",
+        lambda n: search(descendant_query % (700 + n)),
+    )
+    yield (
+        "structural search, no trace matches",
+        lambda _: search("{ duration > 1ms } !~ { duration > 1ms } | count() > 99"),
     )
     by = "{ } | rate() by (span.%s)"
-    keys_of_spans = ["http.request.method", "http.response.status_code", "url.path"]
+    span_keys = ["http.request.method", "http.response.status_code", "url.path"]
     yield (
         "rate by an attribute, last hour",
-        lambda n: series(by % keys_of_spans[n % len(keys_of_spans)], 60),
+        lambda n: series(by % span_keys[n % len(span_keys)], 60),
     )
     yield (
         "percentiles by service, last hour",
@@ -265,32 +277,34 @@ def questions(
 
 
 async def measure(path: Path, segments: int, keys: int) -> None:
-    """Open the store, ask, and print a table."""
-    began = time.perf_counter()
+    """Open the store, run the queries and print their latencies."""
+    started = time.perf_counter()
     store = DurableStore.open(path)
     [newest] = await store.reader.find_traces(TraceQuery(limit=1))
-    print(f"start to first answer: {time.perf_counter() - began:.2f} s")
+    print(f"time to first result: {time.perf_counter() - started:.2f} s")
     last_ns = newest.spans[-1].span.start_ns + 1
     counters = store.counters
     size = counters.segment_bytes / counters.spans
     print(f"{counters.spans:,} spans, {size:.1f} bytes each on disk")
     print(f"{'':36} {'median ms':>9} {'slowest':>8} {'CPU ms':>8}")
-    for name, ask in questions(store, segments, keys, last_ns):
-        taken = []
+    for name, run_query in queries(store, segments, keys, last_ns):
+        samples = []
         for number in range(ROUNDS):
-            began = now()
-            answer = await ask(number)
-            took = now() - began
-            taken.append(answer if isinstance(answer, np.ndarray) else took)
-        (wall_ms, cpu_ms), slowest_ms = np.median(taken, axis=0), np.max(taken, axis=0)
+            started = now()
+            result = await run_query(number)
+            elapsed = now() - started
+            samples.append(result if isinstance(result, np.ndarray) else elapsed)
+        (wall_ms, cpu_ms), slowest_ms = (
+            np.median(samples, axis=0),
+            np.max(samples, axis=0),
+        )
         print(f"{name:36} {wall_ms:9.1f} {slowest_ms[0]:8.1f} {cpu_ms:8.1f}")
     memory_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1000
-    print(f"memory: {memory_mb:.0f} MB at most")
+    print(f"peak memory: {memory_mb:.0f} MB")
     await store.aclose()
 
 
 def main() -> None:
-    """Fill a store and measure it."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("millions", type=float, nargs="?", default=1)
     parser.add_argument("--keys", type=int, default=0)
