@@ -1,5 +1,4 @@
-# ZeroState. `make` prints what there is; the first target that needs it sets up
-# .venv by itself. Pass options on with ARGS, for example:
+# `make` lists the targets; .venv is created on first use. Pass options in ARGS:
 #   make demo ARGS="--once"      make test ARGS="tests/unit/telemetry -x"
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -10,10 +9,10 @@ BENCH := .venv-bench
 PYTHON ?=
 ARGS ?=
 export PYTHON
-# Demo and tests start many processes, each of which would compile our sources again.
+# The demo and the tests start many processes, which need cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
-# Setup runs again only when what it installs from has changed.
+# Setup reruns only when its inputs change.
 RUNTIME := $(VENV)/.installed-runtime
 FULL := $(VENV)/.installed
 SETUP_SCRIPTS := tools/setup_venv.sh tools/check_prerequisites.sh
@@ -37,23 +36,23 @@ $(FULL): requirements.lock pyproject.toml setup.py $(SETUP_SCRIPTS)
 setup: $(FULL) ## Check the prerequisites and install everything into .venv
 	@echo "$(VENV) is ready: make demo, make test"
 
-demo: $(RUNTIME) ## Run one task across real peers and show its trace (ends with Ctrl-C)
+demo: $(RUNTIME) ## Run one task across real peers and show its trace (Ctrl-C to stop)
 	@$(VENV)/bin/zerostate demo $(ARGS)
 
-# Half of the tests' time goes into waiting for processes: two workers keep a core busy.
+# Tests spend half their time waiting for subprocesses, so run two workers per core.
 WORKERS = --workers $$((2 * $$(nproc)))
 
-# Continuous integration leaves out less where it has the Collector already.
-LEFT_OUT = slow or collector
+# CI overrides this to include the Collector tests when the Collector is built.
+EXCLUDED_MARKS = slow or collector
 
 test: $(FULL) ## Run the tests (without the slow ones)
-	@$(VENV)/bin/pytest -m "not ($(LEFT_OUT))" $(WORKERS) $(ARGS)
+	@$(VENV)/bin/pytest -m "not ($(EXCLUDED_MARKS))" $(WORKERS) $(ARGS)
 
-# Named, because looking for them among all tests takes a process 15 s.
+# Listed explicitly, because collecting all tests takes 15 s.
 SLOW_TESTS = tests/property $(shell grep -rl --include='test_*.py' 'mark\.slow' tests)
 
-test-slow: $(FULL) ## Run the tests that take minutes, with chance from SEED
-	@seed=$(or $(SEED),$$RANDOM); echo "To repeat this: make test-slow SEED=$$seed"; \
+test-slow: $(FULL) ## Run the slow and property tests (SEED sets the random seed)
+	@seed=$(or $(SEED),$$RANDOM); echo "To reproduce: make test-slow SEED=$$seed"; \
 	ZEROSTATE_TEST_SEED=$$seed $(VENV)/bin/pytest -m "slow or property" \
 	    $(WORKERS) --hypothesis-profile=thorough --hypothesis-seed=$$seed \
 	    $(or $(ARGS),$(SLOW_TESTS))
@@ -79,20 +78,20 @@ fmt: $(FULL) ## Format the code and fix what can be fixed safely
 	$(VENV)/bin/ruff format .
 	$(VENV)/bin/ruff check --fix .
 
-bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks, one after another
+bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks
 	@for bench in benchmarks/{ingest,many_clients,trace_store,page,execution,programs,payment,chain,p2p,demo}.py; do \
 	    echo "==> $$bench"; $(VENV)/bin/python "$$bench"; done
 	@echo "==> benchmarks/telemetry.py"
 	@PYTHONPATH=src $(BENCH)/bin/python benchmarks/telemetry.py
 
-# The rivals that benchmarks/telemetry.py shows beside us; nothing else needs them.
+# Other tracing libraries, which only benchmarks/telemetry.py needs.
 $(BENCH)/.installed: requirements-bench.lock $(FULL)
 	@$(VENV)/bin/python -m venv --clear $(BENCH)
 	@$(BENCH)/bin/python -m pip --disable-pip-version-check install --quiet \
 	    --require-hashes --requirement requirements-bench.lock
 	@touch $@
 
-docs: $(FULL) ## Write the generated documents and check all links
+docs: $(FULL) ## Regenerate the reference pages and check the documentation
 	@$(VENV)/bin/python tools/generate_references.py
 	@$(VENV)/bin/python tools/generate_semconv.py
 	@$(VENV)/bin/pytest -q tests/architecture/test_docs.py
@@ -102,8 +101,8 @@ tasks: $(FULL) ## Rebuild the example tasks and programs from their sources
 	@$(VENV)/bin/python tools/build_tasks.py
 	@$(VENV)/bin/python tools/build_programs.py
 
-release: $(FULL) ## Build wheel, source distribution and a list of dependencies into dist/
+release: $(FULL) ## Build wheel, source distribution and SBOM into dist/
 	@tools/release.sh
 
-lock: $(FULL) ## Resolve requirements.lock again (some minutes)
+lock: $(FULL) ## Update the lock files (takes several minutes)
 	@tools/lock.sh

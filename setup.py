@@ -1,4 +1,4 @@
-"""Compiles some modules with mypyc if that is possible; the rest is in pyproject.toml."""
+"""Optional mypyc compilation of hot modules; all other settings are in pyproject.toml."""
 
 import os
 import shlex
@@ -17,45 +17,50 @@ from zerostate.compiled import finder  # noqa: E402  # the one that is to be ins
 
 PACKAGE = "zerostate.compiled"
 
-READY_IN = "ZEROSTATE_COMPILED_IN"
-"""Environment variable with a folder whose compiled files are taken, if they are of the same
-sources: for tests that build again what is installed already."""
+PREBUILT_DIR_VARIABLE = "ZEROSTATE_COMPILED_IN"
+"""Names a directory of compiled files to reuse if they were built from the same sources.
+
+Speeds up tests that rebuild the package.
+"""
 
 
 class BuildCompiled(build_ext):
-    """Never fails: what is not compiled runs as plain Python."""
+    """Build step that never fails: modules that are not compiled run as plain Python."""
 
     def run(self) -> None:
-        """Put the compiled modules into `PACKAGE`, or the reason why there are none."""
+        """Write the compiled modules to `PACKAGE`, or the reason why compilation failed."""
         root = SOURCES if self.inplace or self.editable_mode else Path(self.build_lib)
         folder = root.joinpath(*PACKAGE.split("."))
         folder.mkdir(parents=True, exist_ok=True)
         why_not = folder / finder.WHY_NOT
         old = {why_not, *folder.glob(finder.file_name("*"))}
         try:
-            new = {put(built, folder / name) for built, name in self.compile()}
-        except (Exception, SystemExit) as error:  # noqa: BLE001 - a reason, not a failure
+            new = {
+                install_atomically(built, folder / name)
+                for built, name in self.compile()
+            }
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - compilation is optional
             reason = f"it could not be compiled: {type(error).__name__}: {error}"
-            print(reason, file=sys.stderr)  # noqa: T201  # to whoever watches the build
+            print(reason, file=sys.stderr)  # noqa: T201  # build output
             why_not.write_text(reason)
             new = {why_not}
         for path in old - new:
             path.unlink(missing_ok=True)
 
     def compile(self) -> list[tuple[Path, str]]:
-        """Return the compiled files, and the name that each must have in `PACKAGE`."""
+        """Return each compiled file with its name in `PACKAGE`."""
         library = finder.file_name(f"{finder.library_name()}__mypyc")
-        ready = Path(os.environ.get(READY_IN, ""), library)
-        if ready.is_file():
+        prebuilt = Path(os.environ.get(PREBUILT_DIR_VARIABLE, ""), library)
+        if prebuilt.is_file():
             names = [library, *map(finder.file_name, finder.MODULES)]
-            return [(ready.with_name(name), name) for name in names]
+            return [(prebuilt.with_name(name), name) for name in names]
         check_compiler()
         from mypyc.build import mypycify  # noqa: PLC0415  # it may be missing
 
         options = [
-            # The same result whatever else is installed here.
+            # Make the result independent of other installed packages.
             *("--config-file=", "--no-site-packages", "--ignore-missing-imports"),
-            # Nothing of other modules is compiled in: `finder` would not see it change.
+            # Do not inline other modules: `finder` would not detect changes to them.
             "--follow-imports=skip",
         ]
         extensions = mypycify(
@@ -71,36 +76,36 @@ class BuildCompiled(build_ext):
         command.run()
         return [
             (
-                Path(command.get_ext_fullpath(one.name)),
-                finder.file_name(one.name.removeprefix(f"{PACKAGE}.")),
+                Path(command.get_ext_fullpath(extension.name)),
+                finder.file_name(extension.name.removeprefix(f"{PACKAGE}.")),
             )
-            for one in extensions
+            for extension in extensions
         ]
 
     def get_outputs(self) -> list[str]:
-        """Return nothing: all that is in the build's folder is installed."""
+        """Return no outputs; the whole build directory is installed."""
         return []
 
     def get_output_mapping(self) -> dict[str, str]:
-        """Return nothing, for the same reason."""
+        """Return no mapping; the whole build directory is installed."""
         return {}
 
 
 def check_compiler() -> None:
-    """Raise an error if there is no C compiler: writing C for it takes some seconds."""
+    """Fail early if there is no C compiler, because generating the C code takes seconds."""
     command = os.environ.get("CC") or sysconfig.get_config_var("CC")
     if command and shutil.which(program := shlex.split(command)[0]) is None:
         raise FileNotFoundError(f"there is no C compiler {program}")
 
 
-def put(built: Path, place: Path) -> Path:
-    """Put a file in its place at once: a process may run what is there."""
-    unfinished = place.with_suffix(".new")
-    shutil.copy(built, unfinished)
-    return unfinished.replace(place)
+def install_atomically(built: Path, target: Path) -> Path:
+    """Replace `target` atomically, because a process may have it loaded."""
+    temporary = target.with_suffix(".new")
+    shutil.copy(built, temporary)
+    return temporary.replace(target)
 
 
-# The extension stands for those that `BuildCompiled` finds out by itself.
+# A placeholder for the extensions that `BuildCompiled` generates.
 setup(
     ext_modules=[Extension(PACKAGE, [])],
     cmdclass={"build_ext": BuildCompiled},

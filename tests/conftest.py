@@ -1,4 +1,4 @@
-"""What holds for every test: Hypothesis's examples, and CI's one retry."""
+"""Settings for all tests: Hypothesis profiles, garbage collection and retries in CI."""
 
 import gc
 import os
@@ -9,15 +9,14 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-# Before anything else loads py-evm, which would raise the recursion limit for good.
+# Must precede any import of py-evm, which permanently raises the recursion limit.
 import zerostate.payment.devchain._evm  # noqa: F401  # for what its import does
 
-# What is not named here is Hypothesis's own choice for where it runs: where the
-# environment variable CI is set, the same examples each time (`derandomize`).
+# Other settings keep Hypothesis's defaults, including `derandomize` when CI is set.
 settings.register_profile(
     "zerostate",
     deadline=None,
-    # Each run looks at others; where something depends on many, its test says so.
+    # Examples vary between runs; a test that needs more sets its own number.
     max_examples=25,
     # The tests share the machine with worker and peer processes.
     suppress_health_check=[HealthCheck.too_slow],
@@ -30,16 +29,19 @@ settings.load_profile("zerostate")
 pytest_plugins = ["kit.workers"]
 
 THOROUGH_TIMEOUT_S = 900.0
-"""Longest that a property may take with the profile ``thorough``, in seconds: it tries 20
-times as many examples as in the 120 s that each test has."""
+"""Timeout of a property test under the ``thorough`` profile, which generates 20 times
+as many examples as fit in the usual 120 s.
+"""
 
 _PROPERTIES = Path(__file__).parent / "property"
-_OFTEN_REAL = {Path(__file__).parent / name for name in ("integration", "contract")}
+_RETRIED_DIRECTORIES = {
+    Path(__file__).parent / name for name in ("integration", "contract")
+}
 
 
 @pytest.fixture(scope="session")
 def seed() -> int:
-    """Give slow tests that leave much to chance what ``make test-slow SEED=…`` was given."""
+    """Random seed for slow tests, from ``make test-slow SEED=…``."""
     return int(os.environ.get("ZEROSTATE_TEST_SEED", "7"))
 
 
@@ -50,23 +52,21 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, Any, Any]:
-    """Look for garbage among neither the modules nor the tests: they stay to the end."""
+    """Exclude modules and test items from garbage collection; they live until exit."""
     gc.disable()
     try:
         return (yield)
     finally:
         gc.freeze()
-        # By default, Python looks for garbage after every 700 new objects.
+        # The default threshold is 700 allocations.
         gc.set_threshold(20_000)
         gc.enable()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark properties, and let CI retry a test that starts real processes.
+    """Mark property tests, and in CI retry once the tests that use real processes or sockets.
 
-    Such a test may fail because the machine did. That is still a bug of the test.
-    So may those that use real sockets with real time limits; many integration and
-    contract tests do either.
+    Such tests can fail under machine load, although that is still a bug in the test.
     """
     is_thorough = settings.default is settings.get_profile("thorough")
     for item in items:
@@ -78,13 +78,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         return
     for item in items:
         is_marked = item.get_closest_marker("e2e") is not None
-        if is_marked or not _OFTEN_REAL.isdisjoint(item.path.parents):
+        if is_marked or not _RETRIED_DIRECTORIES.isdisjoint(item.path.parents):
             item.add_marker(pytest.mark.flaky(reruns=1))
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Name the tests that were retried, below what made them fail."""
+    """List the retried tests after their failure reports."""
     reports = terminalreporter.stats.get("rerun", [])
     names = dict.fromkeys(report.nodeid for report in reports)
     if names:

@@ -1,7 +1,7 @@
 """Rebuild src/zerostate/payment/contract/channel.json from Channel.vy.
 
-``python tools/build_contract.py`` writes the file; with ``--check`` it only says whether
-the file is what would be written, by its exit code.
+``python tools/build_contract.py`` writes the file; with ``--check`` it exits 1 if the
+file is stale.
 """
 
 import hashlib
@@ -25,9 +25,9 @@ ARTIFACT: Final = CONTRACT / "channel.json"
 
 
 def build() -> str:
-    """Return the text of channel.json; the same source always gives the same text."""
+    """Return the contents of channel.json; the build is reproducible."""
     source = SOURCE.read_bytes()
-    # No path: the compiler would put a hash of it into what it says of the contract.
+    # Pass no path: the compiler would hash it into the contract's metadata.
     output = compile_code(
         source.decode(), output_formats=["abi", "bytecode", "bytecode_runtime"]
     )

@@ -1,7 +1,7 @@
-"""Build examples/programs into examples/programs/modules, as docs/tasks.md says.
+"""Build examples/programs into examples/programs/modules, as documented in docs/tasks.md.
 
-``python tools/build_programs.py [FILE ...]``: every source, or those named. What there
-is no compiler for is left as it is, with a word.
+``python tools/build_programs.py [FILE ...]`` builds the named sources, or all of them.
+A source whose compiler is not installed is skipped with a message.
 """
 
 import os
@@ -17,8 +17,9 @@ MODULES: Final = PROGRAMS / "modules"
 """Modules are committed, except those from Go: each has 3 MB."""
 
 BUILD_TIMEOUT_S: Final = 3600
-"""The first build compiles a standard library: up to a minute on an idle machine, and
-longer than ten on one that others keep busy."""
+"""The first build compiles a standard library, which takes up to a minute on an idle
+machine and over ten on a busy one.
+"""
 
 COMMANDS: Final = {
     ".c": "python -m ziglang cc -target wasm32-wasi -O2 -s {name}.c -o {name}.wasm",
@@ -29,11 +30,11 @@ COMMANDS: Final = {
     ".zig": "python -m ziglang build-exe -target wasm32-wasi -O ReleaseFast -fstrip"
     " {name}.zig -femit-bin={name}.wasm",
 }
-"""How docs/tasks.md builds a program, by the ending of its source."""
+"""The build commands of docs/tasks.md, by file extension."""
 
 
 def missing(language: str) -> str:
-    """Return what the compiler for a file's ending lacks here; empty if nothing."""
+    """Return why the compiler for a file extension is unavailable, or "" if it works."""
     if language == ".go":
         return "" if shutil.which("go") else "go is not installed (https://go.dev/dl)"
     if language == ".rs":
@@ -44,14 +45,14 @@ def missing(language: str) -> str:
 def _missing_for_rust() -> str:
     if not shutil.which("rustc"):
         return "rustc is not installed (https://rustup.rs)"
-    ask = ["rustc", "--target=wasm32-wasip1", "--print=target-libdir"]
-    told = subprocess.run(ask, capture_output=True, text=True, check=False)
-    has_library = told.returncode == 0 and Path(told.stdout.strip()).is_dir()
+    query = ["rustc", "--target=wasm32-wasip1", "--print=target-libdir"]
+    result = subprocess.run(query, capture_output=True, text=True, check=False)
+    has_library = result.returncode == 0 and Path(result.stdout.strip()).is_dir()
     return "" if has_library else "run: rustup target add wasm32-wasip1"
 
 
 def build(source: Path, target: Path) -> None:
-    """Build `source` into `target` by the command for its language."""
+    """Build `source` into `target` with the command for its language."""
     words = COMMANDS[source.suffix].format(name=source.stem).split()
     settings = dict(word.split("=") for word in words if word.startswith("GO"))
     command = [
@@ -62,7 +63,7 @@ def build(source: Path, target: Path) -> None:
         command[0] = sys.executable
     subprocess.run(
         command,
-        # A relative name: an absolute one would end up in the module.
+        # Use a relative path: an absolute one would be embedded in the module.
         cwd=source.parent,
         env={**os.environ, **settings},
         check=True,
@@ -71,13 +72,12 @@ def build(source: Path, target: Path) -> None:
 
 
 def main(names: list[str]) -> None:
-    """Build what is asked for."""
     MODULES.mkdir(exist_ok=True)
     for source in sorted(PROGRAMS.iterdir()):
         if source.suffix not in COMMANDS or (names and source.name not in names):
             continue
         if reason := missing(source.suffix):
-            print(f"{source.name}: left as it is; {reason}")
+            print(f"{source.name}: skipped; {reason}")
             continue
         target = MODULES / f"{source.name}.wasm"
         build(source, target)

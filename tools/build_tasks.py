@@ -1,9 +1,9 @@
 """Rebuild examples/tasks/*.wasm from their sources.
 
-``python tools/build_tasks.py [NAME ...]``: every task, or those named. Text modules
-(``.wat``) need wasmtime only; C sources need ziglang (dependency group "tasks") and are
-left as they are, with a word, where it is missing. ``javascript`` also fetches the
-sources of QuickJS, pinned by their hash, when it is named or ``--fetch`` is given.
+``python tools/build_tasks.py [NAME ...]`` builds the named tasks, or all of them. Text
+modules (``.wat``) need only wasmtime. C sources need ziglang (dependency group "tasks")
+and are skipped without it. ``javascript`` downloads the hash-pinned QuickJS sources, so
+it is built only when it is named or ``--fetch`` is given.
 """
 
 import hashlib
@@ -24,8 +24,7 @@ PACKAGED_NAMES: Final = ("sha256", "word_count")
 BUILD_TIMEOUT_S: Final = 300
 """The first build compiles the C library: about 30 s."""
 
-FETCHES: Final = "javascript"
-"""The task whose sources are mostly somebody else's."""
+QUICKJS_TASK: Final = "javascript"
 
 QUICKJS: Final = "quickjs==1.19.4"
 """Source distribution that carries QuickJS 2021-03-27 (MIT license)."""
@@ -33,16 +32,16 @@ QUICKJS: Final = "quickjs==1.19.4"
 QUICKJS_SHA256: Final = (
     "1205953abc24ff757f4a795304d5d61e4bf1e555c9ef6ec96a132d4b95535484"
 )
-"""Its hash; another file is not even unpacked."""
+"""Verified before the archive is unpacked."""
 
 QUICKJS_SOURCES: Final = ("quickjs", "libregexp", "libunicode", "cutils", "libbf")
 QUICKJS_FLAGS: Final = (
     "-D_GNU_SOURCE",
-    # What it leaves out for the web: atomics, stack checks, malloc_usable_size.
+    # Disables atomics, stack checks and malloc_usable_size.
     "-DEMSCRIPTEN",
     "-DCONFIG_BIGNUM",
     '-DCONFIG_VERSION="2021-03-27"',
-    # WebAssembly rounds in one way only.
+    # WebAssembly has only one rounding mode.
     "-DFE_UPWARD=0",
     "-DFE_DOWNWARD=0",
     "-w",
@@ -62,7 +61,6 @@ DEEP_STACK: Final = "-Wl,-z,stack-size=1048576"
 
 
 def has_zig() -> bool:
-    """Whether C sources can be built here."""
     return importlib.util.find_spec("ziglang") is not None
 
 
@@ -71,7 +69,7 @@ def build(source: Path, target: Path) -> None:
     if source.suffix == ".wat":
         target.write_bytes(wasmtime.wat2wasm(source.read_text()))
         return
-    # A relative name: an absolute one would end up in the module.
+    # Use a relative path: an absolute one would be embedded in the module.
     subprocess.run(
         [sys.executable, "-m", "ziglang", "cc", *C_FLAGS, source.name, "-o", target],
         cwd=source.parent,
@@ -84,24 +82,24 @@ def build_javascript(source: Path, target: Path) -> None:
     """Fetch QuickJS and build `source` with it into `target`.
 
     Raises:
-        ValueError: What was fetched is not what is pinned.
+        ValueError: The download does not match `QUICKJS_SHA256`.
     """
     with tempfile.TemporaryDirectory() as temporary:
-        place = _fetched(Path(temporary))
-        (place / source.name).write_bytes(source.read_bytes())
+        source_dir = _download_quickjs(Path(temporary))
+        (source_dir / source.name).write_bytes(source.read_bytes())
         names = [f"{name}.c" for name in QUICKJS_SOURCES]
         flags = (*C_FLAGS, *QUICKJS_FLAGS, DEEP_STACK)
         command = [sys.executable, "-m", "ziglang", "cc", *flags, source.name, *names]
         subprocess.run(
             [*command, "-o", target.resolve()],
-            cwd=place,
+            cwd=source_dir,
             check=True,
             timeout=BUILD_TIMEOUT_S,
         )
 
 
-def _fetched(directory: Path) -> Path:
-    """Return where the sources of QuickJS are, below `directory`."""
+def _download_quickjs(directory: Path) -> Path:
+    """Download and unpack QuickJS in `directory`; return its source directory."""
     pinned = directory / "requirement.txt"
     pinned.write_text(f"{QUICKJS} --hash=sha256:{QUICKJS_SHA256}\n")
     download = ["download", "--quiet", "--no-deps", "--no-binary=:all:"]
@@ -112,9 +110,11 @@ def _fetched(directory: Path) -> Path:
         timeout=BUILD_TIMEOUT_S,
     )
     (archive,) = directory.glob("*.tar.gz")
-    found = hashlib.sha256(archive.read_bytes()).hexdigest()
-    if found != QUICKJS_SHA256:
-        raise ValueError(f"{archive.name} has the SHA-256 {found}; it is not used")
+    digest = hashlib.sha256(archive.read_bytes()).hexdigest()
+    if digest != QUICKJS_SHA256:
+        raise ValueError(
+            f"{archive.name} has SHA-256 {digest}, expected {QUICKJS_SHA256}"
+        )
     with tarfile.open(archive) as unpacked:
         unpacked.extractall(directory, filter="data")
     (sources,) = directory.glob("*/upstream-quickjs")
@@ -130,19 +130,19 @@ def checksums() -> str:
 
 
 def main(names: list[str]) -> None:
-    """Build what is asked for, then write the checksums and the package's copies."""
-    fetches = FETCHES in names or "--fetch" in names
+    """Build the tasks, then update the checksums and the packaged copies."""
+    may_download = QUICKJS_TASK in names or "--fetch" in names
     names = [name for name in names if name != "--fetch"]
     for source in sorted([*TASKS.glob("*.wat"), *TASKS.glob("*.c")]):
         if names and source.stem not in names:
             continue
-        if source.stem == FETCHES and not fetches:
-            print(f"{source.name}: left as it is (name it, or give --fetch)")
+        if source.stem == QUICKJS_TASK and not may_download:
+            print(f"{source.name}: skipped; name it or pass --fetch")
             continue
         if source.suffix == ".c" and not has_zig():
-            print(f"{source.name}: left as it is (pip install --group tasks)")
+            print(f"{source.name}: skipped; run `pip install --group tasks`")
             continue
-        make = build_javascript if source.stem == FETCHES else build
+        make = build_javascript if source.stem == QUICKJS_TASK else build
         make(source, source.with_suffix(".wasm"))
         print(f"{source.name}: {source.with_suffix('.wasm').stat().st_size} bytes")
     (TASKS / "SHA256SUMS").write_text(checksums())

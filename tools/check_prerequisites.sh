@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Checks what setup needs and cannot install itself, and prints, on stdout, the
-# Python to build the environment with. Whatever is missing is named on stderr
-# together with the one line that installs it. Override the choice: PYTHON=...
+# Checks the prerequisites that setup cannot install, and prints the Python to use on
+# stdout. Missing ones are listed on stderr with the command that installs them. Set PYTHON
+# to override the interpreter.
 set -euo pipefail
 
 say() { printf '%s\n' "$*" >&2; }
@@ -24,8 +24,8 @@ os.stat(os.path.join(sysconfig.get_path("include"), "Python.h"))' 2>/dev/null
 
 find_python() {
     local candidate
-    # Distributions optimise their Python with profiles, and pyenv does not by default:
-    # Debian's needs a fifth less time.
+    # Distributions build Python with profile-guided optimisation and pyenv by default does
+    # not; Debian's is about 20% faster.
     if [[ -z "${PYTHON:-}" ]] && is_complete /usr/bin/python3.11; then
         echo /usr/bin/python3.11
         return
@@ -83,13 +83,13 @@ if ! has_gmp; then
 fi
 
 if ((${#missing[@]})); then
-    say "Missing, before anything can be installed here:"
+    say "Missing prerequisites:"
     printf '  - %s\n' "${missing[@]}" >&2
     if command -v apt-get >/dev/null; then
         say "Install with:"
         say "  sudo apt-get install ${packages[*]}"
     else
-        say "Install the packages that your distribution has for these (Debian's names): ${packages[*]}"
+        say "Install your distribution's equivalents of these Debian packages: ${packages[*]}"
     fi
     exit 1
 fi

@@ -1,11 +1,11 @@
 """Derive requirements-runtime.lock from requirements.lock.
 
-The runtime lock holds what ``make demo`` needs: the closure of ``zerostate[all]``
-and the build backend, without the tools of ``make test`` and ``make lint``. Versions
-and hashes are those of requirements.lock, so that the two can never disagree.
+The runtime lock contains the dependencies of ``make demo``: the closure of
+``zerostate[all]`` and the build backend, without test and lint tools. Versions and
+hashes are copied from requirements.lock, so the two files cannot disagree.
 
-Run in an environment that requirements.lock was installed into: the closure is walked
-over the metadata of what is installed.
+Run it in an environment installed from requirements.lock: the closure is computed from
+the installed packages' metadata.
 
     python tools/derive_runtime_lock.py            write the file
     python tools/derive_runtime_lock.py --check    exit 1 if it is stale
@@ -24,13 +24,12 @@ ROOT = Path(__file__).resolve().parent.parent
 FULL_LOCK = ROOT / "requirements.lock"
 RUNTIME_LOCK = ROOT / "requirements-runtime.lock"
 HEADER = """\
-# What `make demo` needs: the part of requirements.lock that zerostate[all] asks for.
+# Dependencies of `make demo`: the subset of requirements.lock that zerostate[all] requires.
 # Derived by tools/derive_runtime_lock.py (`make lock`); do not edit.
 """
 
 
 def main() -> int:
-    """Write the runtime lock, or check that it is what would be written."""
     text = render(FULL_LOCK.read_text(), declared_requirements())
     if "--check" not in sys.argv[1:]:
         RUNTIME_LOCK.write_text(text)
@@ -42,7 +41,7 @@ def main() -> int:
 
 
 def declared_requirements() -> list[Requirement]:
-    """Return what pyproject.toml declares for running and for building."""
+    """Return the runtime and build requirements in pyproject.toml."""
     pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
     project = pyproject["project"]
     extras = project["optional-dependencies"]
@@ -56,12 +55,12 @@ def declared_requirements() -> list[Requirement]:
         ),
     ]
     requirements = [Requirement(line) for line in declared]
-    # One extra may name another, as a requirement of the project itself.
+    # An extra may include another by requiring the project itself.
     return [
-        each
-        for each in requirements
-        if each.name != project["name"]
-        and (each.marker is None or each.marker.evaluate())
+        requirement
+        for requirement in requirements
+        if requirement.name != project["name"]
+        and (requirement.marker is None or requirement.marker.evaluate())
     ]
 
 
@@ -95,7 +94,7 @@ def parse_lock(text: str) -> dict[str, str]:
 
 
 def closure(roots: list[Requirement]) -> set[str]:
-    """Return the canonical names of `roots` and of all that they require here."""
+    """Return the canonical names of `roots` and their dependencies on this platform."""
     extras_of: dict[str, set[str]] = {}
     todo = list(roots)
     while todo:

@@ -14,7 +14,6 @@ SCHEMA = Path(__file__).resolve().parent.parent / "docs" / "manifest.schema.json
 
 
 def main() -> int:
-    """Write the schema, or check that it is what would be written."""
     text = json.dumps(manifest_schema(), indent=2) + "\n"
     if "--check" not in sys.argv[1:]:
         SCHEMA.write_text(text)

@@ -1,8 +1,8 @@
 """Lock the oldest and the newest versions that the telemetry library is tested with.
 
-Writes .ci/oldest.lock and .ci/newest.lock, which tools/test_versions.sh installs: what
-pyproject.toml declares for the library and its extras, at the lower end of each range and
-at what installers take today, and beside it the tests' own needs as in requirements.lock.
+Writes .ci/oldest.lock and .ci/newest.lock for tools/test_versions.sh. They pin the
+library's requirements and extras at the lower bound of each range and at the latest
+version, respectively. Test dependencies are pinned as in requirements.lock.
 """
 
 import re
@@ -31,19 +31,18 @@ FOR_TESTS: Final = (
 
 
 def main() -> int:
-    """Write both files."""
     for kind, requirements in (("oldest", oldest()), ("newest", declared())):
         _lock(ROOT / ".ci" / f"{kind}.lock", [*map(str, requirements), *for_tests()])
     return 0
 
 
 def declared() -> list[Requirement]:
-    """Return what the library and its extras ask for."""
+    """Return the requirements of the library and its extras."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
     lines = [
         *project["dependencies"],
-        *(line for one in EXTRAS for line in extras[one]),
+        *(line for item in EXTRAS for line in extras[item]),
     ]
     return [Requirement(line) for line in lines]
 
@@ -51,12 +50,12 @@ def declared() -> list[Requirement]:
 def oldest() -> Iterator[str]:
     """Yield each requirement at the lower end of its range."""
     for requirement in declared():
-        (lower,) = (one for one in requirement.specifier if one.operator == ">=")
+        (lower,) = (item for item in requirement.specifier if item.operator == ">=")
         yield f"{requirement.name}=={lower.version}"
 
 
 def for_tests() -> Iterator[str]:
-    """Yield what the tests need, as the repository has it."""
+    """Yield the test dependencies, pinned as in requirements.lock."""
     locked = (ROOT / "requirements.lock").read_text()
     for name in FOR_TESTS:
         (version,) = re.findall(rf"(?m)^{name}==(\S+)", locked)
@@ -65,18 +64,18 @@ def for_tests() -> Iterator[str]:
 
 def _lock(target: Path, requirements: list[str]) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        wanted, found = Path(folder, "wanted.in"), Path(folder, "found.lock")
-        wanted.write_text("\n".join(requirements))
+        source, output = Path(folder, "wanted.in"), Path(folder, "found.lock")
+        source.write_text("\n".join(requirements))
         options = ("--quiet", "--generate-hashes", "--strip-extras", "--no-annotate")
         silent = ("--no-header", "--no-emit-index-url", "--no-emit-trusted-host")
         subprocess.run(
             [
                 *(sys.executable, "-m", "piptools", "compile", *options, *silent),
-                *("--no-emit-find-links", "--output-file", found, wanted),
+                *("--no-emit-find-links", "--output-file", output, source),
             ],
             check=True,
         )
-        target.write_text(found.read_text())
+        target.write_text(output.read_text())
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
 #!/bin/sh
-# A C compiler that does not optimise, and needs a quarter of the time: with CC set to
-# this, tests build what they only want to run.
+# C compiler wrapper that disables optimisation, which makes builds four times faster. Set
+# CC to it for builds that are only tested.
 exec cc "$@" -O0

@@ -1,8 +1,9 @@
 """Read and check the registry of our spans, attributes, events and metrics.
 
-The YAML is OpenTelemetry Weaver's; what it may hold is in semconv_schema.yaml. Checked
-on top, because no schema can say it: references resolve, names and constants are
-unique, every string attribute has examples, examples are of their attribute's type.
+The YAML uses OpenTelemetry Weaver's format, restricted by semconv_schema.yaml. This
+module adds the checks that a schema cannot express: references resolve, names and
+constants are unique, every string attribute has examples, and examples match their
+attribute's type.
 """
 
 from collections.abc import Iterable, Iterator
@@ -21,12 +22,12 @@ PYTHON_TYPES = {"string": str, "int": int, "double": float, "boolean": bool}
 
 
 class RegistryError(Exception):
-    """The registry cannot be used; says where and why."""
+    """The registry is invalid; the message lists every problem."""
 
 
 @dataclass(frozen=True)
 class Attribute:
-    """One attribute, ours or upstream's."""
+    """An attribute defined by ZeroState or by OpenTelemetry."""
 
     layer: str
     key: str
@@ -37,7 +38,7 @@ class Attribute:
     examples: tuple[Any, ...]
     is_upstream: bool
     is_closed: bool
-    """Its values are its examples and no others."""
+    """Whether the examples are the only allowed values."""
 
 
 @dataclass(frozen=True)
@@ -66,8 +67,6 @@ class Signal:
 
 @dataclass(frozen=True)
 class Registry:
-    """Everything that is registered."""
-
     attributes: dict[str, Attribute]
     spans: tuple[Signal, ...]
     events: tuple[Signal, ...]
@@ -80,7 +79,7 @@ def load(folder: Path = REGISTRY) -> Registry:
     """Return the registry in `folder`.
 
     Raises:
-        RegistryError: With every problem that was found.
+        RegistryError: The registry is invalid.
     """
     problems: list[str] = []
     files = _read(folder, problems)
@@ -117,7 +116,9 @@ def _read(folder: Path, problems: list[str]) -> dict[str, dict[str, Any]]:
     validator = jsonschema.Draft202012Validator(_yaml(SCHEMA))
     names = {path.stem for path in folder.glob("*.yaml")}
     if names != {"manifest", *LAYERS}:
-        problems.append(f"{folder}: {sorted(names)} are not manifest and {LAYERS}")
+        problems.append(
+            f"{folder}: expected manifest and {LAYERS}, got {sorted(names)}"
+        )
         return {}
     files = {name: _yaml(folder / f"{name}.yaml") for name in LAYERS}
     problems += [
@@ -128,8 +129,8 @@ def _read(folder: Path, problems: list[str]) -> dict[str, dict[str, Any]]:
     return files
 
 
-def _yaml(path: Path) -> Any:  # noqa: ANN401  # what the file says
-    # By libyaml, in a tenth of the time.
+def _yaml(path: Path) -> Any:  # noqa: ANN401  # arbitrary YAML
+    # libyaml is ten times faster than the Python loader.
     return yaml.load(path.read_text(), Loader=yaml.CSafeLoader)
 
 
@@ -171,10 +172,10 @@ def _attribute(
         declared = "string"
     if declared.startswith("string") and not examples:
         problems.append(f"{layer}.yaml: {key} has no examples")
-    wanted = PYTHON_TYPES.get(declared.removesuffix("[]"))
+    expected_type = PYTHON_TYPES.get(declared.removesuffix("[]"))
     flat = [part for ex in examples for part in (ex if isinstance(ex, list) else [ex])]
-    if wanted and any(type(example) is not wanted for example in flat):
-        problems.append(f"{layer}.yaml: {key}: an example is no {declared}")
+    if expected_type and any(type(example) is not expected_type for example in flat):
+        problems.append(f"{layer}.yaml: {key}: an example is not of type {declared}")
     return Attribute(
         layer,
         key,
@@ -195,20 +196,20 @@ class _Resolver:
     problems: list[str]
 
     def uses(self, where: str, refs: Iterable[dict[str, Any]]) -> tuple[Use, ...]:
-        found: dict[str, Use] = {}
+        uses_by_key: dict[str, Use] = {}
         for ref in self._expanded(where, refs):
             attribute = self.attributes.get(ref["ref"])
             if attribute is None:
-                self.problems.append(f"{where}: nobody defines {ref['ref']}")
+                self.problems.append(f"{where}: undefined attribute {ref['ref']}")
                 continue
-            if ref["ref"] in found:
-                self.problems.append(f"{where}: names {ref['ref']} twice")
+            if ref["ref"] in uses_by_key:
+                self.problems.append(f"{where}: {ref['ref']} is listed twice")
             level, condition = ref.get("requirement_level", "recommended"), ""
             if isinstance(level, dict):
                 ((level, condition),) = level.items()
             brief = ref.get("brief", attribute.brief)
-            found[ref["ref"]] = Use(ref["ref"], brief, level, condition)
-        return tuple(found.values())
+            uses_by_key[ref["ref"]] = Use(ref["ref"], brief, level, condition)
+        return tuple(uses_by_key.values())
 
     def _expanded(
         self, where: str, refs: Iterable[dict[str, Any]]
@@ -220,7 +221,7 @@ class _Resolver:
             elif group in self.groups:
                 yield from self.groups[group]
             else:
-                self.problems.append(f"{where}: nobody defines the group {group}")
+                self.problems.append(f"{where}: undefined group {group}")
 
 
 def _signals(
@@ -259,9 +260,9 @@ def _duplicates(registry: Registry) -> Iterator[str]:
     names = [(span.name, span.kind) for span in registry.spans]
     names += [(event.name, "event") for event in registry.events]
     names += [(metric.name, "metric") for metric in registry.metrics]
-    for given in (constants, names):
-        for item in sorted({item for item in given if given.count(item) > 1}):
-            yield f"{item} is given twice"
+    for values in (constants, names):
+        for item in sorted({item for item in values if values.count(item) > 1}):
+            yield f"{item} is defined twice"
 
 
 def _unused(registry: Registry) -> Iterator[str]:
@@ -274,4 +275,4 @@ def _unused(registry: Registry) -> Iterator[str]:
     )
     used = {use.key for signal in everything for use in signal.uses}
     for key in sorted(registry.attributes.keys() - used):
-        yield f"{key} is on no span, event, link, metric or entity"
+        yield f"{key} is not used by any span, event, link, metric or entity"

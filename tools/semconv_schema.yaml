@@ -1,7 +1,7 @@
-# What a file of src/zerostate/semconv/registry may hold, as JSON Schema: the part of
-# OpenTelemetry Weaver's "definition/2" that we use, and what we ask on top (a
-# sensitivity class for each attribute, a constant for each of our names).
-# Weaver's own schema: schemas/semconv.schema.v2.json of open-telemetry/weaver.
+# JSON Schema for the files in src/zerostate/semconv/registry: the subset of OpenTelemetry
+# Weaver's "definition/2" that we use, plus a required sensitivity class for each attribute
+# and a constant for each of our names.
+# Weaver's own schema: schemas/semconv.schema.v2.json in open-telemetry/weaver.
 $schema: https://json-schema.org/draft/2020-12/schema
 type: object
 additionalProperties: false

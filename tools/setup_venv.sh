@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds .venv from a lock file and installs this repository into it, editable.
-#   tools/setup_venv.sh runtime    what `make demo` needs
-#   tools/setup_venv.sh full       that, and the tools of `make test` and `make lint`
+#   tools/setup_venv.sh runtime    dependencies of `make demo`
+#   tools/setup_venv.sh full       also the tools for `make test` and `make lint`
 # Called by the Makefile, which skips it while the stamp files are up to date.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -10,7 +10,7 @@ kind="${1:?runtime or full}"
 case "$kind" in
     runtime) lock=requirements-runtime.lock ;;
     full) lock=requirements.lock ;;
-    *) echo "tools/setup_venv.sh: runtime or full, not '$kind'" >&2; exit 2 ;;
+    *) echo "tools/setup_venv.sh: expected runtime or full, got '$kind'" >&2; exit 2 ;;
 esac
 
 python="$(tools/check_prerequisites.sh)"
@@ -23,19 +23,19 @@ fi
 
 pip=(.venv/bin/python -m pip --disable-pip-version-check)
 echo "==> installing $(grep -c '==' "$lock") locked packages from $lock (up to a minute the first time)"
-# uv needs a quarter of pip's time, but does not read pip's settings.
+# uv is four times faster than pip, but does not read pip's settings.
 index="${PIP_INDEX_URL:-$("${pip[@]}" config get global.index-url 2>/dev/null || true)}"
 "${pip[@]}" install --quiet --require-hashes --requirement tools/installer.lock &&
     .venv/bin/uv pip install --python .venv/bin/python \
         ${index:+--default-index "$index"} --require-hashes --requirement "$lock" || {
     echo "==> uv cannot install here; trying pip, which takes one or two minutes"
     "${pip[@]}" install --require-hashes --requirement "$lock" |
-        # One line a package instead of a screenful; pip's own errors go to stderr.
+        # Print one line per package; pip's errors still go to stderr.
         sed -u -n -e 's/^Collecting \([^ ]*\).*/    \1/p' -e '/^Building/p'
 }
 
-# Compile what the demo loads, by loading it as its processes do: a quarter of what is
-# installed. The rest is compiled when it is first used, which most of it never is.
+# Precompile the bytecode that the demo imports, a quarter of what is installed. The rest is
+# compiled on first use, if ever.
 load() { PYTHONPATH=src .venv/bin/python -c "import $1"; }
 load "zerostate.cli.demo.command, zerostate.node.app, zerostate.node.ops.server, \
     zerostate.p2p._libp2p, zerostate.payment.chain._web3, zerostate.payment.devchain" &

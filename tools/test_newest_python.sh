@@ -44,5 +44,5 @@ unset ZEROSTATE_COMPILED_IN
 mapfile -t test_tools < <(grep -oE \
     '^(cryptography|hypothesis|pytest|pytest-timeout|pytest-trio|structlog|trio)==\S+' .ci/newest.lock)
 install "${test_tools[@]}"
-PYTHONPATH=tests "$place/venv/bin/python" -m pytest --quiet -p kit.library_alone \
+PYTHONPATH=tests "$place/venv/bin/python" -m pytest --quiet -p kit.library_only \
     --override-ini pythonpath=tests --confcutdir tests/unit/telemetry "$@"

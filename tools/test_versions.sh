@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Runs the telemetry library's tests in two environments that hold nothing else: with the
-# oldest versions of what it needs, and with the newest. It is installed there as its users
-# install it, from the wheel and from git. Then it tests the newest Python.
-#   tools/test_versions.sh [pytest's options]
-# `make lock` decides which versions these are (tools/lock_versions.py).
+# Runs the telemetry library's tests in two minimal environments, with the oldest and the
+# newest versions of its dependencies. The library is installed as users install it, from
+# the wheel and from Git. Finally, tests the newest Python.
+#   tools/test_versions.sh [pytest options]
+# `make lock` selects the versions (tools/lock_versions.py).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 place=build/versions
-# `make test` runs all of them. What knows none of these libraries works as it does there.
+# Only the tests that use these dependencies; `make test` covers the rest.
 mapfile -t tests < <(grep -rlE --include='test_*.py' \
     'opentelemetry|typing_extensions|grpc|zstandard|structlog' tests/unit/telemetry)
 tests+=(tests/integration/telemetry/test_{export_grpc,readme_example}.py)
@@ -18,7 +18,7 @@ mkdir -p "$place"
 # As in tools/setup_venv.sh: uv is faster, but does not read pip's settings.
 index="${PIP_INDEX_URL:-$(.venv/bin/python -m pip config get global.index-url 2>/dev/null || true)}"
 
-# Installs into one of the environments, which need no installer of their own.
+# Installs into one of the environments, which have no installer themselves.
 install() {
     local python="$place/$1/bin/python"
     shift
@@ -39,14 +39,14 @@ prepare() {
 run_tests() {
     local kind="$1"
     shift
-    # tests/conftest.py is for the whole of ZeroState. The library warns of variables of
-    # ours that it does not know.
+    # tests/conftest.py needs all of ZeroState. The library warns about unknown ZEROSTATE_*
+    # variables.
     env -u ZEROSTATE_COMPILED_IN PYTHONPATH=tests "$place/$kind/bin/python" -m pytest --quiet \
-        -p kit.library_alone --override-ini pythonpath=tests --confcutdir tests/unit/telemetry \
+        -p kit.library_only --override-ini pythonpath=tests --confcutdir tests/unit/telemetry \
         "${tests[@]}" "$@"
 }
 
-# Both contain the same, and each gets all tests.
+# Both distributions have the same contents, and each runs all the tests.
 try_oldest() {
     rm -rf "$place/dist"
     .venv/bin/python -m build --no-isolation --outdir "$place/dist" . >"$place/build.log" 2>&1 ||

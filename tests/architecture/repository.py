@@ -1,4 +1,4 @@
-"""Where this repository's files are, for the tests that read them as text."""
+"""Paths of the repository's files, for tests that inspect them as text."""
 
 import subprocess
 from pathlib import Path
@@ -13,7 +13,7 @@ def package_files() -> list[Path]:
 
 
 def python_files() -> list[Path]:
-    """Return every Python file that we write: package, tests, tools, benchmarks."""
+    """Return every Python file in the repository, except generated protobuf code."""
     folders = ("src", "tests", "tools", "benchmarks", "examples")
     return sorted(
         path
@@ -24,9 +24,9 @@ def python_files() -> list[Path]:
 
 
 def committed_files() -> list[Path]:
-    """Return the files that are, or by their place could be, committed."""
+    """Return the tracked files and the untracked files that are not ignored."""
     if not (ROOT / ".git").exists():
-        # An unpacked source distribution: what it was made from is listed in it.
+        # An unpacked source distribution lists its files in SOURCES.txt.
         sources = (ROOT / "src/zerostate.egg-info/SOURCES.txt").read_text()
         return sorted(ROOT / name for name in sources.splitlines())
     listed = subprocess.run(

@@ -1,4 +1,4 @@
-"""What is handed out holds all that it needs, and nothing else."""
+"""Contents of the wheel and the source distribution."""
 
 import os
 import shutil
@@ -13,16 +13,16 @@ import pytest
 
 from architecture.repository import ROOT, committed_files
 
-MADE_BY_SETUPTOOLS = {"PKG-INFO", "setup.cfg", "src/zerostate.egg-info/SOURCES.txt"}
-SOURCES_ONLY = (".proto", ".yaml")
-"""Endings of what code in the package was generated from."""
+GENERATED_FILES = {"PKG-INFO", "setup.cfg", "src/zerostate.egg-info/SOURCES.txt"}
+SDIST_ONLY_SUFFIXES = (".proto", ".yaml")
+"""Inputs of code generation, which the wheel omits."""
 
 COMMITTED = {path.relative_to(ROOT).as_posix() for path in committed_files()}
 
 
 @pytest.fixture(scope="module")
 def distributions(tmp_path_factory):
-    """Build both from what is committed: the wheel from the source distribution."""
+    """Build the source distribution from the committed files, and the wheel from that."""
     folder = tmp_path_factory.mktemp("distributions")
     for name in COMMITTED:
         copy = folder / "source" / name
@@ -40,34 +40,36 @@ def distributions(tmp_path_factory):
     return folder
 
 
-def test_the_source_distribution_is_the_repository(distributions):
-    """So the README's links lead somewhere, and `make` works."""
+def test_sdist_contains_exactly_the_repository(distributions):
+    """The README's links and `make` must work in an unpacked source distribution."""
     (path,) = distributions.glob("*.tar.gz")
     with tarfile.open(path) as archive:
-        files = {one.name.partition("/")[2] for one in archive if one.isfile()}
+        files = {member.name.partition("/")[2] for member in archive if member.isfile()}
 
-    assert files - MADE_BY_SETUPTOOLS == COMMITTED - MADE_BY_SETUPTOOLS
+    assert files - GENERATED_FILES == COMMITTED - GENERATED_FILES
 
 
-def test_the_wheel_holds_the_package_alone(distributions):
+def test_wheel_contains_only_the_package(distributions):
     (path,) = distributions.glob("*.whl")
     with zipfile.ZipFile(path) as archive:
         files = {name for name in archive.namelist() if ".dist-info/" not in name}
-        (metadata,) = (one for one in archive.namelist() if one.endswith("/METADATA"))
-        about = Parser().parsestr(archive.read(metadata).decode())
+        (metadata,) = (
+            name for name in archive.namelist() if name.endswith("/METADATA")
+        )
+        fields = Parser().parsestr(archive.read(metadata).decode())
 
     package = {
         name.removeprefix("src/")
         for name in COMMITTED
-        if name.startswith("src/zerostate/") and not name.endswith(SOURCES_ONLY)
+        if name.startswith("src/zerostate/") and not name.endswith(SDIST_ONLY_SUFFIXES)
     }
     compiled = {name for name in files if name.endswith(tuple(EXTENSION_SUFFIXES))}
     assert files - compiled == package
     assert {name.rpartition("/")[0] for name in compiled} == {"zerostate/compiled"}
-    assert about["Author"] == "ZeroState contributors"
+    assert fields["Author"] == "ZeroState contributors"
 
 
-def test_what_is_installed_runs_compiled_until_its_source_changes(
+def test_installed_module_runs_compiled_until_its_source_changes(
     distributions, tmp_path
 ):
     (path,) = distributions.glob("*.whl")
@@ -75,7 +77,7 @@ def test_what_is_installed_runs_compiled_until_its_source_changes(
         archive.extractall(tmp_path)
 
     def origin(**variables):
-        script = "import zerostate.stack.otlp.span_extents as one; print(one.__file__)"
+        script = "import zerostate.stack.otlp.span_extents as m; print(m.__file__)"
         return subprocess.run(
             [sys.executable, "-c", script],
             env={**os.environ, "PYTHONPATH": str(tmp_path), **variables},
@@ -92,7 +94,7 @@ def test_what_is_installed_runs_compiled_until_its_source_changes(
     assert origin() == str(source)
 
 
-def test_without_a_compiler_the_reason_is_installed_instead(tmp_path):
+def test_build_without_compiler_records_the_reason(tmp_path):
     subprocess.run(
         [
             *(sys.executable, ROOT / "setup.py", "--quiet", "build_ext"),

@@ -1,4 +1,4 @@
-"""The import contracts of pyproject.toml catch what they are there to catch."""
+"""Each import contract in pyproject.toml detects a violation."""
 
 import shutil
 import subprocess
@@ -9,38 +9,41 @@ from pathlib import Path
 from architecture.repository import ROOT, SOURCE, package_files
 
 VIOLATIONS = {
-    # contract: (a module that offends, what it imports); a cycle needs the way back,
-    # which is added for all.
-    "the command line stands above both halves, which know nothing of each other": (
+    # Contract -> (importing module, imported module). The test adds the reverse import
+    # that the cycle needs.
+    "the CLI is above the network and the stack, which are independent": (
         "node",
         "zerostate.stack",
     ),
-    "the network half is layered": ("telemetry", "zerostate.p2p"),
+    "the network is layered": ("telemetry", "zerostate.p2p"),
     "the stack is layered": ("stack.otlp", "zerostate.stack.store"),
     "the segment store is layered": (
         "stack.store.segments.format",
         "zerostate.stack.store.segments.read",
     ),
-    "the stack knows nothing of the network half": ("stack", "zerostate.guild"),
-    "the network half knows nothing of the stack": ("execution", "zerostate.stack"),
-    "execution and payment do not talk to the network": ("payment", "zerostate.p2p"),
-    "libp2p is known in one package only": ("p2p", "libp2p"),
-    "wasmtime is known in one package only": ("execution", "wasmtime"),
-    "OpenTelemetry is known to telemetry, the tracing modules and the OTLP codec": (
+    "the stack does not import the network": ("stack", "zerostate.guild"),
+    "the network does not import the stack": ("execution", "zerostate.stack"),
+    "execution and payment do not import networking code": ("payment", "zerostate.p2p"),
+    "libp2p is confined to one package": ("p2p", "libp2p"),
+    "wasmtime is confined to one package": ("execution", "wasmtime"),
+    "OpenTelemetry is confined to telemetry, tracing modules and the OTLP codec": (
         "guild",
         "opentelemetry.trace",
     ),
-    "web3 and the EVM are known in one package each": ("payment", "web3"),
-    "the engines that search traces are known where they are asked": (
+    "web3 and the EVM are confined to one package each": ("payment", "web3"),
+    "query engines are confined to their store backends": (
         "stack.query",
         "clickhouse_connect",
     ),
-    "the network's libraries stay out of the stack": ("stack.store", "trio"),
-    "the stack's libraries stay in the stack": ("node", "starlette"),
-    "the telemetry library stays light": ("semconv", "pydantic"),
-    "nothing ships importing the test kit": ("cli", "zerostate.testing"),
+    "the stack does not import network dependencies": ("stack.store", "trio"),
+    "stack dependencies are confined to the stack": ("node", "starlette"),
+    "the telemetry library has no heavy dependencies": ("semconv", "pydantic"),
+    "production code does not import test utilities": ("cli", "zerostate.testing"),
     "the payment state machine is pure": ("payment.state", "time"),
-    "no cycles between siblings, at any depth": ("evidence", "zerostate.telemetry"),
+    "no import cycles between siblings, at any depth": (
+        "evidence",
+        "zerostate.telemetry",
+    ),
 }
 
 
@@ -51,11 +54,11 @@ def declared_contracts() -> set[str]:
 
 
 def empty_copy_of_the_package(root: Path) -> Path:
-    """Every module of ours, without its content, so that the graph is built fast."""
+    """Copy the package as empty modules, so that the import graph builds quickly."""
     for path in package_files():
-        twin = root / "zerostate" / path.relative_to(SOURCE)
-        twin.parent.mkdir(parents=True, exist_ok=True)
-        twin.touch()
+        stub = root / "zerostate" / path.relative_to(SOURCE)
+        stub.parent.mkdir(parents=True, exist_ok=True)
+        stub.touch()
     shutil.copy(ROOT / "pyproject.toml", root)
     return root / "zerostate"
 
@@ -77,14 +80,14 @@ def lint_imports(root: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_every_contract_has_a_violation_that_proves_it() -> None:
+def test_every_contract_has_a_violation_case() -> None:
     assert set(VIOLATIONS) == declared_contracts()
 
 
 def test_each_contract_is_broken_by_its_violation(tmp_path: Path) -> None:
     package = empty_copy_of_the_package(tmp_path)
-    way_back = ("telemetry", "zerostate.evidence")
-    for module, imported in [*VIOLATIONS.values(), way_back]:
+    reverse_import = ("telemetry", "zerostate.evidence")
+    for module, imported in [*VIOLATIONS.values(), reverse_import]:
         with module_file(package, module).open("a") as file:
             file.write(f"import {imported}\n")
 
@@ -95,7 +98,7 @@ def test_each_contract_is_broken_by_its_violation(tmp_path: Path) -> None:
         assert f"{contract} BROKEN" in result.stdout
 
 
-def test_the_contracts_hold_without_a_violation(tmp_path: Path) -> None:
+def test_contracts_hold_without_violations(tmp_path: Path) -> None:
     empty_copy_of_the_package(tmp_path)
 
     result = lint_imports(tmp_path)

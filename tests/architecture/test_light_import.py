@@ -1,4 +1,4 @@
-"""Sending traces costs no more than the libraries for sending traces."""
+"""Importing the tracing library loads no heavy dependency."""
 
 import json
 import subprocess
@@ -11,7 +11,7 @@ HEAVY |= {"grpc", "starlette", "uvicorn", "typer", "rich", "pydantic", "eth_acco
 
 
 @pytest.mark.parametrize("module", ["zerostate", "zerostate.telemetry"])
-def test_importing_loads_no_library_of_the_network_or_the_stack(module: str) -> None:
+def test_import_loads_no_network_or_stack_dependency(module: str) -> None:
     script = f"import {module}, json, sys; print(json.dumps(sorted(sys.modules)))"
     result = subprocess.run(
         [sys.executable, "-c", script],

@@ -1,4 +1,4 @@
-"""The lock files can be installed with every Python that `make setup` accepts for them."""
+"""The lock files are complete for every Python 3.11 patch release."""
 
 import re
 from importlib.metadata import requires
@@ -12,7 +12,7 @@ from architecture.repository import ROOT
 
 @pytest.mark.parametrize("lock", ["requirements.lock", "requirements-runtime.lock"])
 @pytest.mark.parametrize("python", ["3.11.0", "3.11.2", "3.11.99"])
-def test_a_lock_has_all_that_its_packages_need(lock, python):
+def test_lock_includes_all_transitive_dependencies(lock, python):
     names = re.findall(r"^([\w.-]+)==", (ROOT / lock).read_text(), re.MULTILINE)
     environment = {"python_version": "3.11", "python_full_version": python, "extra": ""}
 

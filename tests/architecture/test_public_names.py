@@ -1,4 +1,4 @@
-"""What may be imported from the front door is written down, and is there."""
+"""Exports of the `zerostate` and `zerostate.telemetry` packages."""
 
 import ast
 from importlib import import_module
@@ -8,11 +8,11 @@ import pytest
 
 from architecture.repository import SOURCE
 
-FIRST_NEEDS = {"TelemetryConfig", "TelemetryHandle", "__version__", "init_tracer"}
+TOP_LEVEL_NAMES = {"TelemetryConfig", "TelemetryHandle", "__version__", "init_tracer"}
 
 
 def reexported(module: str) -> set[str]:
-    """Return the names that a package's `__init__.py` passes on as `X as X`."""
+    """Return the names that a package's `__init__.py` re-exports as `X as X`."""
     path = SOURCE.joinpath(*module.split(".")[1:], "__init__.py")
     return {
         alias.name
@@ -23,16 +23,16 @@ def reexported(module: str) -> set[str]:
     }
 
 
-def test_the_front_door_has_what_a_first_user_needs_and_no_more() -> None:
+def test_top_level_package_exports_only_the_entry_points() -> None:
     zerostate = import_module("zerostate")
 
-    assert set(zerostate.__all__) == FIRST_NEEDS
-    assert reexported("zerostate") == FIRST_NEEDS - {"__version__"}
+    assert set(zerostate.__all__) == TOP_LEVEL_NAMES
+    assert reexported("zerostate") == TOP_LEVEL_NAMES - {"__version__"}
     with pytest.raises(AttributeError, match="has no attribute 'nonsense'"):
         _ = zerostate.nonsense
 
 
-def test_all_public_names_of_telemetry_are_listed() -> None:
+def test_telemetry_lists_every_public_name_in_all() -> None:
     telemetry = import_module("zerostate.telemetry")
     public = {
         name
@@ -45,7 +45,7 @@ def test_all_public_names_of_telemetry_are_listed() -> None:
 
 
 @pytest.mark.parametrize("module", ["zerostate", "zerostate.telemetry"])
-def test_every_listed_name_is_there(module: str) -> None:
+def test_every_name_in_all_resolves(module: str) -> None:
     package = import_module(module)
 
     assert [name for name in package.__all__ if not hasattr(package, name)] == []

@@ -1,4 +1,4 @@
-"""Rules of CONTRIBUTING.md that neither ruff nor mypy knows."""
+"""Rules from CONTRIBUTING.md that ruff and mypy do not enforce."""
 
 import ast
 import re
@@ -11,7 +11,7 @@ from architecture.repository import ROOT, committed_files, package_files, python
 
 MAX_FILE_LINES = 450
 MAX_TODOS = 0
-"""How many `TODO(why)` there are. Raise it in the change that adds one."""
+"""Number of `TODO(why)` comments. Raise it in the change that adds one."""
 
 THIS_FILE = Path(__file__)
 
@@ -32,7 +32,7 @@ def is_silent(handler: ast.ExceptHandler) -> bool:
     return all(isinstance(line, ast.Pass | ast.Continue) for line in handler.body)
 
 
-def test_no_broad_except_swallows_in_silence() -> None:
+def test_no_broad_except_is_silent() -> None:
     silent = [
         f"{name(path)}:{node.lineno}"
         for path in package_files()
@@ -44,15 +44,17 @@ def test_no_broad_except_swallows_in_silence() -> None:
     assert silent == []
 
 
-def test_the_search_for_silent_handlers_finds_one() -> None:
+def test_silent_handler_is_detected() -> None:
     silent = ast.parse("try:\n    f()\nexcept (OSError, Exception):\n    pass\n")
-    loud = ast.parse("try:\n    f()\nexcept Exception:\n    log()\n    raise\n")
+    logging_handler = ast.parse(
+        "try:\n    f()\nexcept Exception:\n    log()\n    raise\n"
+    )
 
     assert [is_silent(node) for node in broad_handlers(silent)] == [True]
-    assert [is_silent(node) for node in broad_handlers(loud)] == [False]
+    assert [is_silent(node) for node in broad_handlers(logging_handler)] == [False]
 
 
-def test_no_file_is_longer_than_the_budget() -> None:
+def test_no_file_exceeds_the_line_limit() -> None:
     too_long = {
         name(path): lines
         for path in python_files()
@@ -92,9 +94,9 @@ def test_every_suppression_names_its_rule_and_its_reason() -> None:
     assert bare == []
 
 
-# Spelt in pieces, so that this file is not the one that is found.
-UNWANTED = {
-    "a package registry's host": re.compile(
+# Concatenated, so that this file does not match its own patterns.
+FORBIDDEN_PATTERNS = {
+    "registry host": re.compile(
         "|".join(
             re.escape(host)
             for host in (
@@ -106,19 +108,19 @@ UNWANTED = {
             )
         )
     ),
-    "a path of one machine": re.compile("(?<![\\w.])/(?:work|root|tmp/zs)/" + r"\w"),
+    "machine-specific path": re.compile("(?<![\\w.])/(?:work|root|tmp/zs)/" + r"\w"),
 }
 
 
-@pytest.mark.parametrize("what", UNWANTED)
-def test_nothing_committed_names(what: str) -> None:
-    found = []
+@pytest.mark.parametrize("kind", FORBIDDEN_PATTERNS)
+def test_committed_files_contain_no_forbidden_string(kind: str) -> None:
+    violations = []
     for path in committed_files():
         try:
             text = path.read_text()
         except UnicodeDecodeError:
-            continue  # a picture or a WebAssembly module
-        if match := UNWANTED[what].search(text):
-            found.append(f"{name(path)}: {match.group()}")
+            continue  # a binary file
+        if match := FORBIDDEN_PATTERNS[kind].search(text):
+            violations.append(f"{name(path)}: {match.group()}")
 
-    assert found == []
+    assert violations == []

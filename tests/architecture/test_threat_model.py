@@ -1,4 +1,4 @@
-"""Each threat to the stack names a test that there is."""
+"""Consistency of docs/threat-model.md with the tests and the routes."""
 
 import re
 
@@ -6,22 +6,22 @@ from architecture.repository import ROOT
 from zerostate.stack.ui.guard import WRITING_PATHS
 
 
-def test_every_threat_names_its_tests() -> None:
+def test_every_threat_cites_existing_tests() -> None:
     text = (ROOT / "docs/threat-model.md").read_text()
     threats = text.partition("## Threats")[2].partition("\n## ")[0]
     tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
-    there = set(re.findall(r"def (test_\w+)\(", tests))
+    defined = set(re.findall(r"def (test_\w+)\(", tests))
 
-    named = re.findall(r"`(test_\w+)`", threats)
-    assert named
-    assert set(named) <= there
+    cited = re.findall(r"`(test_\w+)`", threats)
+    assert cited
+    assert set(cited) <= defined
     rows = [line for line in threats.splitlines() if line.startswith("| ")][1:]
     assert [row for row in rows if not re.search("`test_|the same \\|$", row)] == []
 
 
-def test_every_route_that_takes_a_body_is_known_to_read_or_to_write() -> None:
-    """Who may only read must not store anything; see `WRITING_PATHS`."""
-    reading = {"/api/transform", "/api/zs/alerts/check"}
+def test_every_non_get_route_is_classified_as_read_or_write() -> None:
+    """A read token must not be able to store anything; see `WRITING_PATHS`."""
+    read_only_paths = {"/api/transform", "/api/zs/alerts/check"}
     stack = ROOT / "src/zerostate/stack"
     source = "".join(
         path.read_text()
@@ -31,5 +31,5 @@ def test_every_route_that_takes_a_body_is_known_to_read_or_to_write() -> None:
     routes = re.findall(r'Route\(\s*"([^"]+)",[^\[]*methods=\["(\w+)"', source)
 
     assert {path for path, method in routes if method != "GET"} == (
-        reading | WRITING_PATHS
+        read_only_paths | WRITING_PATHS
     )

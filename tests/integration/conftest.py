@@ -1,9 +1,9 @@
-"""Real tasks' traces, each recorded once a session."""
+"""Traces of real tasks, each recorded once per session."""
 
 import pytest
 
-# The tests of the telemetry library pass here without the packages of a peer, so these are
-# imported where they are needed.
+# Imports are lazy, so that the telemetry library's tests run without the peer's
+# dependencies.
 
 
 def record(directory, *module):
@@ -32,7 +32,7 @@ def other_story(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def failed_story(tmp_path_factory):
-    """The trace of a task whose module trapped, and that costs nothing."""
+    """The trace of a task whose module trapped and that was not charged."""
     from kit.node.task_world import TASKS
 
     module = (TASKS / "trap.wasm").read_bytes()

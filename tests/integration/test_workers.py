@@ -1,4 +1,4 @@
-"""``--workers``, with which `make test` runs these tests, on some tests of its own."""
+"""The ``--workers`` pytest plugin, run on small generated test suites."""
 
 import os
 import subprocess
@@ -19,7 +19,7 @@ def test_good(shared): shared.joinpath("file").touch()
 def test_bad(shared): assert not shared.joinpath("file").exists(), "it is shared"
 """
 
-DEADLY = """
+CRASHING = """
 import os
 
 def test_before(): pass
@@ -29,7 +29,7 @@ def test_after(): pass
 
 
 def run(folder, *options):
-    done = subprocess.run(
+    result = subprocess.run(
         [
             *(sys.executable, "-m", "pytest", "-q", "-p", "kit.workers"),
             *("-c", os.devnull),
@@ -45,29 +45,29 @@ def run(folder, *options):
         text=True,
         check=False,
     )
-    return done.returncode, done.stdout
+    return result.returncode, result.stdout
 
 
-def test_each_test_is_told_of_once_whatever_becomes_of_its_process(tmp_path):
+def test_each_test_is_reported_once_even_if_its_worker_dies(tmp_path):
     (tmp_path / "test_shared.py").write_text(SHARED)
-    (tmp_path / "test_deadly.py").write_text(DEADLY)
+    (tmp_path / "test_deadly.py").write_text(CRASHING)
 
-    places = tmp_path / "places"
+    basetemp = tmp_path / "places"
 
-    code, told = run(tmp_path, "--basetemp", places)
+    code, output = run(tmp_path, "--basetemp", basetemp)
 
     assert code == 1
-    assert "2 failed, 3 passed in" in told
-    # One each: of the two, and of who took the place of the one that died.
-    assert len(list(places.glob("worker-*"))) == 3
-    assert "AssertionError: it is shared" in told
-    assert "the process that ran it ended with exit code 7" in told
-    # By the worker that made it, after the last test that needs it.
-    assert told.count("shared no more") == 1
-    assert "FAILED test_deadly.py::test_death" in told
+    assert "2 failed, 3 passed in" in output
+    # The two initial workers, and the replacement for the one that died.
+    assert len(list(basetemp.glob("worker-*"))) == 3
+    assert "AssertionError: it is shared" in output
+    assert "worker exited with code 7" in output
+    # The fixture is torn down once, by the worker that created it.
+    assert output.count("shared no more") == 1
+    assert "FAILED test_deadly.py::test_death" in output
 
 
-def test_a_test_that_needs_the_machine_has_ended_before_others_begin(tmp_path):
+def test_alone_test_finishes_before_others_start(tmp_path):
     for name in "abc":
         (tmp_path / f"test_{name}.py").write_text(
             "import os\ndef test_later(): assert os.path.exists('ended')"
@@ -76,16 +76,16 @@ def test_a_test_that_needs_the_machine_has_ended_before_others_begin(tmp_path):
         "import pytest\n@pytest.mark.alone\ndef test_first(): open('ended', 'w').close()"
     )
 
-    code, told = run(tmp_path, "-o", "markers=alone")
+    code, output = run(tmp_path, "-o", "markers=alone")
 
-    assert (code, "4 passed in" in told) == (0, True), told
+    assert (code, "4 passed in" in output) == (0, True), output
 
 
-def test_it_ends_with_the_first_failure_when_asked_to(tmp_path):
+def test_exitfirst_stops_at_first_failure(tmp_path):
     for name in "abcdefgh":
         (tmp_path / f"test_{name}.py").write_text("def test_bad(): assert not 1")
 
-    code, told = run(tmp_path, "--exitfirst")
+    code, output = run(tmp_path, "--exitfirst")
 
     assert code == 1
-    assert "1 failed in" in told
+    assert "1 failed in" in output

@@ -1,4 +1,4 @@
-"""Anvil, a chain that is not ours, in a process of its own, and its package."""
+"""Anvil, Foundry's Ethereum node, as an independent chain implementation."""
 
 import socket
 import subprocess
@@ -21,20 +21,16 @@ START_TIMEOUT_S: Final = 20
 
 
 def anvil_program() -> Path:
-    """Return the pinned anvil, or end the test.
-
-    Installs the locked package if it is not there; that takes npm and, unless npm has
-    it in its cache, the network.
-    """
+    """Return the path of the pinned anvil, installing it with npm if necessary."""
     install_locked(FOLDER)
     if not PROGRAM.exists():
-        cannot_run("node", "npm ci left no anvil")
+        cannot_run("node", "npm ci did not install anvil")
     return PROGRAM
 
 
 @contextmanager
 def running_anvil(program: Path, *arguments: str) -> Iterator[str]:
-    """Run anvil on a free port inside the block; its address is given."""
+    """Run anvil on a free port; yield its URL."""
     with held_ports(1) as [port]:
         process = subprocess.Popen(
             [program, "--port", str(port), "--accounts", "1", *arguments],

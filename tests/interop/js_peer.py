@@ -1,4 +1,4 @@
-"""The js-libp2p peer of ``js/peer.mjs`` in a process of its own, and its packages."""
+"""Driver for the js-libp2p peer in ``js/peer.mjs``."""
 
 import json
 import subprocess
@@ -17,83 +17,74 @@ FOLDER: Final = Path(__file__).with_name("js")
 LOCK: Final = FOLDER / "package-lock.json"
 
 MIN_NODE: Final = 20
-"""js-libp2p 3 asks for 22; with ``polyfill.mjs`` it runs on 20, and not on 18."""
+"""js-libp2p 3 requires Node 22; with ``polyfill.mjs`` it runs on 20, but not on 18."""
 
 START_TIMEOUT_S: Final = 30
-ANSWER_TIMEOUT_S: Final = 30
+RESPONSE_TIMEOUT_S: Final = 30
 
 
 def node_with_packages() -> str:
-    """Return the path of a node that can run the peer, or end the test.
-
-    Installs the locked packages if they are not there; that takes npm and, unless npm
-    has them in its cache, the network.
-    """
+    """Return the path of a suitable Node, installing the peer's packages if necessary."""
     node = require("node")
     version = subprocess.run(
         [node, "--version"], check=True, capture_output=True, text=True
     ).stdout.strip()
     if int(version.removeprefix("v").split(".")[0]) < MIN_NODE:
         cannot_run(
-            "node", f"js-libp2p needs node {MIN_NODE} or newer, and this is {version}"
+            "node", f"js-libp2p requires Node {MIN_NODE} or newer, got {version}"
         )
     install_locked(FOLDER)
     return node
 
 
 class JsPeer:
-    """A running peer; made by `js_peer`.
-
-    Attributes:
-        peer_id: Its peer id.
-        address: Where it listens.
-    """
+    """A running peer, created by `js_peer`."""
 
     def __init__(self, process: trio.Process) -> None:
         self.peer_id = ""
         self.address = ""
         self._process = process
-        self._said: list[dict] = []
-        self._more = trio.Condition()
-        self._numbers = 0
+        self._messages: list[dict] = []
+        self._received = trio.Condition()
+        self._last_number = 0
 
     async def read(self) -> None:
-        """Take what it says until it ends."""
-        unread = b""
+        """Collect the peer's output until it exits."""
+        buffer = b""
         async for part in self._process.stdout:
-            *lines, unread = (unread + part).split(b"\n")
-            async with self._more:
-                self._said.extend(json.loads(line) for line in lines)
-                self._more.notify_all()
+            *lines, buffer = (buffer + part).split(b"\n")
+            async with self._received:
+                self._messages.extend(json.loads(line) for line in lines)
+                self._received.notify_all()
 
     async def call(self, do: str, **arguments: object) -> dict:
-        """Have it do something; return what it answers."""
-        self._numbers += 1
-        command = {"number": self._numbers, "do": do, **arguments}
+        """Send a command and return its result."""
+        self._last_number += 1
+        command = {"number": self._last_number, "do": do, **arguments}
         await self._process.stdin.send_all(json.dumps(command).encode() + b"\n")
-        answer = await self._take(answers=self._numbers)
-        assert "error" not in answer, answer["error"]
-        return answer
+        response = await self._wait_for(response_to=self._last_number)
+        assert "error" not in response, response["error"]
+        return response
 
     async def event(self, name: str) -> dict:
-        """Return the next event of that name; each once."""
-        return await self._take(event=name)
+        """Wait for and consume the next event with that name."""
+        return await self._wait_for(event=name)
 
-    async def _take(self, **wanted: object) -> dict:
-        with trio.fail_after(ANSWER_TIMEOUT_S):
-            async with self._more:
+    async def _wait_for(self, **fields: object) -> dict:
+        with trio.fail_after(RESPONSE_TIMEOUT_S):
+            async with self._received:
                 while True:
-                    for said in self._said:
-                        if wanted.items() <= said.items():
-                            self._said.remove(said)
-                            return said
-                    await self._more.wait()
+                    for message in self._messages:
+                        if fields.items() <= message.items():
+                            self._messages.remove(message)
+                            return message
+                    await self._received.wait()
         raise AssertionError
 
 
 @asynccontextmanager
 async def js_peer(identity: Identity, node: str) -> AsyncIterator[JsPeer]:
-    """Run a js-libp2p peer with the key of `identity` on the program `node`."""
+    """Run a js-libp2p peer with the key of `identity`, using the executable `node`."""
     process = await trio.lowlevel.open_process(
         [node, "--import", "./polyfill.mjs", "peer.mjs", identity.seed.hex()],
         cwd=FOLDER,

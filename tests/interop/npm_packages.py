@@ -1,4 +1,4 @@
-"""The npm packages that peers and chains of others are made of."""
+"""Installation of the npm packages that interoperability tests need."""
 
 import fcntl
 import json
@@ -14,36 +14,37 @@ INSTALL_TIMEOUT_S: Final = 180
 
 
 def install_locked(folder: Path) -> None:
-    """Make sure that what `folder`'s lock lists is installed there, or end the test.
+    """Install the packages in `folder`'s lock file if necessary, or call `cannot_run`.
 
-    Installs it if it is not; that takes npm and, unless npm has the packages in its
-    cache, the network. Whoever asks meanwhile, in another process, waits for it.
+    A file lock serialises concurrent callers.
     """
     lock = folder / "package-lock.json"
-    with lock.open() as held:
-        fcntl.flock(held, fcntl.LOCK_EX)
-        if not _is_installed(folder, json.load(held)["packages"]):
+    with lock.open() as lock_file:
+        fcntl.flock(lock_file, fcntl.LOCK_EX)
+        if not _is_installed(folder, json.load(lock_file)["packages"]):
             _install(folder)
 
 
-def _is_installed(folder: Path, wanted: dict[str, dict[str, object]]) -> bool:
-    # npm notes, last of all, what it has installed.
-    noted = folder / "node_modules" / ".package-lock.json"
-    if not noted.exists():
+def _is_installed(folder: Path, locked: dict[str, dict[str, object]]) -> bool:
+    # npm writes this file last.
+    hidden_lock = folder / "node_modules" / ".package-lock.json"
+    if not hidden_lock.exists():
         return False
-    there = json.loads(noted.read_text())["packages"]
-    del wanted[""]  # the folder itself
-    # What is optional may be for other machines.
+    installed = json.loads(hidden_lock.read_text())["packages"]
+    del locked[""]  # the folder itself
+    # Optional packages may be for other platforms.
     return all(
-        there.get(name, entry if entry.get("optional") else None) == entry
-        for name, entry in wanted.items()
+        installed.get(name, entry if entry.get("optional") else None) == entry
+        for name, entry in locked.items()
     )
 
 
 def _install(folder: Path) -> None:
     npm = shutil.which("npm")
     if npm is None:
-        cannot_run("node", f"{folder.name}'s packages are missing, and there is no npm")
+        cannot_run(
+            "node", f"{folder.name}'s packages are missing, and npm is not installed"
+        )
     try:
         subprocess.run(
             [npm, "ci", "--prefer-offline", "--loglevel=error"],
@@ -54,6 +55,6 @@ def _install(folder: Path) -> None:
             timeout=INSTALL_TIMEOUT_S,
         )
     except subprocess.TimeoutExpired:
-        cannot_run("node", f"npm ci took over {INSTALL_TIMEOUT_S} s")
+        cannot_run("node", f"npm ci timed out after {INSTALL_TIMEOUT_S} s")
     except subprocess.CalledProcessError as exc:
         cannot_run("node", f"npm ci failed: {exc.stderr.strip()[-300:]}")

@@ -1,4 +1,4 @@
-"""Reads docs/protocol.md: its test vectors and its tables."""
+"""Parser for the test vectors and tables of docs/protocol.md."""
 
 import json
 import re
@@ -12,13 +12,13 @@ DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "protocol.md"
 
 def machine_readable() -> dict[str, Any]:
     """Return the document's limits and test vectors."""
-    found: dict[str, Any]
-    (found,) = [
+    vectors: dict[str, Any]
+    (vectors,) = [
         parsed
         for block in blocks(DOCUMENT)
         if block.language == "json" and "vectors" in (parsed := json.loads(block.text))
     ]
-    return found
+    return vectors
 
 
 def section(heading: str) -> str:
@@ -29,5 +29,5 @@ def section(heading: str) -> str:
 
 
 def first_column(heading: str) -> set[str]:
-    """Return what stands in backquotes first in each row of a section's tables."""
+    """Return the code spans in the first column of a section's tables."""
     return set(re.findall(r"^\| `([\w.<>]+)`", section(heading), flags=re.MULTILINE))

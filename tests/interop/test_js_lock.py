@@ -1,21 +1,21 @@
-"""What the js peer is built from: pinned, hashed, and tied to no registry."""
+"""The JavaScript peer's lock file is pinned, hashed and independent of any registry."""
 
 import json
 
 from interop.js_peer import FOLDER, LOCK
 
 
-def test_every_package_of_the_js_peer_is_pinned_with_its_hash() -> None:
-    asked: dict[str, str] = json.loads((FOLDER / "package.json").read_text())[
+def test_lock_pins_every_package_with_a_hash() -> None:
+    declared: dict[str, str] = json.loads((FOLDER / "package.json").read_text())[
         "dependencies"
     ]
     locked = json.loads(LOCK.read_text())["packages"]
 
-    assert locked.pop("")["dependencies"] == asked
-    for name, version in asked.items():
+    assert locked.pop("")["dependencies"] == declared
+    for name, version in declared.items():
         assert locked[f"node_modules/{name}"]["version"] == version
     assert [p for p, entry in locked.items() if "integrity" not in entry] == []
 
 
-def test_the_js_peers_lock_holds_no_address() -> None:
+def test_lock_contains_no_url() -> None:
     assert "://" not in LOCK.read_text()

@@ -1,6 +1,6 @@
-"""A peer that is not ours: js-libp2p, written from docs/protocol.md alone.
+"""Interoperability with a js-libp2p peer that was written from docs/protocol.md alone.
 
-Each side checks what the other signed, and goes on with the other's trace.
+Each side verifies the other's signatures and continues the other's traces.
 """
 
 import hashlib
@@ -25,24 +25,23 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
 OURS, THEIRS = Identity(b"o" * 32), Identity(b"j" * 32)
 TOPIC = "zerostate/guilds/1"
-HEARD_TIMEOUT_S = 10
+DELIVERY_TIMEOUT_S = 10
 
 
 @pytest.fixture(scope="session")
 def node_program():
-    """The node that runs the peer. Tried once; if it cannot be had, all tests skip."""
+    """The Node executable; session-scoped, so that installation is attempted only once."""
     return node_with_packages()
 
 
 @pytest.fixture
 async def js(node_program):
-    """A js-libp2p peer in a process of its own."""
     async with js_peer(THEIRS, node_program) as peer:
         yield peer
 
 
 def our_peer(recorder, *, knows_js=True):
-    """Return a context manager: a real peer of ours in this process."""
+    """Return a context manager that runs a real ZeroState peer in this process."""
     quiet_libp2p_logs()
     known = frozenset({THEIRS.peer_id}) if knows_js else frozenset()
     return open_peer_node(
@@ -54,9 +53,9 @@ def our_peer(recorder, *, knows_js=True):
 
 
 def span_of(recorder, name, kind):
-    """Return the one span of that name and kind."""
-    (found,) = [s for s in recorder.spans if s.name == name and s.kind is kind]
-    return found
+    """Return the only span with that name and kind."""
+    (span,) = [s for s in recorder.spans if s.name == name and s.kind is kind]
+    return span
 
 
 def ids(span):
@@ -67,12 +66,12 @@ def parent_ids(span):
     return f"{span.parent.trace_id:032x}", f"{span.parent.span_id:016x}"
 
 
-def of_js(told):
-    """Return trace id and span id of the span that js tells of."""
-    return told["span"]["trace_id"], told["span"]["span_id"]
+def js_span_ids(message):
+    """Return the trace id and span id that the JavaScript peer reported."""
+    return message["span"]["trace_id"], message["span"]["span_id"]
 
 
-async def test_js_answers_our_request_inside_our_trace(js):
+async def test_js_handles_request_and_continues_our_trace(js):
     recorder = SpanRecorder()
     body = bytes(range(256)) * 4096
     async with our_peer(recorder) as node:
@@ -90,7 +89,7 @@ async def test_js_answers_our_request_inside_our_trace(js):
     assert handled["span"]["parent_id"] == span_id
 
 
-async def test_we_answer_a_request_of_js_inside_its_trace(js):
+async def test_peer_handles_js_request_and_continues_its_trace(js):
     recorder = SpanRecorder()
     async with our_peer(recorder) as node:
 
@@ -99,7 +98,7 @@ async def test_we_answer_a_request_of_js_inside_its_trace(js):
 
         node.handle("task_accept", reverse)
         connection = await js.call("connect", address=node.addresses[0])
-        asked = await js.call(
+        result = await js.call(
             "request", peer=node.peer_id, type="task_accept", body="010203"
         )
 
@@ -108,32 +107,34 @@ async def test_we_answer_a_request_of_js_inside_its_trace(js):
         "/noise",
         "/yamux/1.0.0",
     )
-    assert asked["reply"]["body"] == "030201"
-    assert asked["reply"]["from"] == OURS.peer_id
+    assert result["reply"]["body"] == "030201"
+    assert result["reply"]["from"] == OURS.peer_id
     server = span_of(recorder, "p2p.message.task_accept", SpanKind.SERVER)
-    assert parent_ids(server) == of_js(asked)
+    assert parent_ids(server) == js_span_ids(result)
 
 
-async def test_to_whom_js_is_a_stranger_its_span_is_a_link(js):
+async def test_span_of_untrusted_js_peer_becomes_a_link(js):
     recorder = SpanRecorder()
     async with our_peer(recorder, knows_js=False) as node:
 
-        async def nothing(message):
+        async def acknowledge(message):
             return b""
 
-        node.handle("task_accept", nothing)
+        node.handle("task_accept", acknowledge)
         await js.call("connect", address=node.addresses[0])
-        asked = await js.call("request", peer=node.peer_id, type="task_accept", body="")
+        result = await js.call(
+            "request", peer=node.peer_id, type="task_accept", body=""
+        )
 
     server = span_of(recorder, "p2p.message.task_accept", SpanKind.SERVER)
     (link,) = server.links
     assert server.parent is None
-    assert ids(link) == of_js(asked)
-    assert ids(server)[0] != asked["span"]["trace_id"]
+    assert ids(link) == js_span_ids(result)
+    assert ids(server)[0] != result["span"]["trace_id"]
     assert link.attributes[attr.LINK_AUTHOR] == THEIRS.peer_id
 
 
-async def test_a_malformed_trace_header_of_js_is_dropped_and_its_message_is_not(js):
+async def test_malformed_trace_header_is_dropped_but_message_is_handled(js):
     recorder = SpanRecorder()
     async with our_peer(recorder) as node:
 
@@ -142,7 +143,7 @@ async def test_a_malformed_trace_header_of_js_is_dropped_and_its_message_is_not(
 
         node.handle("task_accept", echo)
         await js.call("connect", address=node.addresses[0])
-        asked = await js.call(
+        result = await js.call(
             "request",
             peer=node.peer_id,
             type="task_accept",
@@ -150,22 +151,22 @@ async def test_a_malformed_trace_header_of_js_is_dropped_and_its_message_is_not(
             headers={"traceparent": f"00-{'0' * 32}-{'1' * 16}-01", "baggage": "=;="},
         )
 
-    assert asked["reply"]["body"] == "aa"
+    assert result["reply"]["body"] == "aa"
     server = span_of(recorder, "p2p.message.task_accept", SpanKind.SERVER)
     assert (server.parent, server.links) == (None, ())
 
 
-async def test_a_request_that_js_sends_again_is_acted_on_once_and_answered_alike(js):
-    acted = []
+async def test_retransmitted_request_is_handled_once_with_the_same_reply(js):
+    handled_ids = []
     async with our_peer(SpanRecorder()) as node:
 
         async def count(message):
-            acted.append(message.id)
-            return bytes([len(acted)])
+            handled_ids.append(message.id)
+            return bytes([len(handled_ids)])
 
         node.handle("task_accept", count)
         await js.call("connect", address=node.addresses[0])
-        asked = await js.call(
+        result = await js.call(
             "request",
             peer=node.peer_id,
             type="task_accept",
@@ -174,14 +175,14 @@ async def test_a_request_that_js_sends_again_is_acted_on_once_and_answered_alike
             times=3,
         )
 
-    assert asked["reply"]["body"] == "01"
-    assert len(acted) == 1
+    assert result["reply"]["body"] == "01"
+    assert len(handled_ids) == 1
 
 
-async def test_js_works_on_a_task_that_we_publish_all_in_one_trace(js):
-    """Gossip to js, its acceptance and its result on streams, each checked by both."""
+async def test_js_executes_published_task_in_one_trace(js):
+    """The task is gossiped; acceptance and result return over streams."""
     recorder = SpanRecorder()
-    module, task_input = b"\0asm\1\0\0\0", b"what js is to hash" * 1000
+    module, task_input = b"\0asm\1\0\0\0", b"input for the peer" * 1000
     request = pb.TaskRequest(
         task_id=new_task_id(),
         guild_id=new_guild_id(),
@@ -211,32 +212,32 @@ async def test_js_works_on_a_task_that_we_publish_all_in_one_trace(js):
         published = await node.publish(
             TOPIC, "task_request", request.SerializeToString(), to=js.peer_id
         )
-        with trio.fail_after(HEARD_TIMEOUT_S):
+        with trio.fail_after(DELIVERY_TIMEOUT_S):
             result = await results.receive()
         done = await js.event("task_done")
-        had_it = await node.deliver_direct(published, js.peer_id)
+        is_duplicate = await node.deliver_direct(published, js.peer_id)
 
     assert result.task_id == request.task_id == done["task_id"]
     assert result.outcome == "ok"
     assert result.output == hashlib.sha256(task_input).digest()
     assert published.peers == 1
-    assert had_it, "js must act once on what comes both ways"
+    assert is_duplicate, "js must deduplicate gossip and direct delivery"
     publish = recorder.named("p2p.gossip.publish")
     assert done["span"]["trace_id"] == ids(publish)[0]
     assert done["span"]["parent_id"] == ids(publish)[1]
     for name in ("p2p.message.task_accept", "p2p.message.task_result"):
-        assert parent_ids(span_of(recorder, name, SpanKind.SERVER)) == of_js(done)
+        assert parent_ids(span_of(recorder, name, SpanKind.SERVER)) == js_span_ids(done)
 
 
-async def test_js_hears_our_gossip_and_we_hear_its_gossip(js):
+async def test_gossip_is_delivered_in_both_directions(js):
     recorder = SpanRecorder()
-    heard, send_heard = trio.open_memory_channel(1)[::-1]
+    received, send_received = trio.open_memory_channel(1)[::-1]
 
-    async def hear(message):
-        await send_heard.send(message)
+    async def on_gossip(message):
+        await send_received.send(message)
 
     async with our_peer(recorder) as node:
-        node.on_gossip("guild_announce", hear)
+        node.on_gossip("guild_announce", on_gossip)
         await node.subscribe(TOPIC)
         await js.call("subscribe", topic=TOPIC)
         await node.connect(js.address)
@@ -244,24 +245,24 @@ async def test_js_hears_our_gossip_and_we_hear_its_gossip(js):
 
         await node.publish(TOPIC, "guild_announce", b"from us")
         gossip = await js.event("gossip")
-        said = await js.call(
+        published = await js.call(
             "publish", topic=TOPIC, type="guild_announce", body=b"from js".hex()
         )
-        with trio.fail_after(HEARD_TIMEOUT_S):
-            message = await heard.receive()
+        with trio.fail_after(DELIVERY_TIMEOUT_S):
+            message = await received.receive()
 
     assert bytes.fromhex(gossip["message"]["body"]) == b"from us"
     assert gossip["message"]["from"] == OURS.peer_id
     assert gossip["message"]["sequence"] == "1"
     publish = recorder.named("p2p.gossip.publish")
     assert (gossip["span"]["trace_id"], gossip["span"]["parent_id"]) == ids(publish)
-    assert said["recipients"] == [OURS.peer_id]
+    assert published["recipients"] == [OURS.peer_id]
     assert (message.body, message.author) == (b"from js", THEIRS.peer_id)
-    assert message.id.hex() == said["id"]
-    assert parent_ids(recorder.named("p2p.gossip.deliver")) == of_js(said)
+    assert message.id.hex() == published["id"]
+    assert parent_ids(recorder.named("p2p.gossip.deliver")) == js_span_ids(published)
 
 
-ENDS_THE_STREAM = {
+STREAM_CLOSING_VIOLATIONS = {
     "unknown_type": "unknown_type",
     "malformed": "malformed",
     "author_mismatch": "author_mismatch",
@@ -274,100 +275,101 @@ ENDS_THE_STREAM = {
     "garbage": "bad_envelope",
     "frame_too_large": "frame_too_large",
 }
-IS_ANSWERED = ("expired", "clock_skew", "replayed")
+ERROR_REPLY_VIOLATIONS = ("expired", "clock_skew", "replayed")
 
 
-async def test_what_breaks_a_rule_is_refused_with_a_counted_reason_and_we_stay_up(js):
+async def test_protocol_violations_are_rejected_and_counted_without_disconnect(js):
     handled = []
     async with our_peer(SpanRecorder()) as node:
 
-        async def note(message):
+        async def record(message):
             handled.append(message.body)
             return b"still here"
 
-        node.handle("task_accept", note)
+        node.handle("task_accept", record)
         await js.call("connect", address=node.addresses[0])
 
-        async def refusals(how):
+        async def violate(violation):
             before = dict(node.stats())
-            taken = await js.call("offend", peer=node.peer_id, how=how)
+            outcome = await js.call("violate", peer=node.peer_id, violation=violation)
             after = node.stats()
             counted = {
                 name.removeprefix("refused."): count - before.get(name, 0)
                 for name, count in after.items()
                 if name.startswith("refused.") and count != before.get(name, 0)
             }
-            return counted, taken
+            return counted, outcome
 
-        for how, reason in ENDS_THE_STREAM.items():
-            counted, taken = await refusals(how)
-            assert (how, counted) == (how, {reason: 1})
-            assert taken["stream"] == "stream_ended"
+        for violation, reason in STREAM_CLOSING_VIOLATIONS.items():
+            counted, outcome = await violate(violation)
+            assert (violation, counted) == (violation, {reason: 1})
+            assert outcome["stream"] == "stream_ended"
         assert handled == []
-        for reason in IS_ANSWERED:
-            counted, taken = await refusals(reason)
+        for reason in ERROR_REPLY_VIOLATIONS:
+            counted, outcome = await violate(reason)
             assert counted == {reason: 1}
-            assert taken["error_code"] == "message_refused"
-            assert taken["error_message"].split(":")[0] == reason
-        assert len(handled) == 1, "the message that was replayed, once"
+            assert outcome["error_code"] == "message_refused"
+            assert outcome["error_message"].split(":")[0] == reason
+        assert len(handled) == 1, "only the original of the replayed message"
 
-        asked = await js.call(
+        result = await js.call(
             "request", peer=node.peer_id, type="task_accept", body="00"
         )
-        assert bytes.fromhex(asked["reply"]["body"]) == b"still here"
+        assert bytes.fromhex(result["reply"]["body"]) == b"still here"
         assert node.connected() == {js.peer_id}
 
 
-async def test_each_tells_the_other_the_time(js):
+async def test_clock_offset_is_measured_in_both_directions(js):
     async with our_peer(SpanRecorder()) as node:
         await node.connect(js.address)
         report = await node.health.check(js.peer_id)
-        reading = await js.call("ask_the_time", peer=node.peer_id)
+        reading = await js.call("measure_clock", peer=node.peer_id)
 
-    # One machine, one clock; but js reads it in whole milliseconds, each of its two
-    # readings up to one too early, which moves the offset and narrows the bound.
+    # Both peers share a clock, but JavaScript truncates it to milliseconds. Each of its
+    # two readings can be 1 ms early, which shifts the offset and narrows the error
+    # bound.
     js_steps_ns = 2_000_000
     assert abs(report.clock_offset_ns) <= report.clock_error_ns + js_steps_ns
     offset_ns, error_ns = (int(reading[name]) for name in ("offset_ns", "error_ns"))
     assert abs(offset_ns) <= error_ns + js_steps_ns
 
 
-async def test_js_makes_each_vector_of_the_document_and_opens_it(js):
-    given = machine_readable()
-    made = await js.call(
-        "vectors", **{kind: given[kind] for kind in ("vectors", "records", "clock")}
+async def test_js_reproduces_and_opens_documented_vectors(js):
+    document = machine_readable()
+    computed = await js.call(
+        "vectors", **{kind: document[kind] for kind in ("vectors", "records", "clock")}
     )
 
-    for ours, theirs in zip(given["vectors"], made["vectors"], strict=True):
+    for ours, theirs in zip(document["vectors"], computed["vectors"], strict=True):
         assert theirs.pop("opened") == {
             "type": ours["fields"]["type"],
             "from": ours["peer_id"],
         }
         assert theirs.items() <= ours.items(), ours["name"]
-    for ours, theirs in zip(given["records"], made["records"], strict=True):
+    for ours, theirs in zip(document["records"], computed["records"], strict=True):
         assert theirs.pop("opened") == {
             "key": ours["key"],
             "payload_type": "/zerostate/dht-record/1",
         }
         assert theirs.items() <= ours.items(), ours["name"]
-    answers = [{"answer": exchange["answer"]} for exchange in given["clock"]]
-    assert made["clock"] == answers
+    expected = [{"answer": exchange["answer"]} for exchange in document["clock"]]
+    assert computed["clock"] == expected
 
 
-async def test_js_signs_each_channel_state_of_the_document(js):
-    given = machine_readable()
+async def test_js_reproduces_documented_channel_states(js):
+    document = machine_readable()
     updates = [
         vector
-        for vector in given["vectors"]
+        for vector in document["vectors"]
         if "zerostate.payment.v1.PaymentUpdate" in vector.get("body_of", {})
     ]
-    made = await js.call(
+    computed = await js.call(
         "states",
-        states=given["states"],
+        states=document["states"],
         updates=[vector["fields"]["body"] for vector in updates],
     )
 
-    for ours, theirs in zip(given["states"], made["states"], strict=True):
+    for ours, theirs in zip(document["states"], computed["states"], strict=True):
         assert theirs.keys() == {
             "channel_id",
             "payment_hash",
@@ -376,8 +378,8 @@ async def test_js_signs_each_channel_state_of_the_document(js):
             "state",
         }
         assert theirs.items() <= ours.items(), ours["name"]
-    for ours, theirs in zip(updates, made["updates"], strict=True):
+    for ours, theirs in zip(updates, computed["updates"], strict=True):
         assert theirs["body"] == ours["fields"]["body"]
-    *_, several = given["states"]
-    assert made["updates"][-1]["proposal"] == several["proposal"]
-    assert len(made["updates"][-1]["traceparents"]) == 3
+    *_, batched = document["states"]
+    assert computed["updates"][-1]["proposal"] == batched["proposal"]
+    assert len(computed["updates"][-1]["traceparents"]) == 3

@@ -1,4 +1,4 @@
-"""The js peer speaks the types of our peers. Needs no Node."""
+"""The JavaScript peer's message types match the registry. Does not need Node."""
 
 import re
 
@@ -6,7 +6,7 @@ from interop.js_peer import FOLDER
 from zerostate.p2p.types import REGISTERED_TYPES
 
 
-def test_the_js_peer_knows_the_registered_types_and_no_others() -> None:
+def test_js_peer_lists_exactly_the_registered_types() -> None:
     source = (FOLDER / "wire.mjs").read_text()
     (listed,) = re.findall(r"TYPES = new Set\(\[(.*?)\]\)", source, flags=re.DOTALL)
 

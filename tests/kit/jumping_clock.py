@@ -1,7 +1,7 @@
-"""A clock for trio that jumps to the next deadline when there is nothing else to do.
+"""Virtual clock for trio that jumps to the next deadline when all tasks are idle.
 
-As trio's ``autojump_clock``, which also jumps while a thread works. Here no time passes
-meanwhile: whatever a thread does takes no time, however busy the machine is.
+Unlike trio's ``autojump_clock``, it does not jump while a worker thread runs, so work in
+threads takes no virtual time however busy the machine is.
 """
 
 from math import inf
@@ -10,23 +10,23 @@ import trio
 
 
 class JumpingClock(trio.abc.Clock):
-    """For one `trio.run`, whose threads are all started with trio's own limiter."""
+    """Clock for one `trio.run`, whose threads must all use trio's default limiter."""
 
     def __init__(self) -> None:
         self._now_s = 0.0
         self._threads: trio.CapacityLimiter | None = None
 
     def start_clock(self) -> None:
-        """Begin at zero."""
+        """Do nothing; the clock starts at zero."""
 
     def current_time(self) -> float:
         return self._now_s
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Return how long nothing happens; asked when no task can go on."""
+        """Return how long to block; trio calls this when no task is runnable."""
         if self._threads is None:
             self._threads = trio.to_thread.current_default_thread_limiter()
         if self._threads.borrowed_tokens or deadline == inf:
-            return inf  # a thread's end, or the next call from one, wakes us
+            return inf  # a thread wakes the loop when it finishes or calls back
         self._now_s = max(self._now_s, deadline)
         return 0.0

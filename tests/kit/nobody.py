@@ -1,13 +1,13 @@
-"""An address of this machine at which nobody listens."""
+"""A loopback address that refuses connections."""
 
 import atexit
 import socket
 
-# Bound but not listening: connections are refused, and nobody else can have the port.
-_held = socket.socket()
-_held.bind(("127.0.0.1", 0))
-atexit.register(_held.close)
+# A bound socket that never listens refuses connections and reserves the port.
+_socket = socket.socket()
+_socket.bind(("127.0.0.1", 0))
+atexit.register(_socket.close)
 
-PORT = _held.getsockname()[1]
+PORT = _socket.getsockname()[1]
 NOBODY = f"127.0.0.1:{PORT}"
-"""Differs in each process, so it can be no parameter of a test."""
+"""Differs between processes, so it must not be used as a test parameter."""

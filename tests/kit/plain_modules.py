@@ -1,4 +1,4 @@
-"""Modules that run compiled, as plain Python beside it."""
+"""Pure-Python copies of the compiled modules."""
 
 import sys
 from importlib.util import module_from_spec, spec_from_file_location

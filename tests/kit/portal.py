@@ -1,4 +1,4 @@
-"""Calls into trio from a thread that has no loop, such as Hypothesis's."""
+"""Blocking portal into trio, for synchronous callers such as Hypothesis."""
 
 import threading
 from collections.abc import Awaitable, Callable
@@ -8,7 +8,7 @@ import trio
 
 
 class Portal:
-    """Runs trio in a thread of its own until it is closed; by `clock`, if there is one."""
+    """A trio event loop in a background thread, which runs until `close`."""
 
     def __init__(self, clock: trio.abc.Clock | None = None) -> None:
         self._ready = threading.Event()

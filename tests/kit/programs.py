@@ -1,4 +1,4 @@
-"""The programs of examples/programs, inputs for them, and what must come out."""
+"""Test cases for examples/programs: input, arguments and expected output."""
 
 import importlib.util
 import io
@@ -24,19 +24,17 @@ def load_tool(name: str):
 
 
 def words() -> tuple[bytes, tuple[str, ...], bytes]:
-    """Return an input of ``words``, arguments and the output."""
     rng = random.Random(1)
-    known = ["tree", "Tree", "TREE", "x1", "\u00e4pfel", *map(str, range(300))]
+    vocabulary = ["tree", "Tree", "TREE", "x1", "\u00e4pfel", *map(str, range(300))]
     text = "".join(
-        rng.choice(known) + rng.choice([" ", ", ", "\n"]) for _ in range(5000)
+        rng.choice(vocabulary) + rng.choice([" ", ", ", "\n"]) for _ in range(5000)
     )
     counts = Counter(re.findall(rb"[a-z0-9\x80-\xff]+", text.encode().lower()))
-    ranked = sorted(counts.items(), key=lambda each: (-each[1], each[0]))
+    ranked = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
     return text.encode(), (), b"".join(b"%d %s\n" % (n, word) for word, n in ranked)
 
 
 def csv_totals() -> tuple[bytes, tuple[str, ...], bytes]:
-    """Return an input of ``csv_totals``, arguments and the output."""
     rng = random.Random(2)
     regions = ["north", "south, far", 'the "old" town', " blank", "two\nlines", ""]
     text = io.StringIO()
@@ -46,7 +44,7 @@ def csv_totals() -> tuple[bytes, tuple[str, ...], bytes]:
         amount = rng.choice(["-20.75", "0.05", "7.1", "3", "-0.1", "123456.78"])
         table.writerow([day, rng.choice(regions), amount])
     cents, counts = Counter(), Counter()
-    # As Go's reader has it, and everybody who reads a file as text.
+    # Normalise line endings, as Go's CSV reader and text-mode files do.
     unified = text.getvalue().replace("\r\n", "\n")
     for row in DictReader(io.StringIO(unified)):
         cents[row["region"]] += round(float(row["amount"]) * 100)
@@ -54,13 +52,12 @@ def csv_totals() -> tuple[bytes, tuple[str, ...], bytes]:
     lines = ["region,count,amount"]
     for region in sorted(counts):
         is_plain = region[:1] != " " and not re.search('[,"\n]', region)
-        shown = region if is_plain else '"' + region.replace('"', '""') + '"'
-        lines.append(f"{shown},{counts[region]},{cents[region] / 100:.2f}")
+        quoted = region if is_plain else '"' + region.replace('"', '""') + '"'
+        lines.append(f"{quoted},{counts[region]},{cents[region] / 100:.2f}")
     return text.getvalue().encode(), ("region", "amount"), _joined(lines)
 
 
 def json_filter() -> tuple[bytes, tuple[str, ...], bytes]:
-    """Return an input of ``json_filter``, arguments and the output."""
     rng = random.Random(3)
     levels = ["error", "info", "err\u00f6r", "e\u0000", None, 1.5e300, True, ["error"]]
     rows = [
@@ -72,12 +69,12 @@ def json_filter() -> tuple[bytes, tuple[str, ...], bytes]:
         for row in rows
     ]
     pairs = zip(rows, lines, strict=True)
-    kept = [line for row, line in pairs if row["level"] == "err\u00f6r"]
-    return _joined(lines), ("level", "err\u00f6r"), _joined(kept)
+    matching = [line for row, line in pairs if row["level"] == "err\u00f6r"]
+    return _joined(lines), ("level", "err\u00f6r"), _joined(matching)
 
 
 def compress() -> tuple[bytes, tuple[str, ...], bytes]:
-    """Return an input of ``compress``, arguments, and the input: what it unpacks to."""
+    """Return the input as expected output; compare it after `uncompressed`."""
     rng = random.Random(4)
     parts = [rng.randbytes(rng.choice([1, 7, 300])) for _ in range(50)]
     data = b"".join(rng.choice(parts) for _ in range(2000)) + bytes(1000)
@@ -85,23 +82,22 @@ def compress() -> tuple[bytes, tuple[str, ...], bytes]:
 
 
 def uncompressed(data: bytes) -> bytes:
-    """Return what ``compress`` has made `data` of."""
-    found, at = bytearray(), 0
-    while at < len(data):
-        head, at = data[at], at + 1
+    """Decompress the output of ``compress``."""
+    output, offset = bytearray(), 0
+    while offset < len(data):
+        head, offset = data[offset], offset + 1
         if head < 128:
-            found += data[at : at + head + 1]
-            at += head + 1
+            output += data[offset : offset + head + 1]
+            offset += head + 1
             continue
-        distance = int.from_bytes(data[at : at + 2], "little") + 1
-        at += 2
+        distance = int.from_bytes(data[offset : offset + 2], "little") + 1
+        offset += 2
         for _ in range(head - 124):
-            found.append(found[-distance])
-    return bytes(found)
+            output.append(output[-distance])
+    return bytes(output)
 
 
 def orbits() -> tuple[bytes, tuple[str, ...], bytes]:
-    """Return an input of ``orbits``, arguments and the output."""
     rng = random.Random(5)
     bodies = [[round(rng.uniform(-9, 9), 4) for _ in range(5)] for _ in range(12)]
     text = _joined(" ".join(map(str, body)) for body in bodies)
@@ -127,6 +123,6 @@ def _joined(lines) -> bytes:
 
 
 CASES: Final = {
-    each.__name__: each for each in (words, csv_totals, json_filter, compress, orbits)
+    item.__name__: item for item in (words, csv_totals, json_filter, compress, orbits)
 }
-"""Makes input, arguments and output, for each program's name."""
+"""Program name -> function that returns input, arguments and expected output."""

@@ -1,4 +1,4 @@
-"""The registry's sources, read as the generator reads them."""
+"""The semantic convention registry, loaded with the generator's own code."""
 
 import importlib.util
 import sys
@@ -12,12 +12,12 @@ TOOL = ROOT / "tools" / "semconv_registry.py"
 
 
 def registry_tool() -> ModuleType:
-    """Return tools/semconv_registry.py, which is in no package."""
+    """Import tools/semconv_registry.py, which is not in a package."""
     name = TOOL.stem
     if name not in sys.modules:
         spec = importlib.util.spec_from_file_location(name, TOOL)
         module = importlib.util.module_from_spec(spec)
-        # Before it runs: dataclasses look their module up there.
+        # Register the module first: dataclasses look it up during execution.
         sys.modules[name] = module
         spec.loader.exec_module(module)
     return sys.modules[name]
@@ -25,5 +25,5 @@ def registry_tool() -> ModuleType:
 
 @cache
 def registry() -> Any:
-    """Return what is registered; read once, which takes half a second."""
+    """Return the registry; cached, because loading takes half a second."""
     return registry_tool().load()

@@ -1,12 +1,13 @@
-"""Runs tests in forks of the process that has collected them: ``--workers NUMBER``.
+"""pytest plugin that runs tests in forks of the collecting process: ``--workers NUMBER``.
 
-Collecting takes 10 s of a core: it loads our code with all that this uses, and makes some
-thousand tests. So it is done once, and one worker more costs next to nothing.
+Collection takes 10 s of CPU, so it is done once and additional workers cost almost nothing.
 
-The files wait in one queue, from those that mostly wait for processes to those that only
-compute. One worker takes from its end and the others from its front, so the cores stay busy,
-and no long wait is left for last. Tests that share what takes long to make are in one file.
-Tests with the mark ``alone`` run before all others, one at a time.
+Test files are queued from I/O-bound to CPU-bound. One worker takes from the back of the
+queue
+and the others from the front, which keeps the cores busy and avoids a long tail. A file
+is the
+unit of work, so tests that share an expensive fixture belong in one file. Tests marked
+``alone`` run first, one at a time.
 """
 
 import os
@@ -27,8 +28,8 @@ from typing import Any, Final
 
 import pytest
 
-END_S: Final = 30
-"""Longest wait for workers that are to end what they do, in seconds."""
+SHUTDOWN_TIMEOUT_S: Final = 30
+"""Time that workers get to finish their current test, in seconds."""
 
 FOLDERS: Final = (
     "e2e",
@@ -38,30 +39,35 @@ FOLDERS: Final = (
     "architecture",
     "contract",
 )
-"""The folders whose files are first in the queue, in this order."""
+"""Test directories at the front of the queue, in order."""
 
-_FORKING: Final = get_context("fork")
+_CONTEXT: Final = get_context("fork")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
-        "--workers", type=int, default=1, help="how many processes run the tests"
+        "--workers", type=int, default=1, help="number of worker processes"
     )
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtestloop(session: pytest.Session) -> bool | None:
     option = session.config.option
-    # Somebody wants to see a test's output as it comes, or has a debugger.
-    is_watched = option.capture == "no" or option.trace or option.usepdb
-    if option.workers < 2 or option.collectonly or session.testsfailed or is_watched:
+    # Live output and debuggers need a single process.
+    is_interactive = option.capture == "no" or option.trace or option.usepdb
+    if (
+        option.workers < 2
+        or option.collectonly
+        or session.testsfailed
+        or is_interactive
+    ):
         return None
     _Run(session).finish()
     return True
 
 
 File = list[int]
-"""Tests that one worker runs one after another: their places in the session."""
+"""Indexes into the session's items that one worker runs in sequence."""
 
 
 @dataclass
@@ -69,12 +75,12 @@ class _Worker:
     process: BaseProcess
     takes_from_end: bool
 
-    left: deque[int] = field(default_factory=deque)
-    """What it was given, from the test on that it began last."""
+    assigned: deque[int] = field(default_factory=deque)
+    """The worker's remaining tests, starting with the current one."""
 
 
 class _Run:
-    """All tests of a session, and who runs them."""
+    """Scheduler that distributes a session's tests among workers."""
 
     def __init__(self, session: pytest.Session) -> None:
         self._session = session
@@ -83,31 +89,32 @@ class _Run:
         self._workers: dict[Connection, _Worker] = {}
 
     def finish(self) -> None:
-        """Run all tests, and tell pytest of them as if they had run here.
+        """Run all tests and report their results through this process's hooks.
 
         Raises:
-            pytest.Session.Failed: As many have failed as the user allows.
+            pytest.Session.Failed: ``--maxfail`` was reached.
         """
-        # Each line would name whichever file somebody has just begun.
+        # File names in the progress output would be interleaved and misleading.
         self._config.pluginmanager.get_plugin("terminalreporter").showfspath = False
-        if used := sys.modules.get("kit.processes.forked"):
-            used.start_loading()
+        if forked := sys.modules.get("kit.processes.forked"):
+            forked.start_loading()
         if "zerostate.execution.runner" in sys.modules:
-            shared = import_module("kit.processes.shared_nursery")
+            shared = import_module("kit.processes.shared_fork_server")
             self._config.add_cleanup(shared.close)
-        # Whoever needs it first clears it away if it is there: not one after another.
+        # The first call clears the directory, so make it before the workers can race.
         self._config._tmp_path_factory.getbasetemp()
         tests = self._session.items
         try:
             self._run(_queue(tests, alone=True), workers=1)
             self._run(_queue(tests, alone=False), workers=self._config.option.workers)
         finally:
-            # Who is still at work stops after its test, and clears up behind it.
+            # Closing the connection makes a worker stop after its current test and tear
+            # down.
             for connection in self._workers:
                 connection.close()
-            until_s = monotonic() + END_S
+            deadline_s = monotonic() + SHUTDOWN_TIMEOUT_S
             for worker in self._workers.values():
-                worker.process.join(max(0, until_s - monotonic()))
+                worker.process.join(max(0, deadline_s - monotonic()))
                 worker.process.kill()
 
     def _run(self, queue: deque[File], *, workers: int) -> None:
@@ -116,97 +123,97 @@ class _Run:
             self._start(takes_from_end=number == 1)
         while self._workers:
             for connection in wait(self._workers):
-                self._hear(connection)
+                self._receive(connection)
                 if self._session.shouldfail:
                     raise self._session.Failed(self._session.shouldfail)
 
     def _start(self, *, takes_from_end: bool) -> None:
-        ours, theirs = _FORKING.Pipe()
-        of_others = [ours, *self._workers]
+        parent_end, child_end = _CONTEXT.Pipe()
+        inherited = [parent_end, *self._workers]
         sys.stdout.flush()
         with warnings.catch_warnings():
-            # Of threads that libraries have begun, and begin again in a fork.
+            # About forking with threads; the libraries restart theirs in the child.
             warnings.simplefilter("ignore", DeprecationWarning)
-            process = _FORKING.Process(
-                target=_work, args=(self._session, theirs, of_others)
+            process = _CONTEXT.Process(
+                target=_work, args=(self._session, child_end, inherited)
             )
             process.start()
-        theirs.close()
-        self._workers[ours] = _Worker(process, takes_from_end)
+        child_end.close()
+        self._workers[parent_end] = _Worker(process, takes_from_end)
 
-    def _hear(self, connection: Connection) -> None:
+    def _receive(self, connection: Connection) -> None:
         worker = self._workers[connection]
         try:
-            event, facts = connection.recv()
+            event, arguments = connection.recv()
         except (EOFError, ConnectionResetError):
             del self._workers[connection]
             connection.close()
-            self._bury(worker)
+            self._handle_exit(worker)
             return
         if event == "next":
             file = self._next(worker)
-            worker.left += file
-            # If it died as it asked, the end of the connection tells.
+            worker.assigned += file
+            # If the worker has died, the next read reports it.
             with suppress(ConnectionError):
                 connection.send(file)
             return
         if event == "end":
-            worker.left.clear()
+            worker.assigned.clear()
             return
         if event == "pytest_runtest_logstart":
-            while self._session.items[worker.left[0]].nodeid != facts["nodeid"]:
-                worker.left.popleft()
+            while self._session.items[worker.assigned[0]].nodeid != arguments["nodeid"]:
+                worker.assigned.popleft()
         elif event == "pytest_runtest_logreport":
-            facts["report"] = self._config.hook.pytest_report_from_serializable(
-                config=self._config, data=facts["report"]
+            arguments["report"] = self._config.hook.pytest_report_from_serializable(
+                config=self._config, data=arguments["report"]
             )
-        getattr(self._config.hook, event)(**facts)
+        getattr(self._config.hook, event)(**arguments)
 
     def _next(self, worker: _Worker) -> File:
         if not self._queue:
             return []
         return self._queue.pop() if worker.takes_from_end else self._queue.popleft()
 
-    def _bury(self, worker: _Worker) -> None:
-        """Blame the test that a worker died in; somebody else does the rest."""
+    def _handle_exit(self, worker: _Worker) -> None:
+        """Fail the test that a worker died in, and requeue its remaining tests."""
         worker.process.join()
         code = worker.process.exitcode
-        if worker.left:
-            test = self._session.items[worker.left.popleft()]
+        if worker.assigned:
+            test = self._session.items[worker.assigned.popleft()]
             report = pytest.TestReport(
                 nodeid=test.nodeid,
                 location=test.location,
                 keywords={},
                 outcome="failed",
-                longrepr=f"the process that ran it ended with exit code {code}",
+                longrepr=f"worker exited with code {code}",
                 when="call",
             )
             self._config.hook.pytest_runtest_logreport(report=report)
-            if worker.left:
-                self._queue.appendleft(list(worker.left))
+            if worker.assigned:
+                self._queue.appendleft(list(worker.assigned))
             self._start(takes_from_end=worker.takes_from_end)
         elif code:
-            raise RuntimeError(f"a worker without a test ended with exit code {code}")
+            raise RuntimeError(f"idle worker exited with code {code}")
 
 
-class _Telling:
-    """Tells the first process what pytest tells us."""
+class _EventForwarder:
+    """Plugin that forwards a worker's pytest events to the parent process."""
 
     def __init__(self, config: pytest.Config, connection: Connection) -> None:
         self._config = config
         self._connection = connection
 
     def pytest_runtest_logstart(self, nodeid: str, location: object) -> None:
-        self._tell("pytest_runtest_logstart", nodeid=nodeid, location=location)
+        self._forward("pytest_runtest_logstart", nodeid=nodeid, location=location)
 
     def pytest_runtest_logfinish(self, nodeid: str, location: object) -> None:
-        self._tell("pytest_runtest_logfinish", nodeid=nodeid, location=location)
+        self._forward("pytest_runtest_logfinish", nodeid=nodeid, location=location)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         data = self._config.hook.pytest_report_to_serializable(
             config=self._config, report=report
         )
-        self._tell("pytest_runtest_logreport", report=data)
+        self._forward("pytest_runtest_logreport", report=data)
 
     def pytest_warning_recorded(
         self,
@@ -215,14 +222,14 @@ class _Telling:
         nodeid: str,
         location: object,
     ) -> None:
-        # It may hold what cannot be sent.
+        # The original may not be picklable.
         plain = warnings.WarningMessage(
             str(warning_message.message),
             warning_message.category,
             warning_message.filename,
             warning_message.lineno,
         )
-        self._tell(
+        self._forward(
             "pytest_warning_recorded",
             warning_message=plain,
             when=when,
@@ -230,10 +237,10 @@ class _Telling:
             location=location,
         )
 
-    def _tell(self, event: str, **facts: Any) -> None:
-        # The first process may want no more.
+    def _forward(self, event: str, **arguments: Any) -> None:
+        # The parent may have closed the connection.
         with suppress(ConnectionError):
-            self._connection.send((event, facts))
+            self._connection.send((event, arguments))
 
 
 def _queue(tests: list[pytest.Item], *, alone: bool) -> deque[File]:
@@ -242,31 +249,32 @@ def _queue(tests: list[pytest.Item], *, alone: bool) -> deque[File]:
         return FOLDERS.index(folder) if folder in FOLDERS else len(FOLDERS)
 
     chosen = (
-        place
-        for place, test in enumerate(tests)
+        index
+        for index, test in enumerate(tests)
         if (test.get_closest_marker("alone") is not None) == alone
     )
-    by_file = groupby(chosen, lambda place: _file_of(tests[place]))
-    return deque(sorted((list(places) for _, places in by_file), key=rank))
+    by_file = groupby(chosen, lambda index: _file_of(tests[index]))
+    return deque(sorted((list(indexes) for _, indexes in by_file), key=rank))
 
 
 def _file_of(test: pytest.Item) -> Path:
-    # The views of the page share a browser, which takes longer to start than a view.
+    # Browser tests share one browser, which takes longer to start than a file takes to
+    # run.
     return test.path.parent if test.get_closest_marker("browser") else test.path
 
 
 def _work(
-    session: pytest.Session, connection: Connection, of_others: list[Connection]
+    session: pytest.Session, connection: Connection, inherited: list[Connection]
 ) -> None:
-    for each in of_others:
-        each.close()
+    for other in inherited:
+        other.close()
     config = session.config
-    _take_own_places(config)
-    config.pluginmanager.register(_Telling(config, connection))
+    _isolate_output(config)
+    config.pluginmanager.register(_EventForwarder(config, connection))
     with suppress(KeyboardInterrupt, ConnectionError):
         tests = _tests(session, connection)
         test = next(tests, None)
-        # Nothing is sent that we do not ask for: there is only an end to be seen.
+        # The parent only sends on request, so a readable connection means shutdown.
         while test is not None and not connection.poll():
             following = next(tests, None)
             config.hook.pytest_runtest_protocol(item=test, nextitem=following)
@@ -280,17 +288,17 @@ def _tests(session: pytest.Session, connection: Connection) -> Iterator[pytest.I
         connection.send(("next", {}))
         if not (file := connection.recv()):
             return
-        yield from (session.items[place] for place in file)
+        yield from (session.items[index] for index in file)
 
 
-def _take_own_places(config: pytest.Config) -> None:
-    """Write nothing where the other processes do."""
+def _isolate_output(config: pytest.Config) -> None:
+    """Give this worker its own output capture and temporary directory."""
     capturing = config.pluginmanager.get_plugin("capturemanager")
     capturing.stop_global_capturing()
-    nothing = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(nothing, sys.stdout.fileno())
-    os.close(nothing)
+    devnull = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(devnull, sys.stdout.fileno())
+    os.close(devnull)
     capturing.start_global_capturing()
     capturing.suspend_global_capture()
-    places = config._tmp_path_factory
-    places._basetemp = places.mktemp(f"worker-{os.getpid()}", numbered=False)
+    factory = config._tmp_path_factory
+    factory._basetemp = factory.mktemp(f"worker-{os.getpid()}", numbered=False)

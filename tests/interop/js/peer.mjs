@@ -1,5 +1,5 @@
-// A js-libp2p peer that speaks docs/protocol.md. Takes its key's seed (hex) as argument
-// and a command a line on standard input, as JSON; says what happens on standard output.
+// A js-libp2p peer that implements docs/protocol.md. Takes its key seed (hex) as an argument, reads
+// JSON commands from standard input, and writes results and events to standard output.
 import { createInterface } from 'node:readline'
 import { createHash } from 'node:crypto'
 import { createLibp2p } from 'libp2p'
@@ -13,10 +13,10 @@ import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { multiaddr } from '@multiformats/multiaddr'
 import { ACK, decode, encode, TASK_ACCEPT, TASK_INPUT, TASK_REQUEST, TASK_RESULT } from './protobuf.mjs'
 import * as wire from './wire.mjs'
-import { Lines } from './lines.mjs'
+import { Client } from './client.mjs'
 import { headersOf, startSpan } from './trace.mjs'
-import { Offences } from './offences.mjs'
-import { askTheTime, CLOCK_PROTOCOL, tellTheTime } from './clock.mjs'
+import { Violations } from './violations.mjs'
+import { measureClock, CLOCK_PROTOCOL, serveClock } from './clock.mjs'
 import { checkClock, checkMessage, checkRecord, checkState, checkUpdate } from './vectors.mjs'
 
 const REPLY_TTL_NS = 60_000_000_000n
@@ -34,28 +34,28 @@ const node = await createLibp2p({
   services: { identify: identify(), ping: ping(), pubsub: gossipsub({ allowPublishToZeroTopicPeers: true }) }
 })
 const me = node.peerId.toString()
-const lines = new Lines(node, key)
-const offences = new Offences(lines, key)
+const client = new Client(node, key)
+const violations = new Violations(client, key)
 const seen = new Set()
 const sequences = new Map()
-const kept = new Map()
+const cachedReplies = new Map()
 
 const json = (_, value) => typeof value === 'bigint' ? value.toString() : value
-const say = fields => process.stdout.write(`${JSON.stringify(fields, json)}\n`)
+const emit = fields => process.stdout.write(`${JSON.stringify(fields, json)}\n`)
 const hex = bytes => Buffer.from(bytes).toString('hex')
-const told = message => Object.fromEntries(Object.entries(message).map(
+const toJson = message => Object.fromEntries(Object.entries(message).map(
   ([name, value]) => [name, value instanceof Uint8Array ? hex(value) : value]))
 
-const nameOf = message => `${message.from} ${hex(message.id)}`
+const dedupKey = message => `${message.from} ${hex(message.id)}`
 
 function wasSeen (message) {
-  const name = nameOf(message)
+  const name = dedupKey(message)
   if (seen.has(name)) return true
   seen.add(name)
   return false
 }
 
-// ------------------------------------------------------------------ what others ask of us
+// ------------------------------------------------------------------ incoming requests
 
 async function serve (stream, connection) {
   const remote = connection.remotePeer.toString()
@@ -66,27 +66,27 @@ async function serve (stream, connection) {
       await reply(stream, message)
     }
   } catch (error) {
-    say({ event: 'refused', reason: error.reason ?? String(error) })
+    emit({ event: 'refused', reason: error.reason ?? String(error) })
   }
   stream.abort(new Error('done'))
 }
 
 async function reply (stream, request) {
-  const name = nameOf(request)
-  if (request.keep_reply && kept.has(name)) {
-    await wire.send(stream, kept.get(name))
+  const name = dedupKey(request)
+  if (request.keep_reply && cachedReplies.has(name)) {
+    await wire.send(stream, cachedReplies.get(name))
     return
   }
   if (request.cancels.length !== 0) {
-    say({ event: 'called_off', id: hex(request.cancels) })
+    emit({ event: 'called_off', id: hex(request.cancels) })
     return
   }
-  let answer
+  let response
   try {
     wire.checkTimes(request)
-    answer = { body: take(request) }
+    response = { body: handleRequest(request) }
   } catch (error) {
-    answer = { error_code: error.reason === undefined ? 'internal' : 'message_refused', error_message: error.message }
+    response = { error_code: error.reason === undefined ? 'internal' : 'message_refused', error_message: error.message }
   }
   const now = wire.nowNs()
   const { envelope } = await wire.seal(key, {
@@ -96,68 +96,66 @@ async function reply (stream, request) {
     in_reply_to: request.id,
     sent_unix_ns: now,
     expires_unix_ns: now + REPLY_TTL_NS,
-    ...answer
+    ...response
   })
-  const answered = wire.frame(envelope)
-  if (request.keep_reply) kept.set(name, answered)
-  await wire.send(stream, answered)
+  const replyFrame = wire.frame(envelope)
+  if (request.keep_reply) cachedReplies.set(name, replyFrame)
+  await wire.send(stream, replyFrame)
 }
 
-function take (request) {
-  if (request.in_reply_to.length !== 0) throw new wire.Refusal('malformed')
+function handleRequest (request) {
+  if (request.in_reply_to.length !== 0) throw new wire.Rejection('malformed')
   if (wasSeen(request)) {
     if (request.topic !== '') return DUPLICATE
-    throw new wire.Refusal('replayed')
+    throw new wire.Rejection('replayed')
   }
   const span = startSpan(request.headers)
-  say({ event: 'request', message: told(request), span })
+  emit({ event: 'request', message: toJson(request), span })
   if (request.topic !== '') {
-    act(request, span)
+    dispatch(request, span)
     return NEW
   }
-  // What is asked directly is answered with its own hash, so that the asker sees that
-  // it was read whole.
+  // Reply with the body's hash, so that the sender can verify that it arrived intact.
   return createHash('sha256').update(request.body).digest()
 }
 
-// --------------------------------------------------------------------------- our own work
+// --------------------------------------------------------------------------- task execution
 
-function act (message, span) {
+function dispatch (message, span) {
   if (message.type === 'task_request' && message.to === me) {
-    workOn(message, span).catch(error => say({ event: 'failed', error: error.message }))
+    runTask(message, span).catch(error => emit({ event: 'failed', error: error.message }))
   }
 }
 
-// The task of this peer: it answers with the input's hash. It runs no module, and so has
-// no receipt to show.
-async function workOn (message, span) {
+// Returns the input's hash as the task's output. No module is run, so there is no receipt.
+async function runTask (message, span) {
   const task = decode(TASK_REQUEST, message.body)
   const id = { task_id: task.task_id }
-  const accepted = await lines.request(message.from, 'task_accept', encode(TASK_ACCEPT, id), span)
+  const accepted = await client.request(message.from, 'task_accept', encode(TASK_ACCEPT, id), span)
   if (accepted.error_code !== '') throw new Error(`task_accept: ${accepted.error_code}`)
   const { module, input } = decode(TASK_INPUT, accepted.body)
-  const isWhole = [[module, task.module_sha256], [input, task.input_sha256]].every(
+  const hashesMatch = [[module, task.module_sha256], [input, task.input_sha256]].every(
     ([bytes, expected]) => createHash('sha256').update(bytes).digest().equals(Buffer.from(expected)))
   const output = createHash('sha256').update(input).digest()
-  const result = isWhole ? { outcome: 'ok', output } : { outcome: 'module', message: 'not what was announced' }
-  const ended = await lines.request(message.from, 'task_result', encode(TASK_RESULT, { ...id, ...result }), span)
-  say({ event: 'task_done', task_id: task.task_id, duplicate: decode(ACK, ended.body).duplicate, span })
+  const result = hashesMatch ? { outcome: 'ok', output } : { outcome: 'module', message: 'hash mismatch' }
+  const acknowledged = await client.request(message.from, 'task_result', encode(TASK_RESULT, { ...id, ...result }), span)
+  emit({ event: 'task_done', task_id: task.task_id, duplicate: decode(ACK, acknowledged.body).duplicate, span })
 }
 
 // ------------------------------------------------------------------------------- gossip
 
-async function judge (topic, gossip) {
+async function validateGossip (topic, gossip) {
   try {
     const message = await wire.open(gossip.data)
     wire.checkOnTopic(message, topic)
     wire.checkTimes(message)
     if (wasSeen(message)) return TopicValidatorResult.Accept
     const span = startSpan(message.headers)
-    say({ event: 'gossip', message: told(message), span })
-    act(message, span)
+    emit({ event: 'gossip', message: toJson(message), span })
+    dispatch(message, span)
     return TopicValidatorResult.Accept
   } catch (error) {
-    say({ event: 'refused', reason: error.reason ?? String(error) })
+    emit({ event: 'refused', reason: error.reason ?? String(error) })
     return TopicValidatorResult.Reject
   }
 }
@@ -171,7 +169,7 @@ const commands = {
   },
 
   async subscribe ({ topic }) {
-    node.services.pubsub.topicValidators.set(topic, (_, gossip) => judge(topic, gossip))
+    node.services.pubsub.topicValidators.set(topic, (_, gossip) => validateGossip(topic, gossip))
     node.services.pubsub.subscribe(topic)
     return {}
   },
@@ -201,22 +199,22 @@ const commands = {
   async request ({ peer, type, body, headers, keep_reply = false, times = 1 }) {
     const span = startSpan()
     const extra = { keep_reply, times, ...headers === undefined ? {} : { headers } }
-    const answer = await lines.request(peer, type, Buffer.from(body, 'hex'), span, extra)
-    return { reply: told(answer), span }
+    const response = await client.request(peer, type, Buffer.from(body, 'hex'), span, extra)
+    return { reply: toJson(response), span }
   },
 
-  // Breaks one rule towards a peer; says how the peer took it.
-  async offend ({ peer, how }) {
+  // Commits one protocol violation and reports the peer's reaction.
+  async violate ({ peer, violation }) {
     try {
-      const answer = await offences[how](peer)
-      return { error_code: answer.error_code, error_message: answer.error_message }
+      const response = await violations[violation](peer)
+      return { error_code: response.error_code, error_message: response.error_message }
     } catch (error) {
       return { stream: error.message }
     }
   },
 
-  async ask_the_time ({ peer }) {
-    return askTheTime(node, peer)
+  async measure_clock ({ peer }) {
+    return measureClock(node, peer)
   },
 
   async vectors ({ vectors, records, clock }) {
@@ -236,20 +234,20 @@ const commands = {
 }
 
 await node.handle(wire.PROTOCOL, serve)
-await node.handle(CLOCK_PROTOCOL, tellTheTime)
+await node.handle(CLOCK_PROTOCOL, serveClock)
 node.services.pubsub.addEventListener('subscription-change', ({ detail }) => {
   for (const { topic, subscribe } of detail.subscriptions) {
-    if (subscribe) say({ event: 'subscribed', peer: detail.peerId.toString(), topic })
+    if (subscribe) emit({ event: 'subscribed', peer: detail.peerId.toString(), topic })
   }
 })
-say({ event: 'ready', peer_id: me, address: node.getMultiaddrs()[0].toString(), node: process.version })
+emit({ event: 'ready', peer_id: me, address: node.getMultiaddrs()[0].toString(), node: process.version })
 const input = createInterface({ input: process.stdin })
 input.on('line', async line => {
   const command = JSON.parse(line)
   try {
-    say({ answers: command.number, ...await commands[command.do](command) })
+    emit({ response_to: command.number, ...await commands[command.do](command) })
   } catch (error) {
-    say({ answers: command.number, error: `${error.name}: ${error.message}` })
+    emit({ response_to: command.number, error: `${error.name}: ${error.message}` })
   }
 })
 input.on('close', () => process.exit(0))

@@ -1,4 +1,4 @@
-// js-libp2p 3 is written for Node 22; Node 20 lacks this one function of it.
+// js-libp2p 3 targets Node 22; this is the only function that Node 20 lacks.
 Promise.withResolvers ??= function () {
   let resolve, reject
   const promise = new this((yes, no) => { resolve = yes; reject = no })

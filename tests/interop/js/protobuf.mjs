@@ -1,5 +1,5 @@
-// The protobuf messages of docs/protocol.md, each field as [number, kind, name].
-// Written in the order of their numbers, without those that have their default value.
+// The protobuf messages of docs/protocol.md, each field as [number, kind, name]. Fields are encoded
+// in numeric order, and default values are omitted.
 import { reader, writer } from 'protons-runtime'
 
 const VARINT = 0
@@ -12,7 +12,7 @@ const KINDS = {
   bool: { wire: VARINT, empty: () => false, isEmpty: v => !v }
 }
 
-const EMPTY = { map: () => ({}), several: () => [] }
+const EMPTY = { map: () => ({}), repeated: () => [] }
 
 export const MESSAGE = [
   [1, 'bytes', 'id'],
@@ -74,7 +74,7 @@ export const CHANNEL_TERMS = [
   [7, 'bytes', 'salt']
 ]
 
-// A field of several messages holds them encoded; see TASK_PAYMENT.
+// A repeated message field holds encoded messages; see TASK_PAYMENT.
 export const SIGNED_STATE = [
   [1, 'bytes', 'terms'],
   [2, 'uint64', 'nonce'],
@@ -84,12 +84,12 @@ export const SIGNED_STATE = [
   [6, 'uint64', 'amount'],
   [7, 'bytes', 'payer_signature'],
   [8, 'bytes', 'payee_signature'],
-  [9, 'several', 'others']
+  [9, 'repeated', 'others']
 ]
 
 export const TASK_PAYMENT = [[1, 'string', 'task_id'], [2, 'bytes', 'receipt_sha256'], [3, 'uint64', 'amount']]
 
-export const PAYMENT_UPDATE = [[1, 'bytes', 'proposal'], [2, 'several', 'traceparents']]
+export const PAYMENT_UPDATE = [[1, 'bytes', 'proposal'], [2, 'repeated', 'traceparents']]
 
 export const ACK = [[1, 'bool', 'duplicate']]
 
@@ -103,8 +103,8 @@ export function encode (fields, values) {
       for (const key of Object.keys(value ?? {}).sort()) {
         out.uint32(number << 3 | DELIMITED).bytes(encodeEntry(key, value[key]))
       }
-    } else if (kind === 'several') {
-      for (const one of value ?? []) out.uint32(number << 3 | DELIMITED).bytes(one)
+    } else if (kind === 'repeated') {
+      for (const item of value ?? []) out.uint32(number << 3 | DELIMITED).bytes(item)
     } else if (value !== undefined && !KINDS[kind].isEmpty(value)) {
       out.uint32(number << 3 | KINDS[kind].wire)[kind](value)
     }
@@ -113,7 +113,7 @@ export function encode (fields, values) {
 }
 
 function encodeEntry (key, value) {
-  // In an entry of a map both fields are written, empty or not.
+  // A map entry always includes both fields, even if they are empty.
   return writer().uint32(1 << 3 | DELIMITED).string(key)
     .uint32(2 << 3 | DELIMITED).string(value).finish()
 }
@@ -138,7 +138,7 @@ export function decode (fields, data) {
     if (kind === 'map') {
       const { key, value } = decode(ENTRY, input.bytes())
       values[name][key] = value
-    } else if (kind === 'several') {
+    } else if (kind === 'repeated') {
       values[name].push(input.bytes())
     } else {
       values[name] = input[kind]()

@@ -1,5 +1,5 @@
-// Channel states of docs/protocol.md, "Channel states". Nothing in here knows the Python
-// code, and the hashes and signatures are another library's.
+// "Channel states" of docs/protocol.md, implemented independently of the Python code and with
+// different cryptographic libraries.
 import { createHash } from 'node:crypto'
 import { keccak_256 as keccak } from '@noble/hashes/sha3.js'
 import { secp256k1 } from '@noble/curves/secp256k1.js'
@@ -26,7 +26,7 @@ function addressOf (key) {
   return hash(point.subarray(1)).subarray(-20)
 }
 
-// r, s and v; of both possible s the lower one.
+// Returns r, s and v, with low s.
 function sign (digest, key) {
   const [recovery, ...compact] = secp256k1.sign(digest, key, { prehash: false, format: 'recovered', lowS: true })
   return Buffer.from([...compact, 27 + recovery])
@@ -58,8 +58,8 @@ export async function termsOf (fields, payer, payee) {
   return { chainId, contract, id, encoded }
 }
 
-// What stands for several tasks in the one struct that is signed.
-function listed (payments) {
+// The hash that represents several payments in the signed struct.
+function paymentsDigest (payments) {
   const list = createHash('sha256')
   for (const { task_id: taskId, receipt_sha256: receipt, amount } of payments) {
     const [size, paid] = [Buffer.alloc(2), Buffer.alloc(8)]
@@ -72,10 +72,10 @@ function listed (payments) {
 
 export function paymentHash (payments) {
   const [first] = payments
-  const isOne = payments.length === 1
-  const name = isOne ? first.task_id : `${payments.length} tasks`
-  const total = payments.reduce((sum, one) => sum + one.amount, 0n)
-  return hash(hash(PAYMENT), hash(name), isOne ? first.receipt_sha256 : listed(payments), word(total))
+  const isSingle = payments.length === 1
+  const name = isSingle ? first.task_id : `${payments.length} tasks`
+  const total = payments.reduce((sum, payment) => sum + payment.amount, 0n)
+  return hash(hash(PAYMENT), hash(name), isSingle ? first.receipt_sha256 : paymentsDigest(payments), word(total))
 }
 
 function digestOf (terms, { nonce, net, payments }) {
@@ -89,8 +89,8 @@ function digestOf (terms, { nonce, net, payments }) {
 }
 
 export async function signed (fields, payer, payee) {
-  const payments = fields.payments.map(one => (
-    { task_id: one.task_id, receipt_sha256: bytes(one.receipt_sha256), amount: BigInt(one.amount) }))
+  const payments = fields.payments.map(payment => (
+    { task_id: payment.task_id, receipt_sha256: bytes(payment.receipt_sha256), amount: BigInt(payment.amount) }))
   const update = { nonce: BigInt(fields.nonce), net: BigInt(fields.net), payments }
   const terms = await termsOf(fields, payer, payee)
   const digest = digestOf(terms, update)
@@ -101,7 +101,7 @@ export async function signed (fields, payer, payee) {
     net: update.net,
     ...first,
     payer_signature: sign(digest, payer.key),
-    others: others.map(one => encode(TASK_PAYMENT, one))
+    others: others.map(payment => encode(TASK_PAYMENT, payment))
   }
   return {
     channelId: terms.id,

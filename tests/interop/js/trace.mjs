@@ -1,16 +1,16 @@
-// W3C Trace Context by hand: what this peer's part of a trace is called.
+// Minimal W3C Trace Context propagation.
 import { randomBytes } from 'node:crypto'
 
 const PARENT = /^00-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})$/
 
-// Returns a span: a child of the one that `headers` name, or the root of a trace.
+// Returns a child of the span in `headers`, or a root span.
 export function startSpan (headers = {}) {
-  const found = PARENT.exec(headers.traceparent ?? '')
+  const match = PARENT.exec(headers.traceparent ?? '')
   return {
-    trace_id: found?.[1] ?? randomBytes(16).toString('hex'),
-    parent_id: found?.[2] ?? '',
+    trace_id: match?.[1] ?? randomBytes(16).toString('hex'),
+    parent_id: match?.[2] ?? '',
     span_id: randomBytes(8).toString('hex'),
-    flags: found?.[3] ?? '03'
+    flags: match?.[3] ?? '03'
   }
 }
 

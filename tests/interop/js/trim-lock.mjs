@@ -1,5 +1,4 @@
-// Takes the addresses out of package-lock.json that npm does not need: where to give
-// money to each author. Those of the packages themselves .npmrc leaves out.
+// Removes funding and download URLs from package-lock.json; npm does not need them.
 import { readFileSync, writeFileSync } from 'node:fs'
 
 const file = process.argv[2]

@@ -1,7 +1,7 @@
-// Makes each vector of docs/protocol.md anew from its inputs, and opens what it holds.
+// Recomputes each test vector of docs/protocol.md from its inputs, and opens its envelope.
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { RecordEnvelope } from '@libp2p/peer-record'
-import { answerTo } from './clock.mjs'
+import { clockResponse } from './clock.mjs'
 import { decode, encode, PAYMENT_UPDATE, RECORD } from './protobuf.mjs'
 import { signed } from './state.mjs'
 import { frame, open, peerIdOf, seal, sealPayload } from './wire.mjs'
@@ -21,10 +21,10 @@ function parsed (fields) {
   return values
 }
 
-export async function checkMessage ({ seed, fields, envelope: given }) {
+export async function checkMessage ({ seed, fields, envelope: documented }) {
   const key = await keyOf(seed)
   const { payload, envelope } = await seal(key, parsed(fields))
-  const opened = await open(bytes(given))
+  const opened = await open(bytes(documented))
   return {
     peer_id: peerIdOf(key),
     message: hex(payload),
@@ -34,11 +34,11 @@ export async function checkMessage ({ seed, fields, envelope: given }) {
   }
 }
 
-export async function checkRecord ({ seed, name, fields, envelope: given }) {
+export async function checkRecord ({ seed, name, fields, envelope: documented }) {
   const key = await keyOf(seed)
   const path = `/zerostate/peer/${peerIdOf(key)}/${name}`
   const { payload, envelope } = await sealPayload(key, encode(RECORD, { key: path, ...parsed(fields) }), RECORD_SEAL)
-  const opened = await RecordEnvelope.openAndCertify(bytes(given), RECORD_SEAL.domain)
+  const opened = await RecordEnvelope.openAndCertify(bytes(documented), RECORD_SEAL.domain)
   return {
     key: path,
     record: hex(payload),
@@ -48,28 +48,28 @@ export async function checkRecord ({ seed, name, fields, envelope: given }) {
 }
 
 export function checkClock ({ question, received_unix_ns: received, sent_unix_ns: sent }) {
-  return { answer: hex(answerTo(bytes(question), BigInt(received), BigInt(sent))) }
+  return { answer: hex(clockResponse(bytes(question), BigInt(received), BigInt(sent))) }
 }
 
 export async function checkState ({ payer, payee, fields }) {
   const [paying, paid] = await Promise.all([payer, payee].map(
     async ({ seed, key }) => ({ identity: await keyOf(seed), key: bytes(key) })))
-  const made = await signed(fields, paying, paid)
+  const computed = await signed(fields, paying, paid)
   return {
-    channel_id: `0x${hex(made.channelId)}`,
-    payment_hash: hex(made.paymentHash),
-    digest: hex(made.digest),
-    proposal: hex(made.proposal),
-    state: hex(made.state)
+    channel_id: `0x${hex(computed.channelId)}`,
+    payment_hash: hex(computed.paymentHash),
+    digest: hex(computed.digest),
+    proposal: hex(computed.proposal),
+    state: hex(computed.state)
   }
 }
 
-// The body of a payment_update, as read and as written again.
+// Decodes and re-encodes the body of a payment_update.
 export function checkUpdate (body) {
   const update = decode(PAYMENT_UPDATE, bytes(body))
   return {
     body: hex(encode(PAYMENT_UPDATE, update)),
     proposal: hex(update.proposal),
-    traceparents: update.traceparents.map(one => Buffer.from(one).toString())
+    traceparents: update.traceparents.map(header => Buffer.from(header).toString())
   }
 }

@@ -1,5 +1,5 @@
-// Messages and frames of docs/protocol.md: "Peers and envelopes", "Direct messages" and
-// "Gossip". Nothing in here knows the Python code.
+// Messages and frames of docs/protocol.md ("Peers and envelopes", "Direct messages" and "Gossip"),
+// implemented independently of the Python code.
 import { RecordEnvelope } from '@libp2p/peer-record'
 import { peerIdFromPublicKey } from '@libp2p/peer-id'
 import { randomBytes } from 'node:crypto'
@@ -17,7 +17,7 @@ export const TYPES = new Set([
   'channel_funded', 'channel_close', 'channel_withdraw', 'channel_request', 'channel_sync'
 ])
 
-export class Refusal extends Error {
+export class Rejection extends Error {
   constructor (reason) {
     super(reason)
     this.reason = reason
@@ -39,47 +39,47 @@ export async function sealPayload (key, payload, { domain, payloadType }) {
   return { payload, envelope: envelope.marshal() }
 }
 
-// The checks that need nothing but the bytes.
+// Verifies and decodes an envelope, with the checks that need no context.
 export async function open (data) {
   let envelope
   try {
     envelope = await RecordEnvelope.openAndCertify(data, DOMAIN)
   } catch {
-    throw new Refusal('bad_envelope')
+    throw new Rejection('bad_envelope')
   }
-  const isOurs = Buffer.compare(envelope.payloadType, PAYLOAD_TYPE) === 0
-  if (!isOurs || envelope.publicKey.type !== 'Ed25519') throw new Refusal('bad_envelope')
+  const hasPayloadType = Buffer.compare(envelope.payloadType, PAYLOAD_TYPE) === 0
+  if (!hasPayloadType || envelope.publicKey.type !== 'Ed25519') throw new Rejection('bad_envelope')
   let message
   try {
     message = decode(MESSAGE, envelope.payload)
   } catch {
-    throw new Refusal('malformed')
+    throw new Rejection('malformed')
   }
   const author = peerIdFromPublicKey(envelope.publicKey).toString()
-  if (message.from !== author) throw new Refusal('author_mismatch')
+  if (message.from !== author) throw new Rejection('author_mismatch')
   const others = [message.in_reply_to, message.cancels]
-  if (message.id.length !== ID_BYTES || !others.every(isIdOrEmpty)) throw new Refusal('malformed')
-  if (!TYPES.has(message.type)) throw new Refusal('unknown_type')
+  if (message.id.length !== ID_BYTES || !others.every(isIdOrEmpty)) throw new Rejection('malformed')
+  if (!TYPES.has(message.type)) throw new Rejection('unknown_type')
   return message
 }
 
 const isIdOrEmpty = id => id.length === 0 || id.length === ID_BYTES
 
 export function checkOnStream (message, { me, remote }) {
-  if (message.from !== remote) throw new Refusal('peer_mismatch')
+  if (message.from !== remote) throw new Rejection('peer_mismatch')
   const isGossipToAll = message.to === '' && message.topic !== ''
-  if (message.to !== me && !isGossipToAll) throw new Refusal('not_addressed')
+  if (message.to !== me && !isGossipToAll) throw new Rejection('not_addressed')
 }
 
 export function checkOnTopic (message, topic) {
-  if (message.topic !== topic) throw new Refusal('topic_mismatch')
-  if (message.in_reply_to.length !== 0 || message.cancels.length !== 0) throw new Refusal('malformed')
+  if (message.topic !== topic) throw new Rejection('topic_mismatch')
+  if (message.in_reply_to.length !== 0 || message.cancels.length !== 0) throw new Rejection('malformed')
 }
 
 export function checkTimes (message, now = nowNs()) {
-  const off = now - message.sent_unix_ns
-  if (off > MAX_SKEW_NS || off < -MAX_SKEW_NS) throw new Refusal('clock_skew')
-  if (now >= message.expires_unix_ns) throw new Refusal('expired')
+  const skew = now - message.sent_unix_ns
+  if (skew > MAX_SKEW_NS || skew < -MAX_SKEW_NS) throw new Rejection('clock_skew')
+  if (now >= message.expires_unix_ns) throw new Rejection('expired')
 }
 
 export function frame (envelope) {
@@ -88,17 +88,17 @@ export function frame (envelope) {
   return Buffer.concat([length, envelope])
 }
 
-// Yields the envelopes that come on a stream, until it ends.
+// Yields the envelopes received on a stream until it ends.
 export async function * frames (stream) {
-  let unread = Buffer.alloc(0)
+  let buffer = Buffer.alloc(0)
   for await (const part of stream) {
-    unread = Buffer.concat([unread, part.subarray()])
-    while (unread.length >= 4) {
-      const size = unread.readUInt32BE(0)
-      if (size > MAX_FRAME_BYTES) throw new Refusal('frame_too_large')
-      if (unread.length < 4 + size) break
-      yield unread.subarray(4, 4 + size)
-      unread = unread.subarray(4 + size)
+    buffer = Buffer.concat([buffer, part.subarray()])
+    while (buffer.length >= 4) {
+      const size = buffer.readUInt32BE(0)
+      if (size > MAX_FRAME_BYTES) throw new Rejection('frame_too_large')
+      if (buffer.length < 4 + size) break
+      yield buffer.subarray(4, 4 + size)
+      buffer = buffer.subarray(4 + size)
     }
   }
 }

@@ -1,4 +1,4 @@
-"""The embedded chain in a process of its own, and a plain client of it."""
+"""The development chain as a subprocess, and a minimal JSON-RPC client."""
 
 import http.client
 import json
@@ -18,7 +18,7 @@ START_TIMEOUT_S = 60
 
 
 class Client:
-    """Asks one chain over one connection."""
+    """JSON-RPC client with one persistent connection."""
 
     def __init__(self, url: str) -> None:
         parts = urlsplit(url)
@@ -38,9 +38,9 @@ class Client:
         return self.post(json.dumps(body).encode())
 
     def post(self, body: bytes) -> Any:
-        status, answer = self.raw(body, {"Content-Type": "application/json"})
+        status, content = self.raw(body, {"Content-Type": "application/json"})
         assert status == 200
-        return json.loads(answer)
+        return json.loads(content)
 
     def raw(self, body: bytes, headers: dict[str, str]) -> tuple[int, bytes]:
         self._connection.request("POST", "/", body, headers)
@@ -57,15 +57,17 @@ class Client:
         self._connection.close()
 
 
-def signed(key: EthKey, nonce: int, to: EthAddress | None, wei: int, **of: Any) -> str:
+def signed(
+    key: EthKey, nonce: int, to: EthAddress | None, wei: int, **overrides: Any
+) -> str:
     """Return a signed transaction as hex."""
     raw, _ = sign_transaction(
         key,
-        TxRequest(to, wei, of.get("data", b"")),
-        chain_id=of.get("chain_id", 31337),
+        TxRequest(to, wei, overrides.get("data", b"")),
+        chain_id=overrides.get("chain_id", 31337),
         nonce=nonce,
-        gas=of.get("gas", 21_000),
-        fees=of.get("fees", FEES),
+        gas=overrides.get("gas", 21_000),
+        fees=overrides.get("fees", FEES),
     )
     return "0x" + raw.hex()
 
@@ -78,9 +80,9 @@ def write_genesis(path: Path, balances: dict[EthAddress, int]) -> Path:
 
 @contextmanager
 def devchain(db: Path, genesis: Path) -> Iterator[tuple[ForkedProcess, Client]]:
-    """Run the chain inside the block; ended by kill -9, if it is not ended before."""
-    words = ("--db", db, "--genesis", genesis, "--port", "0")
-    with ForkedProcess(main, *words) as process:
+    """Run the chain; SIGKILL it on exit if it is still running."""
+    arguments = ("--db", db, "--genesis", genesis, "--port", "0")
+    with ForkedProcess(main, *arguments) as process:
         ready = json.loads(process.stdout.readline())
         client = Client(ready["url"])
         yield process, client

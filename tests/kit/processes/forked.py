@@ -1,8 +1,7 @@
-"""Runs our commands in processes that need not load our code first.
+"""Subprocesses forked from a server that has preloaded ZeroState.
 
-Loading it takes 3 s of a core. So one process does that, once in a run of the tests, and
-forks those that are to run a command. Each of them is a real process, with files, signals
-and an end of its own.
+Importing ZeroState takes 3 s of CPU, so a fork server does it once per test session. Each
+child is a real process, with its own file descriptors, signals and exit code.
 """
 
 import multiprocessing
@@ -25,37 +24,32 @@ import pytest
 from zerostate.node.process import die_with_parent
 
 Main = Callable[[], int | None]
-"""What a process runs; it finds its arguments in ``sys.argv``."""
+"""Entry point of a process; it reads its arguments from ``sys.argv``."""
 
-_FORKING: Final = multiprocessing.get_context("forkserver")
-_FORKING.set_forkserver_preload(["kit.processes.preloaded"])
+_CONTEXT: Final = multiprocessing.get_context("forkserver")
+_CONTEXT.set_forkserver_preload(["kit.processes.preloaded"])
 
-# Each process would load our main program first, which is pytest.
+# Otherwise each child would import the main module, which is pytest.
 sys.modules["__main__"].__file__ = None
 
 
 @cache
 def start_loading() -> None:
-    """Load our code now, once for this process and all its forks."""
+    """Start the fork server, which this process and its forks share."""
     with pytest.MonkeyPatch.context() as patch:
-        # It passes over what it does not find, which would be the kit.
+        # The server silently skips preload modules that it cannot import.
         patch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
         forkserver.ensure_running()
-    # Forks cannot ask whether it still runs: it is not their child.
+    # Forks cannot poll the server, because it is not their child.
     forkserver._forkserver.ensure_running = lambda: None
 
 
 class ForkedProcess:
-    """A process that runs a function of ours; what tests use of `subprocess.Popen`.
+    """A forked process that runs `main`, with the subset of `subprocess.Popen` that tests use.
 
-    It ends with the run of the tests. Leaving the block kills it, if need be.
-
-    Args:
-        main: What it runs.
-        words: Its arguments.
-        cwd: Its directory, if it is not ours.
-        env: Its environment, if it is not ours.
-        stderr: Where its standard error goes, if `communicate` is not to return it.
+    It is killed on leaving the block, and at the end of the test session at the latest.
+    `cwd` and `env` default to the caller's. `communicate` returns standard error unless
+    `stderr` redirects it.
     """
 
     def __init__(
@@ -68,13 +62,15 @@ class ForkedProcess:
     ) -> None:
         start_loading()
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115  # closed by __exit__
-        told = os.dup((stderr or self._errors).fileno())
-        reader, writer = _FORKING.Pipe(duplex=False)
-        with reader, writer, Connection(told, readable=False) as errors:
+        stderr_fd = os.dup((stderr or self._errors).fileno())
+        reader, writer = _CONTEXT.Pipe(duplex=False)
+        with reader, writer, Connection(stderr_fd, readable=False) as errors:
             arguments = [str(word) for word in words]
-            place = str(cwd or Path.cwd()), dict(os.environ if env is None else env)
-            self._process = _FORKING.Process(
-                target=_run, args=(main, arguments, place, writer, errors), daemon=True
+            context = str(cwd or Path.cwd()), dict(os.environ if env is None else env)
+            self._process = _CONTEXT.Process(
+                target=_run,
+                args=(main, arguments, context, writer, errors),
+                daemon=True,
             )
             self._process.start()
             self.stdout = os.fdopen(os.dup(reader.fileno()))
@@ -102,7 +98,7 @@ class ForkedProcess:
 
     def send_signal(self, number: int) -> None:
         if self.poll() is None:
-            # Who forks the processes learns of their ends before we do.
+            # The fork server may have reaped the process already.
             with suppress(ProcessLookupError):
                 os.kill(self.pid, number)
 
@@ -119,42 +115,42 @@ class ForkedProcess:
         return self._process.exitcode
 
     def communicate(self, timeout: float | None = None) -> tuple[str, str]:
-        """Return what it still says, and all its errors; killed if it is too late."""
-        with ThreadPoolExecutor(1) as reading:
-            rest = reading.submit(self.stdout.read)
+        """Return the remaining stdout and all of stderr; kill the process on timeout."""
+        with ThreadPoolExecutor(1) as executor:
+            remaining = executor.submit(self.stdout.read)
             try:
                 self.wait(timeout)
             except subprocess.TimeoutExpired:
                 self.kill()
                 raise
         self._errors.seek(0)
-        return rest.result(), self._errors.read().decode()
+        return remaining.result(), self._errors.read().decode()
 
 
 def _run(
     main: Main,
     arguments: Sequence[str],
-    place: tuple[str, Mapping[str, str]],
+    context: tuple[str, Mapping[str, str]],
     output: Connection,
     errors: Connection,
 ) -> NoReturn:
-    # The server ends when nobody holds this any more, and we end with the server.
+    # The server exits when the last copy of this descriptor closes; exit with it.
     os.close(forkserver._forkserver._forkserver_alive_fd)
     die_with_parent(os.getppid())
     os.dup2(output.fileno(), 1)
     os.dup2(errors.fileno(), 2)
     output.close()
     errors.close()
-    # As a starting interpreter makes them.
+    # Recreate the streams as interpreter start-up does.
     sys.stdout = os.fdopen(1, "w", closefd=False)
     sys.stderr = os.fdopen(
         2, "w", buffering=1, errors="backslashreplace", closefd=False
     )
-    directory, environment = place
+    directory, environment = context
     os.chdir(directory)
     os.environ.clear()
     os.environ.update(environment)
-    # It was chosen by the environment of who loaded our code.
+    # The cached value came from the fork server's environment.
     tempfile.tempdir = None
     sys.argv = [main.__module__, *arguments]
     sys.exit(main())

@@ -1,19 +1,20 @@
-"""Forks of a process that has no threads yet: they start in no time."""
+"""Plain `os.fork` helper, for processes that have not started threads."""
 
 import os
 from collections.abc import Callable
 from typing import TextIO
 
 
-def fork(live: Callable[[Callable[[object], None]], None]) -> tuple[int, TextIO]:
-    """Let a child `live`; return its process id, and the lines that it says.
+def fork(main: Callable[[Callable[[object], None]], None]) -> tuple[int, TextIO]:
+    """Run `main` in a child; return its pid and a stream of the lines that it reports.
 
-    `live` is given what says something: a line that is complete whenever the child dies.
+    `main` receives a function that writes one line atomically, so a kill never
+    truncates a line.
     """
-    said, saying = os.pipe()
+    read_fd, write_fd = os.pipe()
     child = os.fork()
     if not child:
-        live(lambda word: os.write(saying, f"{word}\n".encode()))
+        main(lambda value: os.write(write_fd, f"{value}\n".encode()))
         os._exit(0)
-    os.close(saying)
-    return child, os.fdopen(said)
+    os.close(write_fd)
+    return child, os.fdopen(read_fd)

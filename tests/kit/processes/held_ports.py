@@ -1,4 +1,4 @@
-"""Ports for servers whose address must be known before they start, or start again."""
+"""Port reservation for servers whose address must be known before they start or restart."""
 
 import socket
 from collections.abc import Iterator
@@ -7,16 +7,16 @@ from contextlib import ExitStack, contextmanager
 
 @contextmanager
 def held_ports(count: int) -> Iterator[list[int]]:
-    """Give ports of the loopback that inside the block only who names one gets.
+    """Reserve loopback ports for the duration of the block.
 
-    A port that is only looked up is anybody's again: another process's connection or
-    server may be given it before its own server starts, or while that is killed. Linux
-    gives away no port that a socket is bound to, and lets a server that sets
-    SO_REUSEADDR listen on it nevertheless, because the socket that holds it does not.
+    A port that is probed and released can be assigned to another process before the server
+    starts, or while it restarts. Linux never assigns a bound port automatically, but a
+    server
+    with SO_REUSEADDR can still listen on it, because the reserving socket does not listen.
     """
-    with ExitStack() as held:
-        sockets = [held.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            each.bind(("127.0.0.1", 0))
-        yield [each.getsockname()[1] for each in sockets]
+    with ExitStack() as stack:
+        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
+        for sock in sockets:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock.bind(("127.0.0.1", 0))
+        yield [sock.getsockname()[1] for sock in sockets]

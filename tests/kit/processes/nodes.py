@@ -1,4 +1,4 @@
-"""Runs ``zerostate node run`` as its users do, and asks how it is."""
+"""Helpers that run ``zerostate`` commands as subprocesses and poll a node's HTTP endpoints."""
 
 import json
 import os
@@ -19,11 +19,11 @@ from zerostate.cli import entry_point
 RUN = ("node", "run", "--config")
 WAIT_S = 30.0
 TASK_WAIT_S = 60.0
-"""Longest wait for a command, which may have to wait for a task."""
+"""Timeout of a command, which may wait for a task."""
 
 
 def zerostate(*words, cwd, **environment):
-    """Run a command to its end; return exit code, output and errors."""
+    """Run a command to completion; return its exit code, stdout and stderr."""
     clean = {"PATH": os.defpath, **environment}
     with ForkedProcess(entry_point, *words, cwd=cwd, env=clean) as process:
         output, errors = process.communicate(TASK_WAIT_S)
@@ -32,9 +32,9 @@ def zerostate(*words, cwd, **environment):
 
 @contextmanager
 def running(*words, cwd=None, main=entry_point):
-    """Run a command until the block is left, then kill it if need be.
+    """Run a command in the background and kill it on exit.
 
-    What it wrote to stderr is written to ours, for the report of a test that fails.
+    Its stderr is copied to ours, so that it appears in failure reports.
     """
     with ForkedProcess(main, *words, cwd=cwd) as process:
         try:
@@ -46,7 +46,7 @@ def running(*words, cwd=None, main=entry_point):
 
 @contextmanager
 def running_program(*command, cwd=None):
-    """Run a program as `running` runs a command, from the very start of a process."""
+    """Like `running`, but for an executable started without the fork server."""
     process = subprocess.Popen(
         command,
         cwd=cwd,
@@ -63,7 +63,7 @@ def running_program(*command, cwd=None):
 
 
 def ready_line(process):
-    """Return what a node says when it can be used, or fail with its errors."""
+    """Return a node's readiness message, or fail with its stderr."""
     line = process.stdout.readline()
     if not line:
         pytest.fail(process.communicate(timeout=WAIT_S)[1])
@@ -71,36 +71,36 @@ def ready_line(process):
 
 
 @cache
-def _trusted():
-    """Make once what takes longer than a request."""
+def _ssl_context():
+    """Return a cached SSL context; creating one takes longer than a request."""
     return ssl.create_default_context()
 
 
 def ask(url, path):
-    answer = httpx.get(url + path, trust_env=False, timeout=10, verify=_trusted())
-    return answer.status_code, answer
+    response = httpx.get(url + path, trust_env=False, timeout=10, verify=_ssl_context())
+    return response.status_code, response
 
 
 def ask_until(url, path, status):
-    """Ask again and again until the answer has `status`; return the answer."""
+    """Poll until the response has `status`, and return it."""
     deadline = time.monotonic() + WAIT_S
     while time.monotonic() < deadline:
-        got, answer = ask(url, path)
-        if got == status:
-            return answer
-        time.sleep(0.05)  # real time of another process
-    return pytest.fail(f"{path} never answered {status}: {answer.text}")
+        actual, response = ask(url, path)
+        if actual == status:
+            return response
+        time.sleep(0.05)  # another process cannot use a fake clock
+    return pytest.fail(f"{path} never returned {status}: {response.text}")
 
 
 def ask_peers_until(url, holds):
-    """Ask /health until ``holds(peers)`` is true; return what it says of peers."""
+    """Poll /health until ``holds(peers)`` is true; return the peers."""
     deadline = time.monotonic() + WAIT_S
     while time.monotonic() < deadline:
         peers = ask(url, "/health")[1].json()["peers"]
         if peers and holds(peers):
             return peers
-        time.sleep(0.05)  # real time of another process
-    return pytest.fail(f"it never held: {peers}")
+        time.sleep(0.05)  # another process cannot use a fake clock
+    return pytest.fail(f"condition still false after {WAIT_S} s: {peers}")
 
 
 def end(process, number=signal.SIGTERM):

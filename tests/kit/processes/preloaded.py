@@ -1,4 +1,4 @@
-"""What the process that forks our commands loads, so that none of its forks has to."""
+"""Modules that the fork server imports on behalf of its children."""
 
 import gc
 from importlib import import_module
@@ -13,13 +13,13 @@ MODULES = (
     "pyarrow.acero",
     "pyarrow.dataset",
     "kit.processes.forked",
-    "kit.processes.shared_nursery",
+    "kit.processes.shared_fork_server",
     *(module for modules in LOADED_LATER.values() for module in modules),
 )
 
 for module in MODULES:
     import_module(module)
 
-# Looking for garbage among all this would copy it into each fork.
+# Garbage collection would touch these objects and copy their pages into each child.
 gc.freeze()
 gc.enable()

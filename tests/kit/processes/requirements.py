@@ -1,4 +1,4 @@
-"""Programs of the operating system that some tests need."""
+"""External programs that some tests require."""
 
 import os
 import shutil
@@ -7,11 +7,11 @@ from typing import Final, Literal, NoReturn
 import pytest
 
 REQUIRED_VARIABLE: Final = "ZEROSTATE_REQUIRE"
-"""Comma list of names that must be there: CI sets it, so that nothing skips unseen."""
+"""Comma-separated prerequisites whose absence fails a test instead of skipping it. CI sets it."""
 
 _CANDIDATES: Final = {
-    # The one without windows needs a third less of a core. Then Debian's own: elsewhere
-    # "chromium" may be a wrapper that downloads one.
+    # The headless shell uses a third less CPU. Debian's path comes next, because
+    # elsewhere "chromium" may be a wrapper that downloads a browser.
     "chromium": (
         "chromium-headless-shell",
         "/usr/bin/chromium",
@@ -28,11 +28,7 @@ _CANDIDATES: Final = {
 def require(
     name: Literal["bwrap", "chromium", "docker-compose", "node", "promtool"],
 ) -> str:
-    """Return the path of program `name`, or end the test.
-
-    Without it the test is skipped with a reason; where ``ZEROSTATE_REQUIRE`` names it,
-    the test fails instead.
-    """
+    """Return the path of program `name`, or call `cannot_run` if it is not installed."""
     for candidate in _CANDIDATES[name]:
         path = shutil.which(candidate)
         if path is not None:
@@ -43,9 +39,9 @@ def require(
 
 
 def cannot_run(name: str, reason: str) -> NoReturn:
-    """End a test for want of `name`: skipped, or failed where that is demanded."""
-    demanded = os.environ.get(REQUIRED_VARIABLE, "").split(",")
-    if name in {entry.strip() for entry in demanded}:
+    """Skip the test for lack of `name`, or fail it if ``ZEROSTATE_REQUIRE`` lists `name`."""
+    required = os.environ.get(REQUIRED_VARIABLE, "").split(",")
+    if name in {entry.strip() for entry in required}:
         pytest.fail(f"{reason}, but {REQUIRED_VARIABLE} demands it")
     pytest.skip(reason)
 

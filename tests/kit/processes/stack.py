@@ -1,4 +1,4 @@
-"""A stack as a real process, for tests that kill it."""
+"""The tracing stack as a subprocess, for tests that restart or kill it."""
 
 import json
 import signal
@@ -16,7 +16,7 @@ FREE_PORTS = ("--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0")
 
 
 class StackProcess:
-    """``python -m zerostate.stack`` on free ports; ended on exit, whatever happens."""
+    """``python -m zerostate.stack`` on free ports; killed on exit."""
 
     def __init__(
         self, data_dir: Path, *arguments: str, env: Mapping[str, str] | None = None
@@ -31,7 +31,9 @@ class StackProcess:
         if not line:
             _, errors = self.process.communicate(START_TIMEOUT_S)
             code = self.process.returncode
-            raise AssertionError(f"the stack ended at its start: {code}, {errors!r}")
+            raise AssertionError(
+                f"the stack exited during start-up: {code}, {errors!r}"
+            )
         self.ready = json.loads(line)
         return self
 
@@ -55,7 +57,7 @@ class StackProcess:
 
 
 def run_stack(data_dir: Path, *arguments: str) -> tuple[int, str]:
-    """Run a stack that should refuse to start; return exit code and stderr."""
+    """Run a stack that should fail to start; return its exit code and stderr."""
     with ForkedProcess(main, "--data", data_dir, *arguments) as process:
         _, errors = process.communicate(START_TIMEOUT_S)
         return process.returncode, errors

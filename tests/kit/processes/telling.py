@@ -1,4 +1,4 @@
-"""Processes that tell a test in trio something, line by line."""
+"""Subprocesses whose standard output a trio test reads line by line."""
 
 import os
 from collections.abc import AsyncIterator
@@ -12,33 +12,32 @@ from kit.processes.forked import ForkedProcess, Main
 START_TIMEOUT_S = 30
 
 
-class TellingProcess:
-    """A running process; made by `telling`."""
+class LineProcess:
+    """A running process with line-based output."""
 
     def __init__(self, process: ForkedProcess, output: trio.lowlevel.FdStream) -> None:
         self.kill = process.kill
         self.send_signal = process.send_signal
         self._output = output
-        self._unread = b""
+        self._buffer = b""
 
     async def line(self) -> str:
-        """Return the next thing that it says."""
-        while b"\n" not in self._unread:
+        while b"\n" not in self._buffer:
             part = await self._output.receive_some()
-            assert part, "the process has ended"
-            self._unread += part
-        line, _, self._unread = self._unread.partition(b"\n")
+            assert part, "the process closed its output"
+            self._buffer += part
+        line, _, self._buffer = self._buffer.partition(b"\n")
         return line.decode()
 
 
 @asynccontextmanager
-async def telling(main: Main, *words: str) -> AsyncIterator[tuple[TellingProcess, str]]:
-    """Run `main` in a process inside the block; give it with its first line."""
-    # In a thread: the first one has to wait until our code is loaded.
+async def telling(main: Main, *words: str) -> AsyncIterator[tuple[LineProcess, str]]:
+    """Run `main` in a subprocess; yield the process and its first line."""
+    # Use a thread: the first fork blocks until the fork server has loaded.
     started = await trio.to_thread.run_sync(partial(ForkedProcess, main, *words))
     with started as process:
         async with trio.lowlevel.FdStream(os.dup(process.stdout.fileno())) as output:
-            told = TellingProcess(process, output)
+            reader = LineProcess(process, output)
             with trio.fail_after(START_TIMEOUT_S):
-                first = await told.line()
-            yield told, first
+                first = await reader.line()
+            yield reader, first

@@ -58,13 +58,28 @@ def test_evidence_attributes_are_signed_byte_records():
 @pytest.mark.parametrize(
     ("file", "right", "wrong", "complaint"),
     [
-        ("guild", "ref: guild.id,", "ref: guild.idd,", "nobody defines guild.idd"),
-        ("guild", "ref_group: zerostate.outcome", "ref_group: zero", "the group zero"),
+        ("guild", "ref: guild.id,", "ref: guild.idd,", "undefined attribute guild.idd"),
+        (
+            "guild",
+            "ref_group: zerostate.outcome",
+            "ref_group: zero",
+            "undefined group zero",
+        ),
         ("guild", "kind: internal", "kind: inside", "'inside' is not one of"),
         ("guild", "sensitivity: guild", "sensitivity: some", "'some' is not one of"),
-        ("guild", "    examples: [5]\n", "    examples: [five]\n", "is no int"),
-        ("task", "name: {note: task.result}", "name: {note: task.run}", "given twice"),
-        ("task", "constant: TASK_RESULT", "constant: TASK_RUN", "given twice"),
+        (
+            "guild",
+            "    examples: [5]\n",
+            "    examples: [five]\n",
+            "is not of type int",
+        ),
+        (
+            "task",
+            "name: {note: task.result}",
+            "name: {note: task.run}",
+            "defined twice",
+        ),
+        ("task", "constant: TASK_RESULT", "constant: TASK_RUN", "defined twice"),
         ("common", "key: guild.id", "key: task.id", "task.id is defined twice"),
         (
             "common",

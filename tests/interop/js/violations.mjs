@@ -1,5 +1,5 @@
-// One method for each rule that this peer can break towards another, called as the
-// reason for which it must be refused, or as what is wrong.
+// Protocol violations for testing a ZeroState peer. Each method is named after the expected
+// rejection reason or after the defect.
 import { createHash } from 'node:crypto'
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import * as wire from './wire.mjs'
@@ -9,14 +9,14 @@ const TYPE = 'task_accept'
 const BODY = Buffer.from('as it was signed')
 const TTL_NS = 10_000_000_000n
 
-export class Offences {
-  constructor (lines, key) {
-    this.lines = lines
+export class Violations {
+  constructor (client, key) {
+    this.client = client
     this.key = key
   }
 
   unknown_type (peer) {
-    return this.lines.request(peer, 'free_beer', BODY, startSpan())
+    return this.client.request(peer, 'free_beer', BODY, startSpan())
   }
 
   malformed (peer) {
@@ -28,12 +28,12 @@ export class Offences {
   }
 
   async peer_mismatch (peer) {
-    const seed = createHash('sha256').update(this.lines.me).digest()
+    const seed = createHash('sha256').update(this.client.me).digest()
     return this.#request(peer, { key: await generateKeyPairFromSeed('Ed25519', seed) })
   }
 
   not_addressed (peer) {
-    return this.#request(peer, { to: this.lines.me })
+    return this.#request(peer, { to: this.client.me })
   }
 
   expired (peer) {
@@ -67,26 +67,26 @@ export class Offences {
   }
 
   garbage (peer) {
-    return this.lines.ask(peer, wire.newId(), wire.frame(Buffer.from('hello, is this a web server?')))
+    return this.client.sendRaw(peer, wire.newId(), wire.frame(Buffer.from('hello, is this a web server?')))
   }
 
   frame_too_large (peer) {
     const length = Buffer.alloc(4)
     length.writeUInt32BE(wire.MAX_FRAME_BYTES + 1)
-    return this.lines.ask(peer, wire.newId(), length)
+    return this.client.sendRaw(peer, wire.newId(), length)
   }
 
   #request (peer, fields) {
-    return this.lines.request(peer, TYPE, BODY, startSpan(), fields)
+    return this.client.request(peer, TYPE, BODY, startSpan(), fields)
   }
 
-  async #sealed (peer, how, spoil = () => {}) {
+  async #sealed (peer, options, corrupt = () => {}) {
     const id = wire.newId()
     const now = wire.nowNs()
     const fields = { id, type: TYPE, to: peer, body: BODY, sent_unix_ns: now, expires_unix_ns: now + TTL_NS }
-    const { envelope } = await wire.seal(this.key, fields, how)
+    const { envelope } = await wire.seal(this.key, fields, options)
     const bytes = Buffer.from(envelope)
-    spoil(bytes)
-    return this.lines.ask(peer, id, wire.frame(bytes))
+    corrupt(bytes)
+    return this.client.sendRaw(peer, id, wire.frame(bytes))
   }
 }

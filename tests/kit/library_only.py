@@ -1,7 +1,7 @@
-"""Lets pytest pass over modules that need more than the telemetry library does.
+"""pytest plugin that skips test modules whose imports go beyond the telemetry library.
 
-For tools/test_versions.sh, whose environments hold the library alone. What the library
-itself needs must be there: without it a test fails.
+The environments of tools/test_versions.sh contain only the library. A missing dependency of
+the library itself is still an error.
 """
 
 import re
@@ -9,7 +9,7 @@ import re
 import pytest
 
 MISSING = re.compile(r"No module named '([\w.]+)'")
-OURS = re.compile(
+REQUIRED = re.compile(
     r"zerostate\.telemetry|grpc|structlog|zstandard"
     r"|opentelemetry(?!\.(exporter|instrumentation|propagators)\b)"
 )
@@ -19,7 +19,7 @@ OURS = re.compile(
 def pytest_make_collect_report(collector):
     report = yield
     missing = MISSING.search(str(report.longrepr)) if report.failed else None
-    if missing and not OURS.match(missing[1]):
+    if missing and not REQUIRED.match(missing[1]):
         report.outcome = "skipped"
         report.longrepr = (str(collector.path), 0, f"needs {missing[1]}")
     return report
