@@ -1,4 +1,4 @@
-# ZeroState with everything it can do: docker build -f deployments/Dockerfile -t zerostate .
+# ZeroState with all extras. Build: docker build -f deployments/Dockerfile -t zerostate .
 FROM python:3.11-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev libgmp-dev make
 RUN python -m venv /opt/zerostate

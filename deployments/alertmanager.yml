@@ -1,4 +1,4 @@
-# Alerts are shown on the page of Alertmanager. To be told, add a receiver's settings here.
+# Alerts appear in the Alertmanager UI. For notifications, configure a receiver here.
 route:
   receiver: nobody
 receivers:

@@ -1,6 +1,6 @@
-# The stack of others, for those who have Docker: the OpenTelemetry Collector receives OTLP,
-# Jaeger v2 stores traces and Loki logs, Prometheus computes rates and alerts, Grafana shows it.
-# It takes the place of `zerostate up`: same ports, same API. See README.md beside this file.
+# An alternative to `zerostate up`, with the same ports and query API. The OpenTelemetry
+# Collector receives OTLP, Jaeger v2 stores traces, Loki stores logs, Prometheus evaluates
+# metrics and alerts, and Grafana serves dashboards. See README.md in this directory.
 name: zerostate
 
 services:
@@ -8,8 +8,8 @@ services:
     image: otel/opentelemetry-collector-contrib:0.165.0
     container_name: zs-otel-collector
     command: ["--config=/etc/otelcol-contrib/config.yaml"]
-    # A Docker-side check is not possible: the image holds the collector's binary and
-    # no shell or HTTP client. From outside: http://127.0.0.1:13133/
+    # No Docker health check: the image has no shell or HTTP client.
+    # From the host, use http://127.0.0.1:13133/
     depends_on:
       jaeger:
         condition: service_healthy
@@ -30,7 +30,7 @@ services:
       jaeger-data:
         condition: service_completed_successfully
     ports:
-      - "127.0.0.1:16686:16686" # page and query API; nothing else needs to reach in
+      - "127.0.0.1:16686:16686" # UI and query API; other ports stay internal
     volumes:
       - ./jaeger-config.yaml:/etc/jaeger/config.yaml:ro
       - jaeger-data:/badger
@@ -59,7 +59,7 @@ services:
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus
-      # A slow point of a chart leads to its trace.
+      # Exemplars link latency charts to traces.
       - --enable-feature=exemplar-storage
     ports:
       - "127.0.0.1:9090:9090"
@@ -82,7 +82,7 @@ services:
   grafana:
     image: grafana/grafana:13.1.1
     container_name: zs-grafana
-    # So that the same data sources serve here and next to `zerostate up`.
+    # Lets the same data sources work here and with `zerostate up`.
     network_mode: host
     environment:
       GF_SERVER_HTTP_ADDR: 127.0.0.1
@@ -92,8 +92,8 @@ services:
       - grafana-data:/var/lib/grafana
     restart: unless-stopped
 
-  # Jaeger runs as user 10001, and Docker makes a new volume root's. This gives the
-  # volume to Jaeger once and ends.
+  # Jaeger runs as user 10001, but Docker creates volumes owned by root. This init
+  # container changes the owner and exits.
   jaeger-data:
     image: jaegertracing/jaeger:2.20.0
     container_name: zs-jaeger-data

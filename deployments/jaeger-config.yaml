@@ -1,4 +1,4 @@
-# Jaeger v2: OTLP in, Badger on disk, page and query API on 16686.
+# Jaeger v2 with an OTLP receiver, Badger storage, and the UI and query API on port 16686.
 service:
   extensions: [jaeger_storage, jaeger_query, healthcheckv2]
   pipelines:
@@ -14,7 +14,7 @@ extensions:
   healthcheckv2:
     use_v2: true
     http:
-      endpoint: 127.0.0.1:13133 # asked from inside the container only
+      endpoint: 127.0.0.1:13133 # used only by the container's health check
 
   jaeger_query:
     storage:
@@ -31,7 +31,7 @@ extensions:
             values: /badger/values
           # The default is a temporary directory.
           ephemeral: false
-          # Sync each write: what was accepted survives a power cut.
+          # Sync every write so that acknowledged spans survive a power failure.
           consistency: true
           ttl:
             spans: 168h # 7 days

@@ -1,5 +1,5 @@
-# The OpenTelemetry Collector: traces go to Jaeger, logs to Loki, and what spans add up to is for
-# Prometheus.
+# The OpenTelemetry Collector exports traces to Jaeger and logs to Loki, and exposes span
+# metrics to Prometheus.
 receivers:
   otlp:
     protocols:
@@ -9,8 +9,8 @@ receivers:
         endpoint: 0.0.0.0:4318
 
 processors:
-  # First in the pipeline: refuses (and so makes senders retry) before the container
-  # reaches its 512 MiB.
+  # Must be first in the pipeline. It rejects requests with a retryable error before the
+  # container reaches its 512 MiB limit.
   memory_limiter:
     check_interval: 1s
     limit_mib: 400
@@ -20,16 +20,16 @@ exporters:
   otlp_grpc:
     endpoint: jaeger:4317
     tls:
-      insecure: true # the two containers' own network
+      insecure: true # private Compose network
     retry_on_failure:
       enabled: true
       max_elapsed_time: 300s
-    # Batches here and not in the batch processor, which hides the exporter's errors
-    # from senders and which the Collector's project is retiring in favour of this.
+    # Batch in the exporter: the batch processor hides export errors from clients, and the
+    # Collector project is phasing it out.
     sending_queue:
       enabled: true
       sizer: items
-      queue_size: 100000 # spans held while Jaeger is away
+      queue_size: 100000 # spans buffered while Jaeger is unavailable
       batch:
         flush_timeout: 200ms
         min_size: 1024

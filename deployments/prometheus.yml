@@ -1,4 +1,4 @@
-# What the Collector tells of itself (8888) and of the services whose spans it gets (8889).
+# Scrapes the Collector's internal metrics (8888) and its span metrics (8889).
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

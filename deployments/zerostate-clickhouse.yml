@@ -1,4 +1,4 @@
-# Keeps traces in ClickHouse. CLICKHOUSE_PASSWORD is the password to give it.
+# Stores data in ClickHouse. Set CLICKHOUSE_PASSWORD to the password for the new server.
 #   docker compose -f zerostate.yml -f zerostate-clickhouse.yml up -d
 services:
   zerostate:

@@ -1,5 +1,5 @@
-# Lets other machines reach the stack, encrypted and with tokens. TLS_DIRECTORY holds cert.pem
-# and key.pem, which user 10001 must be able to read.
+# Allows remote access with TLS and tokens. TLS_DIRECTORY must contain cert.pem and
+# key.pem, readable by user 10001.
 #   docker compose -f zerostate.yml -f zerostate-tls.yml up -d
 services:
   zerostate:

@@ -1,4 +1,4 @@
-# `zerostate up` in a container, on the machine's own network: only this machine reaches it.
+# `zerostate up` in a container on the host network, listening on loopback only.
 #   docker compose -f zerostate.yml up -d
 name: zerostate-up
 
@@ -15,7 +15,7 @@ services:
       - zerostate-data:/data
     restart: unless-stopped
 
-  # Three peers, a development chain and a stack of their own, which run one task.
+  # Runs one task on three peers, with a development chain and a separate stack.
   peers:
     build: *build
     image: zerostate:0.2.0

@@ -1,6 +1,6 @@
-# For an OpenTelemetry Collector (the contrib build) on a machine with services: sends the
-# lines of JSON that zerostate's peers and `configure_logs` write to a Loki, which keeps them
-# with their trace ids. LOG_FILES names the files: /var/log/services/*.log
+# Configuration for an OpenTelemetry Collector (contrib) on each application host. It ships the
+# JSON logs written by peers and `configure_logs` to Loki, with their trace IDs.
+# LOG_FILES is a glob such as /var/log/services/*.log
 receivers:
   file_log:
     include: ["${env:LOG_FILES}"]
@@ -22,7 +22,7 @@ receivers:
       - type: move
         from: attributes.service
         to: resource["service.name"]
-      # What the record has anyway by now.
+      # Remove attributes that duplicate the parsed fields.
       - type: remove
         field: attributes.timestamp
       - type: remove

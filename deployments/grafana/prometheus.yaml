@@ -1,8 +1,8 @@
-# For a Prometheus on the same machine as `zerostate up`: what its spans add up to.
+# Scrapes the span metrics of `zerostate up` on the same host.
 scrape_configs:
   - job_name: zerostate
     scrape_interval: 15s
-    # For a stack that was started with --host, add its token here:
+    # If the stack runs with --host, add a read token:
     # authorization: { credentials: TOKEN }
     static_configs:
       - targets: ["127.0.0.1:16686"]

@@ -4,6 +4,6 @@ kind: Kustomization
 namespace: tracing
 resources: [zerostate.yaml]
 images:
-  # The image from deployments/Dockerfile, in your registry.
+  # The image built from deployments/Dockerfile and pushed to your registry.
   - name: zerostate
     newTag: 0.2.0

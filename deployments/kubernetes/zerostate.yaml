@@ -20,7 +20,7 @@ metadata:
   name: zerostate
 spec:
   serviceName: zerostate
-  replicas: 1 # more need ClickHouse: docs/scaling.md
+  replicas: 1 # more replicas require ClickHouse: docs/scaling.md
   selector:
     matchLabels: { app: zerostate }
   template:
@@ -38,7 +38,7 @@ spec:
       containers:
         - name: zerostate
           image: zerostate
-          # Programs of the cluster send without a token. The page asks for one.
+          # Workloads in the cluster export without a token. The UI requires one.
           args: [up, --host, 0.0.0.0, --open-otlp]
           ports:
             - containerPort: 4317

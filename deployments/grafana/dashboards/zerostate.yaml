@@ -1,4 +1,4 @@
-# Makes Grafana load the dashboards in this folder.
+# Provisions the dashboards in this directory.
 apiVersion: 1
 
 providers:
@@ -6,5 +6,5 @@ providers:
     folder: ZeroState
     type: file
     options:
-      # Grafana replaces the variable, which its container sets too.
+      # Grafana expands the variable, which its container image also sets.
       path: $GF_PATHS_PROVISIONING/dashboards

@@ -1,5 +1,5 @@
-# Where Grafana finds the traces of `zerostate up` on the same machine, and what is
-# computed from them. How to use it: docs/tracing.md.
+# Data sources for `zerostate up` on the same host as Grafana.
+# See the Grafana section of docs/tracing.md.
 apiVersion: 1
 
 datasources:
@@ -10,25 +10,25 @@ datasources:
     url: http://127.0.0.1:16686/tempo
     isDefault: true
     jsonData:
-      # For the graph of services.
+      # Source of the service graph.
       serviceMap:
         datasourceUid: zerostate-metrics
       nodeGraph:
         enabled: true
-      # A span leads to what was logged in its trace.
+      # Links a span to the logs of its trace.
       tracesToLogsV2:
         datasourceUid: zerostate-logs
         spanStartTimeShift: -1m
         spanEndTimeShift: 1m
         tags: [{ key: service.name, value: service_name }]
         customQuery: true
-        # Grafana replaces $$ by $ when it reads this file.
+        # Grafana unescapes $$ to $ when it loads this file.
         query: '{$${__tags}} | trace_id="$${__trace.traceId}"'
-      # The stack has no streams, and answers at once.
+      # The stack does not support streaming.
       streamingEnabled:
         search: false
         metrics: false
-      # For a stack that was started with --host. Grafana replaces the variable.
+      # Required if the stack runs with --host. Grafana expands the variable.
       httpHeaderName1: Authorization
     secureJsonData:
       httpHeaderValue1: Bearer $ZEROSTATE_TOKEN
@@ -37,12 +37,12 @@ datasources:
     uid: zerostate-metrics
     type: prometheus
     access: proxy
-    # A Prometheus that runs with prometheus.yaml, which is next to this folder.
+    # Prometheus, configured with ../prometheus.yaml.
     url: http://127.0.0.1:9090
     jsonData:
       timeInterval: 15s
-      # A point that stands for a slow span leads to its trace. Prometheus keeps such points
-      # if it runs with --enable-feature=exemplar-storage.
+      # Links exemplars to traces. Prometheus stores them only
+      # with --enable-feature=exemplar-storage.
       exemplarTraceIdDestinations:
         - name: trace_id
           datasourceUid: zerostate-traces
@@ -51,10 +51,10 @@ datasources:
     uid: zerostate-logs
     type: loki
     access: proxy
-    # A Loki that loki-collector.yaml, which is next to this folder, sends logs to.
+    # Loki, fed by a Collector configured with ../loki-collector.yaml.
     url: http://127.0.0.1:3100
     jsonData:
-      # A line leads to its trace.
+      # Links a log line to its trace.
       derivedFields:
         - name: Trace
           matcherType: label
@@ -62,7 +62,7 @@ datasources:
           datasourceUid: zerostate-traces
           url: "$${__value.raw}"
 
-  # The same traces by Jaeger's API, which Jaeger itself has, too.
+  # The same traces through Jaeger's API. Also works with Jaeger itself.
   - name: Jaeger
     uid: jaeger
     type: jaeger
