@@ -1,8 +1,7 @@
-"""Knows, for each command line that our documents show, how to check it.
+"""Validation rules for the shell commands in the documentation.
 
-A document may show only what is checked here: a line that no rule knows fails the
-test. Cheap commands are run; for the others the rule checks that what they name is
-there (targets, options, files, services), and says why it does not run them.
+A command without a rule fails the test. Cheap commands are executed. For the others, the
+rule checks that the targets, options, files and services exist.
 """
 
 import re
@@ -32,10 +31,10 @@ _ENVIRONMENT = READ_HERE | {
 
 
 def check(line: str) -> None:
-    """Check one command line of a document.
+    """Validate a documented command line.
 
     Raises:
-        AssertionError: It names something that is not there, or no rule knows it.
+        AssertionError: The command refers to something that does not exist, or has no rule.
     """
     words = shlex.split(line.removeprefix("$ "), comments=True)
     while words and re.match(r"[A-Z][A-Z0-9_]*=", words[0]):
@@ -49,7 +48,7 @@ def check(line: str) -> None:
 
 def _check_variable(assignment: str) -> None:
     variable = assignment.partition("=")[0]
-    assert variable in _ENVIRONMENT, f"nobody reads {variable}"
+    assert variable in _ENVIRONMENT, f"unknown environment variable: {variable}"
 
 
 def _export(words: list[str]) -> None:
@@ -58,13 +57,14 @@ def _export(words: list[str]) -> None:
 
 
 def _make(words: list[str]) -> None:
-    """`make` alone is run. Its targets take minutes; each is run by somebody else:
-    `.ci/run` runs setup, lint and test, and tests/e2e runs what `make demo` runs.
+    """Run bare `make`, and check that named targets exist.
+
+    The targets take minutes. `.ci/run` covers setup, lint and test, and tests/e2e the demo.
     """
     if not words:
-        shown = _run("make")
-        assert "make demo" in shown
-        assert "make test" in shown
+        help_text = _run("make")
+        assert "make demo" in help_text
+        assert "make test" in help_text
         return
     makefile = (ROOT / "Makefile").read_text()
     for word in words:
@@ -78,19 +78,22 @@ def _make(words: list[str]) -> None:
 
 
 def _zerostate(words: list[str]) -> None:
-    """Asks the command itself for its help; tests/e2e runs the commands."""
+    """Check commands and options against `--help`; tests/e2e executes them."""
     commands = []
     for word in words:
         if not re.fullmatch("[a-z]+", word) or _help(*commands, word) is None:
             break
         commands.append(word)
-    # What follows "--" is for the module of a task.
-    own = words[: words.index("--")] if "--" in words else words
-    options = {word.partition("=")[0] for word in own if word.startswith("-")}
-    shown = _help(*commands)
-    assert shown is not None
+    # Arguments after "--" are passed to the task's module.
+    cli_words = words[: words.index("--")] if "--" in words else words
+    options = {word.partition("=")[0] for word in cli_words if word.startswith("-")}
+    help_text = _help(*commands)
+    assert help_text is not None
     assert commands or options, f"not a command: zerostate {' '.join(words)}"
-    assert options <= set(re.findall(r"--?[a-z][a-z-]*", shown)), (commands, options)
+    assert options <= set(re.findall(r"--?[a-z][a-z-]*", help_text)), (
+        commands,
+        options,
+    )
 
 
 @cache
@@ -101,7 +104,7 @@ def _help(*commands: str) -> str | None:
 
 
 def _docker(words: list[str]) -> None:
-    """Not run: there is no Docker engine here. The names must be in the files."""
+    """Check that the files, services and containers exist, without running Docker."""
     match words:
         case ["build", "-f", file, *_]:
             assert (ROOT / file).is_file()
@@ -126,10 +129,10 @@ def _docker(words: list[str]) -> None:
 
 
 def _kubectl(words: list[str]) -> None:
-    """Not run: there is no cluster here."""
+    """Check the manifests and nested commands, without a cluster."""
     match words:
-        case ["apply", "-k", folder]:
-            assert (ROOT / folder / "kustomization.yaml").is_file()
+        case ["apply", "-k", directory]:
+            assert (ROOT / directory / "kustomization.yaml").is_file()
         case ["-n", _, "exec", _, "--", "zerostate", *command]:
             _zerostate(command)
         case _:
@@ -137,27 +140,27 @@ def _kubectl(words: list[str]) -> None:
 
 
 def _cp(words: list[str]) -> None:
-    """Not run: it would change this machine."""
+    """Check that the source file exists, without copying it."""
     assert (ROOT / words[0]).is_file()
 
 
 def _systemctl(words: list[str]) -> None:
-    """Not run, as `_cp`."""
+    """Check that the unit file exists."""
     assert (ROOT / "deployments" / f"{words[-1]}.service").is_file()
 
 
 def _curl(words: list[str]) -> None:
-    """Asks for one of our default ports; tests/integration makes the requests."""
+    """Check that URLs use a default port; tests/integration sends the requests."""
     config = StackConfig(data_dir=ROOT)
-    known = {config.otlp_http_port, config.ui_port, 13133}
+    default_ports = {config.otlp_http_port, config.ui_port, 13133}
     # The guide's two peers; tests/e2e/test_guide_peers.py runs them.
-    known |= {8470, 8471}
+    default_ports |= {8470, 8471}
     urls = [word for word in words if word.startswith("http")]
     assert urls, words
     for url in urls:
         match = re.match(r"http://127\.0\.0\.1:(\d+)/", url)
         assert match, url
-        assert int(match[1]) in known, url
+        assert int(match[1]) in default_ports, url
 
 
 def _cd(words: list[str]) -> None:
@@ -165,9 +168,11 @@ def _cd(words: list[str]) -> None:
 
 
 def _pip(words: list[str]) -> None:
-    """Not run: `make setup` installs the same project the same way."""
+    """Check that the extras exist; `make setup` covers the installation."""
     assert words[0] == "install"
-    assert words[1].startswith("."), "we are on no index: install from the checkout"
+    assert words[1].startswith("."), (
+        "the project is not on a package index; install from the checkout"
+    )
     extras = re.fullmatch(r"\.(?:\[([\w,]+)\])?", words[1])
     assert extras, words
     declared = (ROOT / "pyproject.toml").read_text()
@@ -176,7 +181,7 @@ def _pip(words: list[str]) -> None:
 
 
 def _python(words: list[str]) -> None:
-    """Not run: a program of the reader's, a server, or a tool that takes minutes."""
+    """Check that the module or script exists, unless it is the reader's own script."""
     match words:
         case ["-m", module, *_]:
             assert find_spec(module), module
@@ -185,7 +190,7 @@ def _python(words: list[str]) -> None:
 
 
 def _instrumented(words: list[str]) -> None:
-    """tests/integration/telemetry runs programs this way."""
+    """Check the wrapped command; tests/integration/telemetry executes this form."""
     assert (_BIN / "opentelemetry-instrument").exists()
     assert words[0] == "python", words
     _python(words[1:])
@@ -196,7 +201,7 @@ def _source(words: list[str]) -> None:
 
 
 def _openssl(words: list[str]) -> None:
-    """Run where its files harm nobody."""
+    """Run the command in a temporary directory."""
     with tempfile.TemporaryDirectory() as directory:
         subprocess.run(
             ["openssl", *words],
@@ -207,7 +212,7 @@ def _openssl(words: list[str]) -> None:
         )
 
 
-def _own_script(words: list[str]) -> None:
+def _ci_script(words: list[str]) -> None:
     assert not words
 
 
@@ -238,5 +243,5 @@ _RULES = {
     ".venv/bin/python": _python,
     "opentelemetry-instrument": _instrumented,
     "openssl": _openssl,
-    ".ci/run": _own_script,
+    ".ci/run": _ci_script,
 }

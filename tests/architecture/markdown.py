@@ -1,4 +1,4 @@
-"""Reads our Markdown documents: code blocks, links and anchors."""
+"""A minimal Markdown parser for code blocks, links and anchors."""
 
 import re
 from collections.abc import Iterator
@@ -26,25 +26,25 @@ def blocks(path: Path) -> list[Block]:
 
 
 def links(path: Path) -> list[str]:
-    """Return the targets of a document's links and pictures, outside code."""
+    """Return the targets of a document's links and images, excluding code."""
     prose = "\n".join(part for part in _parts(path) if isinstance(part, str))
     without_code = re.sub(r"`[^`\n]*`", "", prose)
     return [match["target"] for match in _LINK.finditer(without_code)]
 
 
 def anchors(path: Path) -> set[str]:
-    """Return the anchors that a document's headings make, by GitHub's rule."""
-    found: set[str] = set()
+    """Return a document's heading anchors, slugified as on GitHub."""
+    slugs: set[str] = set()
     for part in _parts(path):
         if isinstance(part, str) and (match := _HEADING.match(part)):
             text = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", match["text"])
             slug = re.sub(r"[^\w\- ]", "", text.lower()).replace(" ", "-")
             unique, count = slug, 0
-            while unique in found:
+            while unique in slugs:
                 count += 1
                 unique = f"{slug}-{count}"
-            found.add(unique)
-    return found
+            slugs.add(unique)
+    return slugs
 
 
 def _parts(path: Path) -> Iterator[str | Block]:

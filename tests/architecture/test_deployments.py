@@ -1,7 +1,4 @@
-"""The files under deployments/ are valid and agree with each other and the code.
-
-No Docker engine runs here: this is what can be known without one.
-"""
+"""Static validation of the Compose, Collector and Jaeger files, without a Docker engine."""
 
 import re
 import subprocess
@@ -25,12 +22,12 @@ COLLECTOR = load("otel-collector-config.yaml")
 JAEGER = load("jaeger-config.yaml")
 
 
-def published(service: str) -> dict[int, int]:
-    """Return the container's ports by the port of this machine they appear on."""
+def published_ports(service: str) -> dict[int, int]:
+    """Map the service's published host ports to its container ports."""
     ports = {}
     for line in COMPOSE["services"][service]["ports"]:
         address, host, container = line.split(":")
-        assert address == "127.0.0.1", f"{line} would be open to the network"
+        assert address == "127.0.0.1", f"{line} is not bound to loopback"
         ports[int(host)] = int(container)
     return ports
 
@@ -60,7 +57,7 @@ SERVICES = {
 }
 
 
-def test_the_compose_files_follow_the_compose_specification() -> None:
+def test_compose_files_match_compose_schema() -> None:
     result = subprocess.run(
         [
             sys.executable,
@@ -79,23 +76,23 @@ def test_the_compose_files_follow_the_compose_specification() -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
-def test_images_have_exact_tags() -> None:
+def test_image_tags_are_pinned() -> None:
     for service in SERVICES.values():
         assert re.fullmatch(r"[\w./-]+:v?\d+\.\d+\.\d+", service["image"])
 
 
-def test_services_and_containers_have_the_names_of_the_guide() -> None:
+def test_container_names_match_guide() -> None:
     names = {name: spec["container_name"] for name, spec in COMPOSE["services"].items()}
 
     assert names["otel-collector"] == "zs-otel-collector"
     assert names["jaeger"] == "zs-jaeger"
 
 
-def test_the_containers_publish_the_ports_that_the_stack_uses_by_default() -> None:
+def test_published_ports_match_stack_defaults() -> None:
     config = StackConfig(data_dir=ROOT)
-    collector = published("otel-collector")
+    collector = published_ports("otel-collector")
 
-    assert published("jaeger") == {config.ui_port: port_of(query_endpoint())}
+    assert published_ports("jaeger") == {config.ui_port: port_of(query_endpoint())}
     assert collector[config.otlp_http_port] == receiver_ports(COLLECTOR)["http"]
     assert collector[config.otlp_grpc_port] == receiver_ports(COLLECTOR)["grpc"]
     health = COLLECTOR["extensions"]["health_check"]["endpoint"]
@@ -108,7 +105,7 @@ def query_endpoint() -> str:
     return endpoint
 
 
-def test_the_collector_sends_to_where_jaeger_receives() -> None:
+def test_collector_exports_to_jaeger_receiver() -> None:
     host, _, port = COLLECTOR["exporters"]["otlp_grpc"]["endpoint"].rpartition(":")
 
     assert host in COMPOSE["services"]
@@ -116,18 +113,18 @@ def test_the_collector_sends_to_where_jaeger_receives() -> None:
     assert int(port) == receiver_ports(JAEGER)["grpc"]
 
 
-def test_every_component_of_a_pipeline_is_configured_and_used() -> None:
+def test_pipeline_components_are_all_defined_and_used() -> None:
     for config in (COLLECTOR, JAEGER):
         pipelines = config["service"]["pipelines"].values()
         connectors = set(config.get("connectors", ()))
         for kind in ("receivers", "processors", "exporters"):
-            used = {name for one in pipelines for name in one.get(kind, ())}
+            used = {name for pipeline in pipelines for name in pipeline.get(kind, ())}
             ends = connectors if kind != "processors" else set()
             assert used == set(config[kind]) | ends
         assert set(config["service"]["extensions"]) == set(config["extensions"])
 
 
-def test_the_memory_limiter_comes_first_and_below_the_container_limit() -> None:
+def test_memory_limiter_is_first_and_below_container_limit() -> None:
     limiter = COLLECTOR["processors"]["memory_limiter"]
     container_mib = int(
         COMPOSE["services"]["otel-collector"]["mem_limit"].removesuffix("m")
@@ -138,7 +135,7 @@ def test_the_memory_limiter_comes_first_and_below_the_container_limit() -> None:
     assert limiter["spike_limit_mib"] < limiter["limit_mib"] < container_mib
 
 
-def test_mounted_files_exist_and_are_the_ones_that_are_read() -> None:
+def test_config_mounts_exist_and_match_command() -> None:
     for name in ("otel-collector", "jaeger"):
         service = COMPOSE["services"][name]
         source, target, mode = service["volumes"][0].split(":")
@@ -147,7 +144,7 @@ def test_mounted_files_exist_and_are_the_ones_that_are_read() -> None:
         assert service["command"] == [f"--config={target}"]
 
 
-def test_jaeger_keeps_its_traces_on_the_named_volume() -> None:
+def test_jaeger_persists_traces_on_named_volume() -> None:
     backend = JAEGER["extensions"]["jaeger_storage"]["backends"]["badger_store"]
     badger = backend["badger"]
     volume, _, mount = COMPOSE["services"]["jaeger"]["volumes"][1].partition(":")
@@ -163,18 +160,18 @@ def test_jaeger_keeps_its_traces_on_the_named_volume() -> None:
     assert store == query == "badger_store"
 
 
-def test_jaegers_health_check_asks_where_jaeger_answers() -> None:
+def test_jaeger_health_check_uses_configured_port() -> None:
     command = COMPOSE["services"]["jaeger"]["healthcheck"]["test"]
     endpoint = JAEGER["extensions"]["healthcheckv2"]["http"]["endpoint"]
 
     assert f"http://127.0.0.1:{port_of(endpoint)}/status" in command
 
 
-def test_the_readme_names_what_the_compose_files_have() -> None:
+def test_readme_lists_all_ports_and_containers() -> None:
     readme = (DEPLOYMENTS / "README.md").read_text()
     ports = {int(SERVICES["grafana"]["environment"]["GF_SERVER_HTTP_PORT"])}
     for name, spec in COMPOSE["services"].items():
-        ports |= set(published(name)) if "ports" in spec else set()
+        ports |= set(published_ports(name)) if "ports" in spec else set()
 
     assert {int(port) for port in re.findall(r"127\.0\.0\.1:(\d+)", readme)} == ports
     for spec in SERVICES.values():

@@ -1,4 +1,4 @@
-"""What the documents show works, and what they point at is there."""
+"""Validation of the documentation's examples, links and generated files."""
 
 import gzip
 import json
@@ -26,7 +26,7 @@ from architecture.markdown import Block, anchors, blocks, links
 from architecture.repository import ROOT, documents
 from zerostate.semconv.spans import REGISTERED
 
-RUN_DOCUMENTS = [
+EXECUTED_DOCUMENTS = [
     ROOT / "README.md",
     ROOT / "docs" / "tracing.md",
     ROOT / "docs" / "network.md",
@@ -37,22 +37,22 @@ RUN_DOCUMENTS = [
     ROOT / "docs" / "channels.md",
     ROOT / "docs" / "from-the-go-guide.md",
 ]
-"""Each of their Python blocks is run, alone, as a reader would paste it."""
+"""Documents whose Python blocks are each executed in a separate process."""
 
 SHELL = {"sh", "console", "bash"}
 PROSE = {"", "promql", "sql", "text", "traceql"}
 TASKS = {"js", "ts"}
-"""Programs, which tests/integration/execution/test_documented_builds.py runs as tasks."""
+"""Languages of the examples that tests/integration/execution/test_documented_builds.py runs as tasks."""
 
 OTLP_ADDRESS = "127.0.0.1:4318"
-OPENED = r"(?:start_as_current_span|tracing\.start_span)\(\s*\"([^\"]+)\""
-LIBP2P_IMPORTS = "ignore:websockets.legacy is deprecated:DeprecationWarning"
-"""As in pyproject.toml: of a transport of py-libp2p's that we do not use."""
+SPAN_NAME_PATTERN = r"(?:start_as_current_span|tracing\.start_span)\(\s*\"([^\"]+)\""
+LIBP2P_WARNING_FILTER = "ignore:websockets.legacy is deprecated:DeprecationWarning"
+"""Warning filter from pyproject.toml for an unused py-libp2p transport."""
 
 DECODERS = {None: bytes, "gzip": gzip.decompress, "zstd": zstandard.decompress}
 
 
-def where(block: Block) -> str:
+def location(block: Block) -> str:
     return f"{block.path.relative_to(ROOT)}:{block.line}"
 
 
@@ -62,7 +62,7 @@ def all_blocks(language: set[str], paths: list[Path]) -> list[Block]:
 
 @contextmanager
 def otlp_receiver() -> Iterator[tuple[str, list[str]]]:
-    """Accept OTLP/HTTP on a free port; collect the names of the spans that come."""
+    """Serve OTLP/HTTP on a free port and collect the names of received spans."""
     names: list[str] = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -77,7 +77,7 @@ def otlp_receiver() -> Iterator[tuple[str, list[str]]]:
             self.end_headers()
 
         def log_message(self, *args: object) -> None:
-            """Stay quiet."""
+            """Suppress the access log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         thread = Thread(target=server.serve_forever)
@@ -89,11 +89,13 @@ def otlp_receiver() -> Iterator[tuple[str, list[str]]]:
             thread.join()
 
 
-@pytest.mark.parametrize("block", all_blocks({"python"}, RUN_DOCUMENTS), ids=where)
-def test_python_examples_run_and_their_spans_arrive(
+@pytest.mark.parametrize(
+    "block", all_blocks({"python"}, EXECUTED_DOCUMENTS), ids=location
+)
+def test_python_examples_run_and_export_their_spans(
     block: Block, tmp_path: Path
 ) -> None:
-    spans_shown = set(re.findall(OPENED, block.text))
+    spans_expected = set(re.findall(SPAN_NAME_PATTERN, block.text))
 
     with otlp_receiver() as (address, spans_received):
         result = subprocess.run(
@@ -102,7 +104,7 @@ def test_python_examples_run_and_their_spans_arrive(
                 "-W",
                 "error",
                 "-W",
-                LIBP2P_IMPORTS,
+                LIBP2P_WARNING_FILTER,
                 "-c",
                 block.text.replace(OTLP_ADDRESS, address),
             ],
@@ -115,18 +117,18 @@ def test_python_examples_run_and_their_spans_arrive(
         )
 
     assert (result.returncode, result.stderr) == (0, "")
-    assert spans_shown <= set(spans_received)
+    assert spans_expected <= set(spans_received)
 
 
-@pytest.mark.parametrize("block", all_blocks(SHELL, documents()), ids=where)
-def test_shell_examples_name_what_exists(block: Block) -> None:
+@pytest.mark.parametrize("block", all_blocks(SHELL, documents()), ids=location)
+def test_shell_examples_use_valid_commands(block: Block) -> None:
     for line in block.text.replace("\\\n", " ").splitlines():
         if line.strip() and not line.lstrip().startswith("#"):
             commands.check(line)
 
 
 @pytest.mark.parametrize("path", documents(), ids=lambda path: path.name)
-def test_every_code_block_has_a_language_that_is_checked(path: Path) -> None:
+def test_code_blocks_are_valid_in_a_supported_language(path: Path) -> None:
     for block in blocks(path):
         match block.language:
             case "yaml":
@@ -137,9 +139,9 @@ def test_every_code_block_has_a_language_that_is_checked(path: Path) -> None:
                 # An environment file has no section header.
                 ConfigParser(interpolation=None).read_string(f"[file]\n{block.text}")
             case "python":
-                compile(block.text, where(block), "exec")
+                compile(block.text, location(block), "exec")
             case language:
-                assert language in SHELL | PROSE | TASKS, where(block)
+                assert language in SHELL | PROSE | TASKS, location(block)
 
 
 @pytest.mark.parametrize("path", documents(), ids=lambda path: str(path.name))
@@ -147,18 +149,20 @@ def test_links_resolve(path: Path) -> None:
     broken = []
     for target in links(path):
         if re.match(r"[a-z]+:", target):
-            continue  # another host: not asked from a test
+            continue  # tests do not fetch external URLs
         file, _, anchor = unquote(target).partition("#")
-        goal = (path.parent / file).resolve() if file else path
-        if not goal.exists() or (
-            anchor and goal.suffix == ".md" and anchor not in anchors(goal)
+        destination = (path.parent / file).resolve() if file else path
+        if not destination.exists() or (
+            anchor
+            and destination.suffix == ".md"
+            and anchor not in anchors(destination)
         ):
             broken.append(target)
 
     assert broken == []
 
 
-def test_the_configuration_reference_is_what_the_sources_say() -> None:
+def test_configuration_reference_is_up_to_date() -> None:
     subprocess.run(
         [sys.executable, ROOT / "tools" / "generate_config_reference.py", "--check"],
         check=True,
@@ -166,7 +170,7 @@ def test_the_configuration_reference_is_what_the_sources_say() -> None:
     )
 
 
-def test_the_runtime_lock_is_a_part_of_the_full_lock() -> None:
+def test_runtime_lock_is_subset_of_full_lock() -> None:
     subprocess.run(
         [sys.executable, ROOT / "tools" / "derive_runtime_lock.py", "--check"],
         check=True,
@@ -174,10 +178,10 @@ def test_the_runtime_lock_is_a_part_of_the_full_lock() -> None:
     )
 
 
-def test_decisions_are_numbered_without_gaps_and_listed() -> None:
-    folder = ROOT / "docs" / "adr"
-    numbered = sorted(folder.glob("[0-9]*.md"))
-    index = (folder / "README.md").read_text()
+def test_decision_records_are_numbered_consecutively_and_indexed() -> None:
+    directory = ROOT / "docs" / "adr"
+    numbered = sorted(directory.glob("[0-9]*.md"))
+    index = (directory / "README.md").read_text()
 
     assert [int(path.name[:4]) for path in numbered] == list(
         range(1, len(numbered) + 1)
@@ -185,13 +189,13 @@ def test_decisions_are_numbered_without_gaps_and_listed() -> None:
     assert [path.name for path in numbered if f"({path.name})" not in index] == []
 
 
-def test_the_guide_lists_every_span_of_a_task_and_no_other() -> None:
+def test_network_guide_lists_exactly_the_registered_spans() -> None:
     guide = (ROOT / "docs" / "network.md").read_text()
     section = guide.partition("## Spans of a task")[2].partition("\n## ")[0]
     listed = set(
         re.findall(r"`((?:task|p2p|guild|execution|payment)\.[\w.<>]+)`", section)
     )
     registered = {re.sub(r"\{(\w+)\}", r"<\1>", span.name) for span in REGISTERED}
-    of_the_network = {name for name in registered if not name.startswith("telemetry.")}
+    network_spans = {name for name in registered if not name.startswith("telemetry.")}
 
-    assert listed - {"task.id", "guild.id"} == of_the_network
+    assert listed - {"task.id", "guild.id"} == network_spans

@@ -1,7 +1,4 @@
-"""The files for Grafana agree with each other and the stack, and their queries are valid.
-
-No Grafana runs here: this is what can be known without one.
-"""
+"""Static validation of the Grafana dashboards and data sources, without running Grafana."""
 
 import asyncio
 import json
@@ -31,15 +28,15 @@ from zerostate.testing import FakeClock, SpanRecorder
 GRAFANA = ROOT / "deployments" / "grafana"
 DASHBOARDS = sorted((GRAFANA / "dashboards").glob("*.json"))
 SOURCES = {
-    one["uid"]: one
-    for one in yaml.safe_load((GRAFANA / "datasources" / "zerostate.yaml").read_text())[
-        "datasources"
-    ]
+    source["uid"]: source
+    for source in yaml.safe_load(
+        (GRAFANA / "datasources" / "zerostate.yaml").read_text()
+    )["datasources"]
 }
 UI_PORT = StackConfig(data_dir=ROOT).ui_port
 
 VARIABLES = {
-    # Grafana's own, and those of the dashboards, as it would fill them in.
+    # Sample values for Grafana's built-in variables and the dashboards' variables.
     "$__rate_interval": "1m",
     "$__range": "1h",
     "$service": "shop|pay",
@@ -48,7 +45,7 @@ VARIABLES = {
 }
 
 
-def filled_in(query: str) -> str:
+def interpolate(query: str) -> str:
     for name, value in VARIABLES.items():
         query = query.replace(name, value)
     assert "$" not in query
@@ -59,9 +56,9 @@ def targets(dashboard: Path) -> list[tuple[dict[str, Any], dict[str, Any]]]:
     """Return each query of a dashboard, with its data source."""
     panels = json.loads(dashboard.read_text())["panels"]
     return [
-        (SOURCES[one["datasource"]["uid"]], one)
+        (SOURCES[target["datasource"]["uid"]], target)
         for panel in panels
-        for one in panel["targets"]
+        for target in panel["targets"]
     ]
 
 
@@ -70,18 +67,18 @@ def test_traceql_in_dashboards_is_valid(dashboard):
     for source, target in targets(dashboard):
         assert target["datasource"]["type"] == source["type"]
         if target.get("queryType") == "traceql":
-            parse(filled_in(target["query"]))
+            parse(interpolate(target["query"]))
 
 
 def test_promql_in_dashboards_is_valid(tmp_path):
     promtool = require("promtool")
     queries = [
-        filled_in(target["expr"])
+        interpolate(target["expr"])
         for dashboard in DASHBOARDS
         for source, target in targets(dashboard)
         if source["type"] == "prometheus"
     ]
-    rules = [{"record": f"query:{n}", "expr": one} for n, one in enumerate(queries)]
+    rules = [{"record": f"query:{n}", "expr": expr} for n, expr in enumerate(queries)]
     file = tmp_path / "rules.yaml"
     file.write_text(yaml.safe_dump({"groups": [{"name": "all", "rules": rules}]}))
 
@@ -97,82 +94,82 @@ def test_promql_in_dashboards_is_valid(tmp_path):
     assert len(queries) > 5
 
 
-def metrics_of_the_stack() -> dict[str, set[str]]:
-    """Return the labels of each metric that Prometheus reads."""
+def exposed_metrics() -> dict[str, set[str]]:
+    """Return the label names of each metric exposed at /metrics."""
     clock, store = FakeClock(wall_ns=T0_NS), MemoryStore()
     client = AppClient(Starlette(routes=PrometheusApi(store.reader, clock).routes()))
     client.get("/metrics")
-    call = span(1, 1, kind=SpanKind.CLIENT)
-    answer = span(1, 2, parent=1, kind=SpanKind.SERVER)
-    parts = of_service("shop", call), of_service("pay", answer)
+    client_span = span(1, 1, kind=SpanKind.CLIENT)
+    server_span = span(1, 2, parent=1, kind=SpanKind.SERVER)
+    parts = of_service("shop", client_span), of_service("pay", server_span)
     asyncio.run(store.write(batch(*parts)))
-    found: dict[str, set[str]] = {}
+    labels_by_metric: dict[str, set[str]] = {}
     samples = re.findall(r"^(\w+){(.*)}", client.get("/metrics").text, re.MULTILINE)
     for name, labels in samples:
-        found.setdefault(name, set()).update(re.findall(r'(\w+)="', labels))
-    return found
+        labels_by_metric.setdefault(name, set()).update(re.findall(r'(\w+)="', labels))
+    return labels_by_metric
 
 
-def test_dashboards_ask_for_metrics_that_the_stack_has():
-    known = metrics_of_the_stack()
+def test_dashboards_query_only_exposed_metrics_and_labels():
+    exposed = exposed_metrics()
     queries = " ".join(
         target["expr"]
         for dashboard in DASHBOARDS
         for _, target in targets(dashboard)
         if "expr" in target
     )
-    asked = re.findall(r"(traces_\w+)(?:{(.*?)})?", queries)
+    selectors = re.findall(r"(traces_\w+)(?:{(.*?)})?", queries)
 
-    assert {name for name, _ in asked} <= set(known)
-    for name, labels in asked:
-        assert set(re.findall(r'(\w+)=~?"', labels)) <= known[name]
+    assert {name for name, _ in selectors} <= set(exposed)
+    for name, labels in selectors:
+        assert set(re.findall(r'(\w+)=~?"', labels)) <= exposed[name]
 
 
-def test_the_data_sources_are_where_the_stack_answers():
+def test_data_source_urls_match_stack_defaults():
     scraped = yaml.safe_load((GRAFANA / "prometheus.yaml").read_text())
     [target] = scraped["scrape_configs"][0]["static_configs"][0]["targets"]
     traces, metrics = SOURCES["zerostate-traces"], SOURCES["zerostate-metrics"]
-    [examples] = metrics["jsonData"]["exemplarTraceIdDestinations"]
+    [exemplars] = metrics["jsonData"]["exemplarTraceIdDestinations"]
 
     assert traces["url"] == f"http://127.0.0.1:{UI_PORT}/tempo"
     assert traces["jsonData"]["serviceMap"]["datasourceUid"] in SOURCES
-    assert examples["datasourceUid"] == traces["uid"]
+    assert exemplars["datasourceUid"] == traces["uid"]
     assert target == f"127.0.0.1:{UI_PORT}"
 
 
-def test_dashboards_use_each_variable_that_they_have():
+def test_dashboard_variables_are_all_used():
     for dashboard in DASHBOARDS:
         text = dashboard.read_text()
-        for one in json.loads(text)["templating"]["list"]:
-            assert re.search(rf"\$\{{?{one['name']}\b", text)
+        for variable in json.loads(text)["templating"]["list"]:
+            assert re.search(rf"\$\{{?{variable['name']}\b", text)
 
 
-def test_logs_and_traces_lead_to_each_other():
+def test_log_and_trace_data_sources_link_to_each_other():
     traces, logs = SOURCES["zerostate-traces"], SOURCES["zerostate-logs"]
     to_logs = traces["jsonData"]["tracesToLogsV2"]
     [to_trace] = logs["jsonData"]["derivedFields"]
 
     assert to_logs["datasourceUid"] == logs["uid"]
     assert to_trace["datasourceUid"] == traces["uid"]
-    # What Loki calls the id of a record that came over OTLP.
+    # Loki's name for the trace ID of a record received over OTLP.
     assert to_trace["matcherRegex"] == "trace_id"
     assert '| trace_id="' in to_logs["query"]
 
 
-def test_the_collector_for_loki_reads_the_lines_that_services_write():
+def test_loki_collector_config_matches_json_log_format():
     config = yaml.safe_load((GRAFANA / "loki-collector.yaml").read_text())
     parser, *others = config["receivers"]["file_log"]["operators"]
     record = logging.LogRecord("shop", logging.WARNING, "", 0, "slow", None, None)
     with SpanRecorder().provider.get_tracer("test").start_as_current_span("order"):
         line = json.loads(JsonLineFormatter(service="shop").format(record))
 
-    read = [
+    fields = [
         parser["timestamp"]["parse_from"],
         parser["severity"]["parse_from"],
-        *(one["parse_from"] for one in parser["trace"].values()),
-        *(one.get("from") or one["field"] for one in others),
+        *(field["parse_from"] for field in parser["trace"].values()),
+        *(operator.get("from") or operator["field"] for operator in others),
     ]
-    assert {one.removeprefix("attributes.") for one in read} <= line.keys()
+    assert {field.removeprefix("attributes.") for field in fields} <= line.keys()
     layout = parser["timestamp"]["layout"]
     assert datetime.strptime(line["timestamp"], layout).replace(tzinfo=UTC)
     assert line["level"] in parser["severity"]["mapping"].values()

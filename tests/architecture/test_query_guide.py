@@ -1,4 +1,4 @@
-"""The chapter about TraceQL is right, and leaves nothing out."""
+"""Correctness and completeness of the TraceQL guide."""
 
 import re
 
@@ -31,26 +31,26 @@ FUNCTIONS = (
 
 
 @pytest.mark.parametrize("query", QUERIES)
-def test_each_example_is_valid(query):
+def test_example_query_parses(query):
     parse(query)
 
 
 def test_examples_use_every_function():
     used = " ".join(QUERIES)
 
-    assert [one for one in FUNCTIONS if not re.search(rf"\b{one} ?\(", used)] == []
+    assert [name for name in FUNCTIONS if not re.search(rf"\b{name} ?\(", used)] == []
 
 
-def test_every_field_and_word_is_in_the_tables():
+def test_guide_lists_all_intrinsics_constants_and_scopes():
     prose = re.sub(r"(`{2,}).*?\1", "", TEXT, flags=re.DOTALL)
-    named = set(re.findall(r"`([^`\n]+)`", prose))
-    scopes = {f"{one}." for one in Scope if one}
+    documented = set(re.findall(r"`([^`\n]+)`", prose))
+    scopes = {f"{scope}." for scope in Scope if scope}
 
-    assert {*INTRINSICS, *CONSTANTS} - {"false"} - named == set()
-    assert scopes - named == set()
+    assert {*INTRINSICS, *CONSTANTS} - {"false"} - documented == set()
+    assert scopes - documented == set()
 
 
-def test_limits_are_those_of_the_code():
+def test_documented_limits_match_constants():
     for limit in (
         *(MAX_SEARCH_TRACES, MAX_STEPS, MAX_POINTS),
         *(MAX_VALUES, MAX_QUERY_CHARS),

@@ -1,4 +1,4 @@
-"""Files that run `zerostate up` as a service, and what Prometheus reads: they agree."""
+"""Consistency of the systemd, Docker, Kubernetes and Prometheus files with the code."""
 
 import re
 import shlex
@@ -28,19 +28,19 @@ def load(name: str) -> Any:
 
 
 def service(name: str) -> dict[str, Any]:
-    one: dict[str, Any] = load(name)["services"]["zerostate"]
-    return one
+    spec: dict[str, Any] = load(name)["services"]["zerostate"]
+    return spec
 
 
-def test_options_and_variables_are_those_of_the_command() -> None:
-    [pod] = pods()
+def test_service_files_use_valid_options_and_variables() -> None:
+    [container] = pod_containers()
     commands = [
         *re.findall(r"^ExecStart=\S+/(zerostate .*)$", UNIT, re.MULTILINE),
         *(
             shlex.join(["zerostate", *words])
             for words in (
                 load("zerostate.yml")["services"]["peers"]["command"],
-                pod["args"],
+                container["args"],
             )
         ),
     ]
@@ -51,7 +51,7 @@ def test_options_and_variables_are_those_of_the_command() -> None:
     assert set(re.findall(r"ZEROSTATE_\w+", UNIT + DOCKERFILE)) <= READ_HERE
 
 
-def test_the_image_has_the_version_of_the_project() -> None:
+def test_image_tag_matches_project_version() -> None:
     project = (ROOT / "pyproject.toml").read_text()
     version = re.search(r'^version = "(\d+\.\d+\.\d+)', project, re.MULTILINE)
     assert version
@@ -61,57 +61,59 @@ def test_the_image_has_the_version_of_the_project() -> None:
         assert spec["image"] == f"zerostate:{version[1]}"
 
 
-def test_the_image_is_built_from_files_that_it_is_given() -> None:
+def test_build_context_includes_required_files() -> None:
     lines = (DEPLOYMENTS / "Dockerfile.dockerignore").read_text().splitlines()
-    given = {line[1:] for line in lines if line.startswith("!")}
-    committed = {path.relative_to(ROOT).parts[0] for path in committed_files()}
+    included = {line[1:] for line in lines if line.startswith("!")}
+    committed = {path.relative_to(ROOT).manifests[0] for path in committed_files()}
 
-    assert given <= committed
-    assert {"pyproject.toml", "setup.py", "src", "README.md", "LICENSE"} <= given
-    assert set(re.findall(r"^COPY (requirements\S+)", DOCKERFILE, re.MULTILINE)) < given
+    assert included <= committed
+    assert {"pyproject.toml", "setup.py", "src", "README.md", "LICENSE"} <= included
+    assert (
+        set(re.findall(r"^COPY (requirements\S+)", DOCKERFILE, re.MULTILINE)) < included
+    )
 
 
-def test_the_image_and_what_runs_it_agree_on_user_and_data() -> None:
+def test_image_and_manifests_agree_on_user_and_data_directory() -> None:
     [user] = re.findall(r"^USER (\d+):", DOCKERFILE, re.MULTILINE)
     [data] = re.findall(r"^VOLUME (\S+)", DOCKERFILE, re.MULTILINE)
-    [pod] = pods()
+    [container] = pod_containers()
     security = load_all("kubernetes/zerostate.yaml")["StatefulSet"]["spec"]["template"]
 
     assert f"XDG_DATA_HOME={data} " in DOCKERFILE
     assert service("zerostate.yml")["volumes"] == [f"zerostate-data:{data}"]
-    assert pod["volumeMounts"] == [{"name": "data", "mountPath": data}]
+    assert container["volumeMounts"] == [{"name": "data", "mountPath": data}]
     assert security["spec"]["securityContext"]["runAsUser"] == int(user)
 
 
 def load_all(name: str) -> dict[str, Any]:
     documents = yaml.safe_load_all((DEPLOYMENTS / name).read_text())
-    return {one["kind"]: one for one in documents}
+    return {document["kind"]: document for document in documents}
 
 
-def pods() -> list[dict[str, Any]]:
-    parts = load_all("kubernetes/zerostate.yaml")
+def pod_containers() -> list[dict[str, Any]]:
+    manifests = load_all("kubernetes/zerostate.yaml")
     containers: list[dict[str, Any]]
-    containers = parts["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    containers = manifests["StatefulSet"]["spec"]["template"]["spec"]["containers"]
     return containers
 
 
-def test_kubernetes_reaches_the_ports_that_the_stack_has() -> None:
-    [pod] = pods()
-    offered = load_all("kubernetes/zerostate.yaml")["Service"]["spec"]["ports"]
+def test_kubernetes_ports_match_stack_defaults() -> None:
+    [container] = pod_containers()
+    service_ports = load_all("kubernetes/zerostate.yaml")["Service"]["spec"]["ports"]
 
-    assert {one["port"] for one in offered} == PORTS
-    assert {one["containerPort"] for one in pod["ports"]} == PORTS
-    probe = pod["readinessProbe"]["httpGet"]
+    assert {port["port"] for port in service_ports} == PORTS
+    assert {port["containerPort"] for port in container["ports"]} == PORTS
+    probe = container["readinessProbe"]["httpGet"]
     assert probe == {"path": "/readyz", "port": CONFIG.otlp_http_port}
 
 
-def test_systemd_waits_for_the_stack_longer_than_it_takes_to_end() -> None:
-    assert "TimeoutStopSec" not in UNIT  # systemd's own is 90 s
+def test_systemd_stop_timeout_exceeds_drain_deadline() -> None:
+    assert "TimeoutStopSec" not in UNIT  # the default is 90 s
     assert DRAIN_DEADLINE_S < 90
     assert "Type=notify" in UNIT
 
 
-def test_prometheus_reads_what_the_collector_offers_and_takes_the_rules(
+def test_prometheus_config_is_valid_and_scrapes_collector(
     tmp_path: Path,
 ) -> None:
     for name in ("prometheus.yml", "rules.yml"):
@@ -124,10 +126,12 @@ def test_prometheus_reads_what_the_collector_offers_and_takes_the_rules(
     collector = load("otel-collector-config.yaml")
     reader = collector["service"]["telemetry"]["metrics"]["readers"][0]["pull"]
     port = reader["exporter"]["prometheus"]["port"]
-    own = collector["exporters"]["prometheus"]["endpoint"].rpartition(":")[2]
+    span_metrics_port = collector["exporters"]["prometheus"]["endpoint"].rpartition(
+        ":"
+    )[2]
     [scraped] = load("prometheus.yml")["scrape_configs"]
 
     assert scraped["static_configs"][0]["targets"] == [
         f"otel-collector:{port}",
-        f"otel-collector:{own}",
+        f"otel-collector:{span_metrics_port}",
     ]
