@@ -1,5 +1,5 @@
 # Alerts appear in the Alertmanager UI. For notifications, configure a receiver here.
 route:
-  receiver: nobody
+  receiver: discard
 receivers:
-  - name: nobody
+  - name: discard

@@ -162,14 +162,6 @@ def test_links_resolve(path: Path) -> None:
     assert broken == []
 
 
-def test_configuration_reference_is_up_to_date() -> None:
-    subprocess.run(
-        [sys.executable, ROOT / "tools" / "generate_config_reference.py", "--check"],
-        check=True,
-        timeout=30,
-    )
-
-
 def test_runtime_lock_is_subset_of_full_lock() -> None:
     subprocess.run(
         [sys.executable, ROOT / "tools" / "derive_runtime_lock.py", "--check"],

@@ -26,7 +26,7 @@ QUERIES = [
 
 FUNCTIONS = (
     *(*parser._AGGREGATES, "by", "coalesce", "select"),
-    *(*parser._COUNTING, *parser._MEASURING, "compare", "topk", "bottomk"),
+    *(*parser._COUNTING, *parser._AGGREGATING, "compare", "topk", "bottomk"),
 )
 
 
