@@ -64,7 +64,7 @@ def test_image_tag_matches_project_version() -> None:
 def test_build_context_includes_required_files() -> None:
     lines = (DEPLOYMENTS / "Dockerfile.dockerignore").read_text().splitlines()
     included = {line[1:] for line in lines if line.startswith("!")}
-    committed = {path.relative_to(ROOT).manifests[0] for path in committed_files()}
+    committed = {path.relative_to(ROOT).parts[0] for path in committed_files()}
 
     assert included <= committed
     assert {"pyproject.toml", "setup.py", "src", "README.md", "LICENSE"} <= included
