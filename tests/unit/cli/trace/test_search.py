@@ -65,7 +65,7 @@ def test_search_combines_traceql_with_filters():
         ({"max_duration": "5"}, ConfigError, "'5' has no unit; use 5ms or 5s"),
         ({"min_duration": "soon"}, ConfigError, "is not a duration"),
         ({"traceql": "{ status ="}, InvalidQueryError, "expected a value"),
-        ({"traceql": "{} | rate()"}, InvalidQueryError, "a search is for spans"),
+        ({"traceql": "{} | rate()"}, InvalidQueryError, "got a metrics query"),
     ],
 )
 def test_invalid_filter_is_rejected(conditions, error, message):
