@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, final
 from urllib.parse import parse_qs, urlsplit
 
+from zerostate._base.backoff import Backoff
 from zerostate.cli.failures import one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_notes
@@ -143,7 +144,7 @@ class QueryClient:
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
-        backoff_s = INITIAL_BACKOFF_S
+        backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         trace: Trace | None = None
         while True:
             try:
@@ -152,10 +153,10 @@ class QueryClient:
                 trace = None
             if trace is not None and trace.roots() and not trace.missing_parents():
                 return trace, True
+            backoff_s = backoff.next_s()
             if loop.time() + backoff_s > deadline:
                 return trace, False
             await asyncio.sleep(backoff_s)
-            backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
 
     def trace_url(self, trace_id: str) -> str:
         """Return the trace's URL in the web UI."""

@@ -6,6 +6,7 @@ from typing import Final, final
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.errors import GuildNotFormedError, ZeroStateError
 from zerostate.guild import messages_pb2 as pb
 from zerostate.guild.context import ANNOUNCE_TOPIC, GuildContext, topic_of
@@ -117,10 +118,9 @@ class GuildFormation:
 
     async def _search_loop(self, guild: Guild) -> None:
         """Search for providers of the wanted capabilities, with backoff, until cancelled."""
-        delay_s = SEARCH_AFTER_S
+        backoff = Backoff(SEARCH_AFTER_S)
         while self._context.peers.dht.is_on:
-            await trio.sleep(delay_s)
-            delay_s *= 2
+            await trio.sleep(backoff.next_s())
             for capability in _capabilities_to_search(guild):
                 with trio.move_on_after(SEARCH_TIMEOUT_S):
                     await self._search(guild, capability)

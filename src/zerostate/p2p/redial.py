@@ -1,12 +1,12 @@
 """Persistent connections to selected peers, redialled with backoff."""
 
 import logging
-import random
 from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.errors import OverloadedError, P2PError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import parse_peer_address
@@ -26,31 +26,11 @@ A peer that accepts and closes immediately (because it is full or denies this pe
 dialled with increasing backoff.
 """
 
-_MAX_DOUBLINGS: Final = 16
-"""Exponent limit: 2^16 times the initial delay exceeds any cap, and avoids overflow."""
-
 _logger: Final = logging.getLogger("zerostate.p2p")
 
 
-@final
-class Backoff:
-    """Capped exponential backoff with jitter."""
-
-    def __init__(self, config: P2PConfig) -> None:
-        self._first_s = config.redial_after_s
-        self._cap_s = config.redial_cap_s
-        self._failures = 0
-
-    def reset(self) -> None:
-        self._failures = 0
-
-    def next_s(self) -> float:
-        """Record a failure and return the delay before the next attempt."""
-        doublings = min(self._failures, _MAX_DOUBLINGS)
-        self._failures += 1
-        full_s = min(self._cap_s, self._first_s * 2.0**doublings)
-        # Jitter only prevents synchronised redials; it need not be unpredictable.
-        return full_s * random.uniform(0.5, 1.0)  # noqa: S311  # see above
+def redial_backoff(config: P2PConfig) -> Backoff:
+    return Backoff(config.redial_after_s, config.redial_cap_s, jitter=(0.5, 1.0))
 
 
 @final
@@ -89,7 +69,7 @@ class Redial:
 
     async def _redial_loop(self, peer_id: PeerId) -> None:
         presence = self._context.presence
-        backoff = Backoff(self._context.config)
+        backoff = redial_backoff(self._context.config)
         while True:
             if await self._dial(peer_id):
                 connected_at = trio.current_time()

@@ -8,13 +8,14 @@ from typing import Final, final
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.errors import P2PError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import PeerAddress, parse_peer_address
 from zerostate.p2p.config import P2PConfig
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import RelayLimits
-from zerostate.p2p.redial import Backoff, Redial
+from zerostate.p2p.redial import Redial, redial_backoff
 
 RENEW_AT_RATIO: Final = 0.5
 """Fraction of its lifetime after which a reservation is renewed, leaving time to retry."""
@@ -62,7 +63,7 @@ class Relay:
 
     async def _keep_reservation(self, relay: PeerId) -> None:
         presence = self._context.presence
-        backoff = Backoff(self._context.config)
+        backoff = redial_backoff(self._context.config)
         for attempt in count():
             await presence.wait_here(relay)
             # Requests after the first are background work: rejections are retried

@@ -10,6 +10,7 @@ from importlib import resources
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.backoff import Backoff
 from zerostate.cli.demo.scenario import TASK_DEADLINE_S
 from zerostate.errors import InputFileError
 
@@ -201,18 +202,18 @@ async def _read(source: int, idle_timeout_s: float) -> bytes:
     poll = select.poll()
     poll.register(source, select.POLLIN)
     data = bytearray()
-    last_read_s, backoff_s = loop.time(), _INITIAL_BACKOFF_S
+    last_read_s, backoff = loop.time(), Backoff(_INITIAL_BACKOFF_S, _MAX_BACKOFF_S)
     while len(data) < MAX_COPY_BYTES:
         if poll.poll(0):
             chunk = os.read(source, min(_READ_BYTES, MAX_COPY_BYTES - len(data)))
             if not chunk:
                 break
             data += chunk
-            last_read_s, backoff_s = loop.time(), _INITIAL_BACKOFF_S
+            last_read_s = loop.time()
+            backoff.reset()
             await asyncio.sleep(0)
         elif loop.time() - last_read_s > idle_timeout_s:
             raise TimeoutError
         else:
-            await asyncio.sleep(backoff_s)
-            backoff_s = min(2 * backoff_s, _MAX_BACKOFF_S)
+            await asyncio.sleep(backoff.next_s())
     return bytes(data)

@@ -10,6 +10,7 @@ from typing import Final, Self, final
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.clock import Clock
 from zerostate.errors import (
     EvidenceError,
@@ -180,7 +181,7 @@ class _RetryState:
     at_s: float = 0.0
     """Time of the next attempt on the trio clock; infinite while one is in progress."""
 
-    backoff_s: float = INITIAL_BACKOFF_S
+    failures: int = 0
 
 
 @final
@@ -282,11 +283,12 @@ class Debts:
     async def _retry(
         self, task_id: TaskId, attempts: _RetryState, limiter: trio.CapacityLimiter
     ) -> None:
+        backoff_s = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S).delay_s(attempts.failures)
         async with limiter:
             if self._waiting.get(task_id) is attempts:
-                await self._attempt(task_id, attempts.backoff_s)
-        attempts.at_s = trio.current_time() + attempts.backoff_s
-        attempts.backoff_s = min(2 * attempts.backoff_s, MAX_BACKOFF_S)
+                await self._attempt(task_id, backoff_s)
+        attempts.at_s = trio.current_time() + backoff_s
+        attempts.failures += 1
 
     async def _attempt(self, task_id: TaskId, backoff_s: float) -> None:
         try:

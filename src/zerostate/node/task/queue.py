@@ -10,6 +10,7 @@ from typing import Final, final
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.errors import (
     ExecutorBusyError,
     GuildNotFormedError,
@@ -75,7 +76,7 @@ class QueueEntry:
         self._deadline_s = deadline_s
         self._progress = progress
         self._expects_executor = expects_executor
-        self._backoff_s = INITIAL_BACKOFF_S
+        self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._last_error: ZeroStateError | None = None
         self.woken = trio.Event()
         """Set to wake the task for another attempt."""
@@ -121,8 +122,7 @@ class QueueEntry:
         await self._report_queued(str(error))
         # Rate-limit retries, however often executors report a free worker.
         await trio.sleep(MIN_RETRY_DELAY_S)
-        await self._wait_woken(trio.current_time() + self._backoff_s)
-        self._backoff_s = min(2 * self._backoff_s, MAX_BACKOFF_S)
+        await self._wait_woken(trio.current_time() + self._backoff.next_s())
 
     async def _report_queued(self, reason: str) -> None:
         if not self.has_waited:

@@ -10,6 +10,7 @@ from typing import Final, final
 import trio
 from google.protobuf.message import DecodeError
 
+from zerostate._base.backoff import Backoff
 from zerostate._base.files import write_over
 from zerostate.clock import Clock
 from zerostate.errors import (
@@ -94,7 +95,7 @@ class ResultOutbox:
         self._clock: Final = clock
         self._io_limiter: Final = trio.CapacityLimiter(1)
         self._sending: Final[set[TaskId]] = set()
-        self._not_before_s: Final[dict[TaskId, tuple[float, float]]] = {}
+        self._not_before_s: Final[dict[TaskId, tuple[float, int]]] = {}
         try:
             directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             self._sizes: Final = _scan(directory)
@@ -181,7 +182,7 @@ class ResultOutbox:
     ) -> None:
         """Make one delivery attempt for each due result whose requester is connected."""
         for task_id in tuple(self._sizes):
-            at_s, _ = self._not_before_s.get(task_id, (0.0, 0.0))
+            at_s, _ = self._not_before_s.get(task_id, (0.0, 0))
             if task_id not in self._sending and trio.current_time() >= at_s:
                 with self.sending(task_id):
                     await self._resend(task_id, connected(), send)
@@ -198,9 +199,12 @@ class ResultOutbox:
             await self.end(task_id, is_wanted=is_wanted)
         except ZeroStateError as exc:
             if getattr(exc, "remote_code", None) != NotAMemberError.code:
-                _, backoff_s = self._not_before_s.get(task_id, (0.0, INITIAL_BACKOFF_S))
-                at_s = trio.current_time() + backoff_s
-                self._not_before_s[task_id] = at_s, min(2 * backoff_s, MAX_BACKOFF_S)
+                _, failures = self._not_before_s.get(task_id, (0.0, 0))
+                delay_s = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S).delay_s(failures)
+                self._not_before_s[task_id] = (
+                    trio.current_time() + delay_s,
+                    failures + 1,
+                )
                 _logger.info(
                     "failed to deliver the result of %s, will retry: %s", task_id, exc
                 )

@@ -11,6 +11,7 @@ from typing import Final, final
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.errors import (
     ERROR_CODES,
     MessageRefusedError,
@@ -318,16 +319,15 @@ class Requests:
         self, request: _Sealed, wait_s: float, attempts: int
     ) -> Message:
         """Resend the same message until a reply arrives; the last attempt's error propagates."""
-        backoff_s = INITIAL_BACKOFF_S
+        backoff = Backoff(INITIAL_BACKOFF_S, factor=BACKOFF_FACTOR)
         for attempt in range(2, attempts + 1):
             outcome = await self._attempt(request, wait_s / attempts)
             if isinstance(outcome, Message):
                 return outcome
             if not isinstance(outcome, RequestTimeoutError):
                 # Back off first: a stream breaks just before its peer is reported lost.
-                await trio.sleep(backoff_s)
+                await trio.sleep(backoff.next_s())
                 await self._context.presence.wait_here(request.peer_id)
-                backoff_s *= BACKOFF_FACTOR
             self._context.counts["requests.sent_again"] += 1
             self._context.tracer.record_repeat(attempt, outcome)
         return await self._send(request)

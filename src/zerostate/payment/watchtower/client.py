@@ -17,6 +17,7 @@ from urllib.parse import SplitResult, urlsplit
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.ids import ChannelId
 from zerostate.payment.watchtower.intake import STATE_TYPE, STATES_PATH, Rejection
 
@@ -111,7 +112,7 @@ class _Submitter:
         self._url = url
         self._waiting: dict[ChannelId, _Submission] = {}
         self._woken = trio.Event()
-        self._backoff_s = ROUND_S
+        self._backoff = Backoff(ROUND_S, MAX_BACKOFF_S)
 
     def put(self, channel_id: ChannelId, state: bytes) -> None:
         if channel_id not in self._waiting and len(self._waiting) >= MAX_WAITING:
@@ -128,14 +129,14 @@ class _Submitter:
                 await self._round()
             except (OSError, http.client.HTTPException) as exc:
                 self.counts.failures += 1
-                if self._backoff_s == ROUND_S:
+                if not self._backoff.failures:
                     _log.warning("watchtower %s: %s", self._url.netloc, exc)
-                self._backoff_s = min(2 * self._backoff_s, MAX_BACKOFF_S)
+                self._backoff.failures += 1
             else:
-                self._backoff_s = ROUND_S
+                self._backoff.reset()
             if self._waiting:
                 self._woken.set()
-            await trio.sleep(self._backoff_s)
+            await trio.sleep(self._backoff.delay_s(self._backoff.failures))
 
     async def _round(self) -> None:
         """Submit the due states; on error, requeue those that were not superseded."""
@@ -183,7 +184,7 @@ class _Submitter:
                 reason,
             )
             return
-        backoff_s = min(ROUND_S * 2 ** min(submission.attempts, 8), MAX_BACKOFF_S)
+        backoff_s = self._backoff.delay_s(submission.attempts)
         submission.not_before_s = trio.current_time() + backoff_s
         self._waiting.setdefault(channel_id, submission)
 

@@ -11,6 +11,7 @@ from typing import Final, final
 
 import trio
 
+from zerostate._base.backoff import Backoff
 from zerostate.errors import ChainError, StoreUnavailableError
 from zerostate.evidence.channel import decode_state
 from zerostate.ids import ChannelId
@@ -67,7 +68,7 @@ class _Inspection:
     at_s: float
     """Earliest time, by trio's clock."""
 
-    backoff_s: float = INITIAL_BACKOFF_S
+    failures: int = 0
 
 
 @dataclass(slots=True)
@@ -213,10 +214,8 @@ class Watcher:
         except (ChainError, StoreUnavailableError) as exc:
             self.counts.failures += 1
             _log.warning("%s could not be protected: %s", channel_id, exc)
-            retry = _Inspection(
-                trio.current_time() + due.backoff_s,
-                min(2 * due.backoff_s, MAX_BACKOFF_S),
-            )
+            delay_s = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S).delay_s(due.failures)
+            retry = _Inspection(trio.current_time() + delay_s, due.failures + 1)
             self._due.setdefault(channel_id, retry)
         finally:
             self._inspecting.discard(channel_id)

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, TypeAlias, final
 
+from zerostate._base.backoff import Backoff
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.webhook import (
     DeliveryError,
@@ -56,7 +57,7 @@ class Sender:
 
     async def run(self) -> None:
         """Deliver notifications until cancelled."""
-        backoff_s = INITIAL_BACKOFF_S
+        backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         while True:
             await self._wakeup.wait()
             self._wakeup.clear()
@@ -66,10 +67,9 @@ class Sender:
                 _log.exception("alerts: webhook delivery failed")
                 self.problem = f"{type(error).__name__}: {error}"
             if not self.problem:
-                backoff_s = INITIAL_BACKOFF_S
+                backoff.reset()
                 continue
-            await asyncio.sleep(backoff_s)
-            backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
+            await asyncio.sleep(backoff.next_s())
             self.wake()
 
     async def send_all(self) -> None:

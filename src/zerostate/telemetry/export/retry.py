@@ -2,8 +2,8 @@
 
 import os
 from dataclasses import dataclass
-from typing import Final
 
+from zerostate._base.backoff import Backoff
 from zerostate._base.retry_after import MAX_RETRY_AFTER_S as MAX_RETRY_AFTER_S  # noqa: PLC0414  # released here
 from zerostate._base.retry_after import parse_retry_after as parse_retry_after  # noqa: PLC0414  # released here
 from zerostate.errors import ConfigError
@@ -12,8 +12,6 @@ from zerostate.telemetry.export.seconds import (
     is_positive_seconds,
     is_seconds,
 )
-
-_MAX_DOUBLINGS: Final = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,13 +48,10 @@ class RetryConfig:
         """Return the backoff after `failures` (at least 1) consecutive failures.
 
         `jitter_ratio`, from 0 to 1, scales the delay from 50% to 100% so that processes
-        do not
-        retry in lockstep.
+        do not retry in lockstep.
         """
-        doublings = min(max(failures - 1, 0), _MAX_DOUBLINGS)
-        first_s = min(self.initial_s, MAX_WAIT_S)
-        backoff_s = min(first_s * 2.0**doublings, self.max_s, MAX_WAIT_S)
-        return backoff_s * (0.5 + 0.5 * jitter_ratio)
+        backoff = Backoff(min(self.initial_s, MAX_WAIT_S), min(self.max_s, MAX_WAIT_S))
+        return backoff.delay_s(failures - 1) * (0.5 + 0.5 * jitter_ratio)
 
 
 def random_ratio() -> float:

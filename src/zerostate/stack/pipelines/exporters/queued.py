@@ -275,12 +275,12 @@ class QueuedExporter:
         loop = asyncio.get_running_loop()
         started_s = loop.time()
         max_elapsed_s = self._retry.max_elapsed_time / NS_PER_S
-        delays_s = self._retry.delays_s()
+        backoff = self._retry.backoff()
         while True:
             try:
                 return await self._sender.send(request)
             except RetryableError as error:
-                delay_s = max(next(delays_s), error.after_s)
+                delay_s = max(backoff.next_s(), error.after_s)
                 elapsed_s = loop.time() - started_s + delay_s
                 if not self._retry.enabled or 0 < max_elapsed_s < elapsed_s:
                     raise

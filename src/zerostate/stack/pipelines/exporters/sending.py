@@ -1,10 +1,10 @@
 """Retry, batch and queue settings, and the errors shared by the OTLP exporters."""
 
-import random
 from collections.abc import Iterator
 from dataclasses import dataclass, fields
 from typing import Final, Literal, Protocol
 
+from zerostate._base.backoff import Backoff
 from zerostate.stack.pipelines.settings import Duration
 from zerostate.units import NS_PER_S
 
@@ -61,13 +61,13 @@ class RetrySettings:
     max_interval: Duration = _MAX_INTERVAL
     max_elapsed_time: Duration = _MAX_ELAPSED_TIME
 
-    def delays_s(self) -> Iterator[float]:
-        """Yield the backoff delay after each consecutive failure."""
-        delay_s = self.initial_interval / NS_PER_S
-        while True:
-            jitter = random.uniform(-1, 1) * self.randomization_factor  # noqa: S311  # not cryptographic
-            yield delay_s * (1 + jitter)
-            delay_s = min(delay_s * self.multiplier, self.max_interval / NS_PER_S)
+    def backoff(self) -> Backoff:
+        return Backoff(
+            self.initial_interval / NS_PER_S,
+            self.max_interval / NS_PER_S,
+            self.multiplier,
+            jitter=(1 - self.randomization_factor, 1 + self.randomization_factor),
+        )
 
 
 @dataclass(frozen=True, slots=True)
