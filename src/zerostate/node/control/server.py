@@ -205,7 +205,9 @@ class ControlServer:
             await send({"progress": reported})
 
         try:
-            request_id, name, params = self._parse(line)
+            request = _decode(line)
+            request_id = request.get("id")
+            name, params = self._parse(request)
             if name in self._non_cancellable:
                 result = await self._methods[name](params, _ignore_disconnect(progress))
             else:
@@ -223,13 +225,7 @@ class ControlServer:
         else:
             await send({"result": result})
 
-    def _parse(self, line: bytes) -> tuple[object, str, Params]:
-        try:
-            request = json.loads(line)
-        except (RecursionError, ValueError) as exc:
-            raise InvalidQueryError("request must be a single line of JSON") from exc
-        if not isinstance(request, dict):
-            raise InvalidQueryError("request must be a JSON object")
+    def _parse(self, request: Params) -> tuple[str, Params]:
         name = request.get("method")
         if not isinstance(name, str) or name not in self._methods:
             known = ", ".join(sorted(self._methods))
@@ -239,7 +235,17 @@ class ControlServer:
         params = request.get("params", {})
         if not isinstance(params, dict):
             raise InvalidQueryError("params: must be a JSON object")
-        return request.get("id"), name, params
+        return name, params
+
+
+def _decode(line: bytes) -> Params:
+    try:
+        request = json.loads(line)
+    except (RecursionError, ValueError) as exc:
+        raise InvalidQueryError("request must be a single line of JSON") from exc
+    if not isinstance(request, dict):
+        raise InvalidQueryError("request must be a JSON object")
+    return request
 
 
 async def _cancel_on_disconnect(

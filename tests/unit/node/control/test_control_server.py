@@ -109,6 +109,15 @@ async def test_command_error_response_includes_hint_and_data(client):
     assert reply["error"]["data"] == {"trace_id": "ab"}
 
 
+@pytest.mark.parametrize(
+    "fields", [{}, {"method": "unknown"}, {"method": "echo", "params": []}]
+)
+async def test_invalid_request_error_carries_the_request_id(client, fields):
+    (reply,) = await request(client, {"id": 7, **fields})
+
+    assert (reply["id"], reply["error"]["code"]) == (7, "invalid_query")
+
+
 async def test_unexpected_exception_returns_internal_error(client, caplog):
     (reply,) = await request(client, {"id": 1, "method": "crash"})
     (again,) = await request(client, {"id": 2, "method": "lose"})
