@@ -1,5 +1,6 @@
 """Contract tests for span stores, as specified in `store/contract.py`."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -400,9 +401,13 @@ def test_dependencies_resolve_shared_span_ids(query_backend):
     )
 
 
-def test_concurrent_writes_are_all_stored(query_backend):
-    async def run_queries(reader):
-        return len(await reader.find_traces(TraceQuery(limit=100)))
-
+def test_concurrent_writes_are_all_stored(backend, tmp_path):
+    _, open_store = backend
     batches = [batch(of_service("a", span(n, n))) for n in range(1, 41)]
-    assert query_backend(batches, run_queries) == 40
+
+    async def run():
+        async with open_store(tmp_path / "data") as (writer, reader):
+            await asyncio.gather(*map(writer.write, batches))
+            return await reader.find_traces(TraceQuery(limit=100))
+
+    assert sorted(_ids(asyncio.run(run()))) == list(range(1, 41))
