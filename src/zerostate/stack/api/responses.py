@@ -23,7 +23,6 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 
 BAD_REQUEST: Final = 400
 NOT_FOUND: Final = 404
-NOT_IMPLEMENTED: Final = 501
 UNAVAILABLE: Final = 503
 
 _INDENT: Final = 4

@@ -162,11 +162,6 @@ def value_of(message: common_pb2.AnyValue) -> AnyValue:
     return _value(message, 0)
 
 
-def link_of(message: trace_pb2.Span.Link) -> Link | None:
-    """Return a link, or None if its ids are malformed."""
-    return next(iter(_links((message,))), None)
-
-
 def event_of(message: trace_pb2.Span.Event) -> Event:
     return Event(
         message.time_unix_nano,

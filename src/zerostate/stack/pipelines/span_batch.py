@@ -161,27 +161,6 @@ class SpanBatch:
             span_values[self.rows], [*(value for _, value in decoded), None]
         )
 
-    def with_each_attribute(
-        self, change: Callable[[KeyValue], KeyValue | None]
-    ) -> "SpanBatch":
-        """Return a copy with `change` applied to every attribute; None removes it.
-
-        `change` is called once per distinct attribute and must return the same object
-        to leave one unchanged.
-        """
-        numbers, pairs, owners = self._pairs
-        before = [pairs.pair(index) for index in range(len(pairs))]
-        after = [change(attribute) for attribute in before]
-        differs = [old is not new for old, new in zip(before, after, strict=True)]
-        is_affected = np.zeros(len(self.columns), bool)
-        is_affected[owners[np.array(differs, bool)[numbers]]] = True
-
-        def changed(row: int) -> Iterable[KeyValue]:
-            edited = (after[index] for index in self._attribute_indices(row))
-            return (attribute for attribute in edited if attribute is not None)
-
-        return self._rewrite(is_affected[self.rows], changed)
-
     def with_attributes(
         self,
         is_affected: Numbers,
@@ -189,7 +168,7 @@ class SpanBatch:
         nested: AttributeEdit | None = None,
     ) -> "SpanBatch":
         """Apply `change` to the affected spans' attributes, and `nested` to events and links."""
-        _, pairs, _ = self._pairs
+        _, pairs = self._pairs
         return self._rewrite(
             is_affected,
             lambda row: change(tuple(map(pairs.pair, self._attribute_indices(row)))),
@@ -212,11 +191,9 @@ class SpanBatch:
         )
 
     @cached_property
-    def _pairs(self) -> tuple[Numbers, Pairs, Numbers]:
-        """Each attribute's dictionary index, the distinct attributes, and each one's span."""
-        numbers, pairs = Pairs.distinct(self.columns.data, *self.columns.attributes)
-        counts = Spans(*self.columns.spans).attributes
-        return numbers, pairs, np.repeat(np.arange(len(self.columns)), counts)
+    def _pairs(self) -> tuple[Numbers, Pairs]:
+        """Each attribute's dictionary index, and the distinct attributes."""
+        return Pairs.distinct(self.columns.data, *self.columns.attributes)
 
     def _candidates_for(self, key: bytes) -> Numbers:
         """Return the indices of all attributes with `key`, plus rare false positives."""

@@ -436,8 +436,3 @@ class Query:
 
     root: Spans | Metrics
     hints: tuple[tuple[str, str | bool | float], ...] = ()
-
-    @property
-    def is_metrics(self) -> bool:
-        """Whether the query returns time series instead of spans."""
-        return isinstance(self.root, Metrics)

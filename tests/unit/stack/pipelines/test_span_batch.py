@@ -48,15 +48,16 @@ def test_column_accessors_match_object_model(
 
 
 @given(requests)
-def test_with_each_attribute_removes_attributes(
+def test_with_attributes_removes_attributes(
     request: tuple[ResourceSpans, ...],
 ) -> None:
     body = encode_protobuf(request)
     batch, _ = SpanBatch.decode(body)
     if batch is None:
         return
-    changed = batch.with_each_attribute(
-        lambda pair: None if isinstance(pair[1], int) else pair
+    changed = batch.with_attributes(
+        np.ones(len(batch), bool),
+        lambda pairs: tuple(pair for pair in pairs if not isinstance(pair[1], int)),
     )
     expected = [
         tuple(pair for pair in entry[-1].attributes if not isinstance(pair[1], int))

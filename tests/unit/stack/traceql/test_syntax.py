@@ -179,7 +179,6 @@ def test_metrics_query_with_threshold_topk_and_hints():
     slow = Narrowed(Series(ALL, measure), Threshold(">", 1.0))
     assert parsed.root == Narrowed(slow, Top(3, is_bottom=False))
     assert parsed.hints == (("exemplars", True), ("name", "x"))
-    assert parsed.is_metrics
 
 
 def test_metrics_arithmetic():
