@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 def test_a_flame_graph_is_read_and_zoomed_by_keyboard(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     page.get_by_role("link", name="Flame graph").click()
-    told = page.locator(".flame-told")
+    told = page.locator(".flame-status")
     expect(told).to_contain_text("Total")
     accessible(page)
     page.locator("canvas.flame").focus()

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { accessTo, exports, keptFor, losses, space, whyDropped } from "./static/about/labels.js";
-import { condition, ownLabels, stateAge, timeOf, valueFormat, worstFirst } from "./static/alerts/labels.js";
+import { describeAccess, diskSize, dropReason, exporterSummaries, formatRetention, losses } from "./static/about/labels.js";
+import { alertRange, condition, ownLabels, sortByUrgency, stateAge, valueFormat } from "./static/alerts/labels.js";
 
 const RULE = { expr: "{ } | rate() > 5", comparison: ">", threshold: 5, forSeconds: 0, rangeSeconds: 300, labels: {} };
 
@@ -23,7 +23,7 @@ test("a condition reads as a sentence", () => {
 
 test("what needs somebody comes first, also a rule that cannot be evaluated", () => {
   const rules = [{ state: "inactive" }, { state: "inactive", lastError: "x" }, { state: "pending" }, { state: "firing" }];
-  assert.deepEqual(worstFirst(rules), [rules[3], rules[1], rules[2], rules[0]]);
+  assert.deepEqual(sortByUrgency(rules), [rules[3], rules[1], rules[2], rules[0]]);
 });
 
 test("an alert is told from others by its own labels, and its spans lie before it", () => {
@@ -31,49 +31,49 @@ test("an alert is told from others by its own labels, and its spans lie before i
   const labels = { alertname: "A", severity: "page", "resource.service.name": "shop" };
   assert.deepEqual(ownLabels(rule, labels), [["service.name", "shop"]]);
   const alert = { state: "resolved", since: "1970-01-01T01:00:00Z" };
-  assert.deepEqual(timeOf(rule, alert, 0), { startMs: 3_240_000, endMs: 3_600_000, lookback: "" });
-  assert.equal(timeOf(rule, { ...alert, state: "firing" }, 9e6).endMs, 9e6);
+  assert.deepEqual(alertRange(rule, alert, 0), { startMs: 3_240_000, endMs: 3_600_000, lookback: "" });
+  assert.equal(alertRange(rule, { ...alert, state: "firing" }, 9e6).endMs, 9e6);
 });
 
 test("what was not stored comes with a reason and advice, also a reason that is new", () => {
-  const books = {
+  const ledger = {
     droppedSpans: { malformed_ids: 2, "filter/noise": 5 },
     sampledOutSpans: { "filter/noise": 5 },
     refusedRequests: { too_large: 0, some_day: 1 },
     unstoredItems: { logs: 7 },
     store: { damagedSegments: 0, corruptRegions: 0 },
   };
-  assert.deepEqual(losses(books).map(({ count, what }) => [count, what]), [[2, "span"], [5, "span"], [1, "request"], [7, "log record"]]);
-  assert.equal(losses(books)[1].why, "sampled out by filter/noise");
-  assert.equal(losses(books)[2].why, "some day");
-  assert.match(losses(books)[3].advice, /OTEL_LOGS_EXPORTER=none/);
+  assert.deepEqual(losses(ledger).map(({ count, what }) => [count, what]), [[2, "span"], [5, "span"], [1, "request"], [7, "log record"]]);
+  assert.equal(losses(ledger)[1].why, "sampled out by filter/noise");
+  assert.equal(losses(ledger)[2].why, "some day");
+  assert.match(losses(ledger)[3].advice, /OTEL_LOGS_EXPORTER=none/);
 });
 
 test("a dropped span says who left it out, or where it was lost and why", () => {
-  assert.equal(whyDropped({ component: "tail_sampling", reason: "sampled_out" }), "sampled out by tail_sampling");
-  assert.equal(whyDropped({ component: "otlp", reason: "queue_full" }), "queue full (otlp)");
+  assert.equal(dropReason({ component: "tail_sampling", reason: "sampled_out" }), "sampled out by tail_sampling");
+  assert.equal(dropReason({ component: "otlp", reason: "queue_full" }), "queue full (otlp)");
 });
 
 test("exporters tell what they sent, unless the stack itself is the only one", () => {
   const nothing = { sentSpans: 0, queuedSpans: 0, droppedSpans: {} };
-  assert.deepEqual(exports({ exporters: { zerostate: nothing } }), []);
+  assert.deepEqual(exporterSummaries({ exporters: { zerostate: nothing } }), []);
   const other = { sentSpans: 1, queuedSpans: 2000, droppedSpans: { queue_full: 3 } };
-  assert.deepEqual(exports({ exporters: { zerostate: nothing, otlp: other } }), [
+  assert.deepEqual(exporterSummaries({ exporters: { zerostate: nothing, otlp: other } }), [
     ["zerostate", "0 spans sent"],
     ["otlp", "1 span sent, 2,000 queued, 3 dropped (queue full)"],
   ]);
 });
 
 test("times and sizes are told in the units that people set", () => {
-  assert.deepEqual([0, 999, 2e10, 1.5e6].map(space), ["0 B", "999 B", "20 GB", "1.5 MB"]);
-  assert.deepEqual([604_800, 43_200, 5400].map(keptFor), ["7 days", "12 hours", "90 minutes"]);
+  assert.deepEqual([0, 999, 2e10, 1.5e6].map(diskSize), ["0 B", "999 B", "20 GB", "1.5 MB"]);
+  assert.deepEqual([604_800, 43_200, 5400].map(formatRetention), ["7 days", "12 hours", "90 minutes"]);
 });
 
 test("a port tells who reaches it and what they must show", () => {
   const port = { purpose: "page", number: 16686, exposed: true, encrypted: true, protection: "token" };
-  assert.equal(accessTo(port), "Remote access, token authentication, TLS (port 16686)");
+  assert.equal(describeAccess(port), "Remote access, token authentication, TLS (port 16686)");
   assert.equal(
-    accessTo({ ...port, exposed: false, encrypted: false, protection: "none" }),
+    describeAccess({ ...port, exposed: false, encrypted: false, protection: "none" }),
     "Localhost only, no authentication, no TLS (port 16686)",
   );
 });

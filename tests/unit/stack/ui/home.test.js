@@ -5,8 +5,8 @@ import test from "node:test";
 
 import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
-import { commands, doctor, grpcReachedAs, reachedAs } from "./static/home/commands.js";
-import { byUrgency, failures, kindsOf, onGrid, othersThan, slowest, stepMinutes } from "./static/home/model.js";
+import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
+import { byUrgency, excludeFrequentQuery, failures, groupByRoot, onGrid, slowest, stepMinutes } from "./static/home/model.js";
 
 const MINUTE_US = 60_000_000;
 
@@ -86,9 +86,9 @@ test("an error is listed where it began, once for all that are alike", () => {
 });
 
 test("traces are grouped by what they began with, and the frequent ones can be left out", () => {
-  const kinds = kindsOf([summary("1", "a", "beat"), summary("2", "a", "order"), summary("3", "b", "beat"), summary("4")]);
+  const kinds = groupByRoot([summary("1", "a", "beat"), summary("2", "a", "order"), summary("3", "b", "beat"), summary("4")]);
   assert.deepEqual(kinds.map(({ operation, traces }) => [operation, traces.length]), [["beat", 2], ["order", 1], [undefined, 1]]);
-  assert.equal(othersThan(kinds.slice(0, 1)), '{ nestedSetParent < 0 && name != "beat" }');
+  assert.equal(excludeFrequentQuery(kinds.slice(0, 1)), '{ nestedSetParent < 0 && name != "beat" }');
 });
 
 test("the address of the traces behind a figure has its time and conditions", () => {
@@ -97,8 +97,8 @@ test("the address of the traces behind a figure has its time and conditions", ()
 });
 
 test("a stack is sent to where the reader found it", () => {
-  assert.equal(reachedAs("http://127.0.0.1:4318", "localhost"), "http://127.0.0.1:4318");
-  assert.equal(reachedAs("http://127.0.0.1:4318", "traces.example"), "http://traces.example:4318");
+  assert.equal(externalUrl("http://127.0.0.1:4318", "localhost"), "http://127.0.0.1:4318");
+  assert.equal(externalUrl("http://127.0.0.1:4318", "traces.example"), "http://traces.example:4318");
   const [{ text }] = commands("http://127.0.0.1:4318", 5);
   const body = JSON.parse(text.slice(text.indexOf("'{") + 1, -1));
   assert.match(body.resourceSpans[0].scopeSpans[0].spans[0].traceId, /^[0-9a-f]{32}$/);
@@ -113,12 +113,12 @@ test("where a token is needed, all commands show where it goes", () => {
 });
 
 test("an address for gRPC has a scheme only if it is encrypted", () => {
-  assert.equal(grpcReachedAs("127.0.0.1:4317", "traces.example"), "traces.example:4317");
-  assert.equal(grpcReachedAs("https://127.0.0.1:4317", "traces.example"), "https://traces.example:4317");
-  assert.equal(grpcReachedAs("127.0.0.1:4317", "localhost"), "127.0.0.1:4317");
+  assert.equal(externalGrpcEndpoint("127.0.0.1:4317", "traces.example"), "traces.example:4317");
+  assert.equal(externalGrpcEndpoint("https://127.0.0.1:4317", "traces.example"), "https://traces.example:4317");
+  assert.equal(externalGrpcEndpoint("127.0.0.1:4317", "localhost"), "127.0.0.1:4317");
 });
 
 test("what finds out why nothing arrives is told where this stack is", () => {
-  assert.equal(doctor("http://127.0.0.1:16686"), "zerostate doctor");
-  assert.equal(doctor("https://traces.example"), "zerostate doctor --url https://traces.example");
+  assert.equal(doctorCommand("http://127.0.0.1:16686"), "zerostate doctor");
+  assert.equal(doctorCommand("https://traces.example"), "zerostate doctor --url https://traces.example");
 });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { apiParams, logsUrl, pairsProblem, readPairs, readSearch, said, saidInShort, severity } from "./static/logs/params.js";
+import { apiParams, logMessage, logSummary, logsUrl, readPairs, readSearch, severity, validatePairs } from "./static/logs/params.js";
 
 test("a severity's number decides, and its text where there is none", () => {
   const label = (severityNumber, severityText) => Object.values(severity({ severityNumber, severityText })).join(" ");
@@ -18,17 +18,17 @@ test("a severity's number decides, and its text where there is none", () => {
 test("a line has the first line of what was said, and all of a structure", () => {
   const text = { body: { stringValue: "failed\n  at x()\n" } };
   const map = { body: { kvlistValue: { values: [{ key: "a", value: { arrayValue: { values: [{ intValue: "1" }] } } }] } } };
-  assert.equal(saidInShort(text), "failed …");
-  assert.equal(said(text), "failed\n  at x()\n");
-  assert.equal(saidInShort(map), '{ "a": [ 1 ] }');
-  assert.equal(saidInShort({ body: {}, eventName: "click" }), "click");
+  assert.equal(logSummary(text), "failed …");
+  assert.equal(logMessage(text), "failed\n  at x()\n");
+  assert.equal(logSummary(map), '{ "a": [ 1 ] }');
+  assert.equal(logSummary({ body: {}, eventName: "click" }), "click");
 });
 
 test("attributes are read as people write them, and what is neither is told", () => {
   assert.deepEqual(readPairs('a.b=1 name="Ada L" empty=""'), [["a.b", "1"], ["name", "Ada L"], ["empty", ""]]);
-  assert.equal(pairsProblem(' a=1  b="x y" '), "");
-  assert.match(pairsProblem("a=1 oops"), /oops/);
-  assert.match(pairsProblem('a="x'), /Invalid filter/);
+  assert.equal(validatePairs(' a=1  b="x y" '), "");
+  assert.match(validatePairs("a=1 oops"), /oops/);
+  assert.match(validatePairs('a="x'), /Invalid filter/);
 });
 
 test("an address gives back the search that it was made of", () => {

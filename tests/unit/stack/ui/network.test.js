@@ -3,14 +3,14 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { HEIGHT, WIDTH, places } from "./static/network/layout.js";
+import { HEIGHT, WIDTH, ringLayout } from "./static/network/layout.js";
 
 test("peers stand apart on a ring, and those who are connected side by side", () => {
   const peers = ["a", "b", "c", "d", "e"];
-  const at = places(peers, [{ peers: ["a", "d"] }, { peers: ["d", "b"] }, { peers: ["a", "gone"] }]);
+  const at = ringLayout(peers, [{ peers: ["a", "d"] }, { peers: ["d", "b"] }, { peers: ["a", "gone"] }]);
   assert.deepEqual([...at.keys()].slice(0, 3), ["a", "d", "b"]);
   assert.equal(new Set([...at.values()].map(({ x, y }) => `${x} ${y}`)).size, peers.length);
   for (const { x, y } of at.values()) assert.ok(x > 0 && x < WIDTH && y > 0 && y < HEIGHT);
-  assert.equal(places([], []).size, 0);
-  assert.equal(places(["alone"], []).get("alone").anchor, "middle");
+  assert.equal(ringLayout([], []).size, 0);
+  assert.equal(ringLayout(["alone"], []).get("alone").anchor, "middle");
 });

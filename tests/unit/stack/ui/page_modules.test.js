@@ -3,9 +3,9 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { ago, cut, duration, number, parseTraceId, visible, visibleLines } from "./static/base/format.js";
+import { ago, duration, escapeName, escapeValue, number, parseTraceId, truncate } from "./static/base/format.js";
 import { serviceColours } from "./static/base/colours.js";
-import { attribute, kindName, nanos, readable, statusName } from "./static/base/otlp.js";
+import { attribute, displayValue, kindName, nanos, statusName } from "./static/base/otlp.js";
 
 const START = 1_700_000_000_000_000_000n;
 
@@ -25,13 +25,13 @@ test("enums are read as numbers and as names", () => {
 });
 
 test("every type of value is readable, and large integers exactly", () => {
-  assert.deepEqual(readable({ stringValue: "" }), { type: "string", text: "" });
-  assert.deepEqual(readable({ intValue: "9007199254740993" }), { type: "int", text: "9007199254740993" });
-  assert.deepEqual(readable({ bytesValue: "AAH+" }), { type: "bytes", text: "0001fe" });
-  assert.deepEqual(readable({ boolValue: false }), { type: "bool", text: "false" });
-  assert.equal(readable(undefined).type, "empty");
+  assert.deepEqual(displayValue({ stringValue: "" }), { type: "string", text: "" });
+  assert.deepEqual(displayValue({ intValue: "9007199254740993" }), { type: "int", text: "9007199254740993" });
+  assert.deepEqual(displayValue({ bytesValue: "AAH+" }), { type: "bytes", text: "0001fe" });
+  assert.deepEqual(displayValue({ boolValue: false }), { type: "bool", text: "false" });
+  assert.equal(displayValue(undefined).type, "empty");
   const values = [{ intValue: "1" }, { intValue: "9007199254740993" }, { stringValue: "1" }, { doubleValue: "NaN" }];
-  assert.deepEqual(JSON.parse(readable({ arrayValue: { values } }).text), [1, "9007199254740993", "1", "NaN"]);
+  assert.deepEqual(JSON.parse(displayValue({ arrayValue: { values } }).text), [1, "9007199254740993", "1", "NaN"]);
   assert.equal(attribute([{ key: "k", value: { intValue: 7 } }], "k"), "7");
   assert.equal(attribute([], "k"), null);
 });
@@ -67,23 +67,23 @@ test("nothing in a name is hidden, moved or a line of its own", () => {
     "\u2028": "\\u2028",
     "<b>": "<b>",
   };
-  for (const [name, text] of Object.entries(wanted)) assert.equal(visible(name), text);
+  for (const [name, text] of Object.entries(wanted)) assert.equal(escapeName(name), text);
 });
 
 test("what scripts and emoji are made of stays as it is", () => {
-  for (const name of ["שלום", "می\u200cخواهم", "👩\u200d💻", "❤\ufe0f", "葛\u{e0100}"]) assert.equal(visible(name), name);
+  for (const name of ["שלום", "می\u200cخواهم", "👩\u200d💻", "❤\ufe0f", "葛\u{e0100}"]) assert.equal(escapeName(name), name);
 });
 
 test("a value keeps its lines and blanks, unless there is nothing else to see", () => {
-  assert.equal(visibleLines("a\n\tb \n"), "a\n\tb \n");
-  assert.equal(visibleLines("a\r\u202e"), "a\\r\\u202e");
-  assert.equal(visibleLines(" \n"), "␣\\n");
+  assert.equal(escapeValue("a\n\tb \n"), "a\n\tb \n");
+  assert.equal(escapeValue("a\r\u202e"), "a\\r\\u202e");
+  assert.equal(escapeValue(" \n"), "␣\\n");
 });
 
 test("a text is cut between characters", () => {
-  assert.equal(cut("abc", 3), "abc");
-  assert.equal(cut("abcd", 3), "ab…");
-  assert.equal(cut("a👩bc", 3), "a…");
+  assert.equal(truncate("abc", 3), "abc");
+  assert.equal(truncate("abcd", 3), "ab…");
+  assert.equal(truncate("a👩bc", 3), "a…");
 });
 
 test("a service has one colour, whatever the order", () => {

@@ -5,13 +5,13 @@ import test from "node:test";
 
 import { quoted } from "./static/base/queries.js";
 import { readSearch, searchUrl } from "./static/search/url_state.js";
-import { axesOf, durationTicks, nearest, pixelOf, placeOfPixel, timeTicks } from "./static/search/axes.js";
-import { comparedBy } from "./static/search/common_attributes.js";
-import { fieldOf, literalOf, readConditions, typedOf, writeConditions } from "./static/search/conditions.js";
+import { axesOf, durationTicks, nearest, pixelOf, pointAtPixel, timeTicks } from "./static/search/axes.js";
+import { splitComparison } from "./static/search/common_attributes.js";
+import { fieldOf, inputOf, literalOf, readConditions, writeConditions } from "./static/search/conditions.js";
 import { recentSearches, remember } from "./static/search/recent.js";
-import { placeAt, suggestions } from "./static/search/suggest.js";
-import { attributeField, isMetrics, spansBehind, tokens, unquoted } from "./static/search/tokens.js";
-import { began } from "./static/search/traces.js";
+import { contextAt, suggestions } from "./static/search/suggest.js";
+import { attributeField, isMetrics, spanSelectorOf, tokens, unquoted } from "./static/search/tokens.js";
+import { startLabel } from "./static/search/traces.js";
 
 const NOW = Date.UTC(2026, 0, 2);
 const KNOWN = ["span.http.route", "event.http.route", "event.exception.type", "span.fuel", "resource.region"];
@@ -56,7 +56,7 @@ test("a value is a number, a word or text, as the field takes it", () => {
     ["span.a", "=", "error", '"error"'], ["span.a", "=~", "5..", '"5.."'], ["span.a", ">", "100ms", "100ms"], ["span.a", "=", "GET ", '"GET "']];
   for (const [field, operator, text, value] of typed) {
     assert.equal(literalOf(field, operator, text), value);
-    assert.equal(literalOf(field, operator, typedOf({ field, operator, value })), value);
+    assert.equal(literalOf(field, operator, inputOf({ field, operator, value })), value);
   }
 });
 
@@ -90,7 +90,7 @@ test("an address says all of a search", () => {
 
 test("what can be written next is suggested", () => {
   const at = (text) => {
-    const place = placeAt(text, text.length);
+    const place = contextAt(text, text.length);
     return suggestions(place, { fields: KNOWN, values: ['"GET /"', "500"] }).map(({ label }) => label);
   };
   assert.deepEqual(at("{ span.h"), ["span.http.route"]);
@@ -108,31 +108,31 @@ test("what can be written next is suggested", () => {
 
 test("a suggestion takes the place of the whole word", () => {
   const query = "{ span.http.x = 1 }";
-  const { from, to, written } = placeAt(query, 8);
+  const { from, to, written } = contextAt(query, 8);
   assert.deepEqual([query.slice(from, to), written], ["span.http.x", "span.h"]);
-  assert.equal(placeAt('{ name = "a" && .b = "c" }', 22).field, ".b");
+  assert.equal(contextAt('{ name = "a" && .b = "c" }', 22).field, ".b");
 });
 
 test("a metrics query tells which spans it is about", () => {
   assert.ok(isMetrics("{ } | rate()"));
   assert.ok(!isMetrics('{ name = "rate" } | count() > 1'));
-  assert.equal(spansBehind("{ .a } | select(.b) | rate() by (c)"), "{ .a } | select(.b)");
-  assert.equal(spansBehind("({ status = error } | rate()) / ({ } | rate())"), "{ status = error }");
-  assert.equal(spansBehind("{ .a }"), "{ .a }");
+  assert.equal(spanSelectorOf("{ .a } | select(.b) | rate() by (c)"), "{ .a } | select(.b)");
+  assert.equal(spanSelectorOf("({ status = error } | rate()) / ({ } | rate())"), "{ status = error }");
+  assert.equal(spanSelectorOf("{ .a }"), "{ .a }");
 });
 
 test("what was found is compared with the same kind of work", () => {
   const among = ['resource.service.name = "pay"'];
-  assert.deepEqual(comparedBy('{ resource.service.name = "pay" && status = error }'), { among, selection: ["status = error"] });
-  for (const query of ["{ }", '{ name = "x" }', "{ traceDuration > 1s }", "{ .a = 1 } >> { }"]) assert.equal(comparedBy(query), null, query);
+  assert.deepEqual(splitComparison('{ resource.service.name = "pay" && status = error }'), { among, selection: ["status = error"] });
+  for (const query of ["{ }", '{ name = "x" }', "{ traceDuration > 1s }", "{ .a = 1 } >> { }"]) assert.equal(splitComparison(query), null, query);
 });
 
 test("a start is a time unless it was just now", () => {
   const at = new Date(2026, 5, 15, 12, 0, 0).getTime();
   const ns = (ms) => BigInt(ms) * 1_000_000n;
-  assert.equal(began(ns(at - 120_000), at), "2 min ago");
-  assert.equal(began(ns(at - 7_200_000), at), "10:00:00");
-  assert.equal(began(ns(at - 86_400_000), at), "2026-06-14 12:00");
+  assert.equal(startLabel(ns(at - 120_000), at), "2 min ago");
+  assert.equal(startLabel(ns(at - 7_200_000), at), "10:00:00");
+  assert.equal(startLabel(ns(at - 86_400_000), at), "2026-06-14 12:00");
 });
 
 test("the last searches are remembered, each once", (t) => {
@@ -151,7 +151,7 @@ test("points stand where their time and duration are", () => {
   const points = [{ atMs: NOW, durationNs: 1e6 }, { atMs: NOW + 60_000, durationNs: 1e9 }];
   const axes = axesOf(points, 600, 200);
   for (const point of points) {
-    const back = placeOfPixel(axes, ...pixelOf(axes, point));
+    const back = pointAtPixel(axes, ...pixelOf(axes, point));
     assert.ok(Math.abs(back.atMs - point.atMs) < 1 && Math.abs(back.durationNs / point.durationNs - 1) < 1e-9);
   }
   assert.deepEqual(durationTicks(axes), [1e6, 1e7, 1e8, 1e9]);

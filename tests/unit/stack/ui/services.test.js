@@ -3,17 +3,17 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { choiceOf, mostVarying, partOf, questionOf } from "./static/services/causes.js";
-import { share } from "./static/services/figures.js";
-import { around, graphOf } from "./static/services/graph.js";
+import { choiceOf, comparisonSpec, mostVarying, scanWindow } from "./static/services/comparisons.js";
+import { formatRatio } from "./static/services/format.js";
+import { graphOf, neighbourhood } from "./static/services/graph.js";
 import { durationTicks, heatOf, readRegion, regionOf, regionParams, timeTicks } from "./static/services/heat.js";
 import { curve, drawingOf } from "./static/services/layout.js";
 import { serviceUrl, withParams } from "./static/services/urls.js";
 import { callQuery, conditionsOf, equals, spansWith, tracesUrl } from "./static/services/queries.js";
-import { filled, stepsOf } from "./static/services/steps.js";
+import { fillGaps, stepsOf } from "./static/services/steps.js";
 import { sorted } from "./static/services/table.js";
 import { chosenVersions } from "./static/services/versions.js";
-import { fitting, showing, zoomed } from "./static/services/zoom.js";
+import { centreOn, fitView, zoomed } from "./static/services/zoom.js";
 
 const MINUTE_MS = 60_000;
 const T0_MS = 1_700_000_040_000;
@@ -25,7 +25,7 @@ function call(client, server, connection = "request") {
 }
 
 test("shares are short", () => {
-  assert.deepEqual([0, 0.0004, 0.0213, 0.5, 1].map(share), ["0%", "<0.1%", "2.1%", "50%", "100%"]);
+  assert.deepEqual([0, 0.0004, 0.0213, 0.5, 1].map(formatRatio), ["0%", "<0.1%", "2.1%", "50%", "100%"]);
 });
 
 test("steps end with the range, and rates are of the time that has passed", () => {
@@ -33,7 +33,7 @@ test("steps end with the range, and rates are of the time that has passed", () =
   const steps = stepsOf(late, 30);
   assert.deepEqual(steps, { startMs: T0_MS, endMs: late.endMs, stepMin: 2 });
   const last = { ...SUMS, start: (T0_MS + 58 * MINUTE_MS) * 1000, calls: 90 };
-  const { timesS, at } = filled(steps, [last]);
+  const { timesS, at } = fillGaps(steps, [last]);
   assert.equal(timesS.length, 30);
   assert.equal(at[0], null);
   assert.equal(at[29].callsPerSecond, 1);
@@ -46,14 +46,14 @@ test("a database has a node of its own, also if a service is called the same", (
   });
   assert.deepEqual([...graph.nodes.keys()], ["service:orders", "service:web", "database:orders"]);
   assert.deepEqual(graph.edges.map(({ to }) => to), ["service:orders", "service:orders", "database:orders"]);
-  assert.deepEqual([...around(graph, "service:web").nodes.keys()], ["service:orders", "service:web"]);
+  assert.deepEqual([...neighbourhood(graph, "service:web").nodes.keys()], ["service:orders", "service:web"]);
 });
 
 test("messages go through their topic, where it is known", () => {
   const calls = [call("shop", "t", "publish"), call("t", "mail", "consume"), call("shop", "mail", "messaging"), call("shop", "log", "messaging")];
   const { nodes, edges } = graphOf({ services: [], calls });
   assert.deepEqual(edges.map(({ from, to }) => `${from} ${to}`), ["service:shop topic:t", "topic:t service:mail", "service:shop service:log"]);
-  assert.equal(nodes.get("topic:t").sums, null);
+  assert.equal(nodes.get("topic:t").metrics, null);
 });
 
 test("a map has room for every node, also of many services in a circle", () => {
@@ -71,10 +71,10 @@ test("no line passes behind a node, in either direction", () => {
   const pairs = ["web orders", "web catalog", "orders pay", "orders topic", "orders stock", "orders catalog", "orders db", "topic mail", "stock db", "catalog db", "mail web"];
   const graph = graphOf({ services: [], calls: pairs.map((pair) => call(...pair.split(" "))) });
   const drawings = [{ width: 9000, height: 300 }, { width: 300, height: 9000 }].map((box) => drawingOf(graph, box));
-  assert.deepEqual(drawings.map(({ isAcross }) => isAcross), [true, false]);
-  for (const { nodes, edges, isAcross } of drawings) {
+  assert.deepEqual(drawings.map(({ isHorizontal }) => isHorizontal), [true, false]);
+  for (const { nodes, edges, isHorizontal } of drawings) {
     for (const { points } of edges) {
-      const numbers = curve(points, isAcross).match(/-?[\d.]+/g).map(Number);
+      const numbers = curve(points, isHorizontal).match(/-?[\d.]+/g).map(Number);
       for (let at = 0; at + 7 < numbers.length; at += 6) {
         for (let t = 0; t <= 1; t += 0.05) {
           const weights = [(1 - t) ** 3, 3 * t * (1 - t) ** 2, 3 * t ** 2 * (1 - t), t ** 3];
@@ -90,7 +90,7 @@ test("no line passes behind a node, in either direction", () => {
 test("zooming keeps the place under the pointer, and small drawings are not enlarged", () => {
   const view = zoomed({ scale: 1, x: 10, y: 20 }, 2, { x: 110, y: 120 });
   assert.deepEqual(view, { scale: 2, x: -90, y: -80 });
-  assert.deepEqual(fitting({ width: 100, height: 50 }, { width: 300, height: 100 }), { scale: 1, x: 100, y: 25 });
+  assert.deepEqual(fitView({ width: 100, height: 50 }, { width: 300, height: 100 }), { scale: 1, x: 100, y: 25 });
 });
 
 test("queries hold text from spans as text", () => {
@@ -115,7 +115,7 @@ test("a region of a heat map survives its address", () => {
   const history = { ...SUMS, bounds: [10, 20, 40], points: [{ ...SUMS, start: (T0_MS + 2 * MINUTE_MS) * 1000, counts: [0, 7] }] };
   assert.deepEqual(heatOf(steps, history), { columns: 10, rows: 2, most: 7, cells: [{ column: 2, row: 1, count: 7 }] });
   const region = regionOf(steps, history.bounds, { column: 4, row: 1 }, { column: 2, row: 1 });
-  assert.deepEqual(region, { startMs: T0_MS + 2 * MINUTE_MS, endMs: T0_MS + 5 * MINUTE_MS, leastUs: 20, mostUs: 40 });
+  assert.deepEqual(region, { startMs: T0_MS + 2 * MINUTE_MS, endMs: T0_MS + 5 * MINUTE_MS, minUs: 20, maxUs: 40 });
   assert.deepEqual(readRegion(new URLSearchParams(regionParams(region))), region);
   assert.equal(readRegion(new URLSearchParams("from=x&to=y&min=1&max=2")), null);
   assert.deepEqual(durationTicks([10, 20, 40, 80, 160], 9).map(({ us }) => us), [10, 20, 50, 100]);
@@ -133,23 +133,23 @@ test("what is compared follows from the address, and from what there is", () => 
   assert.equal(choiceOf(params, { errorRatio: 0.2 }), "errors");
   params.set("compare", "versions");
   assert.equal(choiceOf(params, { errorRatio: 0.2 }), "versions");
-  const given = { scope: ["name = \"a\""], range, mostMs: Infinity, history: SUMS, region: null, versions: null };
-  assert.equal(questionOf("region", given), null);
-  assert.equal(questionOf("versions", given), null);
-  assert.equal(questionOf("slow", given).params.selection, "{ duration >= 19800ns }");
-  const day = questionOf("day", given).params;
+  const given = { scope: ["name = \"a\""], range, maxWindowMs: Infinity, history: SUMS, region: null, versions: null };
+  assert.equal(comparisonSpec("region", given), null);
+  assert.equal(comparisonSpec("versions", given), null);
+  assert.equal(comparisonSpec("slow", given).params.selection, "{ duration >= 19800ns }");
+  const day = comparisonSpec("day", given).params;
   assert.equal(Number(day.start) - Number(day.baselineStart), 86_400);
-  const versions = questionOf("versions", { ...given, versions: ["2", "1"] });
+  const versions = comparisonSpec("versions", { ...given, versions: ["2", "1"] });
   assert.match(versions.params.q, /\(resource.service.version = "2" \|\| resource.service.version = "1"\)/);
 });
 
 test("of a long time, only a part is looked at span by span: the newest, or what is around a region", () => {
   const hour = 3_600_000;
-  assert.deepEqual(partOf({ startMs: 0, endMs: 10 * hour }, 2 * hour), { startMs: 8 * hour, endMs: 10 * hour });
+  assert.deepEqual(scanWindow({ startMs: 0, endMs: 10 * hour }, 2 * hour), { startMs: 8 * hour, endMs: 10 * hour });
   const region = { startMs: 4 * hour, endMs: 5 * hour };
-  assert.deepEqual(partOf({ startMs: 0, endMs: 10 * hour }, 3 * hour, region), { startMs: 3 * hour, endMs: 6 * hour });
+  assert.deepEqual(scanWindow({ startMs: 0, endMs: 10 * hour }, 3 * hour, region), { startMs: 3 * hour, endMs: 6 * hour });
   const long = { startMs: hour, endMs: 9 * hour };
-  assert.deepEqual(partOf({ startMs: 0, endMs: 10 * hour }, 2 * hour, long), long);
+  assert.deepEqual(scanWindow({ startMs: 0, endMs: 10 * hour }, 2 * hour, long), long);
 });
 
 test("rows sort by numbers and by names", () => {
@@ -165,7 +165,7 @@ test("the two newest versions are compared unless the address names others", () 
 
 test("a drawing that is too wide begins where its traffic does", () => {
   const [content, frame] = [{ width: 1000, height: 50 }, { width: 300, height: 100 }];
-  const at = (x) => showing({ scale: 1, x: 0, y: 25 }, content, frame, { x, y: 25 });
+  const at = (x) => centreOn({ scale: 1, x: 0, y: 25 }, content, frame, { x, y: 25 });
   assert.deepEqual([20, 500, 990].map((x) => at(x).x), [0, -350, -700]);
   assert.equal(at(500).y, 25);
 });

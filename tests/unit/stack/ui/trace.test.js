@@ -3,14 +3,14 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { alike, differencesOf, usual } from "./static/trace/differences.js";
-import { figuresOf, sorted } from "./static/trace/figures.js";
-import { filterParams, fitting, inTreeOrder, named, readFilter, withAncestors } from "./static/trace/filters.js";
-import { buildTrace, errorOrigin, rowsOf, sentStart, titleSpan } from "./static/trace/model.js";
+import { baselineCandidates, defaultBaseline, differencesOf } from "./static/trace/differences.js";
+import { sorted, spanStats } from "./static/trace/span_stats.js";
+import { filterParams, filterSpans, findByName, inTreeOrder, readFilter, withAncestors } from "./static/trace/filters.js";
+import { buildTrace, errorOrigin, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
-import { idleNs, longestWait, readPath } from "./static/trace/path.js";
+import { idleNs, readPath, topCriticalOperation } from "./static/trace/critical_path.js";
 import { selfNs } from "./static/trace/self_time.js";
-import { WHOLE, byKey, moved, partText, readPart, scaled, tickLabel, within } from "./static/trace/zoom.js";
+import { FULL_VIEWPORT, byKey, clampViewport, formatViewport, moved, parseViewport, scaled, tickLabel } from "./static/trace/zoom.js";
 
 const START = 1_700_000_000_000_000_000n;
 
@@ -109,10 +109,10 @@ test("a clock that was off is corrected, unless times are wanted as sent", () =>
   const corrected = buildTrace(sent);
   const [a, b] = ["a", "b"].map((id) => at(corrected, id));
   assert.deepEqual([a.offsetNs, b.offsetNs, corrected.startNs], [0, 25, START + 40n]);
-  assert.equal(sentStart(corrected, b), START);
-  const asSent = buildTrace(sent, { isAsSent: true });
+  assert.equal(rawStartNs(corrected, b), START);
+  const asSent = buildTrace(sent, { isUnadjusted: true });
   assert.deepEqual([at(asSent, "a").offsetNs, at(asSent, "b").offsetNs, asSent.startNs], [40, 0, START]);
-  assert.equal(sentStart(asSent, at(asSent, "b")), START);
+  assert.equal(rawStartNs(asSent, at(asSent, "b")), START);
 });
 
 test("a span without a duration fills no time", () => {
@@ -132,21 +132,21 @@ test("filters keep what fits in its place", () => {
     span("d", "c", 21, 22, { service: "mail" }),
   );
   const path = new Map([[at(built, "d"), []]]);
-  const left = (query) => drawn(built, [], withAncestors(fitting(built, readFilter(new URLSearchParams(query)), path)));
+  const left = (query) => drawn(built, [], withAncestors(filterSpans(built, readFilter(new URLSearchParams(query)), path)));
   assert.deepEqual(left("service=db"), ["a", "  b", "  c"]);
   assert.deepEqual(left("service=db&only=errors"), ["a", "  b"]);
   assert.deepEqual(left("only=critical-path"), ["a", "  c", "    d"]);
   assert.deepEqual(left("service=gone"), []);
-  assert.equal(fitting(built, readFilter(new URLSearchParams()), path), null);
+  assert.equal(filterSpans(built, readFilter(new URLSearchParams()), path), null);
   const query = "service=db&service=mail&only=errors&only=critical-path";
   assert.equal(new URLSearchParams(filterParams(readFilter(new URLSearchParams(query)))).toString(), query);
 });
 
 test("spans are found by their name or service, and come in the order of the tree", () => {
   const built = trace(span("a", "", 0, 99), span("b", "a", 5, 9, { name: "GET Stock" }), span("c", "a", 1, 2, { service: "stock" }));
-  const found = named(built, "STOCK");
+  const found = findByName(built, "STOCK");
   assert.deepEqual(inTreeOrder(built, found).map((one) => short(one.spanId)), ["c", "b"]);
-  assert.deepEqual(inTreeOrder(built, named(built, "nothing")), []);
+  assert.deepEqual(inTreeOrder(built, findByName(built, "nothing")), []);
 });
 
 test("most of the time went to the operation that the end waited for longest", () => {
@@ -160,10 +160,10 @@ test("most of the time went to the operation that the end waited for longest", (
   };
   const path = readPath(built, columns);
   assert.deepEqual(path.get(at(built, "b")), [{ fromNs: 10, toNs: 40 }]);
-  const { span: longest, spanCount, ns, share } = longestWait(built, path);
+  const { span: longest, spanCount, ns, share } = topCriticalOperation(built, path);
   assert.deepEqual([longest, spanCount, ns, share], [at(built, "c"), 2, 70, 0.7]);
   assert.equal(idleNs(built, path), 0);
-  assert.equal(longestWait(built, new Map()), null);
+  assert.equal(topCriticalOperation(built, new Map()), null);
   assert.equal(idleNs(built, new Map()), 100);
 });
 
@@ -187,16 +187,16 @@ test("alike spans below alike spans are one operation", () => {
 
 test("a comparison tells what is new, gone, slower and faster", () => {
   const one = (...more) => operationsOf(trace(span("a", "", 0, 100, { name: "page" }), ...more));
-  const here = one(span("b", "a", 0, 50, { name: "q" }), span("c", "a", 50, 60, { name: "new" }), span("e", "a", 60, 90, { name: "same" }));
-  const there = one(span("b", "a", 0, 10, { name: "q" }), span("d", "a", 10, 30, { name: "old" }), span("e", "a", 30, 61, { name: "same" }));
-  const found = differencesOf(here, there).map((each) => [each.name, each.depth, each.change, each.moreNs]);
+  const current = one(span("b", "a", 0, 50, { name: "q" }), span("c", "a", 50, 60, { name: "new" }), span("e", "a", 60, 90, { name: "same" }));
+  const baseline = one(span("b", "a", 0, 10, { name: "q" }), span("d", "a", 10, 30, { name: "old" }), span("e", "a", 30, 61, { name: "same" }));
+  const found = differencesOf(current, baseline).map((each) => [each.name, each.depth, each.change, each.deltaNs]);
   assert.deepEqual(found, [["page", 0, "alike", 0], ["q", 1, "slower", 40], ["old", 1, "gone", -20], ["new", 1, "new", 10], ["same", 1, "alike", -1]]);
 });
 
 test("a comparison has the durations of spans, though their children overlap", () => {
-  const here = operationsOf(trace(span("a", "", 0, 100), span("b", "a", 0, 90), span("c", "a", 0, 90)));
-  const [root] = differencesOf(here, operationsOf(trace(span("a", "", 0, 100))));
-  assert.deepEqual([root.here.durationNs, root.moreNs, root.change], [100, 0, "alike"]);
+  const current = operationsOf(trace(span("a", "", 0, 100), span("b", "a", 0, 90), span("c", "a", 0, 90)));
+  const [root] = differencesOf(current, operationsOf(trace(span("a", "", 0, 100))));
+  assert.deepEqual([root.current.durationNs, root.deltaNs, root.change], [100, 0, "alike"]);
 });
 
 test("an error began below the highest span that failed, in the last child that did", () => {
@@ -213,44 +213,44 @@ test("a trace is compared with those of the same root, the shortest first", () =
     return { traceId, rootServiceName: "web", rootOperationName, minStartTimeUnixNano: "0", maxEndTimeUnixNano: String(ns) };
   };
   const all = [summary("a", 5), summary("b", 9), summary("c", 7), summary("d", 1, "other")];
-  assert.deepEqual(alike(all, { traceId: "a", service: "web", name: "page" }).map((each) => each.traceId), ["c", "b"]);
+  assert.deepEqual(baselineCandidates(all, { traceId: "a", service: "web", name: "page" }).map((each) => each.traceId), ["c", "b"]);
 });
 
 test("unless the reader chooses, a trace is compared with a usual one of its kind", () => {
   const summary = (traceId, names, errorSpanCount = 0) => ({ traceId, errorSpanCount, services: [...names].map((name) => ({ name })) });
   const all = [summary("a", "w"), summary("b", "wo", 1), summary("c", "wo"), summary("d", "wo"), summary("e", "w")];
-  const chosen = (names, among = all) => usual(among, new Map([...names].map((name) => [name, 1])))?.traceId;
+  const chosen = (names, among = all) => defaultBaseline(among, new Map([...names].map((name) => [name, 1])))?.traceId;
   assert.deepEqual([chosen("ow"), chosen("w"), chosen("x"), chosen("ow", all.slice(0, 2)), chosen("w", [])], ["d", "e", "c", "b", undefined]);
 });
 
 test("figures are about the spans of a group", () => {
   const built = trace(span("a", "", 0, 40, { status: 2 }), span("b", "", 0, 10), span("c", "", 0, 20, { service: "db" }), span("d", "", 0, 30));
-  const [svc, db] = figuresOf(built.spans, (one) => one.service).sort((x, y) => y.spanCount - x.spanCount);
+  const [svc, db] = spanStats(built.spans, (one) => one.service).sort((x, y) => y.spanCount - x.spanCount);
   assert.deepEqual([svc.spanCount, svc.errorCount, svc.minNs, svc.medianNs, svc.maxNs, svc.totalNs, svc.selfNs], [3, 1, 10, 30, 40, 80, 80]);
   assert.equal(svc.longest, at(built, "a"));
   assert.deepEqual(sorted([svc, db], "maxNs", true), [db, svc]);
   assert.deepEqual(sorted([db, svc], "key", false), [svc, db]);
-  const even = figuresOf(trace(span("a", "", 0, 4), span("b", "", 0, 2)).spans, () => "");
+  const even = spanStats(trace(span("a", "", 0, 4), span("b", "", 0, 2)).spans, () => "");
   assert.equal(even[0].medianNs, 3);
 });
 
 test("the part in sight stays within the trace, and within what clocks can tell", () => {
-  assert.deepEqual(within({ from: -0.5, to: 0.5 }, 1e9), { from: 0, to: 1 });
-  assert.deepEqual(within({ from: 0.75, to: 1.25 }, 1e9), { from: 0.5, to: 1 });
-  assert.deepEqual(within({ from: 0.5, to: 0.5 }, 100), { from: 0.5, to: 0.6 });
-  assert.deepEqual(within({ from: 0.2, to: 0.3 }, 0), WHOLE);
+  assert.deepEqual(clampViewport({ from: -0.5, to: 0.5 }, 1e9), { from: 0, to: 1 });
+  assert.deepEqual(clampViewport({ from: 0.75, to: 1.25 }, 1e9), { from: 0.5, to: 1 });
+  assert.deepEqual(clampViewport({ from: 0.5, to: 0.5 }, 100), { from: 0.5, to: 0.6 });
+  assert.deepEqual(clampViewport({ from: 0.2, to: 0.3 }, 0), FULL_VIEWPORT);
   assert.deepEqual(scaled({ from: 0.5, to: 1 }, 0.5, 0), { from: 0.5, to: 0.75 });
   assert.deepEqual(moved({ from: 0, to: 0.5 }, 0.5), { from: 0.25, to: 0.75 });
-  assert.deepEqual(byKey("+", WHOLE), { from: 0.25, to: 0.75 });
-  assert.equal(byKey("x", WHOLE), null);
+  assert.deepEqual(byKey("+", FULL_VIEWPORT), { from: 0.25, to: 0.75 });
+  assert.equal(byKey("x", FULL_VIEWPORT), null);
 });
 
 test("the part in sight is in the address", () => {
   const part = { from: 0.25, to: 0.75 };
-  assert.deepEqual(readPart(partText(part)), part);
-  assert.equal(partText(WHOLE), null);
-  for (const nonsense of [null, "", "0.5", "0.7-0.2", "0-7", "a-b"]) assert.deepEqual(readPart(nonsense), WHOLE);
-  const tiny = readPart(partText({ from: 0.123456789, to: 0.12345689 }));
+  assert.deepEqual(parseViewport(formatViewport(part)), part);
+  assert.equal(formatViewport(FULL_VIEWPORT), null);
+  for (const nonsense of [null, "", "0.5", "0.7-0.2", "0-7", "a-b"]) assert.deepEqual(parseViewport(nonsense), FULL_VIEWPORT);
+  const tiny = parseViewport(formatViewport({ from: 0.123456789, to: 0.12345689 }));
   assert.ok(Math.abs(tiny.to - tiny.from - 1.01e-7) < 2e-9);
 });
 

@@ -6,7 +6,7 @@
 import { notice } from "./base/dom.js";
 import { parseTraceId } from "./base/format.js";
 import { listenForKeys } from "./base/keyboard.js";
-import { failure } from "./base/page.js";
+import { errorNotice } from "./base/page.js";
 
 /**
  * Lazily loaded views by path; `src/zerostate/stack/ui/routes.py` serves the same paths. A view
@@ -19,7 +19,7 @@ const VIEWS = [
   [/^\/search$/, () => import("./search/search.js")],
   [/^\/trace\/[^/]*$/, () => import("./trace/trace.js")],
   [/^\/compare$/, () => import("./trace/comparison.js")],
-  [/^\/import$/, () => import("./trace/importing.js")],
+  [/^\/import$/, () => import("./trace/import_view.js")],
   [/^\/logs$/, () => import("./logs/logs.js")],
   [/^\/services$/, () => import("./services/services.js")],
   [/^\/service$/, () => import("./services/service.js")],
@@ -31,15 +31,15 @@ const VIEWS = [
 ];
 
 const view = /** @type {HTMLElement} */ (document.getElementById("view"));
-let shown = new AbortController();
+let navigation = new AbortController();
 /** @type {Key[]} */
 let viewKeys = [];
 
 async function render() {
-  shown.abort();
-  shown = new AbortController();
+  navigation.abort();
+  navigation = new AbortController();
   const url = new URL(location.href);
-  const page = { view, url, signal: shown.signal, navigate };
+  const page = { view, url, signal: navigation.signal, navigate };
   const path = url.pathname.replace(/(.)\/$/, "$1");
   for (const link of document.querySelectorAll("nav a")) {
     const isHere = link.getAttribute("href") === path;
@@ -57,7 +57,7 @@ async function render() {
     viewKeys = KEYS;
     await show(page);
   } catch (error) {
-    if (!page.signal.aborted) view.replaceChildren(failure(error, page));
+    if (!page.signal.aborted) view.replaceChildren(errorNotice(error, page));
   }
   // After the view's queries, which may be what detects the damage.
   await showDamage(page.signal);
@@ -120,8 +120,8 @@ document.addEventListener("drop", async (event) => {
   const files = [...(event.dataTransfer?.files ?? [])];
   if (!files.length) return;
   event.preventDefault();
-  const { take } = await import("./trace/importing.js");
-  take(files, navigate);
+  const { importFiles } = await import("./trace/import_view.js");
+  importFiles(files, navigate);
 });
 
 window.addEventListener("popstate", () => void render());

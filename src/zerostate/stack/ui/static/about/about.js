@@ -2,56 +2,56 @@
 // Status view: endpoints, storage, ingestion counters and configuration.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { About, Books } from "./labels.js" */
+/** @import { About, Ledger } from "./labels.js" */
 import { getJson } from "../base/api.js";
-import { copyButton, h, notice, outside } from "../base/dom.js";
-import { ago, minute, number, percent, plural } from "../base/format.js";
-import { part, setTitle } from "../base/page.js";
-import { doctor, grpcReachedAs, reachedAs } from "../home/commands.js";
+import { copyButton, h, notice, untrustedText } from "../base/dom.js";
+import { ago, dateMinute, number, percent, plural } from "../base/format.js";
+import { asyncSection, setTitle } from "../base/page.js";
+import { doctorCommand, externalGrpcEndpoint, externalUrl } from "../home/commands.js";
 import { droppedSpans } from "./dropped.js";
-import { accessTo, exports, keptFor, losses, space } from "./labels.js";
+import { describeAccess, diskSize, exporterSummaries, formatRetention, losses } from "./labels.js";
 
 /** Threshold for the low disk space warning. */
-const LITTLE_FREE_BYTES = 1e9;
+const LOW_DISK_BYTES = 1e9;
 
 /** @param {Page} page */
 export function show(page) {
   setTitle("Status");
-  const asked = Promise.all([getJson("/api/zs/about", page.signal), getJson("/api/zs/ledger", page.signal)]);
+  const responses = Promise.all([getJson("/api/zs/about", page.signal), getJson("/api/zs/ledger", page.signal)]);
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Status")),
-    part(page, asked, ([about, books]) => draw(about, books)),
-    part(page, getJson("/api/zs/dropped-spans", page.signal), ({ spans }) => droppedSpans(spans), "about-dropped"),
+    asyncSection(page, responses, ([about, ledger]) => draw(about, ledger)),
+    asyncSection(page, getJson("/api/zs/dropped-spans", page.signal), ({ spans }) => droppedSpans(spans), "about-dropped"),
   );
 }
 
 /**
  * @param {About} about
- * @param {Books} books
+ * @param {Ledger} ledger
  */
-function draw(about, books) {
+function draw(about, ledger) {
   const { settings, disk, problem } = about;
-  const trouble = problem && notice("error", "Storage unavailable", h("p", {}, outside(problem)));
+  const storageError = problem && notice("error", "Storage unavailable", h("p", {}, untrustedText(problem)));
   return [
-    ...(trouble ? [trouble] : []),
+    ...(storageError ? [storageError] : []),
     h(
       "div",
       { class: "cards about-cards" },
-      facts("Server", [
+      infoCard("Server", [
         ["Version", about.version],
-        ["Started", `${minute(BigInt(about.startedNs))}, ${ago(BigInt(about.startedNs), Date.now())}`],
-        ["OTLP/HTTP endpoint", about.otlpHttp ? copied(reachedAs(about.otlpHttp, location.hostname)) : "disabled"],
-        ["OTLP/gRPC endpoint", about.otlpGrpc ? copied(grpcReachedAs(about.otlpGrpc, location.hostname)) : "disabled"],
+        ["Started", `${dateMinute(BigInt(about.startedNs))}, ${ago(BigInt(about.startedNs), Date.now())}`],
+        ["OTLP/HTTP endpoint", about.otlpHttp ? copyable(externalUrl(about.otlpHttp, location.hostname)) : "disabled"],
+        ["OTLP/gRPC endpoint", about.otlpGrpc ? copyable(externalGrpcEndpoint(about.otlpGrpc, location.hostname)) : "disabled"],
       ]),
-      stored(about, books),
-      received(books),
-      facts("Network access", about.ports.map((port) => [port.purpose, accessTo(port)])),
-      facts("Configuration", [
+      storageCard(about, ledger),
+      ingestionCard(ledger),
+      infoCard("Network access", about.ports.map((port) => [port.purpose, describeAccess(port)])),
+      infoCard("Configuration", [
         ["Data directory", setting("--data", settings.dataDirectory)],
         ["Database", setting("ZEROSTATE_STORE", settings.store)],
-        ["Retention", setting("--keep", keptFor(settings.keepSeconds))],
-        ["Disk limit", setting("--max-disk", settings.maxBytes && space(settings.maxBytes))],
-        ["Log disk limit", setting("--max-log-disk", settings.maxLogBytes && space(settings.maxLogBytes))],
+        ["Retention", setting("--keep", formatRetention(settings.keepSeconds))],
+        ["Disk limit", setting("--max-disk", settings.maxBytes && diskSize(settings.maxBytes))],
+        ["Log disk limit", setting("--max-log-disk", settings.maxLogBytes && diskSize(settings.maxLogBytes))],
         ["Span limit", setting("--max-spans", settings.maxSpans && number(settings.maxSpans))],
         ["Listen address", setting("--host", settings.host)],
         ["CORS origins", setting("--cors-origin", settings.corsOrigins.join(", "))],
@@ -59,28 +59,28 @@ function draw(about, books) {
         ["Pipelines", setting("--config", settings.pipelines)],
       ]),
     ),
-    ...(disk && disk.freeBytes < LITTLE_FREE_BYTES
-      ? [h("p", { class: "alert-warning", role: "alert" }, `Low disk space: ${space(disk.freeBytes)} free. Ingestion stops when the disk is full.`)]
+    ...(disk && disk.freeBytes < LOW_DISK_BYTES
+      ? [h("p", { class: "alert-warning", role: "alert" }, `Low disk space: ${diskSize(disk.freeBytes)} free. Ingestion stops when the disk is full.`)]
       : []),
   ];
 }
 
 /**
  * @param {About} about
- * @param {Books} books
+ * @param {Ledger} ledger
  */
-function stored({ settings, disk }, { store }) {
+function storageCard({ settings, disk }, { store }) {
   if (settings.store) {
-    return facts("Storage", [["Backend", h("span", {}, "ClickHouse at ", outside(settings.store))]]);
+    return infoCard("Storage", [["Backend", h("span", {}, "ClickHouse at ", untrustedText(settings.store))]]);
   }
   const used = disk && settings.maxBytes ? disk.usedBytes / settings.maxBytes : 0;
-  return facts(
+  return infoCard(
     "Storage",
     [
       ["Spans stored", number(store.spans)],
-      ["Oldest span", store.oldestNs ? `${minute(BigInt(store.oldestNs))}, ${ago(BigInt(store.oldestNs), Date.now())}` : "none"],
-      ["Disk usage", disk && `${space(disk.usedBytes)} (${percent(used)} of limit)`],
-      ["Free disk space", disk && `${space(disk.freeBytes)} of ${space(disk.totalBytes)}`],
+      ["Oldest span", store.oldestNs ? `${dateMinute(BigInt(store.oldestNs))}, ${ago(BigInt(store.oldestNs), Date.now())}` : "none"],
+      ["Disk usage", disk && `${diskSize(disk.usedBytes)} (${percent(used)} of limit)`],
+      ["Free disk space", disk && `${diskSize(disk.freeBytes)} of ${diskSize(disk.totalBytes)}`],
       ["Expired since startup", plural(store.retiredSpans, "span")],
     ],
     h(
@@ -95,24 +95,24 @@ function stored({ settings, disk }, { store }) {
   );
 }
 
-/** @param {Books} books */
-function received(books) {
-  const lost = losses(books);
-  const sent = exports(books);
+/** @param {Ledger} ledger */
+function ingestionCard(ledger) {
+  const lost = losses(ledger);
+  const sent = exporterSummaries(ledger);
   const rows = lost.map(({ count, what, why, advice }) =>
     h("li", {}, h("p", { class: "main" }, `${plural(count, what)}: ${why}`), h("p", {}, advice)),
   );
-  return facts(
+  return infoCard(
     "Ingestion since startup",
     [
-      ["Spans received", number(books.receivedSpans)],
-      ["Spans stored", number(books.storedSpans)],
-      ["Log records stored", number(books.storedLogs)],
-      ["Spans queued", number(books.queuedSpans)],
+      ["Spans received", number(ledger.receivedSpans)],
+      ["Spans stored", number(ledger.storedSpans)],
+      ["Log records stored", number(ledger.storedLogs)],
+      ["Spans queued", number(ledger.queuedSpans)],
     ],
     sent.length > 0 && h("h3", {}, "Exporters"),
-    sent.length > 0 && h("dl", {}, ...sent.map(([name, counts]) => h("div", {}, h("dt", {}, outside(name)), h("dd", {}, counts)))),
-    lost.length ? h("h3", {}, "Dropped or rejected") : h("p", { class: "hint" }, "No data dropped or rejected. To check client-side sampling and drops, run ", h("code", {}, doctor(location.origin)), " in the service's environment."),
+    sent.length > 0 && h("dl", {}, ...sent.map(([name, counts]) => h("div", {}, h("dt", {}, untrustedText(name)), h("dd", {}, counts)))),
+    lost.length ? h("h3", {}, "Dropped or rejected") : h("p", { class: "hint" }, "No data dropped or rejected. To check client-side sampling and drops, run ", h("code", {}, doctorCommand(location.origin)), " in the service's environment."),
     lost.length > 0 && h("ul", { class: "entries" }, ...rows),
   );
 }
@@ -124,7 +124,7 @@ function received(books) {
  * @param {[string, Node | string | null][]} rows
  * @param {...(Node | false)} rest
  */
-function facts(title, rows, ...rest) {
+function infoCard(title, rows, ...rest) {
   const known = rows.filter(([, value]) => value !== null);
   return h(
     "section",
@@ -140,10 +140,10 @@ function facts(title, rows, ...rest) {
  * @param {string | number | null} value
  */
 function setting(option, value) {
-  return h("span", {}, value ? outside(String(value)) : h("span", { class: "nothing" }, "not set"), " ", h("code", { class: "option" }, option));
+  return h("span", {}, value ? untrustedText(String(value)) : h("span", { class: "nothing" }, "not set"), " ", h("code", { class: "option" }, option));
 }
 
 /** @param {string} address */
-function copied(address) {
+function copyable(address) {
   return h("span", {}, h("code", {}, address), " ", copyButton(address, "endpoint"));
 }

@@ -2,9 +2,9 @@
 // Table of the spans most recently dropped by pipelines.
 
 /** @import { DroppedSpan } from "./labels.js" */
-import { h, outside } from "../base/dom.js";
-import { minute } from "../base/format.js";
-import { whyDropped } from "./labels.js";
+import { h, untrustedText } from "../base/dom.js";
+import { dateMinute } from "../base/format.js";
+import { dropReason } from "./labels.js";
 
 /** Rows rendered before "Show more" is clicked. */
 const FIRST_ROWS = 20;
@@ -47,10 +47,10 @@ function row(span) {
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, outside(span.name)),
-    h("td", { "data-label": "Service" }, outside(span.service)),
-    h("td", { "data-label": "Reason" }, outside(whyDropped(span))),
-    h("td", { "data-label": "Time" }, minute(BigInt(span.timeNs))),
+    h("th", { scope: "row" }, untrustedText(span.name)),
+    h("td", { "data-label": "Service" }, untrustedText(span.service)),
+    h("td", { "data-label": "Reason" }, untrustedText(dropReason(span))),
+    h("td", { "data-label": "Time" }, dateMinute(BigInt(span.timeNs))),
     // Other spans of the trace may still be stored.
     h("td", { "data-label": "Trace" }, h("a", { href: `/trace/${span.traceId}`, "data-nav": true }, span.traceId.slice(0, 16))),
   );

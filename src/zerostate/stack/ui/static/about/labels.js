@@ -4,7 +4,7 @@
 import { number, plural } from "../base/format.js";
 
 /**
- * @typedef {object} Books Span and request counters since startup.
+ * @typedef {object} Ledger Span and request counters since startup.
  * @property {number} receivedSpans
  * @property {number} storedSpans
  * @property {number} queuedSpans
@@ -96,7 +96,7 @@ const REFUSED = {
  *
  * @param {DroppedSpan} span
  */
-export function whyDropped({ component, reason }) {
+export function dropReason({ component, reason }) {
   return reason === "sampled_out" ? `sampled out by ${component}` : `${(DROPPED[reason]?.[0] ?? reason).replaceAll("_", " ")} (${component})`;
 }
 
@@ -104,10 +104,10 @@ export function whyDropped({ component, reason }) {
  * Summarise each exporter's counters. Empty if the local store is the only exporter, because the
  * ingestion counters already cover it.
  *
- * @param {Pick<Books, "exporters">} books
+ * @param {Pick<Ledger, "exporters">} ledger
  * @returns {[string, string][]} Name and counts.
  */
-export function exports({ exporters }) {
+export function exporterSummaries({ exporters }) {
   const rows = Object.entries(exporters);
   if (rows.length === 1 && rows[0][0] === "zerostate") return [];
   return rows.map(([name, { sentSpans, queuedSpans, droppedSpans }]) => {
@@ -117,7 +117,7 @@ export function exports({ exporters }) {
   });
 }
 
-const SHOWN = {
+const AUTH_LABELS = {
   none: "no authentication",
   token: "token authentication",
   certificate: "client certificate",
@@ -129,9 +129,9 @@ const SHOWN = {
  *
  * @param {Port} port
  */
-export function accessTo({ number, exposed, encrypted, protection }) {
-  const who = exposed ? "Remote access" : "Localhost only";
-  return `${who}, ${SHOWN[protection]}, ${encrypted ? "TLS" : "no TLS"} (port ${number})`;
+export function describeAccess({ number, exposed, encrypted, protection }) {
+  const exposure = exposed ? "Remote access" : "Localhost only";
+  return `${exposure}, ${AUTH_LABELS[protection]}, ${encrypted ? "TLS" : "no TLS"} (port ${number})`;
 }
 
 /** @type {Record<string, string>} */
@@ -140,18 +140,18 @@ const ITEMS = { logs: "log record", metrics: "data point" };
 /**
  * List all received data that was not stored, with a reason and advice.
  *
- * @param {Books} books
+ * @param {Ledger} ledger
  * @returns {Loss[]}
  */
 export function losses({ droppedSpans, sampledOutSpans, refusedRequests, unstoredItems, store }) {
-  /** @type {(counts: Record<string, number>, words: Record<string, [string, string]>, what: string) => Loss[]} */
-  const of = (counts, words, what) =>
+  /** @type {(counts: Record<string, number>, labels: Record<string, [string, string]>, what: string) => Loss[]} */
+  const of = (counts, labels, what) =>
     Object.entries(counts).map(([reason, count]) => {
-      const [why, advice] = words[reason] ?? [reason.replaceAll("_", " "), ""];
+      const [why, advice] = labels[reason] ?? [reason.replaceAll("_", " "), ""];
       return { count, what, why, advice };
     });
   /** @type {Record<string, [string, string]>} */
-  const left = Object.fromEntries(Object.keys(sampledOutSpans).map((one) => [one, [`sampled out by ${one}`, "Set in the pipeline configuration (--config)."]]));
+  const sampledOut = Object.fromEntries(Object.keys(sampledOutSpans).map((name) => [name, [`sampled out by ${name}`, "Set in the pipeline configuration (--config)."]]));
   const others = Object.entries(unstoredItems).map(([signal, count]) => ({
     count,
     what: ITEMS[signal] ?? signal,
@@ -162,7 +162,7 @@ export function losses({ droppedSpans, sampledOutSpans, refusedRequests, unstore
     { count: store.damagedSegments, what: "file", why: "corrupt, some traces are unreadable", advice: "Check the disk, and restore a backup if you have one." },
     { count: store.corruptRegions, what: "request", why: "corrupt in the write-ahead log at startup", advice: "Check the disk." },
   ];
-  return [...of(droppedSpans, { ...DROPPED, ...left }, "span"), ...of(refusedRequests, REFUSED, "request"), ...others, ...damaged].filter(
+  return [...of(droppedSpans, { ...DROPPED, ...sampledOut }, "span"), ...of(refusedRequests, REFUSED, "request"), ...others, ...damaged].filter(
     ({ count }) => count > 0,
   );
 }
@@ -171,7 +171,7 @@ export function losses({ droppedSpans, sampledOutSpans, refusedRequests, unstore
  * @param {number} seconds
  * @returns {string} For example "7 days" or "12 hours".
  */
-export function keptFor(seconds) {
+export function formatRetention(seconds) {
   const [size, noun] = seconds >= 172_800 ? [86_400, "days"] : seconds >= 7200 ? [3600, "hours"] : [60, "minutes"];
   return `${Number((seconds / size).toPrecision(3))} ${noun}`;
 }
@@ -181,7 +181,7 @@ export function keptFor(seconds) {
  *
  * @param {number} count In bytes.
  */
-export function space(count) {
+export function diskSize(count) {
   const power = Math.min(4, Math.floor(Math.log10(Math.max(1, count)) / 3));
   return `${Number((count / 1000 ** power).toPrecision(3))} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }

@@ -4,30 +4,30 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { Alert, Rule } from "./labels.js" */
 import { getJson } from "../base/api.js";
-import { copyButton, h, notice, outside } from "../base/dom.js";
+import { copyButton, h, notice, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
-import { part, setTitle } from "../base/page.js";
-import { address, rangeParams } from "../base/timerange.js";
+import { asyncSection, setTitle } from "../base/page.js";
+import { buildUrl, rangeParams } from "../base/timerange.js";
 import { history, labelChips } from "./history.js";
-import { EXAMPLE, STATES, condition, ownLabels, stateAge, timeOf, valueFormat, worstFirst } from "./labels.js";
+import { EXAMPLE, STATES, alertRange, condition, ownLabels, sortByUrgency, stateAge, valueFormat } from "./labels.js";
 
-/** @typedef {{file: string | null, problem: string | null, webhook: {waiting: number, problem: string | null} | null, rules: Rule[]}} Standing */
+/** @typedef {{file: string | null, problem: string | null, webhook: {waiting: number, problem: string | null} | null, rules: Rule[]}} AlertsStatus */
 
 /** @param {Page} page */
 export function show(page) {
   setTitle("Alerts");
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Alerts")),
-    part(page, getJson("/api/zs/alerts", page.signal), (standing) => draw(page, standing)),
+    asyncSection(page, getJson("/api/zs/alerts", page.signal), (status) => draw(page, status)),
   );
 }
 
 /**
  * @param {Page} page
- * @param {Standing} standing
+ * @param {AlertsStatus} status
  */
 function draw(page, { file, problem, webhook, rules }) {
-  if (file === null) return [howToBegin()];
+  if (file === null) return [emptyState()];
   const chosen = page.url.searchParams.get("rule");
   const nowMs = Date.now();
   return [
@@ -35,21 +35,21 @@ function draw(page, { file, problem, webhook, rules }) {
       "p",
       { class: "hint" },
       `${plural(rules.length, "rule")} in `,
-      h("code", {}, outside(file)),
+      h("code", {}, untrustedText(file)),
       webhook ? ". Notifications go to the webhook and the server log." : ". No webhook configured; notifications go to the server log only.",
     ),
     problem && warning("Invalid rule file; the previous rules remain active.", problem),
     webhook?.problem && warning(`Webhook delivery failed; ${plural(webhook.waiting, "notification")} queued for retry.`, webhook.problem),
-    ...worstFirst(rules).map((rule) => ruleCard(page, rule, rule.id === chosen, nowMs)),
-  ].filter((one) => one instanceof Node);
+    ...sortByUrgency(rules).map((rule) => ruleCard(page, rule, rule.id === chosen, nowMs)),
+  ].filter((node) => node instanceof Node);
 }
 
 /**
- * @param {string} what
- * @param {string} why
+ * @param {string} summary
+ * @param {string} detail
  */
-function warning(what, why) {
-  return h("div", { class: "alert-warning", role: "alert" }, h("strong", {}, what), " ", outside(why));
+function warning(summary, detail) {
+  return h("div", { class: "alert-warning", role: "alert" }, h("strong", {}, summary), " ", untrustedText(detail));
 }
 
 /**
@@ -62,7 +62,7 @@ function ruleCard(page, rule, isOpen, nowMs) {
   const { mark, label, title } = STATES[rule.state];
   const format = valueFormat(rule);
   const value = rule.value !== null ? format(rule.value) : rule.lastEvaluation ? "No data" : "Not evaluated yet";
-  const href = isOpen ? "/alerts" : address("/alerts", { rule: rule.id });
+  const href = isOpen ? "/alerts" : buildUrl("/alerts", { rule: rule.id });
   return h(
     "section",
     { class: "card rule", "data-testid": "rule" },
@@ -70,7 +70,7 @@ function ruleCard(page, rule, isOpen, nowMs) {
       "div",
       { class: "rule-head" },
       h("span", { class: `mark ${mark}`, title }, label),
-      h("h2", {}, h("a", { href, "data-nav": true, "aria-expanded": String(isOpen) }, outside(rule.alert))),
+      h("h2", {}, h("a", { href, "data-nav": true, "aria-expanded": String(isOpen) }, untrustedText(rule.alert))),
       h("span", { class: "rule-value" }, rule.value !== null && "Value ", h("b", {}, value), ` · threshold ${condition(rule)}`),
       rule.since && h("small", {}, stateAge(rule.state, rule.since, nowMs)),
     ),
@@ -88,11 +88,11 @@ function ruleCard(page, rule, isOpen, nowMs) {
 function alertItem(rule, alert, nowMs) {
   const { mark, label, title } = STATES[alert.state];
   const text = alert.annotations.summary ?? alert.annotations.description;
-  const traces = address("/search", { traceql: alert.traceql, ...rangeParams(timeOf(rule, alert, nowMs)) });
+  const traces = buildUrl("/search", { traceql: alert.traceql, ...rangeParams(alertRange(rule, alert, nowMs)) });
   return h(
     "li",
     {},
-    text !== undefined && h("p", { class: "main" }, outside(text)),
+    text !== undefined && h("p", { class: "main" }, untrustedText(text)),
     h(
       "p",
       {},
@@ -105,7 +105,7 @@ function alertItem(rule, alert, nowMs) {
   );
 }
 
-function howToBegin() {
+function emptyState() {
   const check = `zerostate alerts check alerts.yaml --since 24h --url ${location.origin}`;
   return notice(
     "empty",

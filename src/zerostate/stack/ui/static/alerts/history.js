@@ -5,14 +5,14 @@
 /** @import { Rule } from "./labels.js" */
 import { getJson } from "../base/api.js";
 import { timeChart } from "../base/chart.js";
-import { h, outside } from "../base/dom.js";
-import { duration, minute } from "../base/format.js";
-import { part } from "../base/page.js";
-import { address, rangeParams } from "../base/timerange.js";
+import { h, untrustedText } from "../base/dom.js";
+import { dateMinute, duration } from "../base/format.js";
+import { asyncSection } from "../base/page.js";
+import { buildUrl, rangeParams } from "../base/timerange.js";
 import { ownLabels, valueFormat } from "./labels.js";
 
 /** Maximum number of episodes listed. */
-const SHOWN = 20;
+const MAX_EPISODES = 20;
 
 /** @typedef {{startsAt: string, endsAt: string | null, value: number, labels: Record<string, string>}} Episode */
 
@@ -21,13 +21,13 @@ const SHOWN = 20;
  * @param {Rule} rule
  */
 export function history(page, rule) {
-  const asked = getJson(`/api/zs/alerts/history?${new URLSearchParams({ rule: rule.id })}`, page.signal);
+  const response = getJson(`/api/zs/alerts/history?${new URLSearchParams({ rule: rule.id })}`, page.signal);
   return h(
     "div",
     { class: "rule-history" },
-    h("p", { class: "hint" }, "Group: ", outside(rule.group), ` · Evaluation window: ${duration(rule.rangeSeconds * 1e9)}`),
+    h("p", { class: "hint" }, "Group: ", untrustedText(rule.group), ` · Evaluation window: ${duration(rule.rangeSeconds * 1e9)}`),
     h("pre", { tabindex: 0 }, rule.expr.trim()),
-    part(page, asked, ({ points, fired, error }) => [chart(page, rule, points), episodes(rule, fired, error)]),
+    asyncSection(page, response, ({ points, fired, error }) => [chart(page, rule, points), episodes(rule, fired, error)]),
   );
 }
 
@@ -59,7 +59,7 @@ function chart(page, rule, points) {
  * @param {number} toMs
  */
 function tracesBefore({ traceql, rangeSeconds }, fromMs, toMs) {
-  return address("/search", { traceql, ...rangeParams({ startMs: fromMs - rangeSeconds * 1000, endMs: toMs, lookback: "" }) });
+  return buildUrl("/search", { traceql, ...rangeParams({ startMs: fromMs - rangeSeconds * 1000, endMs: toMs, lookback: "" }) });
 }
 
 /**
@@ -68,17 +68,17 @@ function tracesBefore({ traceql, rangeSeconds }, fromMs, toMs) {
  * @param {string | null} error
  */
 function episodes(rule, fired, error) {
-  if (error) return h("p", { class: "absent" }, outside(error));
+  if (error) return h("p", { class: "absent" }, untrustedText(error));
   if (!fired.length) return h("p", { class: "nothing" }, "This rule would not have fired in the last 24 hours.");
   const format = valueFormat(rule);
   const rows = fired
-    .slice(-SHOWN)
+    .slice(-MAX_EPISODES)
     .reverse()
     .map(({ startsAt, endsAt, value, labels }) => {
       return h(
         "tr",
         {},
-        h("th", { scope: "row" }, h("a", { href: tracesBefore(rule, Date.parse(startsAt), endsAt ? Date.parse(endsAt) : Date.now()), "data-nav": true }, minute(BigInt(Date.parse(startsAt)) * 1_000_000n))),
+        h("th", { scope: "row" }, h("a", { href: tracesBefore(rule, Date.parse(startsAt), endsAt ? Date.parse(endsAt) : Date.now()), "data-nav": true }, dateMinute(BigInt(Date.parse(startsAt)) * 1_000_000n))),
         h("td", {}, endsAt ? duration((Date.parse(endsAt) - Date.parse(startsAt)) * 1e6) : "ongoing"),
         h("td", { class: "n" }, format(value)),
         h("td", {}, h("div", { class: "chips" }, ...labelChips(ownLabels(rule, labels)))),
@@ -90,5 +90,5 @@ function episodes(rule, fired, error) {
 
 /** @param {[string, string][]} labels */
 export function labelChips(labels) {
-  return labels.map(([name, value]) => h("span", { class: "chip" }, h("b", {}, outside(name)), outside(value)));
+  return labels.map(([name, value]) => h("span", { class: "chip" }, h("b", {}, untrustedText(name)), untrustedText(value)));
 }

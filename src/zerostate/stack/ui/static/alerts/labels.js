@@ -78,8 +78,8 @@ export function ownLabels(rule, labels) {
  */
 export function condition(rule) {
   const [comparison, value] = [rule.comparison, valueFormat(rule)(rule.threshold)];
-  const held = rule.forSeconds ? ` for ${duration(rule.forSeconds * 1e9)}` : "";
-  return `${COMPARISONS[comparison] ?? comparison} ${value}${held}`;
+  const pendingPeriod = rule.forSeconds ? ` for ${duration(rule.forSeconds * 1e9)}` : "";
+  return `${COMPARISONS[comparison] ?? comparison} ${value}${pendingPeriod}`;
 }
 
 /**
@@ -102,7 +102,7 @@ const ORDER = /** @type {State[]} */ (["firing", "pending", "resolved", "inactiv
  *
  * @param {Rule[]} rules
  */
-export function worstFirst(rules) {
+export function sortByUrgency(rules) {
   const rank = (/** @type {Rule} */ rule) => (rule.lastError && rule.state === "inactive" ? 0.5 : ORDER.indexOf(rule.state));
   return [...rules].sort((a, b) => rank(a) - rank(b));
 }
@@ -114,7 +114,7 @@ export function worstFirst(rules) {
  * @param {Alert} alert
  * @param {number} nowMs
  */
-export function timeOf({ rangeSeconds, forSeconds }, { state, since }, nowMs) {
+export function alertRange({ rangeSeconds, forSeconds }, { state, since }, nowMs) {
   const sinceMs = Date.parse(since);
   const startMs = sinceMs - (rangeSeconds + forSeconds) * 1000;
   return { startMs, endMs: state === "resolved" ? sinceMs : nowMs, lookback: "" };

@@ -50,15 +50,15 @@ export class ApiError extends Error {
  * @returns {Promise<any>}
  */
 export async function getJson(path, signal) {
-  const late = AbortSignal.timeout(TIMEOUT_MS);
+  const timeout = AbortSignal.timeout(TIMEOUT_MS);
   let response;
   let text;
   try {
-    response = await fetch(path, { signal: AbortSignal.any([signal, late]) });
+    response = await fetch(path, { signal: AbortSignal.any([signal, timeout]) });
     text = await response.text();
   } catch (error) {
     if (signal.aborted) throw error;
-    const wait = late.aborted ? ` within ${TIMEOUT_MS / 1000} s` : "";
+    const wait = timeout.aborted ? ` within ${TIMEOUT_MS / 1000} s` : "";
     throw new ApiError(0, `No response from the server${wait}.`);
   }
   // The token was revoked or the server restarted. Reloading shows the sign-in page.
@@ -121,8 +121,8 @@ export async function getServices(signal) {
  * @returns {Promise<bigint>} The earliest start in ns since the Unix epoch; 0n if unknown.
  */
 export async function getOldest(signal) {
-  const books = await getJson("/api/zs/ledger", signal).catch(() => ({}));
-  return BigInt(books.store?.oldestNs ?? 0);
+  const ledger = await getJson("/api/zs/ledger", signal).catch(() => ({}));
+  return BigInt(ledger.store?.oldestNs ?? 0);
 }
 
 /**

@@ -13,7 +13,7 @@ const DAY_S = 86_400;
  *
  * @type {uPlot.Axis.Values}
  */
-const TIMES = [
+const TIME_FORMATS = [
   [DAY_S, "{MM}-{DD}", "\n{YYYY}", null, null, null, null, null, 1],
   [60, "{HH}:{mm}", "\n{MM}-{DD}", null, "\n{MM}-{DD}", null, null, null, 1],
   [1, "{HH}:{mm}:{ss}", "\n{MM}-{DD}", null, "\n{MM}-{DD}", null, null, null, 1],
@@ -57,7 +57,7 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
         cursor: { drag: { x: Boolean(onSelect), y: false, setScale: false }, y: false },
         legend: { live: true },
         scales: { y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.08 : 1] } },
-        axes: [{ ...axis, values: TIMES }, { ...axis, size: 64, values: (_plot, ticks) => ticks.map((tick) => (tick ? format(tick) : "0")) }],
+        axes: [{ ...axis, values: TIME_FORMATS }, { ...axis, size: 64, values: (_plot, ticks) => ticks.map((tick) => (tick ? format(tick) : "0")) }],
         series: [
           { value: "{YYYY}-{MM}-{DD} {HH}:{mm}" },
           ...series.map(({ label, colour = "--accent", className }) => {

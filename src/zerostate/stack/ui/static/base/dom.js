@@ -2,7 +2,7 @@
 // DOM construction helpers. Untrusted text only ever becomes a text node or the value of a safe
 // attribute; the UI never parses it as markup.
 
-import { cut, visible } from "./format.js";
+import { escapeName, truncate } from "./format.js";
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 /** @typedef {string | number | boolean | null | undefined | EventListener} Prop */
@@ -18,7 +18,7 @@ import { cut, visible } from "./format.js";
  * @returns {HTMLElementTagNameMap[T]}
  */
 export function h(tag, props = {}, ...children) {
-  return filled(document.createElement(tag), props, children);
+  return populate(document.createElement(tag), props, children);
 }
 
 /**
@@ -30,7 +30,7 @@ export function h(tag, props = {}, ...children) {
  * @returns {SVGElement}
  */
 export function svg(tag, props = {}, ...children) {
-  return /** @type {SVGElement} */ (filled(document.createElementNS("http://www.w3.org/2000/svg", tag), props, children));
+  return /** @type {SVGElement} */ (populate(document.createElementNS("http://www.w3.org/2000/svg", tag), props, children));
 }
 
 /**
@@ -39,7 +39,7 @@ export function svg(tag, props = {}, ...children) {
  * @param {Record<string, Prop>} props
  * @param {Child[]} children
  */
-function filled(element, props, children) {
+function populate(element, props, children) {
   for (const [name, value] of Object.entries(props)) {
     if (value === undefined || value === null || value === false) continue;
     if (typeof value === "function") element.addEventListener(name.slice(2), value);
@@ -53,7 +53,7 @@ function filled(element, props, children) {
 }
 
 /** @returns {Promise<void>} Resolves after the next paint. */
-export function painted() {
+export function afterPaint() {
   // Background tabs get no animation frames.
   if (document.hidden) return Promise.resolve();
   return new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
@@ -67,11 +67,11 @@ const MAX_NAME_CHARS = 300;
  *
  * @param {string} text
  * @param {string} [className]
- * @param {string} [absent] Placeholder for an empty string.
+ * @param {string} [placeholder] Placeholder for an empty string.
  */
-export function outside(text, className = "", absent = "unnamed") {
-  if (!text) return h("span", { class: `${className} nothing` }, absent);
-  const shown = shownName(text);
+export function untrustedText(text, className = "", placeholder = "unnamed") {
+  if (!text) return h("span", { class: `${className} nothing` }, placeholder);
+  const shown = displayName(text);
   return h("bdi", { class: className, title: shown }, shown);
 }
 
@@ -79,21 +79,21 @@ export function outside(text, className = "", absent = "unnamed") {
  * @param {string} text An untrusted name.
  * @returns {string} The escaped and truncated name, for a `bdi` element.
  */
-export function shownName(text) {
-  return cut(visible(text), MAX_NAME_CHARS);
+export function displayName(text) {
+  return truncate(escapeName(text), MAX_NAME_CHARS);
 }
 
 /**
  * Create a button that copies `text`. Place it directly after the element that shows the text.
  *
  * @param {string} text
- * @param {string} what Description of the text, for screen readers.
+ * @param {string} description Description of the text, for screen readers.
  */
-export function copyButton(text, what) {
-  const button = h("button", { type: "button", class: "copy", "aria-label": `Copy ${what}` }, "Copy");
+export function copyButton(text, description) {
+  const button = h("button", { type: "button", class: "copy", "aria-label": `Copy ${description}` }, "Copy");
   button.addEventListener("click", async (event) => {
     event.stopPropagation();
-    const done = await copied(text);
+    const done = await writeClipboard(text);
     if (!done && button.previousElementSibling) getSelection()?.selectAllChildren(button.previousElementSibling);
     button.textContent = done ? "Copied" : "Press Ctrl+C";
     setTimeout(() => (button.textContent = "Copy"), 1500);
@@ -105,7 +105,7 @@ export function copyButton(text, what) {
  * @param {string} text
  * @returns {Promise<boolean>}
  */
-async function copied(text) {
+async function writeClipboard(text) {
   try {
     await navigator.clipboard.writeText(text);
     return true;

@@ -32,7 +32,7 @@ export function duration(ns) {
  *
  * @param {number} ns
  */
-export function signed(ns) {
+export function signedDuration(ns) {
   return `${ns < 0 ? "−" : "+"}${duration(Math.abs(ns))}`;
 }
 
@@ -93,7 +93,7 @@ export function dateTime(ns) {
  *
  * @param {bigint} ns Since the Unix epoch.
  */
-export function minute(ns) {
+export function dateMinute(ns) {
   return dateTime(ns).replace(/:\d\d\.\d+$/, "");
 }
 
@@ -125,11 +125,11 @@ export function shortId(traceId) {
  * Invisible and text-reordering characters: control and format characters, except the joiners and
  * selectors that scripts and emoji need.
  */
-const UNSEEN =
+const INVISIBLE_CHARS =
   /(?![\u200c\u200d\p{Variation_Selector}\u{e0020}-\u{e007f}])[\p{Cc}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu;
 
 /** @type {Record<string, string>} */
-const NAMED = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+const NAMED_ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /**
  * Escape an untrusted name for single-line display. Control characters and leading or trailing
@@ -137,8 +137,8 @@ const NAMED = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
  *
  * @param {string} text
  */
-export function visible(text) {
-  return text.replace(UNSEEN, escaped).replace(/^\s+|\s+$/gu, (blanks) => "␣".repeat(blanks.length));
+export function escapeName(text) {
+  return text.replace(INVISIBLE_CHARS, escapeChar).replace(/^\s+|\s+$/gu, (spaces) => "␣".repeat(spaces.length));
 }
 
 /**
@@ -146,16 +146,16 @@ export function visible(text) {
  *
  * @param {string} text
  */
-export function visibleLines(text) {
-  if (!text.trim()) return visible(text);
-  return text.replace(UNSEEN, (char) => (char === "\n" || char === "\t" ? char : escaped(char)));
+export function escapeValue(text) {
+  if (!text.trim()) return escapeName(text);
+  return text.replace(INVISIBLE_CHARS, (char) => (char === "\n" || char === "\t" ? char : escapeChar(char)));
 }
 
 /** @param {string} char */
-function escaped(char) {
+function escapeChar(char) {
   const code = /** @type {number} */ (char.codePointAt(0));
   const digits = code.toString(16);
-  if (code < 0x100) return NAMED[char] ?? `\\x${digits.padStart(2, "0")}`;
+  if (code < 0x100) return NAMED_ESCAPES[char] ?? `\\x${digits.padStart(2, "0")}`;
   return code < 0x10000 ? `\\u${digits.padStart(4, "0")}` : `\\u{${digits}}`;
 }
 
@@ -164,7 +164,7 @@ function escaped(char) {
  * @param {number} maxChars
  * @returns {string} At most `maxChars` characters, ending in "…" if truncated.
  */
-export function cut(text, maxChars) {
+export function truncate(text, maxChars) {
   if (text.length <= maxChars) return text;
   // Do not split a surrogate pair.
   return `${text.slice(0, maxChars - 1).replace(/[\ud800-\udbff]$/, "")}…`;

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 
 /** Views by the letter after "g". */
 /** @type {Record<string, [string, string]>} */
-const PLACES = {
+const DESTINATIONS = {
   h: ["/", "Overview"],
   s: ["/search", "Traces"],
   l: ["/logs", "Logs"],
@@ -29,14 +29,14 @@ const SEQUENCE_MS = 1500;
  * @returns {() => void} Opens the dialog.
  */
 export function listenForKeys({ navigate, searchField, viewKeys }) {
-  let wentAtMs = -Infinity;
+  let prefixAtMs = -Infinity;
   const showKeys = () => openDialog(viewKeys());
   document.addEventListener("keydown", (event) => {
     const isPlain = !event.ctrlKey && !event.metaKey && !event.altKey && !event.defaultPrevented;
     if (!isPlain || isTyping(event.target) || document.querySelector("dialog[open]")) return;
-    const place = event.timeStamp - wentAtMs < SEQUENCE_MS ? PLACES[event.key] : undefined;
-    wentAtMs = event.key === "g" ? event.timeStamp : -Infinity;
-    if (place) navigate(place[0]);
+    const destination = event.timeStamp - prefixAtMs < SEQUENCE_MS ? DESTINATIONS[event.key] : undefined;
+    prefixAtMs = event.key === "g" ? event.timeStamp : -Infinity;
+    if (destination) navigate(destination[0]);
     else if (event.key === "/") searchField()?.focus();
     else if (event.key === "?") showKeys();
     else return;
@@ -53,17 +53,17 @@ function isTyping(target) {
 
 /** @param {Key[]} viewKeys */
 function openDialog(viewKeys) {
-  const everywhere = /** @type {Key[]} */ ([
+  const globalKeys = /** @type {Key[]} */ ([
     ["/", "Focus the search field"],
     ["?", "Show keyboard shortcuts"],
-    ...Object.entries(PLACES).map(([letter, [, name]]) => [`g ${letter}`, `Go to ${name}`]),
+    ...Object.entries(DESTINATIONS).map(([letter, [, name]]) => [`g ${letter}`, `Go to ${name}`]),
   ]);
   const dialog = h(
     "dialog",
     { class: "keys", "aria-labelledby": "keys-title" },
     h("h2", { id: "keys-title" }, "Keyboard shortcuts"),
     viewKeys.length > 0 && list("Current page", viewKeys),
-    list("Global", everywhere),
+    list("Global", globalKeys),
     h("form", { method: "dialog" }, h("button", {}, "Close")),
   );
   dialog.addEventListener("close", () => dialog.remove());
@@ -76,9 +76,9 @@ function openDialog(viewKeys) {
  * @param {Key[]} keys
  */
 function list(title, keys) {
-  const rows = keys.map(([pressed, what]) => {
+  const rows = keys.map(([pressed, description]) => {
     const parts = pressed.split(" ").flatMap((key) => [h("kbd", {}, key), " "]);
-    return h("div", {}, h("dt", {}, ...parts), h("dd", {}, what));
+    return h("div", {}, h("dt", {}, ...parts), h("dd", {}, description));
   });
   return h("section", {}, h("h3", {}, title), h("dl", {}, ...rows));
 }

@@ -83,7 +83,7 @@ export function nanos(value) {
  * @param {AnyValue | undefined} value
  * @returns {{type: string, text: string}} The type name and display text.
  */
-export function readable(value) {
+export function displayValue(value) {
   if (value?.stringValue !== undefined) return { type: "string", text: value.stringValue };
   if (value?.boolValue !== undefined) return { type: "bool", text: String(value.boolValue) };
   if (value?.intValue !== undefined) return { type: "int", text: String(value.intValue) };
@@ -91,7 +91,7 @@ export function readable(value) {
   if (value?.bytesValue !== undefined) return { type: "bytes", text: hex(value.bytesValue) };
   if (value?.arrayValue !== undefined || value?.kvlistValue !== undefined) {
     const type = value.arrayValue !== undefined ? "array" : "map";
-    return { type, text: JSON.stringify(plain(value), null, 1) };
+    return { type, text: JSON.stringify(toJsonValue(value), null, 1) };
   }
   return { type: "empty", text: "" };
 }
@@ -100,13 +100,13 @@ export function readable(value) {
  * @param {AnyValue | undefined} value
  * @returns {unknown} A JSON-serialisable value; bytes become hex.
  */
-function plain(value) {
-  if (value?.arrayValue) return (value.arrayValue.values ?? []).map(plain);
+function toJsonValue(value) {
+  if (value?.arrayValue) return (value.arrayValue.values ?? []).map(toJsonValue);
   if (value?.kvlistValue) {
-    return Object.fromEntries((value.kvlistValue.values ?? []).map((kv) => [kv.key, plain(kv.value)]));
+    return Object.fromEntries((value.kvlistValue.values ?? []).map((kv) => [kv.key, toJsonValue(kv.value)]));
   }
   if (value?.boolValue !== undefined) return value.boolValue;
-  const { type, text } = readable(value);
+  const { type, text } = displayValue(value);
   if (type === "empty") return null;
   const exact = type === "double" || (type === "int" && Number.isSafeInteger(Number(text)));
   return exact && Number.isFinite(Number(text)) ? Number(text) : text;
@@ -128,6 +128,6 @@ function hex(base64) {
  * @returns {string | null} The display text, or null if the key is absent.
  */
 export function attribute(attributes, key) {
-  const found = attributes?.find((kv) => kv.key === key);
-  return found ? readable(found.value).text : null;
+  const entry = attributes?.find((kv) => kv.key === key);
+  return entry ? displayValue(entry.value).text : null;
 }

@@ -24,14 +24,14 @@ export function setTitle(name) {
  * @param {Page} page
  * @param {string} [title]
  */
-export function failure(error, page, title = "Request failed") {
+export function errorNotice(error, page, title = "Request failed") {
   const message = error instanceof Error ? error.message : String(error);
-  const isSilent = error instanceof ApiError && error.status === 0;
+  const isUnreachable = error instanceof ApiError && error.status === 0;
   return notice(
     "error",
     title,
     h("p", {}, message),
-    isSilent && h("p", {}, "If the stack has stopped, start it with ", h("code", {}, "zerostate up"), "."),
+    isUnreachable && h("p", {}, "If the stack has stopped, start it with ", h("code", {}, "zerostate up"), "."),
     h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Retry"),
   );
 }
@@ -45,12 +45,12 @@ export function failure(error, page, title = "Request failed") {
  * @param {(data: T) => (Node | string)[]} draw
  * @param {string} [className]
  */
-export function part(page, data, draw, className = "") {
+export function asyncSection(page, data, draw, className = "") {
   const element = h("div", { class: className, "aria-busy": "true" }, h("p", { class: "loading" }, "Loading…"));
   data
     .then((value) => element.replaceChildren(...draw(value)))
     .catch((error) => {
-      if (!page.signal.aborted) element.replaceChildren(failure(error, page));
+      if (!page.signal.aborted) element.replaceChildren(errorNotice(error, page));
     })
     .finally(() => element.removeAttribute("aria-busy"));
   return element;

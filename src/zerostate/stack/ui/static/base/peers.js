@@ -1,7 +1,7 @@
 // @ts-check
 // Display of peer names and their 52-character IDs.
 
-import { h, outside } from "./dom.js";
+import { h, untrustedText } from "./dom.js";
 
 /** @typedef {{peerId: string, service?: string | null}} Peer */
 
@@ -22,5 +22,5 @@ export function shortPeer(peerId) {
 export function peerName(peer) {
   if (!peer) return h("span", { class: "nothing" }, "unknown");
   const id = h("small", { class: "mono", title: peer.peerId }, shortPeer(peer.peerId));
-  return h("span", { class: "peer" }, peer.service ? outside(peer.service) : null, " ", id);
+  return h("span", { class: "peer" }, peer.service ? untrustedText(peer.service) : null, " ", id);
 }

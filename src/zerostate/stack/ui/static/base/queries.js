@@ -2,7 +2,7 @@
 // Search URLs for drilling down from a metric to its traces. Pure.
 
 /** @import { TimeRange } from "./timerange.js" */
-import { address, rangeParams } from "./timerange.js";
+import { buildUrl, rangeParams } from "./timerange.js";
 
 /**
  * Quote a string as a TraceQL literal.
@@ -21,5 +21,5 @@ export function quoted(text) {
  *   skipped.
  */
 export function tracesWith(range, ...conditions) {
-  return address("/search", { traceql: `{ ${conditions.filter(Boolean).join(" && ")} }`, ...rangeParams(range) });
+  return buildUrl("/search", { traceql: `{ ${conditions.filter(Boolean).join(" && ")} }`, ...rangeParams(range) });
 }

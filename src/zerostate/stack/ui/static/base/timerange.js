@@ -3,7 +3,7 @@
 // absolute one (`start=…&end=…`).
 
 /** @import { Page } from "./page.js" */
-import { h, painted } from "./dom.js";
+import { afterPaint, h } from "./dom.js";
 
 export const LOOKBACKS = /** @type {const} */ ([
   ["15m", "15 minutes", 15 * 60],
@@ -30,8 +30,8 @@ export const DEFAULT_LOOKBACK = "1h";
 export function readRange(params, nowMs) {
   const [startMs, endMs] = ["start", "end"].map((name) => Date.parse(params.get(name) ?? ""));
   if (startMs < endMs) return { startMs, endMs, lookback: "" };
-  const wanted = params.get("lookback");
-  const known = LOOKBACKS.find(([key]) => key === wanted) ?? LOOKBACKS.find(([key]) => key === DEFAULT_LOOKBACK);
+  const requested = params.get("lookback");
+  const known = LOOKBACKS.find(([key]) => key === requested) ?? LOOKBACKS.find(([key]) => key === DEFAULT_LOOKBACK);
   const [lookback, , lengthS] = /** @type {typeof LOOKBACKS[number]} */ (known);
   return { startMs: nowMs - lengthS * 1000, endMs: nowMs, lookback };
 }
@@ -51,7 +51,7 @@ export function rangeParams({ startMs, endMs, lookback }) {
  * @param {string} path
  * @param {Record<string, string | number | null | undefined>} params
  */
-export function address(path, params) {
+export function buildUrl(path, params) {
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(params)) {
     if (value !== "" && value !== null && value !== undefined) query.set(name, String(value));
@@ -93,7 +93,7 @@ export function rangePicker(page, range) {
     else showEnds();
   });
   const zone = h("small", { class: "time-zone" });
-  void painted().then(() => zone.append(Intl.DateTimeFormat().resolvedOptions().timeZone));
+  void afterPaint().then(() => zone.append(Intl.DateTimeFormat().resolvedOptions().timeZone));
   return h("div", { class: "range" }, lookback, fields, zone);
 }
 

@@ -2,9 +2,9 @@
 // Attribute tables, long lists and long strings, truncated with a "show more" button.
 
 /** @import { KeyValue } from "./otlp.js" */
-import { h, outside, shownName } from "./dom.js";
-import { cut, plural, visibleLines } from "./format.js";
-import { readable } from "./otlp.js";
+import { displayName, h, untrustedText } from "./dom.js";
+import { escapeValue, plural, truncate } from "./format.js";
+import { displayValue } from "./otlp.js";
 
 /** Characters shown before a value is expanded. */
 const MAX_VALUE_CHARS = 300;
@@ -31,20 +31,20 @@ export function attributeTable(attributes) {
   const table = h("table", { class: "attributes" });
   const body = h("tbody");
   const row = (/** @type {KeyValue} */ kv) => {
-    const { type, text } = readable(kv.value);
+    const { type, text } = displayValue(kv.value);
     const size = type === "bytes" ? `${plural(text.length / 2, "byte")} ` : "";
     const value = h("td", { class: `value ${type}` }, size && h("small", {}, size), longText(text));
     return h("tr", {}, h("th", { scope: "row" }, keyOf(kv.key)), value);
   };
-  fillInSteps(body, sorted, row);
+  appendInBatches(body, sorted, row);
   table.append(body);
   return table;
 }
 
 /** @param {string} key Wraps after dots and underscores instead of mid-word. */
 function keyOf(key) {
-  const element = outside(key, "", "empty key");
-  if (key) element.replaceChildren(...shownName(key).split(/(?<=[._])/).flatMap((part) => [part, h("wbr")]));
+  const element = untrustedText(key, "", "empty key");
+  if (key) element.replaceChildren(...displayName(key).split(/(?<=[._])/).flatMap((part) => [part, h("wbr")]));
   return element;
 }
 
@@ -53,9 +53,9 @@ function keyOf(key) {
  * @param {T[]} items
  * @param {(item: T) => HTMLElement} draw
  */
-export function limited(items, draw) {
+export function batchedList(items, draw) {
   const list = h("ul", { class: "items" });
-  fillInSteps(list, items, draw);
+  appendInBatches(list, items, draw);
   return list;
 }
 
@@ -65,7 +65,7 @@ export function limited(items, draw) {
  * @param {T[]} items
  * @param {(item: T) => HTMLElement} draw
  */
-function fillInSteps(parent, items, draw) {
+function appendInBatches(parent, items, draw) {
   parent.append(...items.slice(0, MAX_ITEMS).map(draw));
   const rest = items.slice(MAX_ITEMS);
   if (!rest.length) return;
@@ -73,20 +73,20 @@ function fillInSteps(parent, items, draw) {
   const holder = parent instanceof HTMLUListElement ? h("li", {}, button) : h("tr", {}, h("td", { colspan: 2 }, button));
   button.addEventListener("click", () => {
     holder.remove();
-    fillInSteps(parent, rest, draw);
+    appendInBatches(parent, rest, draw);
   });
   parent.append(holder);
 }
 
 /**
  * @param {string} text Untrusted text.
- * @param {string} [absent] Placeholder for an empty string.
+ * @param {string} [placeholder] Placeholder for an empty string.
  */
-export function longText(text, absent = "empty") {
-  if (!text) return h("span", { class: "nothing" }, absent);
-  const shown = visibleLines(text);
+export function longText(text, placeholder = "empty") {
+  if (!text) return h("span", { class: "nothing" }, placeholder);
+  const shown = escapeValue(text);
   if (text.length <= MAX_VALUE_CHARS) return h("bdi", { class: "text" }, shown);
-  const short = h("bdi", { class: "text" }, cut(shown, MAX_VALUE_CHARS));
+  const short = h("bdi", { class: "text" }, truncate(shown, MAX_VALUE_CHARS));
   const button = h("button", { type: "button", class: "link" }, `Show all ${plural(text.length, "character")}`);
   button.addEventListener("click", () => {
     short.textContent = shown;

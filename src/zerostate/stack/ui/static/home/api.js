@@ -4,9 +4,9 @@
 /** @import { ResourceSpans } from "../base/otlp.js" */
 /** @import { Summary } from "../base/api.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Kind, Operation, Service } from "./model.js" */
+/** @import { Operation, Service, TraceGroup } from "./model.js" */
 import { getJson, getSummaries } from "../base/api.js";
-import { kindsOf, othersThan } from "./model.js";
+import { excludeFrequentQuery, groupByRoot } from "./model.js";
 
 /** Number of error spans fetched. */
 export const FAILED_SPANS = 100;
@@ -23,7 +23,7 @@ const ROUNDS = 3;
  * @param {AbortSignal} signal
  * @returns {Promise<{start: number, end: number, services: Service[]}>}
  */
-export function getServiceSums(range, stepMinutes, signal) {
+export function getServiceMetrics(range, stepMinutes, signal) {
   return getJson(`/api/zs/services?${times(range)}&step=${stepMinutes}m`, signal);
 }
 
@@ -32,7 +32,7 @@ export function getServiceSums(range, stepMinutes, signal) {
  * @param {AbortSignal} signal
  * @returns {Promise<Operation[]>}
  */
-export async function getOperationSums(range, signal) {
+export async function getOperationMetrics(range, signal) {
   return (await getJson(`/api/zs/operations?${times(range)}`, signal)).operations;
 }
 
@@ -51,21 +51,21 @@ export async function getFailedSpans(range, signal) {
  * request excludes them.
  *
  * @param {TimeRange} range
- * @param {number} wanted Stop once this many groups are found.
+ * @param {number} minGroups Stop once this many groups are found.
  * @param {AbortSignal} signal
- * @returns {Promise<Kind[]>}
+ * @returns {Promise<TraceGroup[]>}
  */
-export async function getNewest(range, wanted, signal) {
+export async function getNewest(range, minGroups, signal) {
   /** @type {Map<string, Summary>} */
   const known = new Map();
-  /** @type {Kind[]} */
+  /** @type {TraceGroup[]} */
   let kinds = [];
-  for (let round = 0; round < ROUNDS && kinds.length < wanted; round += 1) {
-    const query = round ? othersThan(kinds) : "{ }";
-    const found = await getSummaries(searchParams(range, query, NEWEST_TRACES), signal);
-    for (const summary of found) known.set(summary.traceId, summary);
-    kinds = kindsOf([...known.values()]);
-    if (found.length < NEWEST_TRACES) break;
+  for (let round = 0; round < ROUNDS && kinds.length < minGroups; round += 1) {
+    const query = round ? excludeFrequentQuery(kinds) : "{ }";
+    const summaries = await getSummaries(searchParams(range, query, NEWEST_TRACES), signal);
+    for (const summary of summaries) known.set(summary.traceId, summary);
+    kinds = groupByRoot([...known.values()]);
+    if (summaries.length < NEWEST_TRACES) break;
   }
   return kinds;
 }

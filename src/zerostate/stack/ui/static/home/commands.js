@@ -8,7 +8,7 @@
  * @param {string} address The URL reported by the server: "http://127.0.0.1:4318".
  * @param {string} hostname The hostname of the web UI.
  */
-export function reachedAs(address, hostname) {
+export function externalUrl(address, hostname) {
   if (["127.0.0.1", "localhost", "[::1]"].includes(hostname)) return address;
   const url = new URL(address);
   url.hostname = hostname;
@@ -21,20 +21,20 @@ export function reachedAs(address, hostname) {
  * @param {string} address
  * @param {string} hostname
  */
-export function grpcReachedAs(address, hostname) {
-  if (address.includes("://")) return reachedAs(address, hostname);
-  return new URL(reachedAs(`http://${address}`, hostname)).host;
+export function externalGrpcEndpoint(address, hostname) {
+  if (address.includes("://")) return externalUrl(address, hostname);
+  return new URL(externalUrl(`http://${address}`, hostname)).host;
 }
 
 /** The CLI's default stack URL. */
-const USUAL_PAGE = "http://127.0.0.1:16686";
+const DEFAULT_UI_URL = "http://127.0.0.1:16686";
 
 /**
  * @param {string} origin The origin of the web UI.
  * @returns {string} The `zerostate doctor` command for this stack.
  */
-export function doctor(origin) {
-  return `zerostate doctor${origin === USUAL_PAGE ? "" : ` --url ${origin}`}`;
+export function doctorCommand(origin) {
+  return `zerostate doctor${origin === DEFAULT_UI_URL ? "" : ` --url ${origin}`}`;
 }
 
 /**
@@ -56,11 +56,11 @@ export function commands(address, nowMs, needsToken = false) {
   const resource = { attributes: [{ key: "service.name", value: { stringValue: "shell" } }] };
   const body = JSON.stringify({ resourceSpans: [{ resource, scopeSpans: [{ spans: [span] }] }] });
   const tokenHint = needsToken ? "Create TOKEN by running `zerostate token add NAME --write` on the server. " : "";
-  const shown = needsToken ? " -H 'Authorization: Bearer TOKEN'" : "";
+  const authHeader = needsToken ? " -H 'Authorization: Bearer TOKEN'" : "";
   return [
     {
       title: "curl",
-      text: `curl${shown} -H 'Content-Type: application/json' ${address}/v1/traces \\\n  -d '${body}'`,
+      text: `curl${authHeader} -H 'Content-Type: application/json' ${address}/v1/traces \\\n  -d '${body}'`,
       hint: tokenHint,
     },
     {

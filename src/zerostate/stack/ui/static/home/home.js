@@ -6,18 +6,18 @@
 import { getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
 import { h } from "../base/dom.js";
-import { part, setTitle } from "../base/page.js";
-import { address, rangeParams, rangePicker, readRange } from "../base/timerange.js";
+import { asyncSection, setTitle } from "../base/page.js";
+import { buildUrl, rangeParams, rangePicker, readRange } from "../base/timerange.js";
 import { getTasks } from "../tasks/api.js";
-import { FAILED_SPANS, getFailedSpans, getNewest, getOperationSums, getServiceSums } from "./api.js";
-import { firstTrace } from "./onboarding.js";
-import { drawFailures, drawKinds, drawSlowest, drawTasks } from "./lists.js";
+import { FAILED_SPANS, getFailedSpans, getNewest, getOperationMetrics, getServiceMetrics } from "./api.js";
+import { onboarding } from "./onboarding.js";
+import { drawFailures, drawSlowest, drawTasks, drawTraceGroups } from "./lists.js";
 import { failures, slowest, stepMinutes } from "./model.js";
 import { drawServices } from "./services.js";
 
-const KINDS = 10;
-const OPERATIONS = 8;
-const TASKS = 6;
+const MAX_TRACE_GROUPS = 10;
+const MAX_OPERATIONS = 8;
+const MAX_TASKS = 6;
 
 /** @param {Page} page */
 export async function show(page) {
@@ -25,19 +25,19 @@ export async function show(page) {
   const services = await getServices(page.signal);
   if (page.signal.aborted) return;
   if (!services.length) {
-    page.view.replaceChildren(firstTrace(page));
+    page.view.replaceChildren(onboarding(page));
     return;
   }
   const range = readRange(page.url.searchParams, Date.now());
   const step = stepMinutes(range.endMs - range.startMs);
-  const look = { range, colour: serviceColours(services), nowMs: Date.now() };
+  const context = { range, colour: serviceColours(services), nowMs: Date.now() };
   const { signal } = page;
   const [start, end] = [range.startMs, range.endMs].map((ms) => new Date(ms).toISOString());
-  const tasks = getTasks(new URLSearchParams({ start, end, limit: String(TASKS) }), signal);
-  const taskCard = card("Recent tasks", allLink("/tasks", range), part(page, tasks, (found) => drawTasks(found.tasks, look)));
+  const tasks = getTasks(new URLSearchParams({ start, end, limit: String(MAX_TASKS) }), signal);
+  const taskCard = card("Recent tasks", allLink("/tasks", range), asyncSection(page, tasks, (result) => drawTasks(result.tasks, context)));
   // Hidden unless there are tasks; most users only trace their own services.
   taskCard.hidden = true;
-  void tasks.then((found) => (taskCard.hidden = !found.tasks.length)).catch(() => (taskCard.hidden = false));
+  void tasks.then((result) => (taskCard.hidden = !result.tasks.length)).catch(() => (taskCard.hidden = false));
 
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Overview"), rangePicker(page, range)),
@@ -50,14 +50,14 @@ export async function show(page) {
         card(
           "Services",
           allLink("/services", range),
-          part(page, getServiceSums(range, step, signal), (sums) => drawServices(sums, step, look)),
+          asyncSection(page, getServiceMetrics(range, step, signal), (metrics) => drawServices(metrics, step, context)),
         ),
         card(
           "Recent errors",
           allLink("/search", range, "{ status = error }"),
-          part(page, getFailedSpans(range, signal), (found) => [
-            ...drawFailures(failures(found), look, found.length >= FAILED_SPANS),
-            ...(found.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Based on the ${FAILED_SPANS} most recent error spans.`)]),
+          asyncSection(page, getFailedSpans(range, signal), (result) => [
+            ...drawFailures(failures(result), context, result.length >= FAILED_SPANS),
+            ...(result.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Based on the ${FAILED_SPANS} most recent error spans.`)]),
           ]),
         ),
         taskCard,
@@ -68,12 +68,12 @@ export async function show(page) {
         card(
           "Recent traces",
           allLink("/search", range),
-          part(page, getNewest(range, KINDS, signal), (kinds) => drawKinds(kinds.slice(0, KINDS), look)),
+          asyncSection(page, getNewest(range, MAX_TRACE_GROUPS, signal), (kinds) => drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context)),
         ),
         card(
           "Slowest operations",
           null,
-          part(page, getOperationSums(range, signal), (sums) => drawSlowest(slowest(sums, OPERATIONS), look)),
+          asyncSection(page, getOperationMetrics(range, signal), (metrics) => drawSlowest(slowest(metrics, MAX_OPERATIONS), context)),
         ),
       ),
     ),
@@ -95,5 +95,5 @@ function card(title, link, content) {
  * @param {string} [traceql]
  */
 function allLink(path, range, traceql) {
-  return h("a", { href: address(path, { traceql, ...rangeParams(range) }), "data-nav": true }, "View all");
+  return h("a", { href: buildUrl(path, { traceql, ...rangeParams(range) }), "data-nav": true }, "View all");
 }

@@ -4,8 +4,8 @@
 /** @import { Summary } from "../base/api.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { TaskSummary } from "../tasks/api.js" */
-/** @import { Failure, Kind, Operation } from "./model.js" */
-import { h, outside } from "../base/dom.js";
+/** @import { Failure, Operation, TraceGroup } from "./model.js" */
+import { h, untrustedText } from "../base/dom.js";
 import { ago, duration, number, plural, rate } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
@@ -14,24 +14,24 @@ import { serviceUrl } from "../services/urls.js";
 import { JUDGEMENTS, STATES } from "../tasks/labels.js";
 
 /**
- * @typedef {object} Look
+ * @typedef {object} RenderContext
  * @property {TimeRange} range
  * @property {(service: string) => string} colour Returns the CSS class for a service's colour.
  * @property {number} nowMs
  */
 
 /** Maximum error groups listed. */
-const FAILURES = 8;
+const MAX_FAILURES = 8;
 
 /**
  * @param {Failure[]} failures
- * @param {Look} look
- * @param {boolean} isPart Whether the counts are lower bounds.
+ * @param {RenderContext} look
+ * @param {boolean} isTruncated Whether the counts are lower bounds.
  */
-export function drawFailures(failures, { range, colour, nowMs }, isPart) {
+export function drawFailures(failures, { range, colour, nowMs }, isTruncated) {
   if (!failures.length) return [h("p", { class: "nothing" }, "No errors in this time range.")];
-  const items = failures.slice(0, FAILURES).map(({ service, operation, message, isStatus, traceId, spanId, atNs, count }) => {
-    const alike = tracesWith(
+  const items = failures.slice(0, MAX_FAILURES).map(({ service, operation, message, isStatus, traceId, spanId, atNs, count }) => {
+    const similarUrl = tracesWith(
       range,
       "status = error",
       `resource.service.name = ${quoted(service)}`,
@@ -41,15 +41,15 @@ export function drawFailures(failures, { range, colour, nowMs }, isPart) {
     return h(
       "li",
       {},
-      link(`/trace/${traceId}?span=${spanId}`, outside(message || operation, "main")),
+      link(`/trace/${traceId}?span=${spanId}`, untrustedText(message || operation, "main")),
       h(
         "p",
         {},
         h("i", { class: `dot ${colour(service)}` }),
-        outside(service),
-        message && outside(operation),
+        untrustedText(service),
+        message && untrustedText(operation),
         h("span", {}, ago(atNs, nowMs)),
-        count > 1 && link(alike, `${isPart ? "≥ " : ""}${number(count)} occurrences`),
+        count > 1 && link(similarUrl, `${isTruncated ? "≥ " : ""}${number(count)} occurrences`),
       ),
     );
   });
@@ -57,17 +57,17 @@ export function drawFailures(failures, { range, colour, nowMs }, isPart) {
 }
 
 /**
- * @param {Kind[]} kinds
- * @param {Look} look
+ * @param {TraceGroup[]} kinds
+ * @param {RenderContext} look
  */
-export function drawKinds(kinds, { range, colour, nowMs }) {
+export function drawTraceGroups(kinds, { range, colour, nowMs }) {
   if (!kinds.length) return [h("p", { class: "nothing" }, "No traces in this time range.")];
   const items = kinds.map(({ operation, traces }) => {
     const [newest] = traces;
     const service = newest.rootServiceName;
     const others = new Set(traces.map(({ rootServiceName }) => rootServiceName)).size - 1;
     const failed = traces.filter(({ errorSpanCount }) => errorSpanCount).length;
-    const name = operation === undefined ? h("span", { class: "absent main" }, "Root span missing") : outside(operation, "main");
+    const name = operation === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedText(operation, "main");
     return h(
       "li",
       {},
@@ -76,8 +76,8 @@ export function drawKinds(kinds, { range, colour, nowMs }) {
         "p",
         {},
         service !== undefined && h("i", { class: `dot ${colour(service)}` }),
-        service !== undefined && h("span", {}, outside(service), others > 0 && ` and ${plural(others, "other")}`),
-        h("span", {}, lasted(newest)),
+        service !== undefined && h("span", {}, untrustedText(service), others > 0 && ` and ${plural(others, "other")}`),
+        h("span", {}, traceDuration(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
         failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of last ${traces.length} with errors` : "error"),
         traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`), "Similar traces"),
@@ -89,18 +89,18 @@ export function drawKinds(kinds, { range, colour, nowMs }) {
 
 /**
  * @param {Operation[]} operations
- * @param {Look} look
+ * @param {RenderContext} look
  */
 export function drawSlowest(operations, { range, colour }) {
   if (!operations.length) return [h("p", { class: "nothing" }, "No spans in this time range.")];
   const rows = operations.map(({ service, operation, kind, p95, callsPerSecond }) => {
-    const its = [`resource.service.name = ${quoted(service)}`, `name = ${quoted(operation)}`];
+    const conditions = [`resource.service.name = ${quoted(service)}`, `name = ${quoted(operation)}`];
     return h(
       "tr",
       {},
-      named(colour(service), link(serviceUrl({ service, operation, kind }, range), outside(operation)), h("small", {}, outside(service))),
-      h("td", { class: "n" }, link(tracesWith(range, ...its, `duration >= ${Math.floor(p95 * 990)}ns`), duration(p95 * 1000))),
-      h("td", { class: "n" }, link(tracesWith(range, ...its), rate(callsPerSecond))),
+      nameCell(colour(service), link(serviceUrl({ service, operation, kind }, range), untrustedText(operation)), h("small", {}, untrustedText(service))),
+      h("td", { class: "n" }, link(tracesWith(range, ...conditions, `duration >= ${Math.floor(p95 * 990)}ns`), duration(p95 * 1000))),
+      h("td", { class: "n" }, link(tracesWith(range, ...conditions), rate(callsPerSecond))),
     );
   });
   const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), h("th", { scope: "col", class: "n" }, "p95"), h("th", { scope: "col", class: "n" }, "Rate"));
@@ -109,7 +109,7 @@ export function drawSlowest(operations, { range, colour }) {
 
 /**
  * @param {TaskSummary[]} tasks
- * @param {Look} look
+ * @param {RenderContext} look
  */
 export function drawTasks(tasks, { nowMs }) {
   const items = tasks.map(({ traceId, program, state, error, startTimeUnixNano, durationNano, executor, judgement, why }) => {
@@ -118,13 +118,13 @@ export function drawTasks(tasks, { nowMs }) {
     return h(
       "li",
       {},
-      link(`/task/${traceId}`, outside(program ?? "", "main", "task")),
+      link(`/task/${traceId}`, untrustedText(program ?? "", "main", "task")),
       h(
         "p",
         {},
         h("span", { class: `mark ${mark}`, title }, label),
         judgement === "contradicts" && h("span", { class: `mark ${verdict.mark}`, title: why }, verdict.label),
-        error && outside(error.message || error.type),
+        error && untrustedText(error.message || error.type),
         executor && h("span", {}, "on ", peerName(executor)),
         durationNano !== null && h("span", {}, duration(Number(durationNano))),
         h("span", {}, ago(nanos(startTimeUnixNano), nowMs)),
@@ -140,12 +140,12 @@ export function drawTasks(tasks, { nowMs }) {
  * @param {string} colour
  * @param {...Node} name
  */
-export function named(colour, ...name) {
+export function nameCell(colour, ...name) {
   return h("th", { scope: "row" }, h("div", { class: "named" }, h("i", { class: `dot ${colour}` }), h("span", {}, ...name)));
 }
 
 /** @param {Summary} trace */
-function lasted({ minStartTimeUnixNano, maxEndTimeUnixNano }) {
+function traceDuration({ minStartTimeUnixNano, maxEndTimeUnixNano }) {
   return duration(Number(nanos(maxEndTimeUnixNano) - nanos(minStartTimeUnixNano)));
 }
 

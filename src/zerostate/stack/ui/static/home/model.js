@@ -7,7 +7,7 @@ import { attribute, nanos } from "../base/otlp.js";
 import { quoted } from "../base/queries.js";
 
 /**
- * @typedef {object} Sums Durations are in microseconds.
+ * @typedef {object} Metrics Durations are in microseconds.
  * @property {number} calls
  * @property {number} errors
  * @property {number} callsPerSecond
@@ -15,9 +15,9 @@ import { quoted } from "../base/queries.js";
  * @property {number} p50
  * @property {number} p95
  *
- * @typedef {Sums & {start: number}} Point `start` is in microseconds since the Unix epoch.
- * @typedef {Sums & {service: string, spans?: Sums, points: Point[]}} Service `spans` aggregates all of a service's spans and is present only if it received no requests.
- * @typedef {Sums & {service: string, operation: string, kind: string}} Operation
+ * @typedef {Metrics & {start: number}} Point `start` is in microseconds since the Unix epoch.
+ * @typedef {Metrics & {service: string, spans?: Metrics, points: Point[]}} Service `spans` aggregates all of a service's spans and is present only if it received no requests.
+ * @typedef {Metrics & {service: string, operation: string, kind: string}} Operation
  */
 
 /** Minimum ratio of server to client latency for two operations to count as the same call. */
@@ -32,8 +32,8 @@ const STEPS_MINUTES = [1, 2, 5, 10, 30, 60, 240, 720, 1440];
  * @returns {number} Sparkline step in minutes.
  */
 export function stepMinutes(lengthMs) {
-  const least = lengthMs / 60_000 / MAX_POINTS;
-  return STEPS_MINUTES.find((step) => step >= least) ?? Math.ceil(least / 1440) * 1440;
+  const minStep = lengthMs / 60_000 / MAX_POINTS;
+  return STEPS_MINUTES.find((step) => step >= minStep) ?? Math.ceil(minStep / 1440) * 1440;
 }
 
 /**
@@ -61,8 +61,8 @@ export function onGrid(points, { start, end, stepMinutes: step }) {
  * @param {Service[]} services
  */
 export function byUrgency(services) {
-  const sums = (/** @type {Service} */ service) => service.spans ?? service;
-  return [...services].sort((a, b) => sums(b).errors - sums(a).errors || sums(b).calls - sums(a).calls);
+  const metrics = (/** @type {Service} */ service) => service.spans ?? service;
+  return [...services].sort((a, b) => metrics(b).errors - metrics(a).errors || metrics(b).calls - metrics(a).calls);
 }
 
 /**
@@ -75,17 +75,17 @@ export function byUrgency(services) {
  */
 export function slowest(operations, count) {
   const servers = operations.filter(({ kind }) => kind === "server");
-  const isAnswered = (/** @type {Operation} */ { service, p95 }) =>
-    servers.some((one) => one.service !== service && one.p95 <= p95 && one.p95 >= p95 * SERVER_SHARE);
+  const hasServerSide = (/** @type {Operation} */ { service, p95 }) =>
+    servers.some((candidate) => candidate.service !== service && candidate.p95 <= p95 && candidate.p95 >= p95 * SERVER_SHARE);
   const sorted = operations.toSorted((a, b) => b.p95 - a.p95);
   /** @type {Operation[]} */
-  const found = [];
-  for (const one of sorted) {
-    if (found.length === count) break;
-    if (one.kind === "internal" && found.some(({ kind, operation }) => kind === one.kind && operation === one.operation)) continue;
-    if (one.kind !== "client" || !isAnswered(one)) found.push(one);
+  const ranked = [];
+  for (const candidate of sorted) {
+    if (ranked.length === count) break;
+    if (candidate.kind === "internal" && ranked.some(({ kind, operation }) => kind === candidate.kind && operation === candidate.operation)) continue;
+    if (candidate.kind !== "client" || !hasServerSide(candidate)) ranked.push(candidate);
   }
-  return found;
+  return ranked;
 }
 
 /**
@@ -104,22 +104,22 @@ export function slowest(operations, count) {
  * Group error spans by service, operation and message, newest first. Spans with a failed child only
  * propagate the error and are skipped.
  *
- * @param {ResourceSpans[]} found One span per entry, newest first.
+ * @param {ResourceSpans[]} resourceSpans One span per entry, newest first.
  * @returns {Failure[]}
  */
-export function failures(found) {
-  const spans = found.flatMap(({ resource, scopeSpans = [] }) =>
-    scopeSpans.flatMap(({ spans: some = [] }) =>
-      some.map((span) => ({ span, service: attribute(resource?.attributes, "service.name") ?? "unknown_service" })),
+export function failures(resourceSpans) {
+  const spans = resourceSpans.flatMap(({ resource, scopeSpans = [] }) =>
+    scopeSpans.flatMap(({ spans: scoped = [] }) =>
+      scoped.map((span) => ({ span, service: attribute(resource?.attributes, "service.name") ?? "unknown_service" })),
     ),
   );
-  const passedOn = new Set(spans.map(({ span }) => `${span.traceId} ${span.parentSpanId}`));
+  const propagated = new Set(spans.map(({ span }) => `${span.traceId} ${span.parentSpanId}`));
   /** @type {Map<string, Failure>} */
   const groups = new Map();
   for (const { span, service } of spans) {
-    if (passedOn.has(`${span.traceId} ${span.spanId}`)) continue;
-    const thrown = span.events?.find(({ name }) => name === "exception")?.attributes;
-    const message = span.status?.message || attribute(thrown, "exception.message") || attribute(span.attributes, "error.type") || "";
+    if (propagated.has(`${span.traceId} ${span.spanId}`)) continue;
+    const exception = span.events?.find(({ name }) => name === "exception")?.attributes;
+    const message = span.status?.message || attribute(exception, "exception.message") || attribute(span.attributes, "error.type") || "";
     const key = JSON.stringify([service, span.name, message]);
     const known = groups.get(key);
     if (known) known.count += 1;
@@ -140,7 +140,7 @@ export function failures(found) {
 }
 
 /**
- * @typedef {object} Kind Traces with the same root operation, across services (every peer sends
+ * @typedef {object} TraceGroup Traces with the same root operation, across services (every peer sends
  *   heartbeats, for example).
  * @property {string | undefined} operation Undefined if the root span is missing.
  * @property {Summary[]} traces Newest first.
@@ -148,10 +148,10 @@ export function failures(found) {
 
 /**
  * @param {Summary[]} summaries Newest first.
- * @returns {Kind[]} Ordered by each group's newest trace.
+ * @returns {TraceGroup[]} Ordered by each group's newest trace.
  */
-export function kindsOf(summaries) {
-  /** @type {Map<string | undefined, Kind>} */
+export function groupByRoot(summaries) {
+  /** @type {Map<string | undefined, TraceGroup>} */
   const kinds = new Map();
   for (const summary of summaries) {
     const operation = summary.rootOperationName;
@@ -169,9 +169,9 @@ const MAX_QUERY_CHARS = 2000;
  * Build a query that excludes frequent root operations, such as heartbeats, so that they do not
  * crowd out other traces.
  *
- * @param {Kind[]} kinds
+ * @param {TraceGroup[]} kinds
  */
-export function othersThan(kinds) {
+export function excludeFrequentQuery(kinds) {
   const frequent = kinds.filter(({ operation, traces }) => operation !== undefined && traces.length > 1);
   frequent.sort((a, b) => b.traces.length - a.traces.length);
   let query = "nestedSetParent < 0";

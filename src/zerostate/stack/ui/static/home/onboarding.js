@@ -4,14 +4,14 @@
 /** @import { Page } from "../base/page.js" */
 import { getJson, getServices } from "../base/api.js";
 import { copyButton, h } from "../base/dom.js";
-import { part } from "../base/page.js";
-import { commands, doctor, grpcReachedAs, reachedAs } from "./commands.js";
+import { asyncSection } from "../base/page.js";
+import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./commands.js";
 
 /** Interval between checks for the first trace. */
-const LOOK_EACH_MS = 2000;
+const POLL_INTERVAL_MS = 2000;
 
 /** @param {Page} page */
-export function firstTrace(page) {
+export function onboarding(page) {
   void waitForTrace(page);
   const about = getJson("/api/zs/about", page.signal);
   return h(
@@ -19,9 +19,9 @@ export function firstTrace(page) {
     { class: "first", "data-testid": "first-trace" },
     h("h1", {}, "Send your first trace"),
     h("p", { role: "status" }, "No traces yet. This page refreshes when the first trace arrives."),
-    part(page, about, ({ otlpHttp, otlpGrpc, sendingNeedsToken }) => {
-      if (!otlpHttp) return [h("p", {}, "Send OTLP over gRPC to ", h("code", {}, grpcReachedAs(otlpGrpc, location.hostname)), ".")];
-      return commands(reachedAs(otlpHttp, location.hostname), Date.now(), sendingNeedsToken).map(({ title, text, hint }) =>
+    asyncSection(page, about, ({ otlpHttp, otlpGrpc, sendingNeedsToken }) => {
+      if (!otlpHttp) return [h("p", {}, "Send OTLP over gRPC to ", h("code", {}, externalGrpcEndpoint(otlpGrpc, location.hostname)), ".")];
+      return commands(externalUrl(otlpHttp, location.hostname), Date.now(), sendingNeedsToken).map(({ title, text, hint }) =>
         h(
           "section",
           { class: "card" },
@@ -31,14 +31,14 @@ export function firstTrace(page) {
         ),
       );
     }),
-    h("p", {}, "No traces arriving? Run ", h("code", {}, doctor(location.origin)), " to diagnose the problem."),
+    h("p", {}, "No traces arriving? Run ", h("code", {}, doctorCommand(location.origin)), " to diagnose the problem."),
   );
 }
 
 /** @param {Page} page */
 async function waitForTrace(page) {
   while (!page.signal.aborted) {
-    await new Promise((done) => setTimeout(done, LOOK_EACH_MS));
+    await new Promise((done) => setTimeout(done, POLL_INTERVAL_MS));
     if (page.signal.aborted || document.hidden) continue;
     // Keep polling if the server is restarting.
     const services = await getServices(page.signal).catch(() => []);

@@ -1,30 +1,30 @@
 // @ts-check
 // Overview table of per-service rate, errors and latency, with sparklines.
 
-/** @import { Look } from "./lists.js" */
+/** @import { RenderContext } from "./lists.js" */
 /** @import { Service } from "./model.js" */
 import { sparkline } from "../base/chart.js";
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { duration, percent, plural, rate } from "../base/format.js";
 import { quoted, tracesWith } from "../base/queries.js";
 import { serviceUrl } from "../services/urls.js";
-import { named } from "./lists.js";
+import { nameCell } from "./lists.js";
 import { byUrgency, onGrid } from "./model.js";
 
 /** Maximum rows; the Services view lists the rest. */
-const SHOWN = 12;
+const MAX_SERVICES = 12;
 
 /**
- * @param {{start: number, end: number, services: Service[]}} sums
+ * @param {{start: number, end: number, services: Service[]}} metrics
  * @param {number} stepMinutes
- * @param {Look} look
+ * @param {RenderContext} context
  */
-export function drawServices({ start, end, services }, stepMinutes, look) {
+export function drawServices({ start, end, services }, stepMinutes, context) {
   if (!services.length) return [h("p", { class: "nothing" }, "No spans in this time range. Try a wider range.")];
   const head = ["Service", "Rate", "Errors", "p95"].map((name) => h("th", { scope: "col" }, h("span", {}, name)));
   const rows = byUrgency(services)
-    .slice(0, SHOWN)
-    .map((service) => row(service, onGrid(service.points, { start, end, stepMinutes }), look));
+    .slice(0, MAX_SERVICES)
+    .map((service) => row(service, onGrid(service.points, { start, end, stepMinutes }), context));
   const rest = services.length - rows.length;
   return [
     h("div", { class: "scroll" }, h("table", { class: "data home-services" }, h("thead", {}, h("tr", {}, ...head)), h("tbody", {}, ...rows))),
@@ -35,28 +35,28 @@ export function drawServices({ start, end, services }, stepMinutes, look) {
 /**
  * @param {Service} service
  * @param {ReturnType<typeof onGrid>} trend
- * @param {Look} look
+ * @param {RenderContext} context
  */
 function row(service, trend, { range, colour }) {
-  const sums = service.spans ?? service;
+  const metrics = service.spans ?? service;
   const name = service.service;
-  const its = [`resource.service.name = ${quoted(name)}`, !service.spans && "(kind = server || kind = consumer)"];
-  const slow = `duration >= ${Math.floor(sums.p95 * 990)}ns`;
+  const conditions = [`resource.service.name = ${quoted(name)}`, !service.spans && "(kind = server || kind = consumer)"];
+  const slow = `duration >= ${Math.floor(metrics.p95 * 990)}ns`;
   const top = (/** @type {(number | null)[]} */ values) => Math.max(0, ...values.map((value) => value ?? 0));
   const p95 = (/** @type {number} */ us) => duration(us * 1000);
   return h(
     "tr",
     {},
-    named(colour(name), h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, outside(name))),
-    figure(rate(sums.callsPerSecond), tracesWith(range, ...its), trend.rates, `peak ${rate(top(trend.rates))}`),
-    figure(
-      sums.errors ? percent(sums.errorRatio) : "0%",
-      sums.errors ? tracesWith(range, ...its, "status = error") : null,
+    nameCell(colour(name), h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, untrustedText(name))),
+    metricCell(rate(metrics.callsPerSecond), tracesWith(range, ...conditions), trend.rates, `peak ${rate(top(trend.rates))}`),
+    metricCell(
+      metrics.errors ? percent(metrics.errorRatio) : "0%",
+      metrics.errors ? tracesWith(range, ...conditions, "status = error") : null,
       trend.errors,
       `peak ${percent(top(trend.errors))}`,
-      sums.errors ? "bad" : "quiet",
+      metrics.errors ? "bad" : "quiet",
     ),
-    figure(p95(sums.p95), tracesWith(range, ...its, slow), trend.p95s, `peak ${p95(top(trend.p95s))}`),
+    metricCell(p95(metrics.p95), tracesWith(range, ...conditions, slow), trend.p95s, `peak ${p95(top(trend.p95s))}`),
   );
 }
 
@@ -67,7 +67,7 @@ function row(service, trend, { range, colour }) {
  * @param {string} trend
  * @param {string} [className]
  */
-function figure(text, href, values, trend, className) {
+function metricCell(text, href, values, trend, className) {
   const shown = href ? h("a", { href, "data-nav": true }, text) : h("span", {}, text);
   return h("td", {}, h("div", { class: "figure" }, shown, sparkline(values, `Trend: ${trend}`, className)));
 }

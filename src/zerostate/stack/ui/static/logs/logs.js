@@ -2,16 +2,16 @@
 // Logs view: search form, volume chart and log records.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Answer } from "./rows.js" */
+/** @import { LogPage } from "./rows.js" */
 /** @import { LogSearch } from "./params.js" */
 import { getJson } from "../base/api.js";
 import { timeChart } from "../base/chart.js";
-import { copyButton, h, notice, outside } from "../base/dom.js";
+import { copyButton, h, notice, untrustedText } from "../base/dom.js";
 import { number } from "../base/format.js";
-import { part, setTitle } from "../base/page.js";
-import { address, rangePicker } from "../base/timerange.js";
+import { asyncSection, setTitle } from "../base/page.js";
+import { buildUrl, rangePicker } from "../base/timerange.js";
 import { logPages } from "./rows.js";
-import { LOWEST, apiParams, logsUrl, pairsProblem, readSearch } from "./params.js";
+import { SEVERITY_OPTIONS, apiParams, logsUrl, readSearch, validatePairs } from "./params.js";
 
 /** @type {import("../base/keyboard.js").Key[]} */
 export const KEYS = [["Enter", "Expand a log record"]];
@@ -21,11 +21,11 @@ export function show(page) {
   setTitle("Logs");
   const search = readSearch(page.url.searchParams, Date.now());
   const params = apiParams(search);
-  const found = getJson(address("/api/zs/logs", params), page.signal);
+  const firstPage = getJson(buildUrl("/api/zs/logs", params), page.signal);
   page.view.replaceChildren(
     ...form(page, search),
     volume(page, search, params),
-    part(page, found, (answer) => results(page, search, params, answer)),
+    asyncSection(page, firstPage, (response) => results(page, search, params, response)),
   );
 }
 
@@ -36,14 +36,14 @@ export function show(page) {
 function form(page, search) {
   const words = h("input", { type: "search", value: search.words, placeholder: 'Keywords or "exact phrase"', "data-search": true });
   const service = h("select", {}, ...options([["", "All services"]], search.service));
-  const lowest = h("select", {}, ...options(LOWEST, search.severity));
+  const lowest = h("select", {}, ...options(SEVERITY_OPTIONS, search.severity));
   const attributes = h("input", { value: search.attributes, placeholder: "http.route=/pay", autocomplete: "off", spellcheck: "false" });
-  attributes.addEventListener("input", () => attributes.setCustomValidity(pairsProblem(attributes.value)));
+  attributes.addEventListener("input", () => attributes.setCustomValidity(validatePairs(attributes.value)));
   getJson("/api/zs/logs/services", page.signal).then(
     ({ services }) => service.replaceChildren(...options([["", "All services"], ...services.map((/** @type {string} */ name) => [name, name])], search.service)),
     () => {},
   );
-  const drafted = () => ({
+  const draft = () => ({
     ...search,
     words: words.value,
     service: service.value,
@@ -60,7 +60,7 @@ function form(page, search) {
     h("button", { type: "submit", class: "primary" }, "Search"),
   );
   const submit = () => {
-    if (element.reportValidity()) page.navigate(logsUrl(drafted()));
+    if (element.reportValidity()) page.navigate(logsUrl(draft()));
   };
   element.addEventListener("submit", (event) => {
     event.preventDefault();
@@ -68,7 +68,7 @@ function form(page, search) {
   });
   for (const select of [service, lowest]) select.addEventListener("change", submit);
   // Changing the time range preserves unsubmitted edits.
-  const picker = rangePicker({ ...page, get url() { return new URL(logsUrl(drafted()), location.href); } }, search.range);
+  const picker = rangePicker({ ...page, get url() { return new URL(logsUrl(draft()), location.href); } }, search.range);
   return [h("div", { class: "view-head" }, h("h1", {}, "Logs"), picker), element];
 }
 
@@ -81,11 +81,11 @@ function field(label, control) {
 }
 
 /**
- * @param {readonly (readonly [string, string])[]} given Value/label pairs.
+ * @param {readonly (readonly [string, string])[]} choices Value/label pairs.
  * @param {string} chosen
  */
-function options(given, chosen) {
-  const all = given.some(([value]) => value === chosen) ? given : [...given, [chosen, chosen]];
+function options(choices, chosen) {
+  const all = choices.some(([value]) => value === chosen) ? choices : [...choices, [chosen, chosen]];
   return all.map(([value, label]) => h("option", { value, selected: value === chosen }, label));
 }
 
@@ -100,7 +100,7 @@ const COLOURS = /** @type {Record<string, string>} */ ({ ERROR: "--bad", FATAL: 
  */
 function volume(page, search, params) {
   const holder = h("div", { class: "log-volume" });
-  getJson(address("/api/zs/logs/volume", params), page.signal).then(({ startTimeUnixNano, stepNanos, counts }) => {
+  getJson(buildUrl("/api/zs/logs/volume", params), page.signal).then(({ startTimeUnixNano, stepNanos, counts }) => {
     const levels = Object.entries(counts);
     if (!levels.length) return;
     const startS = Number(BigInt(startTimeUnixNano) / 1_000_000n) / 1000;
@@ -132,20 +132,20 @@ function volume(page, search, params) {
  * @param {Page} page
  * @param {LogSearch} search
  * @param {Record<string, string>} params
- * @param {Answer} answer
+ * @param {LogPage} response
  * @returns {Node[]}
  */
-function results(page, search, params, answer) {
-  if (!answer.logs.length) return [nothing(page, search, answer)];
-  return logPages(page, params, answer);
+function results(page, search, params, response) {
+  if (!response.logs.length) return [emptyState(page, search, response)];
+  return logPages(page, params, response);
 }
 
 /**
  * @param {Page} page
  * @param {LogSearch} search
- * @param {Answer} answer
+ * @param {LogPage} response
  */
-function nothing(page, search, { partial }) {
+function emptyState(page, search, { partial }) {
   if (partial) return notice("empty", "Search timed out", h("p", {}, "Narrow the time range or select a service."));
   const { words, service, severity, attributes, range } = search;
   if (words || service || severity || attributes) {

@@ -1,10 +1,10 @@
 // @ts-check
 // Log search parameters and log record formatting. Pure.
 
-/** @import { KeyValue, AnyValue, Scope } from "../base/otlp.js" */
+/** @import { AnyValue, KeyValue, Scope } from "../base/otlp.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-import { readable } from "../base/otlp.js";
-import { address, rangeParams, readRange } from "../base/timerange.js";
+import { displayValue } from "../base/otlp.js";
+import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
 
 /**
  * @typedef {object} Log A log record from the API.
@@ -40,7 +40,7 @@ const SEVERITIES = /** @type {const} */ ([
 ]);
 
 /** Options for the minimum severity filter. */
-export const LOWEST = /** @type {const} */ ([
+export const SEVERITY_OPTIONS = /** @type {const} */ ([
   ["", "All levels"],
   ["debug", "Debug and above"],
   ["info", "Info and above"],
@@ -68,8 +68,8 @@ export function severity({ severityNumber, severityText = "" }) {
  *
  * @param {Pick<Log, "body" | "eventName">} log
  */
-export function said({ body, eventName = "" }) {
-  return readable(body).text || eventName;
+export function logMessage({ body, eventName = "" }) {
+  return displayValue(body).text || eventName;
 }
 
 /**
@@ -77,8 +77,8 @@ export function said({ body, eventName = "" }) {
  *
  * @param {Pick<Log, "body" | "eventName">} log
  */
-export function saidInShort(log) {
-  const text = said(log).trim();
+export function logSummary(log) {
+  const text = logMessage(log).trim();
   if (log.body.kvlistValue || log.body.arrayValue) return text.replace(/\n\s*/g, " ");
   const end = text.indexOf("\n");
   return end < 0 ? text : `${text.slice(0, end).trimEnd()} …`;
@@ -105,7 +105,7 @@ export function readSearch(params, nowMs) {
  * @returns {string} The URL of the search.
  */
 export function logsUrl({ range, ...fields }) {
-  return address("/logs", { ...fields, ...rangeParams(range) });
+  return buildUrl("/logs", { ...fields, ...rangeParams(range) });
 }
 
 /**
@@ -129,8 +129,8 @@ export function apiParams({ attributes, range, ...fields }) {
  * @returns {[string, string][]}
  */
 export function readPairs(text) {
-  const found = text.matchAll(/([^\s="]+)=(?:"([^"]*)"|(\S*))/g);
-  return [...found].map(([, key, quoted, plain]) => [key, quoted ?? plain]);
+  const matches = text.matchAll(/([^\s="]+)=(?:"([^"]*)"|(\S*))/g);
+  return [...matches].map(([, key, quoted, plain]) => [key, quoted ?? plain]);
 }
 
 /**
@@ -138,7 +138,7 @@ export function readPairs(text) {
  *
  * @param {string} text
  */
-export function pairsProblem(text) {
+export function validatePairs(text) {
   const rest = text.replace(/[^\s="]+=(?:"[^"]*"|[^\s"]+)(?=\s|$)/g, "").trim();
   return rest ? `Invalid filter: ${rest}. Use key=value, and quote values that contain spaces.` : "";
 }

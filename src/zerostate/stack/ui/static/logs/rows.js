@@ -4,21 +4,21 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { Log } from "./params.js" */
 import { getJson } from "../base/api.js";
-import { copyButton, h, outside } from "../base/dom.js";
-import { cut, dateTime, shortId, visible } from "../base/format.js";
+import { copyButton, h, untrustedText } from "../base/dom.js";
+import { dateTime, escapeName, shortId, truncate } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
-import { failure } from "../base/page.js";
-import { address } from "../base/timerange.js";
+import { errorNotice } from "../base/page.js";
+import { buildUrl } from "../base/timerange.js";
 import { attributeTable, longText, section } from "../base/values.js";
-import { said, saidInShort, severity } from "./params.js";
+import { logMessage, logSummary, severity } from "./params.js";
 
 /** Message length limit for a collapsed row. */
 const MAX_LINE_CHARS = 400;
 
 /**
- * @typedef {{logs: Log[], nextPageToken?: string, partial?: boolean}} Answer
+ * @typedef {{logs: Log[], nextPageToken?: string, partial?: boolean}} LogPage
  *
- * @typedef {object} Told
+ * @typedef {object} RowOptions
  * @property {(log: Log) => string} [time] Formats the timestamp; defaults to date and time.
  * @property {boolean} [hasService] Whether to show the service column.
  * @property {(log: Log) => Node | false} [link] Renders the row's link; defaults to its span.
@@ -29,50 +29,50 @@ const MAX_LINE_CHARS = 400;
  *
  * @param {Page} page
  * @param {Record<string, string>} params Query parameters of the request.
- * @param {Answer} answer
- * @param {Told} [told]
+ * @param {LogPage} response
+ * @param {RowOptions} [options]
  * @returns {Node[]}
  */
-export function logPages(page, params, answer, told) {
-  const list = logList(answer.logs, told);
+export function logPages(page, params, response, options) {
+  const list = logList(response.logs, options);
   const rest = h("div", { class: "more-logs" });
-  const offer = (/** @type {Answer} */ { nextPageToken, partial }) => {
-    const late = partial && h("p", { class: "hint" }, "Search timed out; results may be incomplete. Narrow the time range.");
-    rest.replaceChildren(...(late ? [late] : []));
+  const renderFooter = (/** @type {LogPage} */ { nextPageToken, partial }) => {
+    const timeoutHint = partial && h("p", { class: "hint" }, "Search timed out; results may be incomplete. Narrow the time range.");
+    rest.replaceChildren(...(timeoutHint ? [timeoutHint] : []));
     if (!nextPageToken) return;
     const button = h("button", { type: "button" }, "Load more");
     button.addEventListener("click", async () => {
       button.disabled = true;
       try {
-        const next = await getJson(address("/api/zs/logs", { ...params, pageToken: nextPageToken }), page.signal);
-        list.append(...logList(next.logs, told).children);
-        offer(next);
+        const next = await getJson(buildUrl("/api/zs/logs", { ...params, pageToken: nextPageToken }), page.signal);
+        list.append(...logList(next.logs, options).children);
+        renderFooter(next);
       } catch (error) {
-        if (!page.signal.aborted) rest.replaceChildren(failure(error, page));
+        if (!page.signal.aborted) rest.replaceChildren(errorNotice(error, page));
       }
     });
     rest.append(button);
   };
-  offer(answer);
+  renderFooter(response);
   return [list, rest];
 }
 
 /**
  * @param {Log[]} logs
- * @param {Told} [told]
+ * @param {RowOptions} [options]
  */
-export function logList(logs, told = {}) {
-  return h("ol", { class: "logs" }, ...logs.map((log) => logItem(log, told)));
+export function logList(logs, options = {}) {
+  return h("ol", { class: "logs" }, ...logs.map((log) => logItem(log, options)));
 }
 
 /**
  * @param {Log} log
- * @param {Told} told
+ * @param {RowOptions} options
  */
 function logItem(log, { time, hasService = true, link = spanLink }) {
   const { label, mark } = severity(log);
   const atNs = nanos(log.timeUnixNano);
-  const text = saidInShort(log);
+  const text = logSummary(log);
   const all = h("div", { class: "log-all" });
   const details = h(
     "details",
@@ -81,14 +81,14 @@ function logItem(log, { time, hasService = true, link = spanLink }) {
       "summary",
       {},
       h("time", { class: "mono", title: dateTime(atNs) }, time ? time(log) : dateTime(atNs)),
-      h("span", { class: "log-severity" }, label && h("span", { class: `mark ${mark}` }, cut(label, 12))),
-      hasService && outside(log.service, "log-service"),
-      text ? h("bdi", { class: "log-text" }, cut(visible(text), MAX_LINE_CHARS)) : h("span", { class: "nothing" }, "empty message"),
+      h("span", { class: "log-severity" }, label && h("span", { class: `mark ${mark}` }, truncate(label, 12))),
+      hasService && untrustedText(log.service, "log-service"),
+      text ? h("bdi", { class: "log-text" }, truncate(escapeName(text), MAX_LINE_CHARS)) : h("span", { class: "nothing" }, "empty message"),
     ),
     all,
   );
   details.addEventListener("toggle", () => {
-    if (details.open && !all.childElementCount) all.append(...everything(log));
+    if (details.open && !all.childElementCount) all.append(...logDetails(log));
   });
   return h("li", { class: `log ${mark}`, "data-testid": "log" }, details, link(log));
 }
@@ -104,11 +104,11 @@ function spanLink({ traceId, spanId }) {
  * @param {Log} log
  * @returns {Node[]}
  */
-function everything(log) {
+function logDetails(log) {
   const { attributes, resource, scope, traceId, spanId, droppedAttributesCount } = log;
-  const text = said(log);
+  const text = logMessage(log);
   const ids = [["Trace ID", traceId], ["Span ID", spanId], ["Event", log.eventName], ["Severity", log.severityText], ["Scope", `${scope.name ?? ""} ${scope.version ?? ""}`.trim()]];
-  const facts = ids.flatMap(([name, value]) => (value ? [h("dt", {}, name), h("dd", {}, outside(value))] : []));
+  const facts = ids.flatMap(([name, value]) => (value ? [h("dt", {}, name), h("dd", {}, untrustedText(value))] : []));
   const parts = [
     h("p", { class: "log-body" }, longText(text), text ? copyButton(text, "message") : false),
     section("Attributes", attributeTable(attributes), attributes.length),

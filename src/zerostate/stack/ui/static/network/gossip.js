@@ -3,9 +3,9 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Arrival, Message, Spread } from "./api.js" */
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { dateTime, duration, plural } from "../base/format.js";
-import { part } from "../base/page.js";
+import { asyncSection } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { getMessages, getSpread } from "./api.js";
 
@@ -14,17 +14,17 @@ import { getMessages, getSpread } from "./api.js";
  * @param {URLSearchParams} times
  */
 export function gossipCard(page, times) {
-  return part(page, getMessages(times, page.signal), (messages) => {
-    const wanted = page.url.searchParams.get("message");
-    const chosen = wanted ?? messages.find(({ reached }) => reached > 0)?.messageId;
+  return asyncSection(page, getMessages(times, page.signal), (messages) => {
+    const requested = page.url.searchParams.get("message");
+    const chosen = requested ?? messages.find(({ reached }) => reached > 0)?.messageId;
     if (!chosen) return [];
     return [
       h(
         "section",
         { class: "card gossip" },
         h("h2", {}, "Gossip propagation"),
-        choice(page, messages, chosen),
-        part(page, getSpread(chosen, times, page.signal), (spread) => drawn(spread)),
+        messageSelect(page, messages, chosen),
+        asyncSection(page, getSpread(chosen, times, page.signal), (spread) => drawSpread(spread)),
       ),
     ];
   });
@@ -35,10 +35,10 @@ export function gossipCard(page, times) {
  * @param {Message[]} messages
  * @param {string} chosen
  */
-function choice(page, messages, chosen) {
-  const options = messages.map((one) => {
-    const text = `${dateTime(BigInt(one.atUnixNano)).slice(11)}  ${one.type ?? "message"} from ${one.author?.service ?? "unknown peer"}, reached ${plural(one.reached, "peer")}`;
-    return h("option", { value: one.messageId, selected: one.messageId === chosen }, text);
+function messageSelect(page, messages, chosen) {
+  const options = messages.map((message) => {
+    const text = `${dateTime(BigInt(message.atUnixNano)).slice(11)}  ${message.type ?? "message"} from ${message.author?.service ?? "unknown peer"}, reached ${plural(message.reached, "peer")}`;
+    return h("option", { value: message.messageId, selected: message.messageId === chosen }, text);
   });
   if (!messages.some(({ messageId }) => messageId === chosen)) options.unshift(h("option", { value: chosen, selected: true }, "Linked message"));
   const select = h("select", { "aria-label": "Message" }, ...options);
@@ -51,8 +51,8 @@ function choice(page, messages, chosen) {
 }
 
 /** @param {Spread} spread */
-function drawn({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt, traceId, spanId }) {
-  const trace = h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, outside(type ?? "", "", "message"));
+function drawSpread({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt, traceId, spanId }) {
+  const trace = h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, untrustedText(type ?? "", "", "message"));
   if (!arrivals.length || halfAfterNano === null || allAfterNano === null) return [h("p", {}, trace, " from ", peerName(author), ": no deliveries recorded.")];
   const columns = ["Peer", "From", "Hops", "Latency"];
   return [
@@ -75,27 +75,27 @@ function drawn({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt,
         "table",
         { class: "data arrivals blocks" },
         h("thead", {}, h("tr", {}, ...columns.map((name) => h("th", { scope: "col" }, name)))),
-        h("tbody", {}, ...arrivals.map((one) => arrival(one, Math.max(1, allAfterNano)))),
+        h("tbody", {}, ...arrivals.map((item) => arrival(item, Math.max(1, allAfterNano)))),
       ),
     ),
     notSeenAt.length > 0 && h("p", { class: "hint" }, "No delivery recorded for ", ...notSeenAt.flatMap((peer, index) => [index ? ", " : "", peerName(peer)]), ". The message may not have targeted every peer."),
-  ].filter((one) => one !== false);
+  ].filter((item) => item !== false);
 }
 
 /**
- * @param {Arrival} one
+ * @param {Arrival} delivery
  * @param {number} longestNs
  */
-function arrival(one, longestNs) {
+function arrival(delivery, longestNs) {
   const bar = h("span", { class: "arrival-bar", "aria-hidden": "true" });
-  bar.style.setProperty("--at", `${(100 * one.afterNano) / longestNs}%`);
-  const error = one.clockErrorNano === null ? " clock skew unknown" : ` ± ${duration(one.clockErrorNano)}`;
+  bar.style.setProperty("--at", `${(100 * delivery.afterNano) / longestNs}%`);
+  const error = delivery.clockErrorNano === null ? " clock skew unknown" : ` ± ${duration(delivery.clockErrorNano)}`;
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, peerName(one.peer)),
-    h("td", { "data-label": "From" }, peerName(one.forwarder)),
-    h("td", { "data-label": "Hops" }, one.hops ?? "–"),
-    h("td", { class: "arrival-time" }, h("span", { class: "arrival-track" }, bar), h("a", { href: `/trace/${one.traceId}?span=${one.spanId}`, "data-nav": true }, duration(one.afterNano)), h("small", {}, error)),
+    h("th", { scope: "row" }, peerName(delivery.peer)),
+    h("td", { "data-label": "From" }, peerName(delivery.forwarder)),
+    h("td", { "data-label": "Hops" }, delivery.hops ?? "–"),
+    h("td", { class: "arrival-time" }, h("span", { class: "arrival-track" }, bar), h("a", { href: `/trace/${delivery.traceId}?span=${delivery.spanId}`, "data-nav": true }, duration(delivery.afterNano)), h("small", {}, error)),
   );
 }

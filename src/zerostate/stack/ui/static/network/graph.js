@@ -5,9 +5,9 @@
 /** @import { Peer } from "../base/peers.js" */
 /** @import { Connection } from "./api.js" */
 import { h, svg } from "../base/dom.js";
-import { cut, duration, visible } from "../base/format.js";
+import { duration, escapeName, truncate } from "../base/format.js";
 import { shortPeer } from "../base/peers.js";
-import { HEIGHT, WIDTH, places } from "./layout.js";
+import { HEIGHT, WIDTH, ringLayout } from "./layout.js";
 
 /** Larger graphs are unreadable and are not drawn. */
 const MAX_DRAWN = 40;
@@ -20,8 +20,8 @@ const MAX_DRAWN = 40;
  */
 export function graph(page, peers, connections, chosen) {
   if (peers.length > MAX_DRAWN) return h("p", { class: "hint" }, `The graph is limited to ${MAX_DRAWN} peers. See the connections table.`);
-  const at = places(peers.map(({ peerId }) => peerId), connections);
-  const lines = connections.flatMap((one) => line(one, at, chosen));
+  const at = ringLayout(peers.map(({ peerId }) => peerId), connections);
+  const lines = connections.flatMap((connection) => line(connection, at, chosen));
   const nodes = peers.map((peer) => node(page, peer, at, chosen));
   return h(
     "div",
@@ -32,21 +32,21 @@ export function graph(page, peers, connections, chosen) {
 }
 
 /**
- * @param {Connection} one
- * @param {ReturnType<typeof places>} at
+ * @param {Connection} connection
+ * @param {ReturnType<typeof ringLayout>} at
  * @param {string | null} chosen
  */
-function line(one, at, chosen) {
-  const [from, to] = one.peers.map((peer) => at.get(peer));
+function line(connection, at, chosen) {
+  const [from, to] = connection.peers.map((peer) => at.get(peer));
   if (!from || !to) return [];
-  const over = one.relay ? at.get(one.relay) : null;
+  const over = connection.relay ? at.get(connection.relay) : null;
   // Bend the edge so that its midpoint passes near the relay.
-  const bend = over && `${beyond(over.x, from.x, to.x)} ${beyond(over.y, from.y, to.y)}`;
+  const bend = over && `${controlPoint(over.x, from.x, to.x)} ${controlPoint(over.y, from.y, to.y)}`;
   const path = `M${from.x} ${from.y}${bend ? `Q${bend} ` : "L"}${to.x} ${to.y}`;
-  const isPale = !one.isOpen || (chosen !== null && !one.peers.includes(chosen));
-  const fastest = Math.min(...one.checks.map(({ roundTripNano }) => roundTripNano ?? Infinity));
+  const isPale = !connection.isOpen || (chosen !== null && !connection.peers.includes(chosen));
+  const fastest = Math.min(...connection.checks.map(({ roundTripNano }) => roundTripNano ?? Infinity));
   const title = Number.isFinite(fastest) ? `RTT ${duration(fastest)}` : "RTT not measured";
-  return [svg("path", { d: path, class: `${one.relay ? "relayed" : ""} ${isPale ? "pale" : ""}` }, svg("title", {}, title))];
+  return [svg("path", { d: path, class: `${connection.relay ? "relayed" : ""} ${isPale ? "pale" : ""}` }, svg("title", {}, title))];
 }
 
 /**
@@ -54,14 +54,14 @@ function line(one, at, chosen) {
  * @param {number} from
  * @param {number} to
  */
-function beyond(relay, from, to) {
+function controlPoint(relay, from, to) {
   return Math.round(1.7 * relay - 0.35 * (from + to));
 }
 
 /**
  * @param {Page} page
  * @param {Peer} peer
- * @param {ReturnType<typeof places>} at
+ * @param {ReturnType<typeof ringLayout>} at
  * @param {string | null} chosen
  */
 function node(page, peer, at, chosen) {
@@ -70,7 +70,7 @@ function node(page, peer, at, chosen) {
   const url = new URL(page.url);
   if (isChosen) url.searchParams.delete("peer");
   else url.searchParams.set("peer", peer.peerId);
-  const name = cut(visible(peer.service || shortPeer(peer.peerId)), 18);
+  const name = truncate(escapeName(peer.service || shortPeer(peer.peerId)), 18);
   const isAbove = place.anchor === "middle" && place.y < HEIGHT / 2;
   const [dx, dy] = place.anchor === "middle" ? [0, isAbove ? -14 : 24] : [place.anchor === "start" ? 14 : -14, 4];
   return svg(

@@ -1,7 +1,7 @@
 // @ts-check
 // Circular layout for the peer graph. Pure.
 
-/** @typedef {{x: number, y: number, anchor: "start" | "middle" | "end"}} Place */
+/** @typedef {{x: number, y: number, anchor: "start" | "middle" | "end"}} Position */
 
 export const WIDTH = 640;
 export const HEIGHT = 400;
@@ -15,9 +15,9 @@ const [MARGIN_X, MARGIN_Y] = [150, 44];
  *
  * @param {string[]} peers
  * @param {{peers: [string, string]}[]} connections
- * @returns {Map<string, Place>}
+ * @returns {Map<string, Position>}
  */
-export function places(peers, connections) {
+export function ringLayout(peers, connections) {
   const order = ringOrder(peers, connections);
   return new Map(
     order.map((peer, index) => {
@@ -38,9 +38,9 @@ export function places(peers, connections) {
 function ringOrder(peers, connections) {
   /** @type {Map<string, Set<string>>} */
   const neighbours = new Map(peers.map((peer) => [peer, new Set()]));
-  for (const { peers: [one, other] } of connections) {
-    neighbours.get(one)?.add(other);
-    neighbours.get(other)?.add(one);
+  for (const { peers: [peerA, peerB] } of connections) {
+    neighbours.get(peerA)?.add(peerB);
+    neighbours.get(peerB)?.add(peerA);
   }
   const degree = (/** @type {string} */ peer) => neighbours.get(peer)?.size ?? 0;
   const left = [...peers].sort((a, b) => degree(b) - degree(a) || (a < b ? -1 : 1));

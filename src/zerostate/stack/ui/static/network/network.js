@@ -4,9 +4,9 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { Peer } from "../base/peers.js" */
 /** @import { Check, Connection } from "./api.js" */
-import { h, notice, outside } from "../base/dom.js";
+import { h, notice, untrustedText } from "../base/dom.js";
 import { ago, dateTime, duration, plural } from "../base/format.js";
-import { part, setTitle } from "../base/page.js";
+import { asyncSection, setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { rangePicker, readRange } from "../base/timerange.js";
 import { getNetwork } from "./api.js";
@@ -29,14 +29,14 @@ export function show(page) {
     h(
       "div",
       { class: "cards network" },
-      part(page, network, ({ peers, connections }) => [connections.length ? graphCard(page, peers, connections) : empty()]),
+      asyncSection(page, network, ({ peers, connections }) => [connections.length ? graphCard(page, peers, connections) : empty()]),
       gossipCard(page, times),
     ),
     // The graph card above already reports a failure.
-    part(
+    asyncSection(
       page,
       network.catch(() => null),
-      (found) => (found?.connections.length ? [connectionsCard(page, found.peers, found.connections)] : []),
+      (topology) => (topology?.connections.length ? [connectionsCard(page, topology.peers, topology.connections)] : []),
       "network-table",
     ),
   );
@@ -73,12 +73,12 @@ function graphCard(page, peers, connections) {
  * @param {Connection[]} connections
  */
 function connectionsCard(page, peers, connections) {
-  const known = new Map(peers.map((peer) => [peer.peerId, peer]));
+  const peersById = new Map(peers.map((peer) => [peer.peerId, peer]));
   const chosen = page.url.searchParams.get("peer");
-  const shown = chosen ? connections.filter((one) => one.peers.includes(chosen)) : connections;
+  const shown = chosen ? connections.filter((connection) => connection.peers.includes(chosen)) : connections;
   const all = new URL(page.url);
   all.searchParams.delete("peer");
-  const rows = shown.map((one) => connectionRow(one, known)).sort((a, b) => (a.textContent ?? "").localeCompare(b.textContent ?? ""));
+  const rows = shown.map((connection) => connectionRow(connection, peersById)).sort((a, b) => (a.textContent ?? "").localeCompare(b.textContent ?? ""));
   return h(
     "section",
     { class: "card" },
@@ -86,7 +86,7 @@ function connectionsCard(page, peers, connections) {
       "h2",
       {},
       "Connections ",
-      chosen && h("small", {}, "for ", peerName(known.get(chosen) ?? { peerId: chosen }), " · ", h("a", { href: all.pathname + all.search, "data-nav": true }, "show all")),
+      chosen && h("small", {}, "for ", peerName(peersById.get(chosen) ?? { peerId: chosen }), " · ", h("a", { href: all.pathname + all.search, "data-nav": true }, "show all")),
     ),
     h(
       "div",
@@ -110,25 +110,25 @@ const REASONS = {
 };
 
 /**
- * @param {Connection} one
- * @param {Map<string, Peer>} known
+ * @param {Connection} connection
+ * @param {Map<string, Peer>} peersById
  */
-function connectionRow(one, known) {
+function connectionRow(connection, peersById) {
   const name = (/** @type {Peer} */ peer) => peer.service ?? peer.peerId;
-  const [first, second] = one.peers.map((id) => known.get(id) ?? { peerId: id }).sort((a, b) => name(a).localeCompare(name(b)));
-  const last = one.checks.reduce((/** @type {Check | null} */ newest, check) => (newest && BigInt(newest.atUnixNano) > BigInt(check.atUnixNano) ? newest : check), null);
-  const closed = one.closedUnixNano && `${REASONS[one.closeReason ?? ""] ?? "closed"}, ${ago(BigInt(one.closedUnixNano), Date.now())}`;
+  const [first, second] = connection.peers.map((id) => peersById.get(id) ?? { peerId: id }).sort((a, b) => name(a).localeCompare(name(b)));
+  const last = connection.checks.reduce((/** @type {Check | null} */ newest, check) => (newest && BigInt(newest.atUnixNano) > BigInt(check.atUnixNano) ? newest : check), null);
+  const closed = connection.closedUnixNano && `${REASONS[connection.closeReason ?? ""] ?? "closed"}, ${ago(BigInt(connection.closedUnixNano), Date.now())}`;
   const state = [
-    h("span", { class: `mark ${one.isOpen ? "good" : "quiet"}` }, one.isOpen ? "Open" : "Closed"),
+    h("span", { class: `mark ${connection.isOpen ? "good" : "quiet"}` }, connection.isOpen ? "Open" : "Closed"),
     closed && h("small", {}, ` ${closed}`),
-    one.failedChecks > 0 && h("span", { class: "mark warn" }, `${plural(one.failedChecks, "health check")} failed`),
+    connection.failedChecks > 0 && h("span", { class: "mark warn" }, `${plural(connection.failedChecks, "health check")} failed`),
   ];
   const cells = [
     state,
-    [one.relay ? h("span", {}, "via ", peerName(known.get(one.relay) ?? { peerId: one.relay })) : "direct"],
+    [connection.relay ? h("span", {}, "via ", peerName(peersById.get(connection.relay) ?? { peerId: connection.relay })) : "direct"],
     [last?.roundTripNano ? duration(last.roundTripNano) : "–"],
-    clocks(last, known),
-    [one.sinceUnixNano ? h("span", { title: dateTime(BigInt(one.sinceUnixNano)) }, ago(BigInt(one.sinceUnixNano), Date.now())) : "–"],
+    clocks(last, peersById),
+    [connection.sinceUnixNano ? h("span", { title: dateTime(BigInt(connection.sinceUnixNano)) }, ago(BigInt(connection.sinceUnixNano), Date.now())) : "–"],
     [last ? h("a", { href: `/trace/${last.traceId}`, "data-nav": true }, ago(BigInt(last.atUnixNano), Date.now())) : "–"],
   ];
   return h(
@@ -143,13 +143,13 @@ function connectionRow(one, known) {
  * Describe the clock skew if it exceeds the measurement error.
  *
  * @param {Check | null} check
- * @param {Map<string, Peer>} known
+ * @param {Map<string, Peer>} peersById
  */
-function clocks(check, known) {
+function clocks(check, peersById) {
   if (check?.clockOffsetNano === null || check?.clockOffsetNano === undefined) return ["–"];
   const [offsetNs, errorNs] = [Math.abs(check.clockOffsetNano), check.clockErrorNano ?? 0];
   const error = h("small", {}, ` ± ${duration(errorNs)}`);
   if (offsetNs <= errorNs) return ["none detected", error];
-  const by = outside(known.get(check.by)?.service ?? check.by);
+  const by = untrustedText(peersById.get(check.by)?.service ?? check.by);
   return [h("span", { title: "Clock offset of the checking peer relative to the remote peer" }, duration(offsetNs)), error, h("small", {}, " ", by, check.clockOffsetNano > 0 ? " is behind" : " is ahead")];
 }

@@ -5,7 +5,7 @@
 /** @import { AnyValue, KeyValue, OtlpSpan, ResourceSpans } from "../base/otlp.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { ApiError, getJson } from "../base/api.js";
-import { attribute, readable } from "../base/otlp.js";
+import { attribute, displayValue } from "../base/otlp.js";
 import { quoted } from "../base/queries.js";
 import { literals } from "./suggest.js";
 import { attributeField, unquoted } from "./tokens.js";
@@ -24,7 +24,7 @@ const VALUES_MS = 3_600_000;
 
 /**
  * @template T
- * @typedef {object} Found A page of results, newest first.
+ * @typedef {object} ResultPage A page of results, newest first.
  * @property {T[]} items
  * @property {string} next Token for the next page; empty on the last page.
  * @property {boolean} isPartial The search timed out and may be incomplete. Results affected by
@@ -32,21 +32,21 @@ const VALUES_MS = 3_600_000;
  */
 
 /**
- * @typedef {object} FoundSpan
+ * @typedef {object} SpanResult
  * @property {OtlpSpan} span
  * @property {string} service
  * @property {KeyValue[]} resource Resource attributes.
  */
 
 /**
- * @typedef {object} Asked
+ * @typedef {object} SearchRequest
  * @property {string} query TraceQL query.
  * @property {TimeRange} range
  * @property {string} [sort] "longest" sorts on the server; any other value fetches the newest.
  */
 
 /**
- * @param {Asked} asked
+ * @param {SearchRequest} request
  * @param {number} limit
  * @param {string} next
  */
@@ -63,37 +63,37 @@ function parameters({ query, range: { startMs, endMs, lookback }, sort }, limit,
 }
 
 /**
- * @param {Asked} asked
+ * @param {SearchRequest} request
  * @param {number} limit
  * @param {string} next Page token; empty for the first page.
  * @param {AbortSignal} signal
- * @returns {Promise<Found<Summary>>}
+ * @returns {Promise<ResultPage<Summary>>}
  */
-export async function findTraces(asked, limit, next, signal) {
+export async function findTraces(request, limit, next, signal) {
   // Without a query, rank by root span duration so that trailing asynchronous work is ignored.
-  const isAll = asked.sort === "longest" && !asked.query.trim();
-  const params = parameters(isAll ? { ...asked, query: ROOTS } : asked, limit, next);
+  const isAll = request.sort === "longest" && !request.query.trim();
+  const params = parameters(isAll ? { ...request, query: ROOTS } : request, limit, next);
   params.set("query.rootDuration", "true");
   const body = await getJson(`/api/v3/trace-summaries?${params}`, signal);
   return { items: body.summaries ?? [], next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
 }
 
 /**
- * @param {Asked} asked
+ * @param {SearchRequest} request
  * @param {number} limit
  * @param {string} next Page token; empty for the first page.
  * @param {AbortSignal} signal
- * @returns {Promise<Found<FoundSpan>>}
+ * @returns {Promise<ResultPage<SpanResult>>}
  */
-export async function findSpans(asked, limit, next, signal) {
-  const body = await getJson(`/api/zs/spans?${parameters(asked, limit, next)}`, signal);
+export async function findSpans(request, limit, next, signal) {
+  const body = await getJson(`/api/zs/spans?${parameters(request, limit, next)}`, signal);
   const items = (body.result?.resourceSpans ?? []).flatMap(spansOf);
   return { items, next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
 }
 
 /**
  * @param {ResourceSpans} from
- * @returns {FoundSpan[]}
+ * @returns {SpanResult[]}
  */
 function spansOf({ resource, scopeSpans }) {
   const own = resource?.attributes ?? [];
@@ -102,7 +102,7 @@ function spansOf({ resource, scopeSpans }) {
 }
 
 /**
- * @typedef {object} FoundSeries
+ * @typedef {object} SeriesResult
  * @property {[string, string][]} labels Field names and values in TraceQL syntax.
  * @property {Map<number, number>} values Keyed by step start in ms.
  * @property {string[]} traceIds Exemplar trace IDs.
@@ -112,23 +112,23 @@ function spansOf({ resource, scopeSpans }) {
  * @param {string} query
  * @param {TimeRange} range
  * @param {AbortSignal} signal
- * @returns {Promise<{series: FoundSeries[], problem: string}>}
+ * @returns {Promise<{series: SeriesResult[], problem: string}>}
  */
 export async function findSeries(query, { startMs, endMs }, signal) {
   const params = new URLSearchParams({ q: query, start: String(startMs / 1000), end: String(endMs / 1000) });
   const body = await getJson(`/tempo/api/metrics/query_range?${params}`, signal);
-  /** @type {FoundSeries[]} */
-  const series = (body.series ?? []).map((/** @type {any} */ one) => ({
-    labels: one.labels.map((/** @type {KeyValue} */ label) => [label.key, literal(label.value)]),
-    values: new Map(one.samples.map((/** @type {any} */ at) => [Number(at.timestampMs), at.value])),
-    traceIds: one.exemplars.map((/** @type {any} */ at) => readable(at.labels[0].value).text),
+  /** @type {SeriesResult[]} */
+  const series = (body.series ?? []).map((/** @type {any} */ raw) => ({
+    labels: raw.labels.map((/** @type {KeyValue} */ label) => [label.key, literal(label.value)]),
+    values: new Map(raw.samples.map((/** @type {any} */ at) => [Number(at.timestampMs), at.value])),
+    traceIds: raw.exemplars.map((/** @type {any} */ at) => displayValue(at.labels[0].value).text),
   }));
   return { series, problem: body.message ?? "" };
 }
 
 /** @param {AnyValue | undefined} value */
 function literal(value) {
-  const { type, text } = readable(value);
+  const { type, text } = displayValue(value);
   return type === "string" && text !== "nil" ? quoted(text) : text;
 }
 
@@ -171,7 +171,7 @@ export async function getValues(field, query, { startMs, endMs }, signal) {
  * @param {string} query
  * @returns {number} Offset into the query, or -1 if the error has no position.
  */
-export function placeOf(error, query) {
+export function errorOffset(error, query) {
   if (!(error instanceof ApiError) || error.position === undefined) return -1;
   // The server counts code points; browsers count UTF-16 code units.
   return [...query].slice(0, error.position).join("").length;

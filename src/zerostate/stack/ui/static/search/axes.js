@@ -10,14 +10,14 @@
  * @property {number} width In pixels, like `height`.
  * @property {number} height
  *
- * @typedef {{atMs: number, durationNs: number}} Place
+ * @typedef {{atMs: number, durationNs: number}} DataPoint
  */
 
 /** Space around the outermost points, in pixels. */
 const MARGIN = 10;
 
 /** Shorter durations are clamped to this value, since log(0) is undefined. */
-const LEAST_NS = 100;
+const MIN_NS = 100;
 
 const [SECOND, MINUTE, HOUR, DAY] = [1000, 60_000, 3_600_000, 86_400_000];
 const STEPS_MS = [
@@ -28,17 +28,17 @@ const STEPS_MS = [
 ];
 
 /**
- * @param {Place[]} points At least one.
+ * @param {DataPoint[]} points At least one.
  * @param {number} width
  * @param {number} height
  * @returns {Axes} Axes that contain all points.
  */
 export function axesOf(points, width, height) {
-  let [fromMs, toMs, minNs, maxNs] = [Infinity, -Infinity, Infinity, LEAST_NS];
+  let [fromMs, toMs, minNs, maxNs] = [Infinity, -Infinity, Infinity, MIN_NS];
   for (const { atMs, durationNs } of points) {
     fromMs = Math.min(fromMs, atMs);
     toMs = Math.max(toMs, atMs);
-    minNs = Math.min(minNs, Math.max(durationNs, LEAST_NS));
+    minNs = Math.min(minNs, Math.max(durationNs, MIN_NS));
     maxNs = Math.max(maxNs, durationNs);
   }
   // Centre a single point.
@@ -49,12 +49,12 @@ export function axesOf(points, width, height) {
 
 /**
  * @param {Axes} axes
- * @param {Place} point
+ * @param {DataPoint} point
  * @returns {[number, number]} Pixels from the left and from the top.
  */
 export function pixelOf({ fromMs, toMs, minNs, maxNs, width, height }, { atMs, durationNs }) {
   const right = (atMs - fromMs) / (toMs - fromMs);
-  const up = Math.log(Math.max(durationNs, LEAST_NS) / minNs) / Math.log(maxNs / minNs);
+  const up = Math.log(Math.max(durationNs, MIN_NS) / minNs) / Math.log(maxNs / minNs);
   return [MARGIN + right * (width - 2 * MARGIN), height - MARGIN - up * (height - 2 * MARGIN)];
 }
 
@@ -64,9 +64,9 @@ export function pixelOf({ fromMs, toMs, minNs, maxNs, width, height }, { atMs, d
  * @param {Axes} axes
  * @param {number} x
  * @param {number} y
- * @returns {Place}
+ * @returns {DataPoint}
  */
-export function placeOfPixel({ fromMs, toMs, minNs, maxNs, width, height }, x, y) {
+export function pointAtPixel({ fromMs, toMs, minNs, maxNs, width, height }, x, y) {
   const right = (x - MARGIN) / (width - 2 * MARGIN);
   const up = (height - MARGIN - y) / (height - 2 * MARGIN);
   return { atMs: fromMs + right * (toMs - fromMs), durationNs: minNs * (maxNs / minNs) ** up };
@@ -84,16 +84,16 @@ const LINE = 24;
  */
 export function durationTicks({ minNs, maxNs, height }) {
   /** @type {number[]} */
-  let found = [];
+  let ticks = [];
   for (const numbers of ROUND) {
-    found = [];
+    ticks = [];
     for (let power = Math.floor(Math.log10(minNs)); 10 ** power <= maxNs; power += 1) {
-      found.push(...numbers.map((one) => one * 10 ** power).filter((one) => one >= minNs && one <= maxNs));
+      ticks.push(...numbers.map((value) => value * 10 ** power).filter((value) => value >= minNs && value <= maxNs));
     }
-    if (found.length > 2) break;
+    if (ticks.length > 2) break;
   }
-  const every = Math.ceil((found.length * LINE) / height);
-  return found.filter((_, at) => at % every === 0);
+  const every = Math.ceil((ticks.length * LINE) / height);
+  return ticks.filter((_, at) => at % every === 0);
 }
 
 /**
@@ -102,8 +102,8 @@ export function durationTicks({ minNs, maxNs, height }) {
  * @returns {{atMs: number, label: string}[]}
  */
 export function timeTicks({ fromMs, toMs, width }, offsetMs) {
-  const least = ((toMs - fromMs) * 90) / width;
-  const step = STEPS_MS.find((one) => one >= least) ?? Math.ceil(least / (7 * DAY)) * 7 * DAY;
+  const minimum = ((toMs - fromMs) * 90) / width;
+  const step = STEPS_MS.find((value) => value >= minimum) ?? Math.ceil(minimum / (7 * DAY)) * 7 * DAY;
   const ticks = [];
   for (let at = Math.ceil((fromMs + offsetMs) / step) * step; at <= toMs + offsetMs; at += step) {
     const text = new Date(at).toISOString();
@@ -121,10 +121,10 @@ export function timeTicks({ fromMs, toMs, width }, offsetMs) {
  * @returns {number} Index of the nearest point, or -1 if none is within `reach`.
  */
 export function nearest(pixels, x, y, reach) {
-  let [best, least] = [-1, reach * reach];
+  let [best, minimum] = [-1, reach * reach];
   for (const [at, [left, top]] of pixels.entries()) {
     const distance = (left - x) ** 2 + (top - y) ** 2;
-    if (distance <= least) [best, least] = [at, distance];
+    if (distance <= minimum) [best, minimum] = [at, distance];
   }
   return best;
 }

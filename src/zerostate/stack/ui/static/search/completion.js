@@ -2,11 +2,11 @@
 // Autocomplete list for a text field. Follows the ARIA combobox pattern: focus stays in the field.
 
 /** @import { Suggestion } from "./suggest.js" */
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 
 /**
- * @typedef {object} Offer
- * @property {Suggestion[]} found
+ * @typedef {object} Completions
+ * @property {Suggestion[]} items
  * @property {number} from Start of the text that a suggestion replaces.
  * @property {number} to
  *
@@ -14,7 +14,7 @@ import { h, outside } from "../base/dom.js";
  */
 
 /** Debounce delay for suggestions. */
-const PAUSE_MS = 60;
+const DEBOUNCE_MS = 60;
 
 let count = 0;
 
@@ -22,20 +22,20 @@ let count = 0;
  * Attach autocomplete to a field.
  *
  * @param {Control} control
- * @param {(text: string, caret: number) => Promise<Offer>} offer
+ * @param {(text: string, caret: number) => Promise<Completions>} complete
  * @param {object} options
  * @param {(from: number) => number} [options.leftOf] Returns the x offset of a text position.
  * @param {() => void} [options.onChosen]
  * @returns {HTMLElement} Insert after the field, inside a positioned element.
  */
-export function completion(control, offer, { leftOf = () => 0, onChosen = () => {} } = {}) {
+export function completion(control, complete, { leftOf = () => 0, onChosen = () => {} } = {}) {
   const id = `suggestions-${(count += 1)}`;
   const list = h("ul", { class: "suggestions", role: "listbox", id, "aria-label": "Suggestions", hidden: true });
-  const said = h("span", { class: "visually-hidden", role: "status" });
-  /** @type {Offer} */
-  let shown = { found: [], from: 0, to: 0 };
+  const status = h("span", { class: "visually-hidden", role: "status" });
+  /** @type {Completions} */
+  let shown = { items: [], from: 0, to: 0 };
   let active = -1;
-  let asked = 0;
+  let requestId = 0;
 
   control.setAttribute("aria-autocomplete", "list");
   control.setAttribute("aria-controls", id);
@@ -44,10 +44,10 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
   if (isCombobox) control.setAttribute("role", "combobox");
 
   const close = () => {
-    asked += 1;
+    requestId += 1;
     list.hidden = true;
     activate(-1);
-    said.textContent = "";
+    status.textContent = "";
     if (isCombobox) control.setAttribute("aria-expanded", "false");
   };
 
@@ -76,23 +76,23 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
   };
 
   const open = async () => {
-    const number = (asked += 1);
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
-    if (number !== asked) return;
+    const number = (requestId += 1);
+    await new Promise((resolve) => setTimeout(resolve, DEBOUNCE_MS));
+    if (number !== requestId) return;
     const caret = control.selectionStart ?? control.value.length;
-    const next = await offer(control.value, caret);
+    const next = await complete(control.value, caret);
     // Discard stale suggestions after further input or loss of focus.
-    if (number !== asked || document.activeElement !== control) return;
-    if (!next.found.length) {
+    if (number !== requestId || document.activeElement !== control) return;
+    if (!next.items.length) {
       close();
       return;
     }
     shown = next;
-    list.replaceChildren(...next.found.map((one, at) => option(one, `${id}-${at}`, () => choose(one))));
+    list.replaceChildren(...next.items.map((suggestion, at) => option(suggestion, `${id}-${at}`, () => choose(suggestion))));
     list.style.setProperty("--left", `${leftOf(next.from)}px`);
     list.hidden = false;
     activate(-1);
-    said.textContent = `${next.found.length} suggestions`;
+    status.textContent = `${next.items.length} suggestions`;
     if (isCombobox) control.setAttribute("aria-expanded", "true");
   };
 
@@ -102,17 +102,17 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
   control.addEventListener("click", () => list.hidden && void open());
   control.addEventListener("keydown", (event) => {
     const { key } = /** @type {KeyboardEvent} */ (event);
-    const size = list.hidden ? 0 : shown.found.length;
+    const size = list.hidden ? 0 : shown.items.length;
     if (key === "Escape" && size) close();
     else if (key === "ArrowDown" && size) activate((active + 1) % size);
     else if (key === "ArrowUp" && size) activate(active <= 0 ? size - 1 : active - 1);
-    else if ((key === "Enter" || key === "Tab") && size && active >= 0) choose(shown.found[active]);
+    else if ((key === "Enter" || key === "Tab") && size && active >= 0) choose(shown.items[active]);
     else if ((key === "ArrowDown" && isCombobox) || (key === " " && /** @type {KeyboardEvent} */ (event).ctrlKey)) void open();
     else return;
     event.preventDefault();
     event.stopImmediatePropagation();
   });
-  return h("span", { class: "suggesting" }, list, said);
+  return h("span", { class: "suggesting" }, list, status);
 }
 
 /**
@@ -121,7 +121,7 @@ export function completion(control, offer, { leftOf = () => 0, onChosen = () => 
  * @param {() => void} choose
  */
 function option({ text, label = text, hint }, id, choose) {
-  const element = h("li", { role: "option", id, "aria-selected": "false" }, outside(label, "mono"), hint && h("small", {}, hint));
+  const element = h("li", { role: "option", id, "aria-selected": "false" }, untrustedText(label, "mono"), hint && h("small", {}, hint));
   // mousedown fires before the field loses focus.
   element.addEventListener("mousedown", (event) => {
     event.preventDefault();

@@ -3,7 +3,7 @@
 
 /** @import { Token } from "./tokens.js" */
 import { quoted } from "../base/queries.js";
-import { attributeField, spoken, tokens, unquoted } from "./tokens.js";
+import { attributeField, significantTokens, tokens, unquoted } from "./tokens.js";
 
 /**
  * @typedef {object} Condition
@@ -17,11 +17,11 @@ export const OPERATORS = ["=", "!=", "<", "<=", ">", ">=", "=~", "!~"];
 
 /** Allowed values of the enum fields. */
 /** @type {Record<string, string[]>} */
-export const WORDS = {
+export const ENUM_VALUES = {
   status: ["error", "ok", "unset"],
   kind: ["server", "client", "producer", "consumer", "internal", "unspecified"],
 };
-const CONSTANTS = [...WORDS.status, ...WORDS.kind, "nil", "true", "false", "minInt", "maxInt"];
+const CONSTANTS = [...ENUM_VALUES.status, ...ENUM_VALUES.kind, "nil", "true", "false", "minInt", "maxInt"];
 const LONG_NAME = /^span:(name|kind|status|statusMessage|duration|childCount)$/;
 const SIZE = /^-?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?$/;
 const DURATION = /^(\d+(\.\d*)?(ns|us|µs|μs|ms|s|m|h|d|w))+$/;
@@ -50,7 +50,7 @@ export const INTRINSICS = [
 ];
 
 /** String fields, whose values are quoted even if they look like another type. */
-const TEXTS = [SERVICE, "name", "statusMessage", "rootName", "rootServiceName", "event:name", "instrumentation:name"];
+const STRING_FIELDS = [SERVICE, "name", "statusMessage", "rootName", "rootServiceName", "event:name", "instrumentation:name"];
 
 /** @param {string} text */
 export const isDuration = (text) => DURATION.test(text);
@@ -62,25 +62,25 @@ export const isDuration = (text) => DURATION.test(text);
 export function readConditions(query) {
   // Reserialising the conditions would lose comments.
   if (tokens(query).some(({ kind }) => kind === "comment")) return null;
-  const rest = spoken(query);
+  const rest = significantTokens(query);
   if (!rest.length) return [];
   if (rest.shift()?.text !== "{" || rest.pop()?.text !== "}") return null;
   /** @type {Condition[]} */
-  const found = [];
+  const conditions = [];
   while (rest.length) {
-    if (found.length && rest.shift()?.text !== "&&") return null;
-    const condition = taken(rest);
+    if (conditions.length && rest.shift()?.text !== "&&") return null;
+    const condition = parseCondition(rest);
     if (!condition) return null;
-    found.push(condition);
+    conditions.push(condition);
   }
-  return found;
+  return conditions;
 }
 
 /**
  * @param {Token[]} rest Remaining tokens; consumed in place.
  * @returns {Condition | null}
  */
-function taken(rest) {
+function parseCondition(rest) {
   const field = rest.shift();
   const isField = field?.kind === "attribute" || (field?.kind === "word" && !CONSTANTS.includes(field.text));
   if (!field || !isField) return null;
@@ -115,9 +115,9 @@ export function writeConditions(conditions) {
 export function literalOf(field, operator, typed) {
   const text = typed.trim();
   if (/^"/.test(text) && unquoted(text) !== null) return text;
-  if (TEXTS.includes(field) || operator.endsWith("~")) return quoted(typed);
-  const isSpelled = SIZE.test(text) || DURATION.test(text) || /^(true|false)$/.test(text);
-  return isSpelled || WORDS[field]?.includes(text) ? text : quoted(typed);
+  if (STRING_FIELDS.includes(field) || operator.endsWith("~")) return quoted(typed);
+  const isLiteral = SIZE.test(text) || DURATION.test(text) || /^(true|false)$/.test(text);
+  return isLiteral || ENUM_VALUES[field]?.includes(text) ? text : quoted(typed);
 }
 
 /**
@@ -125,7 +125,7 @@ export function literalOf(field, operator, typed) {
  *
  * @param {Condition} condition
  */
-export function typedOf({ field, operator, value }) {
+export function inputOf({ field, operator, value }) {
   const text = /^["`]/.test(value) ? unquoted(value) : value;
   return text !== null && text !== "" && literalOf(field, operator, text) === (/^`/.test(value) ? quoted(text) : value) ? text : value;
 }
@@ -137,10 +137,10 @@ export function typedOf({ field, operator, value }) {
  * @param {string[]} known Stored attribute names.
  * @returns {string[]} Never empty; ".name" covers both span and resource.
  */
-export function placesOf(name, known) {
+export function scopedFields(name, known) {
   const has = (/** @type {string} */ scope) => known.includes(attributeField(scope, name));
-  const places = ["event", "link", "instrumentation"].filter(has).map((scope) => attributeField(scope, name));
-  return !places.length || has("span") || has("resource") ? [attributeField("", name), ...places] : places;
+  const fields = ["event", "link", "instrumentation"].filter(has).map((scope) => attributeField(scope, name));
+  return !fields.length || has("span") || has("resource") ? [attributeField("", name), ...fields] : fields;
 }
 
 /**
@@ -155,5 +155,5 @@ export function fieldOf(typed, known) {
   if (!text || known.includes(text)) return text;
   const [token, ...more] = tokens(text);
   const isWhole = !more.length && (token.kind === "attribute" || token.text.includes(":") || INTRINSICS.some(([name]) => name === text));
-  return isWhole ? text : placesOf(text, known)[0];
+  return isWhole ? text : scopedFields(text, known)[0];
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // TraceQL editor with syntax highlighting, autocomplete and inline errors.
 
-/** @import { Offer } from "./completion.js" */
+/** @import { Completions } from "./completion.js" */
 import { h } from "../base/dom.js";
 import { completion } from "./completion.js";
 import { tokens } from "./tokens.js";
@@ -11,11 +11,11 @@ const MAX_COLOURED_CHARS = 20_000;
 
 /**
  * @param {object} options
- * @param {(text: string, caret: number) => Promise<Offer>} options.offer
+ * @param {(text: string, caret: number) => Promise<Completions>} options.complete
  * @param {(query: string) => void} options.onInput
  * @param {() => void} options.onSubmit
  */
-export function queryEditor({ offer, onInput, onSubmit }) {
+export function queryEditor({ complete, onInput, onSubmit }) {
   const colours = h("pre", { class: "editor-colours", "aria-hidden": "true" });
   const field = h("textarea", {
     id: "traceql",
@@ -29,17 +29,17 @@ export function queryEditor({ offer, onInput, onSubmit }) {
     "aria-describedby": "traceql-error traceql-help",
   });
   const problem = h("p", { class: "field-error", id: "traceql-error", role: "alert" });
-  let wrongAt = -1;
+  let errorOffset = -1;
 
   const colour = () => {
     const query = field.value;
     const parts = query.length > MAX_COLOURED_CHARS ? [] : tokens(query);
     const drawn = parts.map(({ kind, text, start }) => {
-      const isWrong = wrongAt >= start && wrongAt < start + text.length && kind !== "blank";
+      const isWrong = errorOffset >= start && errorOffset < start + text.length && kind !== "blank";
       return kind === "blank" ? text : h("span", { class: `t-${kind}${isWrong ? " t-here" : ""}` }, text);
     });
     // Mark an unexpected end of input.
-    const end = wrongAt >= query.trimEnd().length && wrongAt >= 0 && h("span", { class: "t-here" }, " ");
+    const end = errorOffset >= query.trimEnd().length && errorOffset >= 0 && h("span", { class: "t-here" }, " ");
     // The zero-width space gives an empty last line its height.
     colours.replaceChildren(...(parts.length ? drawn : [query]), ...(end ? [end] : []), "\u200b");
   };
@@ -62,14 +62,14 @@ export function queryEditor({ offer, onInput, onSubmit }) {
   };
 
   const setProblem = (/** @type {string} */ message, /** @type {number} */ at) => {
-    wrongAt = at;
+    errorOffset = at;
     problem.textContent = message;
     if (message) field.setAttribute("aria-invalid", "true");
     else field.removeAttribute("aria-invalid");
     colour();
   };
 
-  const list = completion(field, offer, { leftOf });
+  const list = completion(field, complete, { leftOf });
   field.addEventListener("input", () => {
     setProblem("", -1);
     onInput(field.value);

@@ -5,14 +5,14 @@
 /** @import { Search } from "./url_state.js" */
 import { getOldest } from "../base/api.js";
 import { h, notice } from "../base/dom.js";
-import { ago, minute } from "../base/format.js";
+import { ago, dateMinute } from "../base/format.js";
 import { LOOKBACKS } from "../base/timerange.js";
-import { doctor } from "../home/commands.js";
+import { doctorCommand } from "../home/commands.js";
 import { searchUrl } from "./url_state.js";
 import { findSpans } from "./api.js";
 import { readConditions, writeConditions } from "./conditions.js";
 import { spanPoint } from "./spans.js";
-import { spansBehind } from "./tokens.js";
+import { spanSelectorOf } from "./tokens.js";
 
 /** Lookback limit for queries that must evaluate entire traces, which is slow. */
 const MAX_SLOW_MS = 86_400_000;
@@ -27,7 +27,7 @@ export function noSpansYet() {
     h("p", {}, "Set ", h("code", {}, "OTEL_EXPORTER_OTLP_ENDPOINT"), " in your service to the endpoint printed at startup.",
       " The default is ",
       h("code", {}, `http://${location.hostname}:4318`), "."),
-    h("p", {}, h("code", {}, doctor(location.origin)), " sends a test span and diagnoses export problems."),
+    h("p", {}, h("code", {}, doctorCommand(location.origin)), " sends a test span and diagnoses export problems."),
   );
 }
 
@@ -37,12 +37,12 @@ export function noSpansYet() {
  */
 export function noMatch(page, search) {
   const label = LOOKBACKS.find(([key]) => key === search.range.lookback)?.[1];
-  const ways = h("ul", { class: "ways", "aria-busy": "true" }, h("li", { class: "loading" }, "Looking for alternatives…"));
-  void waysOut(page, search)
-    .then((found) => ways.replaceChildren(...found))
-    .catch(() => ways.replaceChildren())
-    .finally(() => ways.removeAttribute("aria-busy"));
-  return notice("empty", label ? `No results in the last ${label}` : "No results in this time range", ways);
+  const list = h("ul", { class: "alternatives", "aria-busy": "true" }, h("li", { class: "loading" }, "Looking for alternatives…"));
+  void alternatives(page, search)
+    .then((entries) => list.replaceChildren(...entries))
+    .catch(() => list.replaceChildren())
+    .finally(() => list.removeAttribute("aria-busy"));
+  return notice("empty", label ? `No results in the last ${label}` : "No results in this time range", list);
 }
 
 /**
@@ -52,7 +52,7 @@ export function noMatch(page, search) {
  * @param {Search} search
  * @returns {Promise<HTMLElement[]>}
  */
-async function waysOut(page, search) {
+async function alternatives(page, search) {
   const oldestMs = Number((await getOldest(page.signal)) / 1_000_000n);
   const conditions = readConditions(search.query) ?? [];
   const sinceMs = conditions.length ? oldestMs : Math.max(oldestMs, Date.now() - MAX_SLOW_MS);
@@ -62,23 +62,23 @@ async function waysOut(page, search) {
   };
   const others = await Promise.all(
     conditions.map(async (left) => {
-      const query = writeConditions(conditions.filter((one) => one !== left));
-      const isThere = conditions.length > 1 && (await newest(query, search.range));
+      const query = writeConditions(conditions.filter((item) => item !== left));
+      const hasMatch = conditions.length > 1 && (await newest(query, search.range));
       const condition = `${left.field} ${left.operator} ${left.value}`;
-      return isThere && way("Search without ", h("code", {}, condition), searchUrl({ ...search, query }));
+      return hasMatch && alternativeLink("Search without ", h("code", {}, condition), searchUrl({ ...search, query }));
     }),
   );
-  const last = await newest(spansBehind(search.query), { startMs: sinceMs, endMs: Date.now(), lookback: "" });
-  const found = others.filter((one) => one !== false && one !== null);
+  const last = await newest(spanSelectorOf(search.query), { startMs: sinceMs, endMs: Date.now(), lookback: "" });
+  const entries = others.filter((item) => item !== false && item !== null);
   if (last) {
     const range = { startMs: last.atMs - AROUND_MS, endMs: last.atMs + AROUND_MS, lookback: "" };
     const atNs = BigInt(Math.floor(last.atMs)) * 1_000_000n;
-    found.unshift(way("Most recent match: ", h("time", {}, `${ago(atNs, Date.now())}, ${minute(atNs)}`), searchUrl({ ...search, range })));
+    entries.unshift(alternativeLink("Most recent match: ", h("time", {}, `${ago(atNs, Date.now())}, ${dateMinute(atNs)}`), searchUrl({ ...search, range })));
   } else {
-    const since = minute(BigInt(sinceMs) * 1_000_000n);
-    found.unshift(h("li", {}, sinceMs === oldestMs ? `No matches in any stored trace (oldest: ${since}).` : `No matches since ${since}.`));
+    const since = dateMinute(BigInt(sinceMs) * 1_000_000n);
+    entries.unshift(h("li", {}, sinceMs === oldestMs ? `No matches in any stored trace (oldest: ${since}).` : `No matches since ${since}.`));
   }
-  return found;
+  return entries;
 }
 
 /**
@@ -86,6 +86,6 @@ async function waysOut(page, search) {
  * @param {HTMLElement} what
  * @param {string} url
  */
-function way(text, what, url) {
+function alternativeLink(text, what, url) {
   return h("li", {}, h("a", { href: url, "data-nav": true }, text, what));
 }

@@ -1,17 +1,17 @@
 // @ts-check
 // Query builder: form fields for the most common conditions.
 
-/** @import { Offer } from "./completion.js" */
+/** @import { Completions } from "./completion.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Condition } from "./conditions.js" */
-/** @import { Known } from "./names.js" */
+/** @import { NameCache } from "./names.js" */
 /** @import { Suggestion } from "./suggest.js" */
 import { h } from "../base/dom.js";
-import { cut, visible } from "../base/format.js";
+import { escapeName, truncate } from "../base/format.js";
 import { quoted } from "../base/queries.js";
 import { completion } from "./completion.js";
-import { INTRINSICS, SERVICE, WORDS, fieldOf, isDuration, literalOf, typedOf, writeConditions } from "./conditions.js";
-import { fitting } from "./suggest.js";
+import { ENUM_VALUES, INTRINSICS, SERVICE, fieldOf, inputOf, isDuration, literalOf, writeConditions } from "./conditions.js";
+import { filterSuggestions } from "./suggest.js";
 import { unquoted } from "./tokens.js";
 
 /** Longer option labels are truncated. */
@@ -32,7 +32,7 @@ const COMPARISONS = [
 ];
 
 /**
- * @param {Known} known
+ * @param {NameCache} known
  * @param {TimeRange} range
  * @param {(conditions: Condition[]) => void} onChange
  */
@@ -53,14 +53,14 @@ export function conditionFields(known, range, onChange) {
     labelled("Max duration", longest, "f-short"),
     rows,
   );
-  fill(status, "Any", WORDS.status, "");
+  fill(status, "Any", ENUM_VALUES.status, "");
   fill(service, "All services", [], "");
-  void known.services().then((found) => fill(service, "All services", found, service.value));
+  void known.services().then((items) => fill(service, "All services", items, service.value));
   /** Operators for min and max duration; a parsed query may override them. */
   let signs = [">=", "<="];
   /** @type {string[]} */
   let names = [];
-  void known.fields().then((found) => (names = found));
+  void known.fields().then((items) => (names = items));
 
   /** @returns {Condition[]} */
   const conditions = () => [
@@ -96,8 +96,8 @@ export function conditionFields(known, range, onChange) {
     listed = of;
     fill(operation, of ? "All operations" : "Select a service first", [], chosen);
     operation.disabled = !of && !chosen;
-    const found = of ? await known.operations(of) : [];
-    if (found.length && service.value === of) fill(operation, "All operations", found, operation.value);
+    const items = of ? await known.operations(of) : [];
+    if (items.length && service.value === of) fill(operation, "All operations", items, operation.value);
   };
 
   fill(operation, "Select a service first", [], "");
@@ -113,22 +113,22 @@ export function conditionFields(known, range, onChange) {
       // Most keystrokes leave the conditions unchanged.
       if (writeConditions(all) === writeConditions(conditions())) return;
       const rest = [...all];
-      /** @type {(field: string, signs: string[], isFitting: (text: string) => boolean) => Condition | null} */
-      const take = (field, operators, isFitting) => {
-        const at = rest.findIndex((one) => one.field === field && operators.includes(one.operator) && isFitting(typedText(one)));
+      /** @type {(field: string, signs: string[], accepts: (text: string) => boolean) => Condition | null} */
+      const take = (field, operators, accepts) => {
+        const at = rest.findIndex((item) => item.field === field && operators.includes(item.operator) && accepts(typedText(item)));
         return at < 0 ? null : rest.splice(at, 1)[0];
       };
       const texts = [SERVICE, "name"].map((field) => take(field, ["="], Boolean));
-      const [of, name] = texts.map((one) => (one ? typedText(one) : ""));
+      const [of, name] = texts.map((item) => (item ? typedText(item) : ""));
       const ends = [take("duration", [">=", ">"], isDuration), take("duration", ["<=", "<"], isDuration)];
       signs = [ends[0]?.operator ?? ">=", ends[1]?.operator ?? "<="];
-      [shortest.value, longest.value] = ends.map((one) => one?.value ?? "");
+      [shortest.value, longest.value] = ends.map((item) => item?.value ?? "");
       checkDurations(shortest, longest);
       status.value = take("status", ["="], Boolean)?.value ?? "";
       choose(service, of);
       void listOperations(name);
       rows.replaceChildren();
-      for (const one of rest) addRow(one);
+      for (const item of rest) addRow(item);
       addRow();
     },
   };
@@ -162,7 +162,7 @@ function checkDurations(...controls) {
  * Render an attribute filter row, empty if `condition` is undefined.
  *
  * @param {Condition | undefined} condition
- * @param {Known} known
+ * @param {NameCache} known
  * @param {TimeRange} range
  * @param {() => void} remove
  */
@@ -172,22 +172,22 @@ function conditionRow(condition, known, range, remove) {
   const name = textField({ name: "field", placeholder: "http.route", value: condition?.field ?? "", "aria-label": "Attribute" });
   const operator = h("select", { name: "operator", "aria-label": "Operator" },
     ...COMPARISONS.map(([value, label]) => h("option", { value, selected: value === sign }, label)));
-  const value = textField({ name: "value", placeholder: "value", value: condition && !isNil ? typedOf(condition) : "", "aria-label": "Value" });
+  const value = textField({ name: "value", placeholder: "value", value: condition && !isNil ? inputOf(condition) : "", "aria-label": "Value" });
   const button = h("button", { type: "button", class: "remove", "aria-label": "Remove filter", onclick: remove }, "×");
   const showValue = () => (value.hidden = operator.value.endsWith("nil"));
   operator.addEventListener("input", showValue);
   showValue();
 
-  /** @type {(found: Suggestion[], text: string) => Offer} */
-  const whole = (found, text) => ({ found: fitting(found, text), from: 0, to: text.length });
+  /** @type {(items: Suggestion[], text: string) => Completions} */
+  const whole = (items, text) => ({ items: filterSuggestions(items, text), from: 0, to: text.length });
   const names = completion(name, async (text) => {
     const fields = await known.fields();
     return whole([...INTRINSICS.map(([field, hint]) => ({ text: field, hint })), ...fields.map((field) => ({ text: field }))], text);
   });
   const values = completion(value, async (text) => {
     const field = fieldOf(name.value, await known.fields());
-    const found = field ? await known.values(field, "", range) : [];
-    return whole(found.map((one) => ({ text: typedOf({ field, operator: "=", value: one }) })), text);
+    const items = field ? await known.values(field, "", range) : [];
+    return whole(items.map((item) => ({ text: inputOf({ field, operator: "=", value: item }) })), text);
   });
   return h("div", { class: "condition-row" }, h("span", { class: "field-name" }, name, names), operator,
     h("span", { class: "field-value" }, value, values), button);
@@ -200,7 +200,7 @@ function conditionRow(condition, known, range, remove) {
  */
 function readRow(row, names) {
   const [name, operator, value] = ["field", "operator", "value"].map(
-    (one) => /** @type {HTMLInputElement | HTMLSelectElement} */ (row.querySelector(`[name=${one}]`)).value,
+    (item) => /** @type {HTMLInputElement | HTMLSelectElement} */ (row.querySelector(`[name=${item}]`)).value,
   );
   const field = fieldOf(name, names);
   const [sign, nil] = operator.split(" ");
@@ -229,7 +229,7 @@ function labelled(label, control, className) {
  */
 function choose(control, value) {
   control.value = value;
-  if (control.value !== value) control.append(h("option", { value, selected: true }, cut(visible(value), MAX_OPTION_CHARS)));
+  if (control.value !== value) control.append(h("option", { value, selected: true }, truncate(escapeName(value), MAX_OPTION_CHARS)));
 }
 
 /**
@@ -240,6 +240,6 @@ function choose(control, value) {
  */
 function fill(control, all, names, chosen) {
   const listed = new Set(["", ...names.filter(Boolean), chosen]);
-  const label = (/** @type {string} */ name) => (name ? cut(visible(name), MAX_OPTION_CHARS) : all);
+  const label = (/** @type {string} */ name) => (name ? truncate(escapeName(name), MAX_OPTION_CHARS) : all);
   control.replaceChildren(...[...listed].map((value) => h("option", { value, selected: value === chosen }, label(value))));
 }

@@ -3,16 +3,16 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
-/** @import { Offer } from "./completion.js" */
-/** @import { Known } from "./names.js" */
-import { h, outside } from "../base/dom.js";
+/** @import { Completions } from "./completion.js" */
+/** @import { NameCache } from "./names.js" */
+import { h, untrustedText } from "../base/dom.js";
 import { rangePicker } from "../base/timerange.js";
 import { searchUrl } from "./url_state.js";
 import { readConditions, writeConditions } from "./conditions.js";
 import { queryEditor } from "./editor.js";
 import { conditionFields } from "./fields.js";
 import { recentSearches } from "./recent.js";
-import { placeAt, suggestions } from "./suggest.js";
+import { contextAt, suggestions } from "./suggest.js";
 import { isMetrics } from "./tokens.js";
 
 /** Whether the last search was submitted from the editor, which then regains focus. */
@@ -21,11 +21,11 @@ let isEditing = false;
 /**
  * @param {Page} page
  * @param {Search} search
- * @param {Known} known
+ * @param {NameCache} known
  */
 export function searchForm(page, search, known) {
   const editor = queryEditor({
-    offer: (text, caret) => offer(text, caret, search, known),
+    complete: (text, caret) => complete(text, caret, search, known),
     onInput: (query) => {
       showConditions(query);
       changed();
@@ -36,26 +36,26 @@ export function searchForm(page, search, known) {
     editor.set(writeConditions(conditions));
     changed();
   });
-  const beyond = h(
+  const unsupportedHint = h(
     "p",
-    { class: "beyond", role: "status", hidden: true },
+    { class: "builder-unsupported", role: "status", hidden: true },
     "This query cannot be shown in the query builder. ",
     h("button", { type: "button", class: "link", onclick: () => replace("{ }") }, "Reset query"),
   );
-  const asDrafted = (/** @type {Partial<Search>} */ more = {}) => searchUrl({ ...search, query: editor.query, ...more });
+  const draftUrl = (/** @type {Partial<Search>} */ more = {}) => searchUrl({ ...search, query: editor.query, ...more });
   const tabs = [["traces", "Traces"], ["spans", "Spans"]].map(([show, label]) => ({
     show: /** @type {Search["show"]} */ (show),
     link: h("a", { "data-nav": true, "aria-current": search.show === show ? "true" : false }, label),
   }));
   const tabList = h("nav", { class: "tabs", "aria-label": "Results" }, ...tabs.map(({ link }) => link));
   const changed = () => {
-    for (const { show, link } of tabs) link.href = asDrafted({ show, sort: "" });
+    for (const { show, link } of tabs) link.href = draftUrl({ show, sort: "" });
     tabList.hidden = isMetrics(editor.query);
   };
   /** @param {string} query */
   const showConditions = (query) => {
     const conditions = readConditions(query);
-    beyond.hidden = conditions !== null;
+    unsupportedHint.hidden = conditions !== null;
     fields.element.disabled = conditions === null;
     // The query may be half-typed, so the builder is disabled but keeps its values.
     if (conditions) fields.show(conditions);
@@ -65,19 +65,19 @@ export function searchForm(page, search, known) {
     showConditions(query);
     changed();
   };
-  const submit = (url = asDrafted()) => {
+  const submit = (url = draftUrl()) => {
     if (!element.reportValidity()) return;
     isEditing = document.activeElement?.id === "traceql";
     page.navigate(url);
   };
   // Changing the time range preserves unsubmitted edits.
-  const drafted = { ...page, get url() { return new URL(asDrafted(), location.href); }, navigate: submit };
+  const draftPage = { ...page, get url() { return new URL(draftUrl(), location.href); }, navigate: submit };
   const element = h(
     "form",
     { class: "search-form", "aria-label": "Search" },
     fields.element,
-    h("div", { class: "editor-part" }, beyond, editor.element),
-    h("div", { class: "search-actions" }, tabList, rangePicker(drafted, search.range), recent(search, page.signal),
+    h("div", { class: "editor-part" }, unsupportedHint, editor.element),
+    h("div", { class: "search-actions" }, tabList, rangePicker(draftPage, search.range), recent(search, page.signal),
       h("button", { type: "submit", class: "primary" }, "Search")),
   );
   element.addEventListener("submit", (event) => {
@@ -99,16 +99,16 @@ export function searchForm(page, search, known) {
  * @param {string} text
  * @param {number} caret
  * @param {Search} search
- * @param {Known} known
- * @returns {Promise<Offer>}
+ * @param {NameCache} known
+ * @returns {Promise<Completions>}
  */
-async function offer(text, caret, search, known) {
-  const place = placeAt(text, caret);
-  const fields = place.wanted === "field" ? await known.fields() : [];
+async function complete(text, caret, search, known) {
+  const place = contextAt(text, caret);
+  const fields = place.expected === "field" ? await known.fields() : [];
   // Suggest only values of spans that match the preceding conditions.
   const before = text.slice(0, place.from);
-  const values = place.wanted === "value" && place.field ? await known.values(place.field, before, search.range) : [];
-  return { found: suggestions(place, { fields, values }), from: place.from, to: place.to };
+  const values = place.expected === "value" && place.field ? await known.values(place.field, before, search.range) : [];
+  return { items: suggestions(place, { fields, values }), from: place.from, to: place.to };
 }
 
 /**
@@ -122,7 +122,7 @@ function recent(search, signal) {
     "details",
     { class: "recent" },
     h("summary", {}, "Query history"),
-    h("ul", {}, ...queries.map((query) => h("li", {}, h("a", { class: "mono", href: searchUrl({ ...search, query, sort: "" }), "data-nav": true }, outside(query))))),
+    h("ul", {}, ...queries.map((query) => h("li", {}, h("a", { class: "mono", href: searchUrl({ ...search, query, sort: "" }), "data-nav": true }, untrustedText(query))))),
   );
   for (const type of ["pointerdown", "focusin"]) {
     const close = (/** @type {Event} */ { target }) => {

@@ -11,7 +11,7 @@ import { getFields, getValues } from "./api.js";
 const MAX_PARAMETER_CHARS = 4096;
 
 /**
- * @typedef {object} Known
+ * @typedef {object} NameCache
  * @property {() => Promise<string[]>} services
  * @property {(service: string) => Promise<string[]>} operations
  * @property {() => Promise<string[]>} fields Attribute names in TraceQL syntax.
@@ -21,23 +21,23 @@ const MAX_PARAMETER_CHARS = 4096;
 /**
  * @param {Page} page
  * @param {Promise<string[]>} services
- * @returns {Known} Sends each distinct request once.
+ * @returns {NameCache} Sends each distinct request once.
  */
 export function storedNames({ signal }, services) {
   /** @type {Map<string, Promise<string[]>>} */
-  const answers = new Map();
-  const once = (/** @type {string} */ key, /** @type {() => Promise<string[]>} */ ask) => {
-    const known = answers.get(key) ?? ask().catch(() => []);
-    answers.set(key, known);
+  const responses = new Map();
+  const once = (/** @type {string} */ key, /** @type {() => Promise<string[]>} */ request) => {
+    const known = responses.get(key) ?? request().catch(() => []);
+    responses.set(key, known);
     return known;
   };
   return {
     services: () => once("services", () => services),
     operations: (service) =>
       once(`operations ${service}`, async () => {
-        const found = await getOperations(service, signal);
+        const names = await getOperations(service, signal);
         // Longer names cannot be queried.
-        return found.filter((name) => name.length <= MAX_PARAMETER_CHARS);
+        return names.filter((name) => name.length <= MAX_PARAMETER_CHARS);
       }),
     fields: () => once("fields", () => getFields(signal)),
     values: (field, query, range) => once(`values ${field} ${query}`, () => getValues(field, query, range, signal)),

@@ -4,38 +4,38 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
-/** @import { Found } from "./api.js" */
+/** @import { ResultPage } from "./api.js" */
 import { getServices } from "../base/api.js";
 import { hasTags, readSearch } from "./url_state.js";
 import { findSpans, findTraces } from "./api.js";
 import { isMetrics } from "./tokens.js";
 
-/** @typedef {{search: Search, found: Promise<Found<any>>, services: Promise<string[]>}} Early */
+/** @typedef {{search: Search, resultPage: Promise<ResultPage<any>>, services: Promise<string[]>}} Prefetch */
 
 const opened = new URL(location.href);
-const asking = new AbortController();
-let early = ask();
+const controller = new AbortController();
+let prefetch = startPrefetch();
 
-/** @returns {Early | null} */
-function ask() {
+/** @returns {Prefetch | null} */
+function startPrefetch() {
   // Resolving legacy tags requires the list of stored attributes.
   if (opened.pathname !== "/search" || hasTags(opened.searchParams)) return null;
   const search = readSearch(opened.searchParams, [], Date.now());
   if (isMetrics(search.query)) return null;
-  const found = (search.show === "spans" ? findSpans : findTraces)(search, search.limit, "", asking.signal);
-  const services = getServices(asking.signal);
+  const resultPage = (search.show === "spans" ? findSpans : findTraces)(search, search.limit, "", controller.signal);
+  const services = getServices(controller.signal);
   // The view reports failures once it has loaded.
-  for (const answer of [found, services]) answer.catch(() => {});
-  return { search, found, services };
+  for (const request of [resultPage, services]) request.catch(() => {});
+  return { search, resultPage, services };
 }
 
 /**
  * @param {Page} page
- * @returns {Early | null} The prefetched requests if the URL matches; null on later calls.
+ * @returns {Prefetch | null} The prefetched requests if the URL matches; null on later calls.
  */
-export function takeEarly({ url, signal }) {
-  const taken = url.href === opened.href ? early : null;
-  early = null;
-  if (taken) signal.addEventListener("abort", () => asking.abort());
+export function takePrefetch({ url, signal }) {
+  const taken = url.href === opened.href ? prefetch : null;
+  prefetch = null;
+  if (taken) signal.addEventListener("abort", () => controller.abort());
   return taken;
 }

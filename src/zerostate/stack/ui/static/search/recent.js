@@ -7,8 +7,8 @@ const MAX_SEARCHES = 12;
 /** @returns {string[]} */
 export function recentSearches() {
   try {
-    const found = JSON.parse(localStorage.getItem(KEY) ?? "[]");
-    return Array.isArray(found) ? found.filter((one) => typeof one === "string") : [];
+    const stored = JSON.parse(localStorage.getItem(KEY) ?? "[]");
+    return Array.isArray(stored) ? stored.filter((entry) => typeof entry === "string") : [];
   } catch {
     // Storage may be disabled or contain invalid data.
     return [];
@@ -18,7 +18,7 @@ export function recentSearches() {
 /** @param {string} query */
 export function remember(query) {
   try {
-    const others = recentSearches().filter((one) => one !== query);
+    const others = recentSearches().filter((entry) => entry !== query);
     localStorage.setItem(KEY, JSON.stringify([query, ...others].slice(0, MAX_SEARCHES)));
   } catch {
     // Storage may be disabled or full.

@@ -3,9 +3,9 @@
 
 /** @import { Colour } from "./traces.js" */
 import { canvasColour } from "../base/colours.js";
-import { h, outside, svg } from "../base/dom.js";
+import { h, svg, untrustedText } from "../base/dom.js";
 import { duration } from "../base/format.js";
-import { axesOf, durationTicks, nearest, pixelOf, placeOfPixel, timeTicks } from "./axes.js";
+import { axesOf, durationTicks, nearest, pixelOf, pointAtPixel, timeTicks } from "./axes.js";
 
 /**
  * @typedef {object} Point
@@ -23,9 +23,9 @@ const HEIGHT = 130;
 const BELOW = 20;
 const LEFT = 58;
 /** Hit radius around a point, in pixels. */
-const REACH = 12;
+const HIT_RADIUS = 12;
 /** Pointer movement up to this many pixels counts as a click. */
-const STILL = 4;
+const DRAG_THRESHOLD = 4;
 
 /** Marker paths, 10 pixels wide and centred on 0, assigned to services by frequency. */
 const SHAPES = [
@@ -69,68 +69,68 @@ export function scatterChart(points, colour, onSelect, navigate) {
     context.scale(scale, scale);
     drawAxes(context, axes);
     const [bad, surface] = [canvasColour("--bad"), canvasColour("--surface")];
-    const looks = new Map([...new Set(points.map(({ service }) => service))].map((service) => [
+    const styles = new Map([...new Set(points.map(({ service }) => service))].map((service) => [
       service,
       { fill: canvasColour("--service", colour(service)), path: new Path2D(shapeOf(service)) },
     ]));
     // Draw errors last so that they stay visible.
     for (const isError of [false, true]) {
       for (const [at, point] of points.entries()) {
-        const look = looks.get(point.service);
-        if (point.isError !== isError || !look) continue;
+        const marker = styles.get(point.service);
+        if (point.isError !== isError || !marker) continue;
         context.setTransform(scale, 0, 0, scale, (LEFT + pixels[at][0]) * scale, pixels[at][1] * scale);
         context.globalAlpha = isError ? 1 : 0.75;
-        context.fillStyle = isError ? surface : look.fill;
-        context.fill(look.path);
+        context.fillStyle = isError ? surface : marker.fill;
+        context.fill(marker.path);
         if (!isError) continue;
         context.strokeStyle = bad;
         context.lineWidth = 2.5;
-        context.stroke(look.path);
+        context.stroke(marker.path);
       }
     }
   };
 
   /** @param {PointerEvent | MouseEvent} event */
-  const placeOf = (event) => {
+  const positionOf = (event) => {
     const box = holder.getBoundingClientRect();
     return [event.clientX - box.left - LEFT, event.clientY - box.top];
   };
   /** @type {number[] | null} Start of the current drag. */
-  let began = null;
+  let dragStart = null;
   let isDragging = false;
 
   holder.addEventListener("pointerdown", (event) => {
-    if (event.button === 0 && event.pointerType === "mouse") began = placeOf(event);
+    if (event.button === 0 && event.pointerType === "mouse") dragStart = positionOf(event);
   });
   holder.addEventListener("pointermove", (event) => {
-    const [x, y] = placeOf(event);
-    if (began && !isDragging && Math.hypot(x - began[0], y - began[1]) > STILL) {
+    const [x, y] = positionOf(event);
+    if (dragStart && !isDragging && Math.hypot(x - dragStart[0], y - dragStart[1]) > DRAG_THRESHOLD) {
       isDragging = true;
       holder.setPointerCapture(event.pointerId);
     }
-    if (began && isDragging) showArea(area, began, [x, y]);
-    else point(nearest(pixels, x, y, REACH));
+    if (dragStart && isDragging) showArea(area, dragStart, [x, y]);
+    else point(nearest(pixels, x, y, HIT_RADIUS));
   });
   holder.addEventListener("pointerleave", () => point(-1));
   holder.addEventListener("pointerup", (event) => {
-    if (began && isDragging) {
-      const [one, other] = [began, placeOf(event)].map(([x, y]) => placeOfPixel(axes, x, y));
+    if (dragStart && isDragging) {
+      const [corner, opposite] = [dragStart, positionOf(event)].map(([x, y]) => pointAtPixel(axes, x, y));
       onSelect({
-        fromMs: Math.min(one.atMs, other.atMs),
-        toMs: Math.max(one.atMs, other.atMs),
-        minNs: Math.min(one.durationNs, other.durationNs),
-        maxNs: Math.max(one.durationNs, other.durationNs),
+        fromMs: Math.min(corner.atMs, opposite.atMs),
+        toMs: Math.max(corner.atMs, opposite.atMs),
+        minNs: Math.min(corner.durationNs, opposite.durationNs),
+        maxNs: Math.max(corner.durationNs, opposite.durationNs),
       });
     }
-    began = null;
+    dragStart = null;
     area.hidden = true;
     // The click event that ends a drag fires after pointerup.
     setTimeout(() => (isDragging = false));
   });
   canvas.addEventListener("click", (event) => {
-    const [x, y] = placeOf(event);
+    const [x, y] = positionOf(event);
     // Use a larger radius for touch; mouse clicks hit the hover link instead.
-    const at = nearest(pixels, x, y, 2 * REACH);
+    const at = nearest(pixels, x, y, 2 * HIT_RADIUS);
     if (!isDragging && at >= 0) navigate(points[at].href);
   });
 
@@ -146,7 +146,7 @@ export function scatterChart(points, colour, onSelect, navigate) {
       element.style.setProperty("--y", `${y}px`);
     }
     tip.classList.toggle("on-left", x > axes.width / 2);
-    tip.replaceChildren(h("b", {}, outside(name)), h("span", {}, outside(service)), `${duration(durationNs)}${isError ? ", with errors" : ""}`);
+    tip.replaceChildren(h("b", {}, untrustedText(name)), h("span", {}, untrustedText(service)), `${duration(durationNs)}${isError ? ", with errors" : ""}`);
   };
 
   new ResizeObserver(draw).observe(holder);
@@ -168,13 +168,13 @@ function byCount(names) {
 
 /**
  * @param {HTMLElement} area
- * @param {number[]} one A corner, relative to the plot area.
- * @param {number[]} other
+ * @param {number[]} corner A corner, relative to the plot area.
+ * @param {number[]} opposite
  */
-function showArea(area, one, other) {
+function showArea(area, corner, opposite) {
   area.hidden = false;
-  const [left, right] = [one[0], other[0]].sort((a, b) => a - b).map((x) => Math.max(0, x));
-  const [top, bottom] = [one[1], other[1]].sort((a, b) => a - b).map((y) => Math.min(HEIGHT, Math.max(0, y)));
+  const [left, right] = [corner[0], opposite[0]].sort((a, b) => a - b).map((x) => Math.max(0, x));
+  const [top, bottom] = [corner[1], opposite[1]].sort((a, b) => a - b).map((y) => Math.min(HEIGHT, Math.max(0, y)));
   for (const [name, value] of Object.entries({ "--x": LEFT + left, "--y": top, "--w": right - left, "--h": bottom - top })) {
     area.style.setProperty(name, `${value}px`);
   }
@@ -192,7 +192,7 @@ function legend(services, points, colour) {
   return h(
     "figcaption",
     { class: "scatter-legend" },
-    ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), outside(name, "", "Root span missing"))),
+    ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), untrustedText(name, "", "Root span missing"))),
     services.length > shown.length && h("span", {}, mark(OTHER_SHAPE, "svc-none"), `${services.length - shown.length} more services`),
     points.some(({ isError }) => isError) && h("span", {}, mark(SHAPES[0], "with-errors"), "Errors (outlined)"),
     h("small", {}, "Drag to filter by time and duration"),

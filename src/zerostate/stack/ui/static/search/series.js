@@ -3,12 +3,12 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Search } from "./url_state.js" */
-/** @import { FoundSeries } from "./api.js" */
+/** @import { SeriesResult } from "./api.js" */
 import { timeChart } from "../base/chart.js";
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { duration, plural, shortId } from "../base/format.js";
 import { searchUrl } from "./url_state.js";
-import { spansBehind, spoken, unquoted } from "./tokens.js";
+import { significantTokens, spanSelectorOf, unquoted } from "./tokens.js";
 
 /** Maximum series in the chart; the table lists the rest. */
 const MAX_LINES = 10;
@@ -16,12 +16,12 @@ const MAX_LINES = 10;
 const MAX_ROWS = 200;
 
 /** Synthetic labels added by metrics functions; these are not span fields. */
-const MADE = ["__name__", "p", "__bucket", "__meta_type"];
+const SYNTHETIC_LABELS = ["__name__", "p", "__bucket", "__meta_type"];
 
 /**
  * @param {Page} page
  * @param {Search} search
- * @param {FoundSeries[]} series Not empty.
+ * @param {SeriesResult[]} series Not empty.
  * @param {string} problem Reason why the results are partial, if they are.
  */
 export function seriesView(page, search, series, problem) {
@@ -29,29 +29,29 @@ export function seriesView(page, search, series, problem) {
   const times = [...new Set(series.flatMap(({ values }) => [...values.keys()]))].sort((a, b) => a - b);
   const ordered = [...series].sort((a, b) => top(b) - top(a));
   const shown = ordered.slice(0, MAX_LINES);
-  const named = shown.map((one, at) => ({
-    label: nameOf(one),
-    values: times.map((time) => one.values.get(time) ?? null),
+  const named = shown.map((item, at) => ({
+    label: nameOf(item),
+    values: times.map((time) => item.values.get(time) ?? null),
     colour: "--service",
     className: `svc-${at}`,
   }));
   const open = (/** @type {number} */ startMs, /** @type {number} */ endMs) =>
-    page.navigate(behind(search, [], { startMs, endMs, lookback: "" }));
+    page.navigate(drillDownUrl(search, [], { startMs, endMs, lookback: "" }));
   const title = series.length > MAX_LINES ? `Top ${MAX_LINES} of ${series.length} series` : plural(series.length, "series").replace(/s$/, "");
   const chart = timeChart({ title, timesS: times.map((ms) => ms / 1000), series: named, format, heightPx: 260, onSelect: open });
   return h(
     "div",
     { class: "series" },
-    problem && h("p", { class: "results-said", role: "status" }, `Partial results: ${problem}.`),
+    problem && h("p", { class: "results-status", role: "status" }, `Partial results: ${problem}.`),
     h("div", { class: "card" }, chart, h("p", { class: "hint" }, "Click a point or drag across a range to view traces.")),
     h("div", { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Series" }, table(search, ordered, format)),
   );
 }
 
-/** @param {FoundSeries} series */
+/** @param {SeriesResult} series */
 const top = ({ values }) => Math.max(...values.values());
 
-/** @param {FoundSeries} series */
+/** @param {SeriesResult} series */
 function nameOf({ labels }) {
   return labels.map(labelText).join(", ") || "all";
 }
@@ -72,7 +72,7 @@ function labelText([name, value]) {
  * @returns {(value: number) => string}
  */
 export function unitOf(query) {
-  const words = spoken(query);
+  const words = significantTokens(query);
   const plain = (/** @type {number} */ value) => `${Number(value.toPrecision(3)).toLocaleString("en-US")}`;
   const measures = words.filter(({ text }) => /^(rate|\w+_over_time)$/.test(text)).map(({ text }) => text);
   const [first] = measures;
@@ -87,12 +87,12 @@ export function unitOf(query) {
  * Return the search URL for the traces that contribute to a series.
  *
  * @param {Search} search
- * @param {FoundSeries["labels"]} labels
+ * @param {SeriesResult["labels"]} labels
  * @param {Search["range"]} range
  */
-function behind(search, labels, range) {
-  const conditions = labels.filter(([name]) => !MADE.includes(name)).map(([name, value]) => `${name} = ${value}`);
-  const spans = spansBehind(search.query);
+function drillDownUrl(search, labels, range) {
+  const conditions = labels.filter(([name]) => !SYNTHETIC_LABELS.includes(name)).map(([name, value]) => `${name} = ${value}`);
+  const spans = spanSelectorOf(search.query);
   const inner = /^\{([^{}]*)\}$/.exec(spans)?.[1].trim();
   let query = spans;
   if (conditions.length) {
@@ -104,20 +104,20 @@ function behind(search, labels, range) {
 
 /**
  * @param {Search} search
- * @param {FoundSeries[]} series Sorted by peak value, descending.
+ * @param {SeriesResult[]} series Sorted by peak value, descending.
  * @param {(value: number) => string} format
  */
 function table(search, series, format) {
-  const rows = series.slice(0, MAX_ROWS).map((one, at) => {
-    const values = [...one.values.values()];
+  const rows = series.slice(0, MAX_ROWS).map((item, at) => {
+    const values = [...item.values.values()];
     const mean = values.reduce((sum, value) => sum + value, 0) / values.length;
     return h(
       "tr",
       {},
-      h("th", { scope: "row", class: `svc-${at}` }, at < MAX_LINES && h("i", { class: "dot" }), outside(nameOf(one))),
+      h("th", { scope: "row", class: `svc-${at}` }, at < MAX_LINES && h("i", { class: "dot" }), untrustedText(nameOf(item))),
       ...[Math.min(...values), mean, Math.max(...values), values.at(-1) ?? 0].map((value) => h("td", { class: "n" }, format(value))),
-      h("td", {}, h("a", { href: behind(search, one.labels, search.range), "data-nav": true }, "View traces"),
-        ...one.traceIds.slice(0, 3).flatMap((id) => [" ", h("a", { class: "mono", href: `/trace/${encodeURIComponent(id)}`, "data-nav": true }, shortId(id))])),
+      h("td", {}, h("a", { href: drillDownUrl(search, item.labels, search.range), "data-nav": true }, "View traces"),
+        ...item.traceIds.slice(0, 3).flatMap((id) => [" ", h("a", { class: "mono", href: `/trace/${encodeURIComponent(id)}`, "data-nav": true }, shortId(id))])),
     );
   });
   const names = ["Series", "Min", "Mean", "Max", "Last", "Exemplars"];

@@ -1,41 +1,41 @@
 // @ts-check
 // Span results table, with a column for each attribute in the query.
 
-/** @import { FoundSpan } from "./api.js" */
+/** @import { SpanResult } from "./api.js" */
 /** @import { Point } from "./scatter.js" */
 /** @import { Colour } from "./traces.js" */
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { dateTime, duration } from "../base/format.js";
 import { attribute, nanos, statusName } from "../base/otlp.js";
 import { SERVICE } from "./conditions.js";
-import { spoken, unquoted } from "./tokens.js";
-import { began, meter } from "./traces.js";
+import { significantTokens, unquoted } from "./tokens.js";
+import { meter, startLabel } from "./traces.js";
 
 /** Maximum number of attribute columns. */
 const MAX_COLUMNS = 4;
 
 export const SPAN_ORDERS = [{ name: "longest", label: "Longest", size: spanLengthNs }];
 
-/** @param {FoundSpan} found */
+/** @param {SpanResult} result */
 export function spanLengthNs({ span }) {
   return Math.max(0, Number(nanos(span.endTimeUnixNano) - nanos(span.startTimeUnixNano)));
 }
 
-/** @param {FoundSpan} found */
+/** @param {SpanResult} result */
 const spanUrl = ({ span }) => `/trace/${encodeURIComponent(span.traceId ?? "")}?span=${encodeURIComponent(span.spanId)}`;
 
 /**
- * @param {FoundSpan} found
+ * @param {SpanResult} result
  * @returns {Point}
  */
-export function spanPoint(found) {
+export function spanPoint(result) {
   return {
-    href: spanUrl(found),
-    atMs: Number(nanos(found.span.startTimeUnixNano) / 1000n) / 1000,
-    durationNs: spanLengthNs(found),
-    service: found.service,
-    name: found.span.name ?? "",
-    isError: statusName(found.span.status) === "ERROR",
+    href: spanUrl(result),
+    atMs: Number(nanos(result.span.startTimeUnixNano) / 1000n) / 1000,
+    durationNs: spanLengthNs(result),
+    service: result.service,
+    name: result.span.name ?? "",
+    isError: statusName(result.span.status) === "ERROR",
   };
 }
 
@@ -45,13 +45,13 @@ export function spanPoint(found) {
  * @param {string} query
  * @returns {string[]} Field names in TraceQL syntax.
  */
-export function askedFields(query) {
-  const names = spoken(query).flatMap(({ kind, text }) => (kind === "attribute" && text !== SERVICE ? [text] : []));
+export function queriedFields(query) {
+  const names = significantTokens(query).flatMap(({ kind, text }) => (kind === "attribute" && text !== SERVICE ? [text] : []));
   return [...new Set(names)].slice(0, MAX_COLUMNS);
 }
 
 /**
- * @param {FoundSpan} found
+ * @param {SpanResult} result
  * @param {string} field
  * @returns {string | null}
  */
@@ -60,15 +60,15 @@ export function valueOf({ span, resource }, field) {
   const [scope, rest] = [field.slice(0, dot), field.slice(dot + 1)];
   const name = rest.startsWith('"') ? (unquoted(rest) ?? rest) : rest;
   /** @type {Record<string, import("../base/otlp.js").KeyValue[][]>} */
-  const places = {
+  const scopes = {
     "": [span.attributes ?? [], resource],
     span: [span.attributes ?? []],
     resource: [resource],
     event: (span.events ?? []).map(({ attributes }) => attributes ?? []),
     link: (span.links ?? []).map(({ attributes }) => attributes ?? []),
   };
-  for (const place of places[scope] ?? []) {
-    const value = attribute(place, name);
+  for (const candidates of scopes[scope] ?? []) {
+    const value = attribute(candidates, name);
     if (value !== null) return value;
   }
   return null;
@@ -83,7 +83,7 @@ export function spanTable(fields) {
     h("th", { scope: "col" }, "Span"),
     h("th", { scope: "col", class: "n" }, "Duration"),
     h("th", { scope: "col" }, "Service"),
-    ...fields.map((name) => h("th", { scope: "col" }, outside(name, "mono"))),
+    ...fields.map((name) => h("th", { scope: "col" }, untrustedText(name, "mono"))),
     h("th", { scope: "col", class: "n" }, "Start"),
   );
   const table = h("table", { class: "data spans" }, h("thead", {}, head), body);
@@ -91,34 +91,34 @@ export function spanTable(fields) {
 }
 
 /**
- * @param {FoundSpan[]} spans
+ * @param {SpanResult[]} spans
  * @param {string[]} fields
  * @param {Colour} colour
  * @param {number} longestNs
  */
 export function spanRows(spans, fields, colour, longestNs) {
-  return spans.map((found) => {
-    const { span, service } = found;
+  return spans.map((result) => {
+    const { span, service } = result;
     const start = nanos(span.startTimeUnixNano);
     const isError = statusName(span.status) === "ERROR";
     return h(
       "tr",
       { "data-testid": "found-span", "data-span-id": span.spanId },
-      h("th", { scope: "row" }, h("a", { href: spanUrl(found), "data-nav": true }, outside(span.name ?? "")),
+      h("th", { scope: "row" }, h("a", { href: spanUrl(result), "data-nav": true }, untrustedText(span.name ?? "")),
         isError && h("span", { class: "mark error" }, "error")),
-      h("td", { class: "n" }, duration(spanLengthNs(found)), meter(spanLengthNs(found), longestNs)),
-      h("td", {}, h("span", { class: `service-name ${colour(service)}` }, h("i", { class: "dot" }), outside(service))),
-      ...fields.map((field) => h("td", {}, fieldValue(found, field))),
-      h("td", { class: "n", title: dateTime(start) }, began(start, Date.now())),
+      h("td", { class: "n" }, duration(spanLengthNs(result)), meter(spanLengthNs(result), longestNs)),
+      h("td", {}, h("span", { class: `service-name ${colour(service)}` }, h("i", { class: "dot" }), untrustedText(service))),
+      ...fields.map((field) => h("td", {}, fieldValue(result, field))),
+      h("td", { class: "n", title: dateTime(start) }, startLabel(start, Date.now())),
     );
   });
 }
 
 /**
- * @param {FoundSpan} found
+ * @param {SpanResult} result
  * @param {string} field
  */
-function fieldValue(found, field) {
-  const value = valueOf(found, field);
-  return value === null ? h("span", { class: "nothing" }, "–") : outside(value, "", "empty");
+function fieldValue(result, field) {
+  const value = valueOf(result, field);
+  return value === null ? h("span", { class: "nothing" }, "–") : untrustedText(value, "", "empty");
 }

@@ -3,16 +3,16 @@
 
 /** @import { Token } from "./tokens.js" */
 import { quoted } from "../base/queries.js";
-import { INTRINSICS, WORDS } from "./conditions.js";
-import { spoken, tokens, unquoted } from "./tokens.js";
+import { ENUM_VALUES, INTRINSICS } from "./conditions.js";
+import { significantTokens, tokens, unquoted } from "./tokens.js";
 
 /**
- * @typedef {object} Place The completion context at the caret.
- * @property {"field" | "operator" | "value" | "logic" | "stage" | "spans" | "after" | "none"} wanted
+ * @typedef {object} CompletionContext The completion context at the caret.
+ * @property {"field" | "operator" | "value" | "logic" | "stage" | "spans" | "after" | "none"} expected
  * @property {string} written The prefix typed so far.
  * @property {number} from Start of the text to replace.
  * @property {number} to End of the text to replace.
- * @property {string} field The field being compared when `wanted` is "value"; otherwise empty.
+ * @property {string} field The field being compared when `expected` is "value"; otherwise empty.
  *
  * @typedef {object} Suggestion
  * @property {string} text Replacement text.
@@ -79,28 +79,28 @@ const WRITTEN = /[^\s{}()=~!<>&|^,"`]*$/;
 /**
  * @param {string} query
  * @param {number} caret
- * @returns {Place}
+ * @returns {CompletionContext}
  */
-export function placeAt(query, caret) {
-  const before = spoken(query.slice(0, caret));
+export function contextAt(query, caret) {
+  const before = significantTokens(query.slice(0, caret));
   const last = before.at(-1);
   const isOpen = last?.kind === "string" && unquoted(last.text) === null;
   const from = isOpen ? last.start : caret - (WRITTEN.exec(query.slice(0, caret))?.[0].length ?? 0);
   // Also replace the rest of the token after the caret.
   const here = from < caret ? tokens(query).find(({ start, text }) => start <= from && start + text.length > from) : null;
-  const goesOn = here && /^(attribute|word|string)$/.test(here.kind) && unquoted(here.text) !== null === isOpen;
-  const to = goesOn ? Math.max(caret, here.start + here.text.length) : caret;
-  const { wanted, field } = wantedAfter(before.filter(({ start }) => start < from));
+  const continues = here && /^(attribute|word|string)$/.test(here.kind) && unquoted(here.text) !== null === isOpen;
+  const to = continues ? Math.max(caret, here.start + here.text.length) : caret;
+  const { expected, field } = expectedAfter(before.filter(({ start }) => start < from));
   // Directly after a word, the word may still be incomplete.
-  const isEarly = from === caret && /\S$/.test(query.slice(0, caret)) && ["operator", "logic", "after"].includes(wanted);
-  return { wanted: isEarly ? "none" : wanted, field, from, to, written: query.slice(from, caret) };
+  const isEarly = from === caret && /\S$/.test(query.slice(0, caret)) && ["operator", "logic", "after"].includes(expected);
+  return { expected: isEarly ? "none" : expected, field, from, to, written: query.slice(from, caret) };
 }
 
 /**
  * @param {Token[]} before
- * @returns {{wanted: Place["wanted"], field: string}}
+ * @returns {{expected: CompletionContext["wanted"], field: string}}
  */
-function wantedAfter(before) {
+function expectedAfter(before) {
   /** @type {string[]} Stack of open brackets: "{", "(", or a function name. */
   const open = [];
   for (const [at, { text }] of before.entries()) {
@@ -109,7 +109,7 @@ function wantedAfter(before) {
     else if (text === "}" || text === ")") open.pop();
   }
   const last = before.at(-1);
-  const none = (/** @type {Place["wanted"]} */ wanted) => ({ wanted, field: "" });
+  const none = (/** @type {CompletionContext["wanted"]} */ expected) => ({ expected, field: "" });
   if (!last) return none("spans");
   if (!open.includes("{")) {
     const around = open.at(-1) ?? "";
@@ -119,7 +119,7 @@ function wantedAfter(before) {
   }
   if (["=", "!=", "<", "<=", ">", ">=", "=~", "!~"].includes(last.text)) {
     const field = before.at(-2);
-    return { wanted: "value", field: field?.kind === "attribute" || field?.kind === "word" ? field.text : "" };
+    return { expected: "value", field: field?.kind === "attribute" || field?.kind === "word" ? field.text : "" };
   }
   if (last.kind === "operator") return none(last.text === ")" ? "logic" : "field");
   const isValue = before.at(-2)?.kind === "operator" && /[=~<>]$/.test(before.at(-2)?.text ?? "");
@@ -127,13 +127,13 @@ function wantedAfter(before) {
 }
 
 /**
- * @param {Place} place
+ * @param {CompletionContext} place
  * @param {{fields: string[], values: string[]}} stored Stored attribute names and TraceQL literals.
  * @returns {Suggestion[]}
  */
 export function suggestions(place, { fields, values }) {
   const listed = (/** @type {[string, string][]} */ pairs) => pairs.map(([text, hint]) => ({ text, hint }));
-  /** @type {Record<Place["wanted"], () => Suggestion[]>} */
+  /** @type {Record<CompletionContext["wanted"], () => Suggestion[]>} */
   const all = {
     field: () => [...listed(INTRINSICS), ...fields.map((text) => ({ text }))],
     operator: () => listed(COMPARISONS),
@@ -144,11 +144,11 @@ export function suggestions(place, { fields, values }) {
     after: () => listed(RELATIONS),
     none: () => [],
   };
-  return fitting(all[place.wanted](), place.written).map(({ text, hint }) => {
+  return filterSuggestions(all[place.expected](), place.written).map(({ text, hint }) => {
     const gap = text.indexOf("…");
     // Append a space so that the next token can be suggested immediately.
     return gap < 0
-      ? { text: place.wanted === "value" || text === "}" ? text : `${text} `, label: text, hint }
+      ? { text: place.expected === "value" || text === "}" ? text : `${text} `, label: text, hint }
       : { text: text.replace("…", ""), label: text, hint, back: text.length - 1 - gap };
   });
 }
@@ -158,15 +158,15 @@ export function suggestions(place, { fields, values }) {
  * @param {string} written
  * @returns {Suggestion[]} Suggestions that contain `written`, prefix matches first.
  */
-export function fitting(all, written) {
-  const wanted = bare(written);
+export function filterSuggestions(all, written) {
+  const expected = bare(written);
   /** @type {Suggestion[][]} */
   const ranks = [[], [], []];
-  for (const one of all) {
-    const text = bare(one.text);
-    const at = text.indexOf(wanted);
+  for (const suggestion of all) {
+    const text = bare(suggestion.text);
+    const at = text.indexOf(expected);
     // Rank a match after a scope separator just below a prefix match.
-    if (at >= 0 && text !== wanted) ranks[at === 0 ? 0 : /[.:]/.test(text[at - 1]) ? 1 : 2].push(one);
+    if (at >= 0 && text !== expected) ranks[at === 0 ? 0 : /[.:]/.test(text[at - 1]) ? 1 : 2].push(suggestion);
   }
   return ranks.flat().slice(0, MAX_SUGGESTIONS);
 }
@@ -178,10 +178,10 @@ function bare(text) {
 
 /**
  * @param {string} field
- * @param {{type: string, value: string}[]} found Tag values from the Tempo API.
+ * @param {{type: string, value: string}[]} tagValues Tag values from the Tempo API.
  * @returns {string[]} TraceQL literals.
  */
-export function literals(field, found) {
-  if (WORDS[field]) return WORDS[field];
-  return found.map(({ type, value }) => (type === "string" ? quoted(value) : value));
+export function literals(field, tagValues) {
+  if (ENUM_VALUES[field]) return ENUM_VALUES[field];
+  return tagValues.map(({ type, value }) => (type === "string" ? quoted(value) : value));
 }

@@ -33,10 +33,10 @@ const TOKEN = new RegExp(
  * @returns {Token[]} Tokens whose texts concatenate to the query.
  */
 export function tokens(query) {
-  return [...query.matchAll(TOKEN)].map((found) => {
-    const groups = /** @type {Record<string, string | undefined>} */ (found.groups);
+  return [...query.matchAll(TOKEN)].map((match) => {
+    const groups = /** @type {Record<string, string | undefined>} */ (match.groups);
     const kind = /** @type {Kind} */ (Object.keys(groups).find((name) => groups[name] !== undefined));
-    return { kind, text: found[0], start: found.index };
+    return { kind, text: match[0], start: match.index };
   });
 }
 
@@ -44,12 +44,12 @@ export function tokens(query) {
  * @param {string} query
  * @returns {Token[]} Tokens other than whitespace and comments.
  */
-export function spoken(query) {
+export function significantTokens(query) {
   return tokens(query).filter(({ kind }) => kind !== "blank" && kind !== "comment");
 }
 
 /** TraceQL metrics functions. */
-export const MEASURES = [
+export const METRICS_FUNCTIONS = [
   "rate",
   "count_over_time",
   "avg_over_time",
@@ -65,11 +65,11 @@ export const MEASURES = [
  * @param {Token} token
  * @returns {boolean} Whether the token is a metrics function; no field shares these names.
  */
-const isMeasure = ({ kind, text }) => kind === "word" && MEASURES.includes(text);
+const isMetricsFunction = ({ kind, text }) => kind === "word" && METRICS_FUNCTIONS.includes(text);
 
 /** @param {string} query */
 export function isMetrics(query) {
-  return spoken(query).some(isMeasure);
+  return significantTokens(query).some(isMetricsFunction);
 }
 
 /**
@@ -77,17 +77,17 @@ export function isMetrics(query) {
  *
  * @param {string} query
  */
-export function spansBehind(query) {
-  const found = spoken(query);
-  const measure = found.findIndex(isMeasure);
+export function spanSelectorOf(query) {
+  const parts = significantTokens(query);
+  const measure = parts.findIndex(isMetricsFunction);
   if (measure < 1) return measure < 0 ? query : "{ }";
   let [depth, first] = [0, 0];
   // Scan back to the enclosing parenthesis, if any.
   for (let at = measure - 1; at >= 0 && !first; at -= 1) {
-    if (found[at].text === ")") depth += 1;
-    else if (found[at].text === "(" && depth-- === 0) first = found[at].start + 1;
+    if (parts[at].text === ")") depth += 1;
+    else if (parts[at].text === "(" && depth-- === 0) first = parts[at].start + 1;
   }
-  return query.slice(first, found[measure - 1].start).trim() || "{ }";
+  return query.slice(first, parts[measure - 1].start).trim() || "{ }";
 }
 
 /**

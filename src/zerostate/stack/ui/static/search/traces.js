@@ -3,11 +3,11 @@
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { Point } from "./scatter.js" */
-import { h, outside } from "../base/dom.js";
-import { ago, dateTime, duration, minute, number, plural, shortId } from "../base/format.js";
+import { h, untrustedText } from "../base/dom.js";
+import { ago, dateMinute, dateTime, duration, number, plural, shortId } from "../base/format.js";
 
 /** Show the total duration too if it exceeds the root span's by this factor. */
-const WENT_ON = 1.05;
+const TOTAL_DURATION_FACTOR = 1.05;
 
 /** Maximum service chips per row; the rest are counted. */
 const MAX_CHIPS = 12;
@@ -23,7 +23,7 @@ const MAX_CHIPS = 12;
 
 /** @type {Order[]} */
 export const TRACE_ORDERS = [
-  { name: "longest", label: "Longest", size: requestNs },
+  { name: "longest", label: "Longest", size: rootNs },
   { name: "spans", label: "Most spans", size: (summary) => summary.spanCount },
   { name: "errors", label: "Most errors", size: (summary) => summary.errorSpanCount },
 ];
@@ -37,7 +37,7 @@ export function lengthNs(summary) {
  * @param {Summary} summary
  * @returns {number} The root span's duration, falling back to the trace's.
  */
-export function requestNs(summary) {
+export function rootNs(summary) {
   return Number(summary.rootDurationNano ?? lengthNs(summary));
 }
 
@@ -77,22 +77,22 @@ function traceRow(summary, longestNs, colour) {
   const start = BigInt(summary.minStartTimeUnixNano);
   // A root span always has a service, but its name may be empty.
   const root = summary.rootServiceName
-    ? [outside(summary.rootOperationName ?? "", "root-name"), outside(summary.rootServiceName, "root-service")]
+    ? [untrustedText(summary.rootOperationName ?? "", "root-name"), untrustedText(summary.rootServiceName, "root-service")]
     : [h("span", { class: "root-name absent" }, "Root span missing")];
-  const [ownNs, wholeNs] = [requestNs(summary), lengthNs(summary)];
-  const wentOn = wholeNs > ownNs * WENT_ON;
+  const [ownNs, wholeNs] = [rootNs(summary), lengthNs(summary)];
+  const outlastsRoot = wholeNs > ownNs * TOTAL_DURATION_FACTOR;
   return h(
     "li",
     { class: "trace-row", "data-testid": "trace-row", "data-trace-id": summary.traceId },
     h("a", { class: "trace-link", href: traceUrl(summary.traceId), "data-nav": true }, ...root),
     h("span", { class: "mono trace-id" }, shortId(summary.traceId)),
     h("span", { class: "trace-duration" }, duration(ownNs), meter(ownNs, longestNs)),
-    h("span", { class: "trace-start", title: dateTime(start) }, began(start, Date.now())),
+    h("span", { class: "trace-start", title: dateTime(start) }, startLabel(start, Date.now())),
     h("span", { class: "chips" }, ...chips(summary, colour)),
     h(
       "span",
       { class: "counts" },
-      wentOn && h("span", { title: "Trace duration, including work after the root span ended" }, `${duration(wholeNs)} total`),
+      outlastsRoot && h("span", { title: "Trace duration, including work after the root span ended" }, `${duration(wholeNs)} total`),
       h("span", {}, plural(summary.spanCount, "span")),
       ...marks(summary),
     ),
@@ -108,10 +108,10 @@ const RECENT_MS = 3_600_000;
  * @param {bigint} ns Since the Unix epoch.
  * @param {number} nowMs
  */
-export function began(ns, nowMs) {
+export function startLabel(ns, nowMs) {
   if (nowMs - Number(ns / 1_000_000n) < RECENT_MS) return ago(ns, nowMs);
-  const isToday = minute(ns).slice(0, 10) === minute(BigInt(nowMs) * 1_000_000n).slice(0, 10);
-  return isToday ? dateTime(ns).slice(11, 19) : minute(ns);
+  const isToday = dateMinute(ns).slice(0, 10) === dateMinute(BigInt(nowMs) * 1_000_000n).slice(0, 10);
+  return isToday ? dateTime(ns).slice(11, 19) : dateMinute(ns);
 }
 
 /**
@@ -131,7 +131,7 @@ export function meter(ns, longestNs) {
 function chips(summary, colour) {
   const services = summary.services ?? [];
   const shown = services.slice(0, MAX_CHIPS).map((service) =>
-    h("span", { class: `chip ${colour(service.name)}` }, h("i", { class: "dot" }), outside(service.name), " ",
+    h("span", { class: `chip ${colour(service.name)}` }, h("i", { class: "dot" }), untrustedText(service.name), " ",
       h("b", {}, number(service.spanCount))),
   );
   if (services.length > MAX_CHIPS) shown.push(h("span", { class: "chip" }, `+${services.length - MAX_CHIPS} services`));
@@ -140,11 +140,11 @@ function chips(summary, colour) {
 
 /** @param {Summary} summary */
 function marks(summary) {
-  const found = [];
-  if (summary.errorSpanCount > 0) found.push(h("span", { class: "mark error" }, plural(summary.errorSpanCount, "error")));
+  const badges = [];
+  if (summary.errorSpanCount > 0) badges.push(h("span", { class: "mark error" }, plural(summary.errorSpanCount, "error")));
   if (summary.orphanSpanCount > 0) {
     const title = "Spans with a missing parent";
-    found.push(h("span", { class: "mark orphan", title }, plural(summary.orphanSpanCount, "orphan")));
+    badges.push(h("span", { class: "mark orphan", title }, plural(summary.orphanSpanCount, "orphan")));
   }
-  return found;
+  return badges;
 }

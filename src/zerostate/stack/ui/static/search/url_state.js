@@ -4,8 +4,8 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Condition } from "./conditions.js" */
 import { quoted } from "../base/queries.js";
-import { address, rangeParams, readRange } from "../base/timerange.js";
-import { SERVICE, placesOf, readConditions, writeConditions } from "./conditions.js";
+import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
+import { SERVICE, readConditions, scopedFields, writeConditions } from "./conditions.js";
 
 /** Default page size. */
 export const PAGE_SIZE = 100;
@@ -61,7 +61,7 @@ function withTimes(params) {
  * @returns {string}
  */
 export function searchUrl({ query, show, sort, limit, range }) {
-  return address("/search", {
+  return buildUrl("/search", {
     traceql: query.trim() === "{ }" ? "" : query.trim(),
     ...rangeParams(range),
     show: show === "spans" ? show : "",
@@ -96,9 +96,9 @@ function readQuery(params, known) {
   // Pass unparsable text through so that the server reports a syntax error.
   const others = rest ? [rest] : [];
   for (const [key, value] of tags) {
-    const places = tagConditions(key, value, known);
-    if (places.length > 1) others.push(`(${places.map(plain).join(" || ")})`);
-    else more.push(...places);
+    const fields = tagConditions(key, value, known);
+    if (fields.length > 1) others.push(`(${fields.map(plain).join(" || ")})`);
+    else more.push(...fields);
   }
   const query = (params.get("traceql") ?? "").trim();
   const own = readConditions(query);
@@ -153,7 +153,7 @@ function unescaped(text) {
 
 /** Jaeger tags that map to intrinsic fields. */
 /** @type {Record<string, string>} */
-const SHOWN = {
+const INTRINSIC_TAGS = {
   "span.kind": "kind",
   "otel.status_code": "status",
   "otel.status_description": "statusMessage",
@@ -171,15 +171,15 @@ const SHOWN = {
  * @returns {Condition[]} Alternatives, to be joined with `||`.
  */
 function tagConditions(key, value, known) {
-  const isSpelled = /^(-?\d+(\.\d+)?|true|false)$/.test(value);
-  const literal = isSpelled ? value : quoted(value);
-  const places = placesOf(key, known);
-  const isStored = places.length > 1 || known.some((field) => field.endsWith(`.${key}`));
-  const found = places.map((field) => ({ field, operator: "=", value: literal }));
+  const isLiteral = /^(-?\d+(\.\d+)?|true|false)$/.test(value);
+  const literal = isLiteral ? value : quoted(value);
+  const fields = scopedFields(key, known);
+  const isStored = fields.length > 1 || known.some((field) => field.endsWith(`.${key}`));
+  const conditions = fields.map((field) => ({ field, operator: "=", value: literal }));
   /** @type {Condition | null} */
-  let shown = null;
-  if (key === "error") shown = { field: "status", operator: value === "true" ? "=" : "!=", value: "error" };
-  else if (SHOWN[key]) shown = { field: SHOWN[key], operator: "=", value: /^(kind|status)$/.test(SHOWN[key]) ? value.toLowerCase() : quoted(value) };
-  if (!shown) return found;
-  return isStored ? [shown, ...found] : [shown];
+  let intrinsic = null;
+  if (key === "error") intrinsic = { field: "status", operator: value === "true" ? "=" : "!=", value: "error" };
+  else if (INTRINSIC_TAGS[key]) intrinsic = { field: INTRINSIC_TAGS[key], operator: "=", value: /^(kind|status)$/.test(INTRINSIC_TAGS[key]) ? value.toLowerCase() : quoted(value) };
+  if (!intrinsic) return conditions;
+  return isStored ? [intrinsic, ...conditions] : [intrinsic];
 }

@@ -2,14 +2,14 @@
 // Rate, error and latency charts with drill-down to traces.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { History, Point } from "./data.js" */
+/** @import { History, Point } from "./api.js" */
 /** @import { Steps } from "./steps.js" */
 import { timeChart } from "../base/chart.js";
 import { h } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { share, time } from "./figures.js";
+import { formatMicros, formatRatio } from "./format.js";
 import { duration, spansWith, tracesUrl } from "./queries.js";
-import { filled } from "./steps.js";
+import { fillGaps } from "./steps.js";
 
 /**
  * @param {Page} page
@@ -18,7 +18,7 @@ import { filled } from "./steps.js";
  * @param {string[]} conditions Conditions that select the spans.
  */
 export function historyCharts(page, steps, history, conditions) {
-  const { timesS, at } = filled(steps, history.points);
+  const { timesS, at } = fillGaps(steps, history.points);
   /** @type {(value: (point: Point) => number, none?: number | null) => (number | null)[]} */
   const values = (value, none = null) => at.map((point) => (point ? value(point) : none));
   /** @type {(condition: (point: Point | null) => string) => (fromMs: number, toMs: number) => void} */
@@ -38,7 +38,7 @@ export function historyCharts(page, steps, history, conditions) {
       title: "Error rate",
       timesS,
       series: [{ label: "errors", values: values((point) => point.errorRatio), colour: "--bad" }],
-      format: share,
+      format: formatRatio,
       onSelect: open(() => "status = error"),
     }),
     timeChart({
@@ -49,7 +49,7 @@ export function historyCharts(page, steps, history, conditions) {
         { label: "p95", values: values((point) => point.p95), colour: "--accent" },
         { label: "p50", values: values((point) => point.p50), colour: "--good" },
       ],
-      format: time,
+      format: formatMicros,
       onSelect: open((point) => (point ? `duration >= ${duration(point.p95 * 0.99)}` : "")),
     }),
   ];

@@ -1,43 +1,43 @@
 // @ts-check
 // Rendering of attribute comparisons: a headline and tables.
 
-/** @import { Change, Comparison, Difference, Question, Then } from "./causes.js" */
-import { h, outside } from "../base/dom.js";
+/** @import { Change, Comparison, ComparisonSpec, Difference, PeriodMetrics } from "./comparisons.js" */
+import { h, untrustedText } from "../base/dom.js";
 import { plural, rate } from "../base/format.js";
-import { headline, plainName } from "./causes.js";
-import { share, time } from "./figures.js";
+import { headline, plainName } from "./comparisons.js";
+import { formatMicros, formatRatio } from "./format.js";
 import { equals, spansWith, tracesUrl } from "./queries.js";
 
 /** Display limits for attributes, values per attribute and operations. */
-const MOST = { attributes: 8, values: 3, operations: 20 };
+const LIMITS = { attributes: 8, values: 3, operations: 20 };
 
 /** With fewer spans, shared attributes may be coincidental. */
-const LEAST_SPANS = 3;
+const MIN_SPANS = 3;
 
 /**
- * @param {Question} question
- * @param {Comparison} found
+ * @param {ComparisonSpec} spec
+ * @param {Comparison} comparison
  * @param {string[]} scope
  */
-export function differences(question, { selection, baseline, attributes, operations }, scope) {
-  const telling = attributes.filter(({ restatesSelection }) => !restatesSelection);
-  const same = attributes.filter(({ restatesSelection }) => restatesSelection);
+export function differences(spec, { selection, baseline, attributes, operations }, scope) {
+  const significant = attributes.filter(({ restatesSelection }) => !restatesSelection);
+  const redundant = attributes.filter(({ restatesSelection }) => restatesSelection);
   /** @type {(more: string[]) => string} */
-  const traces = (more) => tracesUrl(spansWith(...scope, ...question.conditions, ...more), question.times);
+  const traces = (more) => tracesUrl(spansWith(...scope, ...spec.conditions, ...more), spec.times);
   const counts = h(
     "p",
     { class: "service-hint" },
     h("a", { href: traces([]), "data-nav": true }, plural(selection.spans, "span")),
     ` vs. ${plural(baseline.spans, "baseline span")}`,
   );
-  const changed = operations?.length ? changes(question, operations) : null;
-  if (!telling.length) {
-    const isFew = Math.min(selection.spans, baseline.spans) < LEAST_SPANS;
+  const changed = operations?.length ? changes(spec, operations) : null;
+  if (!significant.length) {
+    const isFew = Math.min(selection.spans, baseline.spans) < MIN_SPANS;
     return h("div", {}, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts, changed);
   }
-  const first = telling[0].values[0];
-  const [before, after] = headline(first, question);
-  const name = h("strong", {}, outside(plainName(telling[0].attribute)), " = ", outside(String(first.value), "", "empty"));
+  const first = significant[0].values[0];
+  const [before, after] = headline(first, spec);
+  const name = h("strong", {}, untrustedText(plainName(significant[0].attribute)), " = ", untrustedText(String(first.value), "", "empty"));
   return h(
     "div",
     {},
@@ -49,12 +49,12 @@ export function differences(question, { selection, baseline, attributes, operati
       h(
         "table",
         { class: "data why-table", "aria-label": "Differences" },
-        h("thead", {}, h("tr", {}, ...["Attribute", "Value", ...question.titles].map((title) => h("th", { scope: "col" }, title)))),
-        h("tbody", {}, ...telling.slice(0, MOST.attributes).flatMap((one) => rows(one, traces))),
+        h("thead", {}, h("tr", {}, ...["Attribute", "Value", ...spec.titles].map((title) => h("th", { scope: "col" }, title)))),
+        h("tbody", {}, ...significant.slice(0, LIMITS.attributes).flatMap((item) => rows(item, traces))),
       ),
     ),
     changed,
-    same.length ? h("p", { class: "service-hint" }, "Redundant attributes: ", ...same.flatMap(({ attribute }, index) => [index ? ", " : "", outside(plainName(attribute))])) : null,
+    redundant.length ? h("p", { class: "service-hint" }, "Redundant attributes: ", ...redundant.flatMap(({ attribute }, index) => [index ? ", " : "", untrustedText(plainName(attribute))])) : null,
   );
 }
 
@@ -63,13 +63,13 @@ export function differences(question, { selection, baseline, attributes, operati
  * @param {(conditions: string[]) => string} traces
  */
 function rows({ attribute, values }, traces) {
-  return values.slice(0, MOST.values).map(({ value, selection, baseline }, index) => {
+  return values.slice(0, LIMITS.values).map(({ value, selection, baseline }, index) => {
     const href = traces([equals(attribute, value)]);
-    const shown = outside(String(value), "", "empty");
+    const shown = untrustedText(String(value), "", "empty");
     return h(
       "tr",
       { class: index ? "" : "first" },
-      h("th", { scope: "row" }, index ? h("span", { class: "visually-hidden" }, outside(plainName(attribute))) : outside(plainName(attribute))),
+      h("th", { scope: "row" }, index ? h("span", { class: "visually-hidden" }, untrustedText(plainName(attribute))) : untrustedText(plainName(attribute))),
       h("td", {}, selection.spans ? h("a", { href, "data-nav": true }, shown) : shown),
       h("td", {}, bar(selection.share, "selected")),
       h("td", {}, bar(baseline.share, "others")),
@@ -84,18 +84,18 @@ function rows({ attribute, values }, traces) {
 function bar(ratio, className) {
   const fill = h("i", { class: className });
   fill.style.setProperty("width", `${(ratio * 100).toFixed(1)}%`);
-  return h("span", { class: "why-share" }, h("span", { class: "why-bar" }, fill), share(ratio));
+  return h("span", { class: "why-share" }, h("span", { class: "why-bar" }, fill), formatRatio(ratio));
 }
 
 /**
  * Render per-operation changes between two time ranges.
  *
- * @param {Question} question
+ * @param {ComparisonSpec} spec
  * @param {Change[]} operations
  */
 function changes({ titles }, operations) {
-  /** @type {(change: Change, figure: (then: Then) => string) => string} */
-  const pair = ({ baseline, selection }, figure) => [baseline, selection].map((then) => (then ? figure(then) : "–")).join(" → ");
+  /** @type {(change: Change, figure: (period: PeriodMetrics) => string) => string} */
+  const pair = ({ baseline, selection }, figure) => [baseline, selection].map((period) => (period ? figure(period) : "–")).join(" → ");
   const heads = ["Operation", "Rate", "Errors", "p95"].map((title, index) => h("th", { scope: "col", class: index ? "n" : "" }, title));
   return h(
     "div",
@@ -108,14 +108,14 @@ function changes({ titles }, operations) {
       h(
         "tbody",
         {},
-        ...operations.slice(0, MOST.operations).map((one) =>
+        ...operations.slice(0, LIMITS.operations).map((item) =>
           h(
             "tr",
             {},
-            h("th", { scope: "row" }, outside(one.operation)),
-            h("td", { class: "n" }, pair(one, ({ callsPerSecond }) => rate(callsPerSecond))),
-            h("td", { class: "n" }, pair(one, ({ errorRatio }) => share(errorRatio))),
-            h("td", { class: "n" }, pair(one, ({ p95 }) => time(p95))),
+            h("th", { scope: "row" }, untrustedText(item.operation)),
+            h("td", { class: "n" }, pair(item, ({ callsPerSecond }) => rate(callsPerSecond))),
+            h("td", { class: "n" }, pair(item, ({ errorRatio }) => formatRatio(errorRatio))),
+            h("td", { class: "n" }, pair(item, ({ p95 }) => formatMicros(p95))),
           ),
         ),
       ),

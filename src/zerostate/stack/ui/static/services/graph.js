@@ -1,7 +1,7 @@
 // @ts-check
 // Service dependency graph model. Pure.
 
-/** @import { Call, Connection, Graph, Service, Sums } from "./data.js" */
+/** @import { Call, Connection, Graph, Metrics, Service } from "./api.js" */
 
 /**
  * @typedef {"service" | "database" | "external" | "topic"} NodeType
@@ -10,7 +10,7 @@
  * @property {string} id
  * @property {string} name
  * @property {NodeType} type
- * @property {Sums | null} sums null for uninstrumented nodes.
+ * @property {Metrics | null} metrics null for uninstrumented nodes.
  *
  * @typedef {object} GraphEdge
  * @property {string} from
@@ -32,9 +32,9 @@ export function nodeId(type, name) {
  * Return a service's request metrics, or its span metrics if it received no requests.
  *
  * @param {Service} service
- * @returns {Sums}
+ * @returns {Metrics}
  */
-export function sumsOf(service) {
+export function metricsOf(service) {
   return service.spans ?? service;
 }
 
@@ -56,12 +56,12 @@ export const ENDS = {
  */
 function withoutShortcuts(calls) {
   const readers = calls.filter(({ connection }) => connection === "consume");
-  const ways = new Set(
+  const topicRoutes = new Set(
     calls
       .filter(({ connection }) => connection === "publish")
       .flatMap((sent) => readers.filter((got) => got.client === sent.server).map((got) => JSON.stringify([sent.client, got.server]))),
   );
-  return calls.filter(({ connection, client, server }) => connection !== "messaging" || !ways.has(JSON.stringify([client, server])));
+  return calls.filter(({ connection, client, server }) => connection !== "messaging" || !topicRoutes.has(JSON.stringify([client, server])));
 }
 
 /**
@@ -83,19 +83,19 @@ export function graphOf({ services, calls }) {
   const nodes = new Map();
   for (const service of services) {
     const id = nodeId("service", service.service);
-    nodes.set(id, { id, name: service.service, type: "service", sums: sumsOf(service) });
+    nodes.set(id, { id, name: service.service, type: "service", metrics: metricsOf(service) });
   }
   /** @type {(type: NodeType, name: string) => string} */
-  const known = (type, name) => {
+  const ensureNode = (type, name) => {
     // A call without context propagation looks external; map it to the known service.
-    const wanted = type === "external" && nodes.has(nodeId("service", name)) ? "service" : type;
-    const id = nodeId(wanted, name);
-    if (!nodes.has(id)) nodes.set(id, { id, name, type: wanted, sums: null });
+    const nodeType = type === "external" && nodes.has(nodeId("service", name)) ? "service" : type;
+    const id = nodeId(nodeType, name);
+    if (!nodes.has(id)) nodes.set(id, { id, name, type: nodeType, metrics: null });
     return id;
   };
   const edges = withoutShortcuts(calls).map((call) => {
     const [from, to] = ENDS[call.connection];
-    return { from: known(from, call.client), to: known(to, call.server), call };
+    return { from: ensureNode(from, call.client), to: ensureNode(to, call.server), call };
   });
   return { nodes, edges };
 }
@@ -107,19 +107,19 @@ export function graphOf({ services, calls }) {
  * @param {string} id
  * @returns {ServiceGraph}
  */
-export function around({ nodes, edges }, id) {
+export function neighbourhood({ nodes, edges }, id) {
   const near = edges.filter(({ from, to }) => from === id || to === id);
   const ids = new Set([id, ...near.flatMap(({ from, to }) => [from, to])]);
   return {
-    nodes: new Map([...nodes].filter(([known]) => ids.has(known))),
+    nodes: new Map([...nodes].filter(([ensureNode]) => ids.has(ensureNode))),
     edges: edges.filter(({ from, to }) => ids.has(from) && ids.has(to)),
   };
 }
 
 /**
  * @param {string} name
- * @param {string} sought Case-insensitive substring; empty matches everything.
+ * @param {string} filterText Case-insensitive substring; empty matches everything.
  */
-export function fits(name, sought) {
-  return name.toLowerCase().includes(sought.trim().toLowerCase());
+export function nameMatches(name, filterText) {
+  return name.toLowerCase().includes(filterText.trim().toLowerCase());
 }

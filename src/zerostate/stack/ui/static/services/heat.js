@@ -1,7 +1,7 @@
 // @ts-check
 // Heatmap geometry and selection state. Pure.
 
-/** @import { History } from "./data.js" */
+/** @import { History } from "./api.js" */
 /** @import { Steps } from "./steps.js" */
 import { LENGTHS_MIN } from "./steps.js";
 
@@ -11,8 +11,8 @@ import { LENGTHS_MIN } from "./steps.js";
  * @typedef {object} Region
  * @property {number} startMs
  * @property {number} endMs
- * @property {number} leastUs
- * @property {number} mostUs
+ * @property {number} minUs
+ * @property {number} maxUs
  */
 
 /**
@@ -55,8 +55,8 @@ export function regionOf({ startMs, stepMin }, bounds, a, b) {
   return {
     startMs: startMs + Math.min(a.column, b.column) * stepMs,
     endMs: startMs + (Math.max(a.column, b.column) + 1) * stepMs,
-    leastUs: bounds[Math.min(a.row, b.row)],
-    mostUs: bounds[Math.max(a.row, b.row) + 1],
+    minUs: bounds[Math.min(a.row, b.row)],
+    maxUs: bounds[Math.max(a.row, b.row) + 1],
   };
 }
 
@@ -66,31 +66,31 @@ export function regionOf({ startMs, stepMin }, bounds, a, b) {
  */
 export function readRegion(params) {
   const [startMs, endMs] = ["from", "to"].map((name) => Date.parse(params.get(name) ?? ""));
-  const [leastUs, mostUs] = ["min", "max"].map((name) => Number(params.get(name) ?? NaN));
-  return startMs < endMs && leastUs < mostUs ? { startMs, endMs, leastUs, mostUs } : null;
+  const [minUs, maxUs] = ["min", "max"].map((name) => Number(params.get(name) ?? NaN));
+  return startMs < endMs && minUs < maxUs ? { startMs, endMs, minUs, maxUs } : null;
 }
 
 /**
  * @param {Region} region
  * @returns {Record<string, string>} For `readRegion`.
  */
-export function regionParams({ startMs, endMs, leastUs, mostUs }) {
+export function regionParams({ startMs, endMs, minUs, maxUs }) {
   return {
     from: new Date(startMs).toISOString(),
     to: new Date(endMs).toISOString(),
-    min: String(leastUs),
-    max: String(mostUs),
+    min: String(minUs),
+    max: String(maxUs),
   };
 }
 
 /**
- * Return round durations for the y axis, about `room` at most.
+ * Return round durations for the y axis, about `maxTicks` at most.
  *
  * @param {number[]} bounds
- * @param {number} room
+ * @param {number} maxTicks
  * @returns {{us: number, row: number}[]} `row` is a fractional row index.
  */
-export function durationTicks(bounds, room) {
+export function durationTicks(bounds, maxTicks) {
   const [low, high] = [bounds[0], bounds[bounds.length - 1]];
   for (const factors of [[1, 2, 5], [1, 3], [1]]) {
     const ticks = [];
@@ -100,7 +100,7 @@ export function durationTicks(bounds, room) {
         if (us >= low && us <= high) ticks.push({ us, row: Math.log2(us / low) * ((bounds.length - 1) / Math.log2(high / low)) });
       }
     }
-    if (ticks.length <= room || factors.length === 1) return ticks;
+    if (ticks.length <= maxTicks || factors.length === 1) return ticks;
   }
   return [];
 }
@@ -109,11 +109,11 @@ export function durationTicks(bounds, room) {
  * Return round local times for the x axis.
  *
  * @param {Steps} steps
- * @param {number} room
+ * @param {number} maxTicks
  * @returns {number[]} In ms since the Unix epoch.
  */
-export function timeTicks({ startMs, endMs }, room) {
-  const apart = LENGTHS_MIN.find((minutes) => (endMs - startMs) / 60_000 / minutes <= Math.max(1, room)) ?? 10_080;
+export function timeTicks({ startMs, endMs }, maxTicks) {
+  const apart = LENGTHS_MIN.find((minutes) => (endMs - startMs) / 60_000 / minutes <= Math.max(1, maxTicks)) ?? 10_080;
   const zoneMs = new Date(startMs).getTimezoneOffset() * 60_000;
   const ticks = [];
   for (let at = Math.ceil((startMs - zoneMs) / 60_000 / apart); at * apart * 60_000 + zoneMs <= endMs; at++) ticks.push(at * apart * 60_000 + zoneMs);

@@ -1,13 +1,13 @@
 // @ts-check
 // Latency heatmap with drag selection.
 
-/** @import { History } from "./data.js" */
+/** @import { History } from "./api.js" */
 /** @import { Region } from "./heat.js" */
 /** @import { Steps } from "./steps.js" */
 import { canvasColour } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { plural } from "../base/format.js";
-import { moment, time } from "./figures.js";
+import { formatMicros, formatTimestamp } from "./format.js";
 import { durationTicks, heatOf, regionOf, timeTicks } from "./heat.js";
 
 const HEIGHT_PX = 230;
@@ -24,11 +24,11 @@ const BOTTOM_PX = 24;
 export function heatMap({ steps, history, selected, onSelect }) {
   const heat = heatOf(steps, history);
   const counts = new Map(heat.cells.map(({ column, row, count }) => [`${column} ${row}`, count]));
-  const words = `Latency heatmap of ${plural(history.calls, "span")}: ${time(history.bounds[0])} to ${time(history.bounds[heat.rows])}, median ${time(history.p50)}.`;
-  const canvas = h("canvas", { role: "img", "aria-label": words });
+  const description = `Latency heatmap of ${plural(history.calls, "span")}: ${formatMicros(history.bounds[0])} to ${formatMicros(history.bounds[heat.rows])}, median ${formatMicros(history.p50)}.`;
+  const canvas = h("canvas", { role: "img", "aria-label": description });
   const frame = h("div", { class: "heat-selection", hidden: true });
   const holder = h("div", { class: "heat" }, canvas, frame);
-  const told = h("p", { class: "service-hint heat-told" }, "Drag to select a region and compare its attributes with the baseline.");
+  const hint = h("p", { class: "service-hint heat-hint" }, "Drag to select a region and compare its attributes with the baseline.");
   const stepMs = steps.stepMin * 60_000;
 
   const plot = () => ({ width: holder.clientWidth - LEFT_PX, height: HEIGHT_PX - BOTTOM_PX });
@@ -38,35 +38,35 @@ export function heatMap({ steps, history, selected, onSelect }) {
     const ratio = window.devicePixelRatio || 1;
     canvas.width = holder.clientWidth * ratio;
     canvas.height = HEIGHT_PX * ratio;
-    const pen = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
-    pen.scale(ratio, ratio);
+    const context = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
+    context.scale(ratio, ratio);
     const [cellWidth, cellHeight] = [width / heat.columns, height / heat.rows];
-    pen.font = "12px system-ui, sans-serif";
-    pen.fillStyle = canvasColour("--muted");
-    pen.strokeStyle = canvasColour("--line");
-    pen.textAlign = "right";
-    pen.textBaseline = "middle";
+    context.font = "12px system-ui, sans-serif";
+    context.fillStyle = canvasColour("--muted");
+    context.strokeStyle = canvasColour("--line");
+    context.textAlign = "right";
+    context.textBaseline = "middle";
     for (const { us, row } of durationTicks(history.bounds, 7)) {
       const y = height - row * cellHeight;
-      pen.fillText(time(us), LEFT_PX - 8, Math.max(7, y));
-      pen.beginPath();
-      pen.moveTo(LEFT_PX, y);
-      pen.lineTo(LEFT_PX + width, y);
-      pen.stroke();
+      context.fillText(formatMicros(us), LEFT_PX - 8, Math.max(7, y));
+      context.beginPath();
+      context.moveTo(LEFT_PX, y);
+      context.lineTo(LEFT_PX + width, y);
+      context.stroke();
     }
-    pen.textAlign = "center";
+    context.textAlign = "center";
     for (const atMs of timeTicks(steps, Math.floor(width / 110))) {
       const x = LEFT_PX + ((atMs - steps.startMs) / stepMs) * cellWidth;
-      pen.fillText(tickText(atMs, steps.endMs - steps.startMs), Math.min(x, LEFT_PX + width - 20), height + 14);
+      context.fillText(tickText(atMs, steps.endMs - steps.startMs), Math.min(x, LEFT_PX + width - 20), height + 14);
     }
-    pen.fillStyle = canvasColour("--accent");
+    context.fillStyle = canvasColour("--accent");
     for (const { column, row, count } of heat.cells) {
       // A log scale keeps a single slow span visible next to thousands of fast ones.
-      pen.globalAlpha = 0.22 + 0.78 * (Math.log(count + 1) / Math.log(heat.most + 1));
+      context.globalAlpha = 0.22 + 0.78 * (Math.log(count + 1) / Math.log(heat.most + 1));
       // Round to whole pixels to avoid seams between cells.
       const [left, right] = [column, column + 1].map((at) => Math.round(LEFT_PX + at * cellWidth));
       const [top, bottom] = [row + 1, row].map((at) => Math.round(height - at * cellHeight));
-      pen.fillRect(left, top, Math.max(1, right - left), Math.max(1, bottom - top));
+      context.fillRect(left, top, Math.max(1, right - left), Math.max(1, bottom - top));
     }
   };
 
@@ -83,8 +83,8 @@ export function heatMap({ steps, history, selected, onSelect }) {
     const sides = {
       left: LEFT_PX + share(region.startMs) * width,
       width: (share(region.endMs) - share(region.startMs)) * width,
-      top: (1 - rowOf(region.mostUs)) * height,
-      height: (rowOf(region.mostUs) - rowOf(region.leastUs)) * height,
+      top: (1 - rowOf(region.maxUs)) * height,
+      height: (rowOf(region.maxUs) - rowOf(region.minUs)) * height,
     };
     for (const [name, px] of Object.entries(sides)) frame.style.setProperty(name, `${px.toFixed(1)}px`);
   };
@@ -109,9 +109,9 @@ export function heatMap({ steps, history, selected, onSelect }) {
   canvas.addEventListener("pointermove", (event) => {
     const cell = cellAt(event);
     if (corner) mark(regionOf(steps, history.bounds, corner, cell));
-    const { startMs, leastUs, mostUs } = regionOf(steps, history.bounds, cell, cell);
+    const { startMs, minUs, maxUs } = regionOf(steps, history.bounds, cell, cell);
     const count = counts.get(`${cell.column} ${cell.row}`) ?? 0;
-    told.textContent = `${moment(startMs)}, ${time(leastUs)} to ${time(mostUs)}: ${plural(count, "span")}`;
+    hint.textContent = `${formatTimestamp(startMs)}, ${formatMicros(minUs)} to ${formatMicros(maxUs)}: ${plural(count, "span")}`;
   });
   canvas.addEventListener("pointerup", (event) => {
     if (corner) onSelect((selected = regionOf(steps, history.bounds, corner, cellAt(event))));
@@ -130,7 +130,7 @@ export function heatMap({ steps, history, selected, onSelect }) {
   const themes = new MutationObserver(() => (holder.isConnected ? redraw() : themes.disconnect()));
   themes.observe(document.documentElement, { attributeFilter: ["data-theme"] });
   return {
-    element: h("div", {}, holder, told),
+    element: h("div", {}, holder, hint),
     /** @param {Region | null} region */
     select: (region) => mark((selected = region)),
   };

@@ -1,19 +1,19 @@
 // @ts-check
 // Service map with request rate, errors and latency per node and edge.
 
-/** @import { Call } from "./data.js" */
+/** @import { Call } from "./api.js" */
 /** @import { ServiceGraph } from "./graph.js" */
 /** @import { Drawing, PlacedEdge, PlacedNode } from "./layout.js" */
 import { h, svg } from "../base/dom.js";
-import { cut, rate, visible } from "../base/format.js";
-import { share, time } from "./figures.js";
-import { durationsOf, fits } from "./graph.js";
+import { escapeName, rate, truncate } from "../base/format.js";
+import { formatMicros, formatRatio } from "./format.js";
+import { durationsOf, nameMatches } from "./graph.js";
 import { curve, drawingOf } from "./layout.js";
 import { callQuery, tracesUrl } from "./queries.js";
-import { fitting, movable, showing } from "./zoom.js";
+import { centreOn, enablePanZoom, fitView } from "./zoom.js";
 
 /** Minimum legible scale; larger maps are panned instead of shrunk. */
-const LEAST_SCALE = 0.72;
+const MIN_SCALE = 0.72;
 const MAX_HEIGHT_PX = 620;
 
 /** Captions for nodes without metrics. */
@@ -22,7 +22,7 @@ const TYPES = { service: "service", database: "database", external: "external", 
 /**
  * @typedef {object} ServiceMap
  * @property {HTMLElement} element
- * @property {(sought: string) => void} seek Highlights nodes whose name contains a string.
+ * @property {(filterText: string) => void} highlight Highlights nodes whose name contains a string.
  */
 
 /**
@@ -36,7 +36,7 @@ const TYPES = { service: "service", database: "database", external: "external", 
  */
 export function serviceMap(graph, { range, widthPx, focus, href }) {
   const drawing = drawingOf(graph, { width: widthPx, height: MAX_HEIGHT_PX });
-  const least = Math.min(LEAST_SCALE, MAX_HEIGHT_PX / 200);
+  const least = Math.min(MIN_SCALE, MAX_HEIGHT_PX / 200);
   const scale = Math.max(least, Math.min(1, widthPx / drawing.width));
   const frameSize = { width: widthPx, height: Math.round(Math.min(MAX_HEIGHT_PX, Math.max(160, drawing.height * scale))) };
   const calls = Math.max(...drawing.edges.map(({ call }) => call.callsPerSecond));
@@ -49,29 +49,29 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
     svg("defs", {}, arrow("arrow"), arrow("arrow-bad")),
     content,
   );
-  const view = movable(frame, content);
+  const view = enablePanZoom(frame, content);
   const called = new Set(drawing.edges.map(({ to }) => to));
   const uncalled = drawing.nodes.filter(({ id }) => !called.has(id));
   const first = (uncalled.length ? uncalled : drawing.nodes).reduce((a, b) =>
-    (b.sums?.callsPerSecond ?? 0) > (a.sums?.callsPerSecond ?? 0) ? b : a,
+    (b.metrics?.callsPerSecond ?? 0) > (a.metrics?.callsPerSecond ?? 0) ? b : a,
   );
-  view.set(showing(fitting(drawing, frameSize, least), drawing, frameSize, first));
+  view.set(centreOn(fitView(drawing, frameSize, least), drawing, frameSize, first));
   highlightNeighbours(drawing, lines, boxes);
   const controls = h(
     "div",
     { class: "map-controls" },
     h("button", { type: "button", "aria-label": "Zoom in", onclick: () => view.zoom(1.3) }, "+"),
     h("button", { type: "button", "aria-label": "Zoom out", onclick: () => view.zoom(1 / 1.3) }, "−"),
-    h("button", { type: "button", onclick: () => view.set(fitting(drawing, { ...frameSize, width: frame.clientWidth })) }, "Fit to view"),
+    h("button", { type: "button", onclick: () => view.set(fitView(drawing, { ...frameSize, width: frame.clientWidth })) }, "Fit to view"),
   );
   return {
     element: h("div", { class: "map-frame" }, frame, controls),
-    seek: (sought) => {
+    highlight: (filterText) => {
       for (const [index, node] of drawing.nodes.entries()) {
-        boxes[index].classList.toggle("found", Boolean(sought.trim()) && fits(node.name, sought));
+        boxes[index].classList.toggle("found", Boolean(filterText.trim()) && nameMatches(node.name, filterText));
       }
-      frame.classList.toggle("seeking", Boolean(sought.trim()));
-      const first = drawing.nodes.find(({ name }) => sought.trim() && fits(name, sought));
+      frame.classList.toggle("seeking", Boolean(filterText.trim()));
+      const first = drawing.nodes.find(({ name }) => filterText.trim() && nameMatches(name, filterText));
       const isCut = drawing.width * scale > widthPx + 1 || drawing.height * scale > frameSize.height + 1;
       // The map may not be attached to the document yet.
       const width = frame.clientWidth || widthPx;
@@ -101,47 +101,47 @@ function arrow(id) {
  * @param {boolean} isFocus
  * @param {string} href
  */
-function nodeOf({ name, type, sums, x, y, width, height }, { isDense }, isFocus, href) {
-  const shown = cut(visible(name) || "unnamed", isDense ? 20 : sums?.errors ? 12 : 18);
-  const isFailing = Boolean(sums && sums.errors);
-  const figures = sums ? `${rate(sums.callsPerSecond)} · p95 ${time(sums.p95)}` : TYPES[type];
-  const words = `${cut(visible(name) || "unnamed", 300)}, ${sums ? `${figures}, ${share(sums.errorRatio)} errors` : figures}`;
+function nodeOf({ name, type, metrics, x, y, width, height }, { isDense }, isFocus, href) {
+  const shown = truncate(escapeName(name) || "unnamed", isDense ? 20 : metrics?.errors ? 12 : 18);
+  const isFailing = Boolean(metrics && metrics.errors);
+  const figures = metrics ? `${rate(metrics.callsPerSecond)} · p95 ${formatMicros(metrics.p95)}` : TYPES[type];
+  const description = `${truncate(escapeName(name) || "unnamed", 300)}, ${metrics ? `${figures}, ${formatRatio(metrics.errorRatio)} errors` : figures}`;
   const [left, middle] = [x - width / 2, isDense ? y + 4 : y - 4];
   return svg(
     "a",
     { class: `map-node ${type} ${isFocus ? "focus" : ""}`, href, "data-nav": true, "data-name": shown },
-    svg("title", {}, words),
+    svg("title", {}, description),
     svg("rect", { x: left, y: y - height / 2, width, height, rx: type === "service" ? 7 : height / 2 }),
     svg("text", { class: "map-name", x: left + (type === "service" ? 10 : 16), y: middle }, shown),
     !isDense && svg("text", { class: "map-figures", x: left + (type === "service" ? 10 : 16), y: y + 13 }, figures),
     isFailing &&
-      svg("text", { class: "map-errors", x: left + width - 8, y: middle, "text-anchor": "end" }, isDense ? "!" : share(sums?.errorRatio ?? 0)),
+      svg("text", { class: "map-errors", x: left + width - 8, y: middle, "text-anchor": "end" }, isDense ? "!" : formatRatio(metrics?.errorRatio ?? 0)),
   );
 }
 
 /**
  * @param {PlacedEdge} edge
  * @param {Drawing} drawing
- * @param {number} most Calls per second on the busiest edge.
+ * @param {number} maxRate Calls per second on the busiest edge.
  * @param {{startMs: number, endMs: number}} range
  */
-function edgeOf({ call, points, x, y }, { isDense, isAcross }, most, range) {
+function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, range) {
   const isFailing = call.errorRatio >= 0.001;
-  const width = 1 + 2.5 * Math.sqrt(call.callsPerSecond / most);
-  const figures = `${rate(call.callsPerSecond)} · ${time(durationsOf(call).p95)}`;
-  const words = `${cut(visible(call.client), 60)} to ${cut(visible(call.server), 60)}: ${rate(call.callsPerSecond)}, ${share(call.errorRatio)} errors, p95 ${time(durationsOf(call).p95)}`;
+  const width = 1 + 2.5 * Math.sqrt(call.callsPerSecond / maxRate);
+  const figures = `${rate(call.callsPerSecond)} · ${formatMicros(durationsOf(call).p95)}`;
+  const description = `${truncate(escapeName(call.client), 60)} to ${truncate(escapeName(call.server), 60)}: ${rate(call.callsPerSecond)}, ${formatRatio(call.errorRatio)} errors, p95 ${formatMicros(durationsOf(call).p95)}`;
   const className = `map-edge ${lineStyle(call)} ${isFailing ? "failing" : ""}`;
-  const line = svg("path", { d: curve(points, isAcross), "marker-end": `url(#arrow${isFailing ? "-bad" : ""})` });
+  const line = svg("path", { d: curve(points, isHorizontal), "marker-end": `url(#arrow${isFailing ? "-bad" : ""})` });
   line.style.setProperty("stroke-width", `${width.toFixed(2)}px`);
   // Keyboard and screen reader users get the same links in the connections table.
   return svg(
     "a",
     { class: className, href: tracesUrl(callQuery(call, isFailing), range), "data-nav": true, tabindex: -1, "aria-hidden": "true" },
-    svg("title", {}, words),
-    svg("path", { class: "map-hit", d: curve(points, isAcross) }),
+    svg("title", {}, description),
+    svg("path", { class: "map-hit", d: curve(points, isHorizontal) }),
     line,
     !isDense && label(x, y + (isFailing ? -7 : 0), figures),
-    !isDense && isFailing && label(x, y + 7, `${share(call.errorRatio)} errors`, "map-errors"),
+    !isDense && isFailing && label(x, y + 7, `${formatRatio(call.errorRatio)} errors`, "map-errors"),
   );
 }
 

@@ -1,12 +1,12 @@
 // @ts-check
 // TraceQL conditions and search URLs for the service views. Pure.
 
-/** @import { Call } from "./data.js" */
+/** @import { Call } from "./api.js" */
 import { quoted } from "../base/queries.js";
-import { address } from "../base/timerange.js";
+import { buildUrl } from "../base/timerange.js";
 
 /** Enum fields, whose values are not quoted. */
-const WORDS = new Set(["status", "kind", "span:status", "span:kind"]);
+const ENUM_FIELDS = new Set(["status", "kind", "span:status", "span:kind"]);
 
 /**
  * The spans that a view covers.
@@ -22,8 +22,8 @@ const WORDS = new Set(["status", "kind", "span:status", "span:kind"]);
  * @returns {string} A span selector that matches all conditions.
  */
 export function spansWith(...conditions) {
-  const given = conditions.filter(Boolean);
-  return given.length ? `{ ${given.join(" && ")} }` : "{ }";
+  const present = conditions.filter(Boolean);
+  return present.length ? `{ ${present.join(" && ")} }` : "{ }";
 }
 
 /** @param {string} service */
@@ -51,7 +51,7 @@ export function conditionsOf({ service, operation, kind }, receives = true) {
  */
 export function equals(field, value) {
   if (typeof value === "number") return `${field} = ${value}`;
-  return `${field} = ${WORDS.has(field) || value === "true" || value === "false" ? value : quoted(value)}`;
+  return `${field} = ${ENUM_FIELDS.has(field) || value === "true" || value === "false" ? value : quoted(value)}`;
 }
 
 /** @param {number} us */
@@ -90,5 +90,5 @@ export function callQuery({ client, server, connection }, failed = false) {
  */
 export function tracesUrl(traceql, { startMs, endMs }) {
   const [start, end] = [startMs, endMs].map((atMs) => new Date(Math.round(atMs)).toISOString());
-  return address("/search", { traceql, start, end });
+  return buildUrl("/search", { traceql, start, end });
 }

@@ -2,27 +2,27 @@
 // Upstream callers and downstream calls of an operation.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Times } from "./causes.js" */
+/** @import { Interval } from "./comparisons.js" */
 /** @import { Scope } from "./queries.js" */
 import { getJson } from "../base/api.js";
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { number } from "../base/format.js";
-import { part } from "../base/page.js";
-import { partOf } from "./causes.js";
-import { moment, share, time } from "./figures.js";
+import { asyncSection } from "../base/page.js";
+import { scanWindow } from "./comparisons.js";
+import { formatMicros, formatRatio, formatTimestamp } from "./format.js";
 import { serviceUrl } from "./urls.js";
 import { conditionsOf, spansWith } from "./queries.js";
 import { sortedTable } from "./table.js";
-import { longestTime } from "./root_cause.js";
+import { maxScanWindow } from "./root_cause.js";
 
 /** Cost of a structural query relative to a plain scan. */
-const EFFORT = 5;
+const STRUCTURAL_QUERY_COST = 5;
 
 const CALLS = "{ kind = client || kind = producer }";
 /** Calls that are root spans, such as requests from browsers. */
-const BEGINS = "{ (kind = client || kind = producer) && nestedSetParent < 0 }";
+const ROOT_CALLS = "{ (kind = client || kind = producer) && nestedSetParent < 0 }";
 /** Spans that name an uninstrumented peer. */
-const NAMES_ITS_PEER = "span.db.system.name != nil || span.db.system != nil || span.peer.service != nil";
+const UNINSTRUMENTED_PEER = "span.db.system.name != nil || span.db.system != nil || span.peer.service != nil";
 
 /**
  * @typedef {object} Related
@@ -42,20 +42,20 @@ const NAMES_ITS_PEER = "span.db.system.name != nil || span.db.system != nil || s
  */
 export function relatives(operation) {
   return {
-    callers: `((${operation} < { kind != client && kind != producer }) || (${operation} < ${CALLS} < { }) || (${operation} < ${BEGINS}))`,
-    callees: `((${operation} > { kind != client && kind != producer || ${NAMES_ITS_PEER} }) || (${operation} > ${CALLS} > { }))`,
+    callers: `((${operation} < { kind != client && kind != producer }) || (${operation} < ${CALLS} < { }) || (${operation} < ${ROOT_CALLS}))`,
+    callees: `((${operation} > { kind != client && kind != producer || ${UNINSTRUMENTED_PEER} }) || (${operation} > ${CALLS} > { }))`,
   };
 }
 
 /**
  * @param {string} spans
- * @param {Times} times
+ * @param {Interval} times
  * @param {AbortSignal} signal
  * @returns {Promise<Related[]>}
  */
-async function added(spans, times, signal) {
+async function aggregate(spans, times, signal) {
   /** @type {Map<string, Related>} */
-  const found = new Map();
+  const operations = new Map();
   const functions = { spans: "count_over_time()", us: "sum_over_time(duration)" };
   await Promise.all(
     Object.entries(functions).map(async ([field, sum]) => {
@@ -68,12 +68,12 @@ async function added(spans, times, signal) {
       for (const { labels, value } of series ?? []) {
         const [service, operation, kind] = labels.map((/** @type {any} */ label) => String(label.value?.stringValue ?? ""));
         const key = JSON.stringify([service, operation, kind]);
-        const known = found.get(key) ?? { service, operation, kind, spans: 0, us: 0 };
-        found.set(key, { ...known, [field]: field === "us" ? value * 1e6 : value });
+        const known = operations.get(key) ?? { service, operation, kind, spans: 0, us: 0 };
+        operations.set(key, { ...known, [field]: field === "us" ? value * 1e6 : value });
       }
     }),
   );
-  return [...found.values()];
+  return [...operations.values()];
 }
 
 /**
@@ -83,19 +83,19 @@ async function added(spans, times, signal) {
  */
 export function relatedOperations(page, scope, range) {
   const { callers, callees } = relatives(spansWith(...conditionsOf(scope)));
-  const times = longestTime(page.signal).then((mostMs) => partOf(range, mostMs / EFFORT));
-  /** @type {(title: string, spans: string, nothing: string, isBelow: boolean) => HTMLElement} */
-  const card = (title, spans, nothing, isBelow) =>
+  const times = maxScanWindow(page.signal).then((maxWindowMs) => scanWindow(range, maxWindowMs / STRUCTURAL_QUERY_COST));
+  /** @type {(title: string, spans: string, emptyText: string, isDownstream: boolean) => HTMLElement} */
+  const card = (title, spans, emptyText, isDownstream) =>
     h(
       "section",
       { class: "card" },
       h("h2", {}, title),
-      part(
+      asyncSection(
         page,
-        times.then(async (part) => ({ part, found: await added(spans, part, page.signal) })),
-        ({ part, found }) => [
-          found.length ? table(title, found, range, isBelow) : h("p", { class: "service-hint" }, nothing),
-          part.startMs > range.startMs ? h("p", { class: "service-hint" }, `Limited to spans since ${moment(part.startMs)}: the full range contains too many spans.`) : "",
+        times.then(async (scanned) => ({ scanned, operations: await aggregate(spans, scanned, page.signal) })),
+        ({ scanned, operations }) => [
+          operations.length ? table(title, operations, range, isDownstream) : h("p", { class: "service-hint" }, emptyText),
+          scanned.startMs > range.startMs ? h("p", { class: "service-hint" }, `Limited to spans since ${formatTimestamp(scanned.startMs)}: the full range contains too many spans.`) : "",
         ],
       ),
     );
@@ -109,30 +109,30 @@ export function relatedOperations(page, scope, range) {
 
 /**
  * @param {string} label
- * @param {Related[]} found
+ * @param {Related[]} operations
  * @param {import("../base/timerange.js").TimeRange} range
- * @param {boolean} isBelow
+ * @param {boolean} isDownstream
  */
-function table(label, found, range, isBelow) {
-  const total = found.reduce((sum, { us }) => sum + us, 0) || 1;
+function table(label, operations, range, isDownstream) {
+  const total = operations.reduce((sum, { us }) => sum + us, 0) || 1;
   return sortedTable({
     label,
-    param: isBelow ? "belowSort" : "aboveSort",
-    first: isBelow ? "-time" : "-spans",
+    param: isDownstream ? "belowSort" : "aboveSort",
+    first: isDownstream ? "-time" : "-spans",
     noun: "operation",
-    rows: found,
+    rows: operations,
     columns: [
       {
         key: "operation",
         title: "Operation",
         by: ({ operation }) => operation,
-        cell: ({ service, operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, outside(operation)),
+        cell: ({ service, operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedText(operation)),
       },
-      { key: "service", title: "Service", by: ({ service }) => service, cell: ({ service }) => outside(service) },
+      { key: "service", title: "Service", by: ({ service }) => service, cell: ({ service }) => untrustedText(service) },
       { key: "spans", title: "Spans", isNumber: true, by: ({ spans }) => spans, cell: ({ spans }) => number(spans) },
-      { key: "mean", title: "Mean", isNumber: true, by: ({ us, spans }) => us / (spans || 1), cell: ({ us, spans }) => time(us / (spans || 1)) },
-      ...(isBelow
-        ? [{ key: "time", title: "% of time", isNumber: true, by: (/** @type {Related} */ { us }) => us, cell: (/** @type {Related} */ { us }) => share(us / total) }]
+      { key: "mean", title: "Mean", isNumber: true, by: ({ us, spans }) => us / (spans || 1), cell: ({ us, spans }) => formatMicros(us / (spans || 1)) },
+      ...(isDownstream
+        ? [{ key: "time", title: "% of time", isNumber: true, by: (/** @type {Related} */ { us }) => us, cell: (/** @type {Related} */ { us }) => formatRatio(us / total) }]
         : []),
     ],
   });

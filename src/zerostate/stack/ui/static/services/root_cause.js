@@ -3,16 +3,16 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Choice, Comparison, Times } from "./causes.js" */
-/** @import { History, Operation } from "./data.js" */
+/** @import { Choice, Comparison, Interval } from "./comparisons.js" */
+/** @import { History, Operation } from "./api.js" */
 /** @import { Scope } from "./queries.js" */
 import { getJson } from "../base/api.js";
-import { h, outside } from "../base/dom.js";
-import { part } from "../base/page.js";
-import { choiceOf, mostVarying, questionOf } from "./causes.js";
-import { getMeasuredOperations } from "./data.js";
+import { h, untrustedText } from "../base/dom.js";
+import { asyncSection } from "../base/page.js";
+import { choiceOf, comparisonSpec, mostVarying } from "./comparisons.js";
+import { getMeasuredOperations } from "./api.js";
 import { differences } from "./differences.js";
-import { moment, time } from "./figures.js";
+import { formatMicros, formatTimestamp } from "./format.js";
 import { readRegion } from "./heat.js";
 import { serviceUrl, withParams } from "./urls.js";
 import { conditionsOf } from "./queries.js";
@@ -20,7 +20,7 @@ import { stepsOf } from "./steps.js";
 import { chosenVersions, versionFigures, versionPicker, versionTable, versionsOf } from "./versions.js";
 
 /** Number of spans that can be scanned in about a second. */
-const SPANS_AT_ONCE = 1_500_000;
+const MAX_SCANNED_SPANS = 1_500_000;
 
 /** Enough steps to approximate the range; only their totals are used. */
 const STEPS = 40;
@@ -37,19 +37,19 @@ const CHOICES = [
  * Estimate the longest time window in which every span can be scanned.
  *
  * @param {AbortSignal} signal
- * @param {number} [effort] Cost per span relative to a plain scan.
+ * @param {number} [cost] Cost per span relative to a plain scan.
  * @returns {Promise<number>} In ms.
  */
-export async function longestTime(signal, effort = 1) {
-  const most = SPANS_AT_ONCE / effort;
+export async function maxScanWindow(signal, cost = 1) {
+  const most = MAX_SCANNED_SPANS / cost;
   const { store } = await getJson("/api/zs/ledger", signal);
   const keptMs = Date.now() - (store?.oldestNs ?? 0) / 1e6;
   return store?.spans > most ? Math.max(60_000, (keptMs * most) / store.spans) : Infinity;
 }
 
-/** @param {Times} times The part of the range that was compared. */
-export function onlyPart({ startMs, endMs }) {
-  return h("p", { class: "service-hint" }, `Comparison limited to ${moment(startMs)} – ${moment(endMs)}: the full range contains too many spans.`);
+/** @param {Interval} times The part of the range that was compared. */
+export function truncationHint({ startMs, endMs }) {
+  return h("p", { class: "service-hint" }, `Comparison limited to ${formatTimestamp(startMs)} – ${formatTimestamp(endMs)}: the full range contains too many spans.`);
 }
 
 /**
@@ -57,19 +57,19 @@ export function onlyPart({ startMs, endMs }) {
  * @param {Scope} scope
  * @param {TimeRange} range
  */
-function lookAt({ operation, kind, p50, p95 }, { service }, range) {
+function childOperationHint({ operation, kind, p50, p95 }, { service }, range) {
   const href = withParams(new URL(serviceUrl({ service, operation, kind }, range), location.href), { compare: "slow" });
-  return h("p", {}, "The cause may be in a child operation. ", h("a", { href, "data-nav": true }, outside(operation)), ` has the widest latency spread: p50 ${time(p50)}, p95 ${time(p95)}.`);
+  return h("p", {}, "The cause may be in a child operation. ", h("a", { href, "data-nav": true }, untrustedText(operation)), ` has the widest latency spread: p50 ${formatMicros(p50)}, p95 ${formatMicros(p95)}.`);
 }
 
 /**
  * @param {Page} page
- * @param {object} given
- * @param {Scope} given.scope
- * @param {TimeRange} given.range
- * @param {History} given.history
- * @param {boolean} given.receives See `conditionsOf`.
- * @param {(url: string) => void} given.choose Switches to another comparison.
+ * @param {object} options
+ * @param {Scope} options.scope
+ * @param {TimeRange} options.range
+ * @param {History} options.history
+ * @param {boolean} options.receives See `conditionsOf`.
+ * @param {(url: string) => void} options.choose Switches to another comparison.
  * @returns {HTMLElement}
  */
 export function comparison(page, { scope, range, history, receives, choose }) {
@@ -87,27 +87,27 @@ export function comparison(page, { scope, range, history, receives, choose }) {
     };
     return h("a", { href, onclick, "aria-current": key === choice ? "true" : null }, title);
   });
-  const answer = async () => {
-    const mostMs = await longestTime(page.signal);
+  const load = async () => {
+    const maxWindowMs = await maxScanWindow(page.signal);
     const versions = choice === "versions" ? await versionsOf(url.searchParams, conditions, range, page.signal) : [];
     const pair = chosenVersions(url.searchParams, versions);
-    const question = questionOf(choice, { scope: conditions, range, mostMs, history, region, versions: pair });
-    const found = question && (await getJson(`/api/zs/compare?${new URLSearchParams(question.params)}`, page.signal));
-    const figures = pair && question ? await versionFigures(question, page.signal) : [];
-    const isOpen = choice === "slow" && scope.operation === undefined && found?.attributes.every((/** @type {{restatesSelection: boolean}} */ one) => one.restatesSelection);
+    const spec = comparisonSpec(choice, { scope: conditions, range, maxWindowMs, history, region, versions: pair });
+    const result = spec && (await getJson(`/api/zs/compare?${new URLSearchParams(spec.params)}`, page.signal));
+    const figures = pair && spec ? await versionFigures(spec, page.signal) : [];
+    const isOpen = choice === "slow" && scope.operation === undefined && result?.attributes.every((/** @type {{restatesSelection: boolean}} */ difference) => difference.restatesSelection);
     const step = isOpen ? mostVarying(await getMeasuredOperations(scope.service, stepsOf(range, STEPS), page.signal)) : undefined;
-    return { step, versions, pair, figures, question, found: /** @type {Comparison | null} */ (found), isPart: mostMs < range.endMs - range.startMs };
+    return { step, versions, pair, figures, spec, result: /** @type {Comparison | null} */ (result), isTruncated: maxWindowMs < range.endMs - range.startMs };
   };
   return h(
     "div",
     { class: "why" },
     h("nav", { class: "tabs", "aria-label": "Comparison" }, ...tabs),
-    part(page, answer(), ({ step, versions, pair, figures, question, found, isPart }) => [
+    asyncSection(page, load(), ({ step, versions, pair, figures, spec, result, isTruncated }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
       pair ? versionTable(pair, figures) : "",
-      question && found ? differences(question, found, conditions) : h("p", { class: "service-hint" }, "Fewer than two versions in this time range. Versions come from the service.version resource attribute."),
-      step ? lookAt(step, scope, range) : "",
-      isPart && question ? onlyPart(question.times) : "",
+      spec && result ? differences(spec, result, conditions) : h("p", { class: "service-hint" }, "Fewer than two versions in this time range. Versions come from the service.version resource attribute."),
+      step ? childOperationHint(step, scope, range) : "",
+      isTruncated && spec ? truncationHint(spec.times) : "",
     ]),
   );
 }

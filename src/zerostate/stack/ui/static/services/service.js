@@ -3,16 +3,16 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { History, Operation } from "./data.js" */
+/** @import { History, Operation } from "./api.js" */
 /** @import { Scope } from "./queries.js" */
 /** @import { Steps } from "./steps.js" */
-import { h, notice, outside } from "../base/dom.js";
+import { h, notice, untrustedText } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { part, setTitle } from "../base/page.js";
+import { asyncSection, setTitle } from "../base/page.js";
 import { rangeParams, rangePicker, readRange } from "../base/timerange.js";
 import { historyCharts } from "./charts.js";
-import { getHistory, getMeasuredOperations } from "./data.js";
-import { share, time } from "./figures.js";
+import { getHistory, getMeasuredOperations } from "./api.js";
+import { formatMicros, formatRatio } from "./format.js";
 import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
@@ -21,7 +21,7 @@ import { conditionsOf, spansWith, tracesUrl } from "./queries.js";
 import { relatedOperations } from "./related.js";
 import { stepsOf } from "./steps.js";
 import { sortedTable } from "./table.js";
-import { figureColumns, trendColumns } from "./tables.js";
+import { metricColumns, trendColumns } from "./tables.js";
 import { comparison } from "./root_cause.js";
 
 const CHART_POINTS = 120;
@@ -42,7 +42,7 @@ export function show(page) {
   const isOperation = scope.operation !== undefined;
   page.view.replaceChildren(
     head(page, scope, range),
-    part(page, getHistory(scope, steps, page.signal), (sums) => drawn(page, scope, range, steps, sums), "service-part"),
+    asyncSection(page, getHistory(scope, steps, page.signal), (metrics) => drawDetails(page, scope, range, steps, metrics), "service-part"),
     isOperation ? relatedOperations(page, scope, range) : operations(page, scope, range),
   );
 }
@@ -54,7 +54,7 @@ export function show(page) {
  */
 function head(page, { service, operation }, range) {
   const path = [h("a", { href: withParams(new URL("/services", page.url), rangeParams(range)), "data-nav": true }, "Services")];
-  if (operation !== undefined) path.push(h("a", { href: serviceUrl({ service }, range), "data-nav": true }, outside(service)));
+  if (operation !== undefined) path.push(h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)));
   return h(
     "div",
     { class: "view-head" },
@@ -62,7 +62,7 @@ function head(page, { service, operation }, range) {
       "div",
       {},
       h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, ...path.flatMap((link) => [link, " / "])),
-      h("h1", {}, outside(operation ?? service)),
+      h("h1", {}, untrustedText(operation ?? service)),
     ),
     rangePicker(page, range),
   );
@@ -73,15 +73,15 @@ function head(page, { service, operation }, range) {
  * @param {Scope} scope
  * @param {TimeRange} range
  * @param {Steps} steps
- * @param {History} sums
+ * @param {History} metrics
  */
-function drawn(page, scope, range, steps, sums) {
-  if (!sums.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
+function drawDetails(page, scope, range, steps, metrics) {
+  if (!metrics.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
   // Without an operation, the server counts incoming requests, or all spans if there are none.
-  const receives = scope.operation !== undefined || sums.receivesCalls;
+  const receives = scope.operation !== undefined || metrics.receivesCalls;
   const conditions = conditionsOf(scope, receives);
   const why = h("div");
-  const drawWhy = () => why.replaceChildren(comparison(page, { scope, range, history: sums, receives, choose }));
+  const drawWhy = () => why.replaceChildren(comparison(page, { scope, range, history: metrics, receives, choose }));
   /** @param {string} url */
   const choose = (url) => {
     history.pushState(null, "", url);
@@ -90,14 +90,14 @@ function drawn(page, scope, range, steps, sums) {
   };
   const heat = heatMap({
     steps,
-    history: sums,
+    history: metrics,
     selected: readRegion(page.url.searchParams),
     onSelect: (region) => choose(withParams(new URL(location.href), { ...regionParams(region), compare: "" })),
   });
   drawWhy();
   return [
-    figures(scope, range, sums, conditions),
-    historyCharts(page, steps, sums, conditions),
+    summaryStats(scope, range, metrics, conditions),
+    historyCharts(page, steps, metrics, conditions),
     h(
       "section",
       { class: "card" },
@@ -111,23 +111,23 @@ function drawn(page, scope, range, steps, sums) {
 /**
  * @param {Scope} scope
  * @param {TimeRange} range
- * @param {History} sums
+ * @param {History} metrics
  * @param {string[]} conditions
  */
-function figures(scope, range, sums, conditions) {
+function summaryStats(scope, range, metrics, conditions) {
   /** @type {(name: string, value: string, href?: string, className?: string) => HTMLElement} */
-  const figure = (name, value, href, className = "") =>
+  const stat = (name, value, href, className = "") =>
     h("div", {}, h("dt", {}, name), h("dd", { class: className }, href ? h("a", { class: "service-figure", href, "data-nav": true }, value) : value));
   const traces = (/** @type {string[]} */ ...more) => tracesUrl(spansWith(...conditions, ...more), range);
   return h(
     "dl",
     { class: "service-figures" },
-    figure("Rate", rate(sums.callsPerSecond), traces()),
-    figure("Errors", share(sums.errorRatio), sums.errors ? traces("status = error") : undefined, sums.errors ? "bad" : ""),
-    figure("p50", time(sums.p50)),
-    figure("p95", time(sums.p95)),
-    figure("p99", time(sums.p99)),
-    sums.slowest ? figure("Max", time(sums.slowest.duration), `/trace/${sums.slowest.traceID}?span=${sums.slowest.spanID}`) : null,
+    stat("Rate", rate(metrics.callsPerSecond), traces()),
+    stat("Errors", formatRatio(metrics.errorRatio), metrics.errors ? traces("status = error") : undefined, metrics.errors ? "bad" : ""),
+    stat("p50", formatMicros(metrics.p50)),
+    stat("p95", formatMicros(metrics.p95)),
+    stat("p99", formatMicros(metrics.p99)),
+    metrics.slowest ? stat("Max", formatMicros(metrics.slowest.duration), `/trace/${metrics.slowest.traceID}?span=${metrics.slowest.spanID}`) : null,
     scope.operation === undefined &&
       h("div", {}, h("dt", {}, "Dependencies"), h("dd", {}, h("a", { class: "service-figure", href: withParams(new URL("/services", location.href), { focus: nodeId("service", scope.service), ...rangeParams(range) }), "data-nav": true }, "View map"))),
   );
@@ -144,26 +144,26 @@ function operations(page, { service }, range) {
     "section",
     { class: "card" },
     h("h2", {}, "Operations"),
-    part(page, getMeasuredOperations(service, steps, page.signal), (found) => [
+    asyncSection(page, getMeasuredOperations(service, steps, page.signal), (measured) => [
       sortedTable({
         label: "Operations",
         param: "sort",
         first: "-total",
         noun: "operation",
-        rows: found,
+        rows: measured,
         columns: [
           {
             key: "name",
             title: "Operation",
             by: ({ operation }) => operation,
-            cell: ({ operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, outside(operation)),
+            cell: ({ operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedText(operation)),
           },
           { key: "kind", title: "Kind", by: ({ kind }) => kind, cell: ({ kind }) => kind },
-          ...figureColumns(
-            (/** @type {Operation} */ one) => one,
+          ...metricColumns(
+            (/** @type {Operation} */ row) => row,
             ({ operation, kind }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, operation, kind }), ...more), range),
           ),
-          { key: "total", title: "Total time", isNumber: true, by: ({ total }) => total, cell: ({ total }) => time(total) },
+          { key: "total", title: "Total time", isNumber: true, by: ({ total }) => total, cell: ({ total }) => formatMicros(total) },
           .../** @type {import("./table.js").Column<Operation>[]} */ (trendColumns(steps)),
         ],
       }),

@@ -3,15 +3,15 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Graph } from "./data.js" */
+/** @import { Graph } from "./api.js" */
 /** @import { GraphNode, ServiceGraph } from "./graph.js" */
-import { h, notice, outside } from "../base/dom.js";
+import { h, notice, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
-import { part, setTitle } from "../base/page.js";
+import { asyncSection, setTitle } from "../base/page.js";
 import { rangeParams, rangePicker, readRange } from "../base/timerange.js";
-import { doctor } from "../home/commands.js";
-import { getGraph } from "./data.js";
-import { around, fits, graphOf, nodeId } from "./graph.js";
+import { doctorCommand } from "../home/commands.js";
+import { getGraph } from "./api.js";
+import { graphOf, nameMatches, neighbourhood, nodeId } from "./graph.js";
 import { lineStyle, serviceMap } from "./map.js";
 import { serviceUrl, withParams } from "./urls.js";
 import { stepsOf } from "./steps.js";
@@ -27,46 +27,46 @@ export function show(page) {
   const data = getGraph(stepsOf(range, POINTS), page.signal);
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Services"), rangePicker(page, range)),
-    part(page, data, (graph) => [drawn(page, range, graph)]),
+    asyncSection(page, data, (graph) => [drawServices(page, range, graph)]),
   );
 }
 
 /**
  * @param {Page} page
  * @param {TimeRange} range
- * @param {Graph} found
+ * @param {Graph} response
  */
-function drawn(page, range, found) {
-  if (!found.services.length) {
+function drawServices(page, range, response) {
+  if (!response.services.length) {
     return notice(
       "empty",
       "No services in this time range",
-      h("p", {}, "Try a wider range. If no spans have arrived yet, run ", h("code", {}, doctor(location.origin)), " to diagnose the problem."),
+      h("p", {}, "Try a wider range. If no spans have arrived yet, run ", h("code", {}, doctorCommand(location.origin)), " to diagnose the problem."),
     );
   }
   const params = page.url.searchParams;
-  const whole = graphOf(found);
+  const whole = graphOf(response);
   const focus = whole.nodes.get(params.get("focus") ?? "") ?? null;
-  const graph = focus ? around(whole, focus.id) : whole;
+  const graph = focus ? neighbourhood(whole, focus.id) : whole;
   /** @type {(node: GraphNode) => string} */
   const href = (node) =>
     node.id === focus?.id && node.type === "service" ? serviceUrl({ service: node.name }, range) : withParams(page.url, { focus: node.id, q: "" });
   const map = serviceMap(graph, { range, widthPx: page.view.clientWidth - 42, focus: focus?.id ?? "", href });
   const tables = h("div", { class: "service-tables" });
   const search = h("input", { type: "search", placeholder: "Filter services", "aria-label": "Filter services", autocomplete: "off", value: params.get("q") ?? "" });
-  const seek = () => {
-    map.seek(search.value);
-    tables.replaceChildren(tablesOf(page, range, found, graph, search.value));
+  const highlight = () => {
+    map.highlight(search.value);
+    tables.replaceChildren(tablesOf(page, range, response, graph, search.value));
   };
   search.addEventListener("keydown", (event) => {
-    const first = [...graph.nodes.values()].find(({ name }) => fits(name, search.value));
+    const first = [...graph.nodes.values()].find(({ name }) => nameMatches(name, search.value));
     if (event.key === "Enter" && search.value.trim() && first) page.navigate(withParams(page.url, { focus: first.id, q: "" }));
   });
   search.addEventListener("input", () => {
     history.replaceState(history.state, "", withParams(new URL(location.href), { q: search.value }));
-    seek();
+    highlight();
   });
-  seek();
+  highlight();
   return h(
     "div",
     {},
@@ -90,7 +90,7 @@ function focusHead(page, range, focus) {
   return h(
     "p",
     { class: "map-focus" },
-    h("strong", {}, outside(focus.name)),
+    h("strong", {}, untrustedText(focus.name)),
     " with callers and dependencies",
     focus.type === "service" && h("a", { href: serviceUrl({ service: focus.name }, range), "data-nav": true }, "Service details"),
     h("a", { href: withParams(page.url, { focus: "" }), "data-nav": true }, "Show all services"),
@@ -118,17 +118,17 @@ function legend({ edges }) {
 /**
  * @param {Page} page
  * @param {TimeRange} range
- * @param {Graph} found
+ * @param {Graph} response
  * @param {ServiceGraph} graph The subgraph shown on the map.
- * @param {string} sought
+ * @param {string} filterText
  */
-function tablesOf(page, range, found, graph, sought) {
+function tablesOf(page, range, response, graph, filterText) {
   const isCalls = page.url.searchParams.get("table") === "calls";
-  const services = found.services.filter(({ service }) => graph.nodes.has(nodeId("service", service)) && fits(service, sought));
-  const calls = graph.edges.map(({ call }) => call).filter(({ client, server }) => fits(client, sought) || fits(server, sought));
+  const services = response.services.filter(({ service }) => graph.nodes.has(nodeId("service", service)) && nameMatches(service, filterText));
+  const calls = graph.edges.map(({ call }) => call).filter(({ client, server }) => nameMatches(client, filterText) || nameMatches(server, filterText));
   /** @type {(table: string, title: string) => Node} */
   const tab = (table, title) => {
-    const href = withParams(page.url, { table, q: sought, ...rangeParams(range) });
+    const href = withParams(page.url, { table, q: filterText, ...rangeParams(range) });
     return h("a", { href, "data-nav": true, "aria-current": (table === "calls") === isCalls ? "page" : null }, title);
   };
   return h(

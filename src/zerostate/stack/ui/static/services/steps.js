@@ -1,7 +1,7 @@
 // @ts-check
 // Division of a time range into chart steps. Pure.
 
-/** @import { Point } from "./data.js" */
+/** @import { Point } from "./api.js" */
 
 const MINUTE_MS = 60_000;
 
@@ -9,7 +9,7 @@ const MINUTE_MS = 60_000;
 export const LENGTHS_MIN = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440];
 
 /** A shorter partial step gives an unreliable rate. */
-const LEAST_S = 20;
+const MIN_PARTIAL_STEP_S = 20;
 
 /**
  * @typedef {object} Steps
@@ -27,8 +27,8 @@ const LEAST_S = 20;
  * @returns {Steps}
  */
 export function stepsOf({ startMs, endMs }, points) {
-  const least = (endMs - startMs) / MINUTE_MS / points;
-  const stepMin = LENGTHS_MIN.find((step) => step >= least) ?? Math.ceil(least / 1440) * 1440;
+  const minStep = (endMs - startMs) / MINUTE_MS / points;
+  const stepMin = LENGTHS_MIN.find((step) => step >= minStep) ?? Math.ceil(minStep / 1440) * 1440;
   const end = Math.ceil(endMs / MINUTE_MS);
   const count = Math.max(1, Math.ceil((end - Math.floor(startMs / MINUTE_MS)) / stepMin - 0.5));
   return { startMs: (end - count * stepMin) * MINUTE_MS, endMs, stepMin };
@@ -43,7 +43,7 @@ export function stepsOf({ startMs, endMs }, points) {
  * @param {T[]} points
  * @returns {{timesS: number[], at: (T | null)[]}}
  */
-export function filled({ startMs, endMs, stepMin }, points) {
+export function fillGaps({ startMs, endMs, stepMin }, points) {
   const known = new Map(points.map((point) => [point.start / 1e6, point]));
   /** @type {number[]} */
   const timesS = [];
@@ -51,7 +51,7 @@ export function filled({ startMs, endMs, stepMin }, points) {
   const at = [];
   for (let atS = startMs / 1000; atS < endMs / 1000; atS += stepMin * 60) {
     const passedS = Math.min(stepMin * 60, endMs / 1000 - atS);
-    if (passedS < LEAST_S && timesS.length) break;
+    if (passedS < MIN_PARTIAL_STEP_S && timesS.length) break;
     const point = known.get(atS);
     timesS.push(atS);
     at.push(point ? { ...point, callsPerSecond: point.calls / Math.max(1, passedS) } : null);

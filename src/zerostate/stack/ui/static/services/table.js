@@ -21,15 +21,15 @@ const MAX_ROWS = 50;
  * @template T
  * @param {T[]} rows
  * @param {(row: T) => string | number} by
- * @param {boolean} isFalling
+ * @param {boolean} isDescending
  * @returns {T[]}
  */
-export function sorted(rows, by, isFalling) {
+export function sorted(rows, by, isDescending) {
   const keys = new Map(rows.map((row) => [row, by(row)]));
   return [...rows].sort((a, b) => {
     const [left, right] = [keys.get(a) ?? 0, keys.get(b) ?? 0];
     const order = typeof left === "string" ? left.localeCompare(String(right)) : left - Number(right);
-    return isFalling ? -order : order;
+    return isDescending ? -order : order;
   });
 }
 
@@ -53,7 +53,7 @@ export function sortedTable({ label, param, columns, rows, first, noun = "row" }
     return h("th", { scope: "col", class: className }, button);
   });
   let order = new URL(location.href).searchParams.get(param) ?? first;
-  let isWhole = false;
+  let showsAll = false;
 
   /** @param {Column<T>} column */
   const choose = ({ key, isNumber }) => {
@@ -65,14 +65,14 @@ export function sortedTable({ label, param, columns, rows, first, noun = "row" }
     draw();
   };
   const draw = () => {
-    const isFalling = order.startsWith("-");
+    const isDescending = order.startsWith("-");
     const known = columns.find(({ key, by }) => by && key === order.replace(/^-/, ""));
     for (const [index, column] of columns.entries()) {
-      if (column === known) heads[index].setAttribute("aria-sort", isFalling ? "descending" : "ascending");
+      if (column === known) heads[index].setAttribute("aria-sort", isDescending ? "descending" : "ascending");
       else heads[index].removeAttribute("aria-sort");
     }
-    const all = known?.by ? sorted(rows, known.by, isFalling) : rows;
-    const shown = isWhole ? all : all.slice(0, MAX_ROWS);
+    const all = known?.by ? sorted(rows, known.by, isDescending) : rows;
+    const shown = showsAll ? all : all.slice(0, MAX_ROWS);
     body.replaceChildren(
       ...shown.map((row) =>
         h(
@@ -85,7 +85,7 @@ export function sortedTable({ label, param, columns, rows, first, noun = "row" }
       ),
     );
     const more = all.length - shown.length;
-    const button = h("button", { type: "button", onclick: () => ((isWhole = true), draw()) }, `Show ${plural(more, `more ${noun}`)}`);
+    const button = h("button", { type: "button", onclick: () => ((showsAll = true), draw()) }, `Show ${plural(more, `more ${noun}`)}`);
     rest.replaceChildren(...(more ? [button] : []));
   };
   draw();

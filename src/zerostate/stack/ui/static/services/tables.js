@@ -2,17 +2,17 @@
 // Service and connection tables.
 
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Call, Point, Service, Sums } from "./data.js" */
+/** @import { Call, Metrics, Point, Service } from "./api.js" */
 /** @import { Steps } from "./steps.js" */
 /** @import { Column } from "./table.js" */
 import { sparkline } from "../base/chart.js";
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { share, time } from "./figures.js";
-import { ENDS, durationsOf, sumsOf } from "./graph.js";
+import { formatMicros, formatRatio } from "./format.js";
+import { ENDS, durationsOf, metricsOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
 import { callQuery, conditionsOf, spansWith, tracesUrl } from "./queries.js";
-import { filled } from "./steps.js";
+import { fillGaps } from "./steps.js";
 import { sortedTable } from "./table.js";
 
 /** Display names of connection types. */
@@ -29,36 +29,36 @@ const CONNECTIONS = {
  * Return the rate, error and percentile columns, with links to traces.
  *
  * @template T
- * @param {(row: T) => Sums} sums
+ * @param {(row: T) => Metrics} metrics
  * @param {(row: T, ...conditions: string[]) => string} traces Builds the search URL with additional
  *   conditions.
  * @returns {Column<T>[]}
  */
-export function figureColumns(sums, traces) {
+export function metricColumns(metrics, traces) {
   /** @type {(key: "p50" | "p95" | "p99") => Column<T>} */
   const percentile = (key) => ({
     key,
     title: key,
     isNumber: true,
-    by: (row) => sums(row)[key],
-    cell: (row) => (sums(row).calls ? time(sums(row)[key]) : "–"),
+    by: (row) => metrics(row)[key],
+    cell: (row) => (metrics(row).calls ? formatMicros(metrics(row)[key]) : "–"),
   });
   return [
     {
       key: "rate",
       title: "Rate",
       isNumber: true,
-      by: (row) => sums(row).callsPerSecond,
-      cell: (row) => h("a", { class: "service-figure", href: traces(row), "data-nav": true }, rate(sums(row).callsPerSecond)),
+      by: (row) => metrics(row).callsPerSecond,
+      cell: (row) => h("a", { class: "service-figure", href: traces(row), "data-nav": true }, rate(metrics(row).callsPerSecond)),
     },
     {
       key: "errors",
       title: "Errors",
       isNumber: true,
-      by: (row) => sums(row).errorRatio,
+      by: (row) => metrics(row).errorRatio,
       cell: (row) =>
-        sums(row).errors
-          ? h("a", { class: "service-figure bad", href: traces(row, "status = error"), "data-nav": true }, share(sums(row).errorRatio))
+        metrics(row).errors
+          ? h("a", { class: "service-figure bad", href: traces(row, "status = error"), "data-nav": true }, formatRatio(metrics(row).errorRatio))
           : "0%",
     },
     percentile("p50"),
@@ -76,21 +76,21 @@ export function figureColumns(sums, traces) {
  */
 export function trendColumns(steps) {
   /** @type {(row: T) => (Point | null)[]} */
-  const points = (row) => filled(steps, row.points ?? []).at;
+  const points = (row) => fillGaps(steps, row.points ?? []).at;
   return [
-    { key: "rate-trend", title: "Rate trend", cell: (row) => trend(points(row).map((one) => one?.callsPerSecond ?? 0), "Rate", rate) },
-    { key: "p95-trend", title: "p95 trend", cell: (row) => trend(points(row).map((one) => one?.p95 ?? null), "95th percentile", time) },
+    { key: "rate-trend", title: "Rate trend", cell: (row) => trend(points(row).map((point) => point?.callsPerSecond ?? 0), "Rate", rate) },
+    { key: "p95-trend", title: "p95 trend", cell: (row) => trend(points(row).map((point) => point?.p95 ?? null), "95th percentile", formatMicros) },
   ];
 }
 
 /**
  * @param {(number | null)[]} values
- * @param {string} what
+ * @param {string} metric
  * @param {(value: number) => string} format
  */
-function trend(values, what, format) {
+function trend(values, metric, format) {
   const known = values.filter((value) => value !== null);
-  return sparkline(values, known.length ? `${what} from ${format(Math.min(...known))} to ${format(Math.max(...known))}` : `${what}: no data`);
+  return sparkline(values, known.length ? `${metric} from ${format(Math.min(...known))} to ${format(Math.max(...known))}` : `${metric}: no data`);
 }
 
 /**
@@ -110,9 +110,9 @@ export function servicesTable(services, range, steps) {
         key: "name",
         title: "Service",
         by: ({ service }) => service,
-        cell: ({ service }) => h("a", { href: serviceUrl({ service }, range), "data-nav": true }, outside(service)),
+        cell: ({ service }) => h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)),
       },
-      ...figureColumns(sumsOf, ({ service, spans }, ...more) => tracesUrl(spansWith(...conditionsOf({ service }, !spans), ...more), range)),
+      ...metricColumns(metricsOf, ({ service, spans }, ...more) => tracesUrl(spansWith(...conditionsOf({ service }, !spans), ...more), range)),
       .../** @type {Column<Service>[]} */ (trendColumns(steps)),
     ],
   });
@@ -124,7 +124,7 @@ export function servicesTable(services, range, steps) {
  */
 export function callsTable(calls, range) {
   /** @type {(name: string, isService: boolean) => Node} */
-  const end = (name, isService) => (isService ? h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, outside(name)) : outside(name));
+  const end = (name, isService) => (isService ? h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, untrustedText(name)) : untrustedText(name));
   return sortedTable({
     label: "Connections",
     param: "callSort",
@@ -140,7 +140,7 @@ export function callsTable(calls, range) {
         cell: ({ server, connection }) => end(server, ENDS[connection][1] === "service"),
       },
       { key: "connection", title: "Type", by: ({ connection }) => connection, cell: ({ connection }) => CONNECTIONS[connection] },
-      ...figureColumns(
+      ...metricColumns(
         (/** @type {Call} */ call) => ({ ...call, ...durationsOf(call) }),
         (call, ...more) => tracesUrl(callQuery(call, more.length > 0), range),
       ),

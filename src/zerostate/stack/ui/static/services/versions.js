@@ -1,11 +1,11 @@
 // @ts-check
 // Side-by-side comparison of two service versions.
 
-/** @import { Question, Times } from "./causes.js" */
+/** @import { ComparisonSpec, Interval } from "./comparisons.js" */
 import { getJson } from "../base/api.js";
-import { h, outside } from "../base/dom.js";
-import { cut, number, visible } from "../base/format.js";
-import { share, time } from "./figures.js";
+import { h, untrustedText } from "../base/dom.js";
+import { escapeName, number, truncate } from "../base/format.js";
+import { formatMicros, formatRatio } from "./format.js";
 import { withParams } from "./urls.js";
 import { spansWith } from "./queries.js";
 
@@ -16,7 +16,7 @@ const VERSION = "resource.service.version";
 /**
  * @param {URLSearchParams} params
  * @param {string[]} conditions
- * @param {Times} range
+ * @param {Interval} range
  * @param {AbortSignal} signal
  * @returns {Promise<string[]>} In descending natural order.
  */
@@ -27,9 +27,9 @@ export async function versionsOf(params, conditions, range, signal) {
     end: String(Math.ceil(range.endMs / 1000)),
   });
   const { tagValues } = await getJson(`/tempo/api/v2/search/tag/resource.service.version/values?${query}`, signal);
-  const known = (tagValues ?? []).map((/** @type {{value: unknown}} */ one) => String(one.value));
-  const asked = ["version", "with"].map((name) => params.get(name)).filter((one) => one !== null);
-  return [...new Set([...known, ...asked])].sort((a, b) => b.localeCompare(a, "en", { numeric: true }));
+  const known = (tagValues ?? []).map((/** @type {{value: unknown}} */ item) => String(item.value));
+  const requested = ["version", "with"].map((name) => params.get(name)).filter((item) => item !== null);
+  return [...new Set([...known, ...requested])].sort((a, b) => b.localeCompare(a, "en", { numeric: true }));
 }
 
 /**
@@ -39,7 +39,7 @@ export async function versionsOf(params, conditions, range, signal) {
  */
 export function chosenVersions(params, versions) {
   const newer = params.get("version") ?? versions[0];
-  const older = params.get("with") ?? versions.find((one) => one !== newer);
+  const older = params.get("with") ?? versions.find((item) => item !== newer);
   return newer !== undefined && older !== undefined ? [newer, older] : null;
 }
 
@@ -54,32 +54,32 @@ export function versionPicker(url, versions, pair, choose) {
     h(
       "select",
       { "aria-label": index ? "Old version" : "New version", onchange: () => choose(withParams(url, { version: selects[0].value, with: selects[1].value })) },
-      ...versions.map((version) => h("option", { value: version, selected: version === chosen }, cut(visible(version), 40))),
+      ...versions.map((version) => h("option", { value: version, selected: version === chosen }, truncate(escapeName(version), 40))),
     ),
   );
   return h("p", { class: "why-versions" }, "Version ", selects[0], " vs. ", selects[1]);
 }
 
 /**
- * @param {Question} question
+ * @param {ComparisonSpec} spec
  * @param {AbortSignal} signal
  * @returns {Promise<VersionFigures[]>}
  */
 export async function versionFigures({ params }, signal) {
   /** @type {(sum: string) => Promise<{labels: {value: Record<string, string | number>}[], value: number}[]>} */
-  const ask = async (sum) => {
+  const queryMetric = async (sum) => {
     const query = new URLSearchParams({ q: `${params.q} | ${sum}`, start: params.start, end: params.end });
     return (await getJson(`/tempo/api/metrics/query?${query}`, signal)).series ?? [];
   };
   const [counts, durations] = await Promise.all([
-    ask(`count_over_time() by (${VERSION}, status)`),
-    ask(`quantile_over_time(duration, .5, .95) by (${VERSION})`),
+    queryMetric(`count_over_time() by (${VERSION}, status)`),
+    queryMetric(`quantile_over_time(duration, .5, .95) by (${VERSION})`),
   ]);
   /** @type {Map<string, VersionFigures>} */
-  const found = new Map();
+  const byVersion = new Map();
   const of = (/** @type {string} */ version) => {
-    const known = found.get(version) ?? { version, spans: 0, errors: 0, p50: 0, p95: 0 };
-    found.set(version, known);
+    const known = byVersion.get(version) ?? { version, spans: 0, errors: 0, p50: 0, p95: 0 };
+    byVersion.set(version, known);
     return known;
   };
   for (const { labels, value } of counts) {
@@ -90,7 +90,7 @@ export async function versionFigures({ params }, signal) {
   for (const { labels, value } of durations) {
     of(String(labels[0].value.stringValue))[labels[1].value.doubleValue === 0.5 ? "p50" : "p95"] = value * 1e6;
   }
-  return [...found.values()];
+  return [...byVersion.values()];
 }
 
 /**
@@ -100,9 +100,9 @@ export async function versionFigures({ params }, signal) {
 export function versionTable(pair, figures) {
   const heads = ["Version", "Spans", "Errors", "p50", "p95"].map((title, index) => h("th", { scope: "col", class: index ? "n" : "" }, title));
   const rows = pair.map((version) => {
-    const known = figures.find((one) => one.version === version);
-    const cells = known ? [number(known.spans), share(known.errors / known.spans), time(known.p50), time(known.p95)] : ["0", "–", "–", "–"];
-    return h("tr", {}, h("th", { scope: "row" }, outside(version)), ...cells.map((cell) => h("td", { class: "n" }, cell)));
+    const known = figures.find((item) => item.version === version);
+    const cells = known ? [number(known.spans), formatRatio(known.errors / known.spans), formatMicros(known.p50), formatMicros(known.p95)] : ["0", "–", "–", "–"];
+    return h("tr", {}, h("th", { scope: "row" }, untrustedText(version)), ...cells.map((cell) => h("td", { class: "n" }, cell)));
   });
   return h(
     "div",

@@ -14,12 +14,12 @@ const STEP_PX = 60;
  *
  * @param {Size} content
  * @param {Size} frame
- * @param {number} [least] Minimum scale. A drawing that overflows is left-aligned.
+ * @param {number} [minScale] Minimum scale. A drawing that overflows is left-aligned.
  * @returns {View}
  */
-export function fitting(content, frame, least = 0) {
+export function fitView(content, frame, minScale = 0) {
   const whole = Math.min(1, frame.width / content.width, frame.height / content.height);
-  const scale = Math.max(whole, least);
+  const scale = Math.max(whole, minScale);
   return {
     scale,
     x: Math.max(0, (frame.width - content.width * scale) / 2),
@@ -36,7 +36,7 @@ export function fitting(content, frame, least = 0) {
  * @param {{x: number, y: number}} place In drawing coordinates.
  * @returns {View}
  */
-export function showing({ scale, x, y }, content, frame, place) {
+export function centreOn({ scale, x, y }, content, frame, place) {
   /** @type {(now: number, at: number, length: number, room: number) => number} */
   const moved = (now, at, length, room) => (length * scale <= room ? now : Math.min(0, Math.max(room - length * scale, room / 2 - at * scale)));
   return { scale, x: moved(x, place.x, content.width, frame.width), y: moved(y, place.y, content.height, frame.height) };
@@ -62,11 +62,11 @@ export function zoomed(view, factor, about) {
  * @param {SVGElement} drawing The content of the frame.
  * @returns {{set: (view: View) => void, zoom: (factor: number) => void}}
  */
-export function movable(frame, drawing) {
+export function enablePanZoom(frame, drawing) {
   /** @type {View} */
   let view = { scale: 1, x: 0, y: 0 };
   /** @type {Map<number, {x: number, y: number}>} */
-  const fingers = new Map();
+  const pointers = new Map();
   let movedPx = 0;
 
   /** @param {View} next */
@@ -76,26 +76,26 @@ export function movable(frame, drawing) {
   };
   const middle = () => ({ x: frame.clientWidth / 2, y: frame.clientHeight / 2 });
   /** @param {{clientX: number, clientY: number}} event */
-  const placeOf = (event) => {
+  const positionOf = (event) => {
     const { left, top } = frame.getBoundingClientRect();
     return { x: event.clientX - left, y: event.clientY - top };
   };
   const spread = () => {
-    const [a, b] = [...fingers.values()];
+    const [a, b] = [...pointers.values()];
     return { length: Math.hypot(a.x - b.x, a.y - b.y), about: { x: (a.x + b.x) / 2, y: (a.y + b.y) / 2 } };
   };
 
   frame.addEventListener("pointerdown", (event) => {
     if (event.button) return;
-    fingers.set(event.pointerId, placeOf(event));
-    if (fingers.size === 1) movedPx = 0;
+    pointers.set(event.pointerId, positionOf(event));
+    if (pointers.size === 1) movedPx = 0;
   });
   frame.addEventListener("pointermove", (event) => {
-    const before = fingers.get(event.pointerId);
+    const before = pointers.get(event.pointerId);
     if (!before) return;
-    const now = placeOf(event);
-    const old = fingers.size === 2 ? spread() : null;
-    fingers.set(event.pointerId, now);
+    const now = positionOf(event);
+    const old = pointers.size === 2 ? spread() : null;
+    pointers.set(event.pointerId, now);
     movedPx += Math.hypot(now.x - before.x, now.y - before.y);
     // Capture only once dragging starts, so that clicks still reach links.
     if (movedPx > 4 && !frame.hasPointerCapture(event.pointerId)) frame.setPointerCapture(event.pointerId);
@@ -106,7 +106,7 @@ export function movable(frame, drawing) {
     } else set({ ...view, x: view.x + now.x - before.x, y: view.y + now.y - before.y });
   });
   for (const name of ["pointerup", "pointercancel"]) {
-    frame.addEventListener(name, (event) => fingers.delete(/** @type {PointerEvent} */ (event).pointerId));
+    frame.addEventListener(name, (event) => pointers.delete(/** @type {PointerEvent} */ (event).pointerId));
   }
   frame.addEventListener("dragstart", (event) => event.preventDefault());
   frame.addEventListener(
@@ -121,7 +121,7 @@ export function movable(frame, drawing) {
     (event) => {
       if (!event.ctrlKey && !event.metaKey) return;
       event.preventDefault();
-      set(zoomed(view, Math.exp(-event.deltaY / 300), placeOf(event)));
+      set(zoomed(view, Math.exp(-event.deltaY / 300), positionOf(event)));
     },
     { passive: false },
   );

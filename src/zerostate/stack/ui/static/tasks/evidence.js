@@ -2,10 +2,10 @@
 // Signed evidence for a task: receipt, payment and channel settlement.
 
 /** @import { Task } from "./api.js" */
-import { copyButton, h, outside } from "../base/dom.js";
+import { copyButton, h, untrustedText } from "../base/dom.js";
 import { dateTime } from "../base/format.js";
 import { shortPeer } from "../base/peers.js";
-import { figureLabel, grouped } from "./labels.js";
+import { figureLabel, groupDigits } from "./labels.js";
 
 /** Receipt fields that the verdict table omits, in display order. */
 const RECEIPT_FIELDS = ["outcome", "exit_code", "trap", "engine_version", "started_unix_ns", "module_sha256", "input_sha256", "output_sha256", "sha256"];
@@ -17,7 +17,7 @@ export function receiptCard({ receipt }) {
   const rows = RECEIPT_FIELDS.filter((name) => receipt[name]).map((name) => {
     const value = receipt[name];
     if (name === "started_unix_ns") return row("Started", h("span", {}, dateTime(BigInt(value))));
-    if (!name.endsWith("sha256")) return row(figureLabel(name), outside(value));
+    if (!name.endsWith("sha256")) return row(figureLabel(name), untrustedText(value));
     return hashRow(name === "sha256" ? "Receipt SHA-256" : figureLabel(name), value);
   });
   return h("section", { class: "card" }, title, h("dl", { class: "fields" }, ...rows.flat()));
@@ -35,9 +35,9 @@ export function paymentCard({ payment, settlement, price }) {
       ? h(
           "dl",
           { class: "fields" },
-          ...row("Amount", h("strong", {}, grouped(payment.amount))),
-          ...row("Channel total", h("span", {}, `${grouped(payment.paidInChannel)} of ${grouped(payment.deposit)}`)),
-          ...row("Nonce", h("span", {}, grouped(payment.nonce))),
+          ...row("Amount", h("strong", {}, groupDigits(payment.amount))),
+          ...row("Channel total", h("span", {}, `${groupDigits(payment.paidInChannel)} of ${groupDigits(payment.deposit)}`)),
+          ...row("Nonce", h("span", {}, groupDigits(payment.nonce))),
           ...hashRow("Channel", payment.channelId),
         )
       : h("p", { class: "hint" }, none),
@@ -46,7 +46,7 @@ export function paymentCard({ payment, settlement, price }) {
           "dl",
           { class: "fields" },
           ...row("Settlement", h("span", {}, ...settlement.traceIds.flatMap((id, index) => [index ? ", " : "", h("a", { href: `/trace/${id}`, "data-nav": true }, index ? "Counterparty trace" : "Settlement trace")]))),
-          ...settlement.blocks.flatMap((block) => row("Block", outside(block))),
+          ...settlement.blocks.flatMap((block) => row("Block", untrustedText(block))),
           ...settlement.transactions.flatMap((tx) => hashRow("Transaction", tx)),
         )
       : payment && h("p", { class: "hint" }, "The channel is still open. Its payments are settled on-chain later, in one batch."),
@@ -68,5 +68,5 @@ function row(name, value) {
  */
 function hashRow(name, value) {
   const shown = value.length > 20 ? `${value.slice(0, 10)}${shortPeer(value)}` : value;
-  return row(name, h("span", {}, h("span", { class: "mono", title: value }, outside(shown)), " ", copyButton(value, name)));
+  return row(name, h("span", {}, h("span", { class: "mono", title: value }, untrustedText(shown)), " ", copyButton(value, name)));
 }

@@ -5,7 +5,7 @@
 
 /**
  * @param {TaskSummary} task
- * @param {{state: string, verdict: string, q: string}} wanted Empty values match any task.
+ * @param {{state: string, verdict: string, q: string}} filter Empty values match any task.
  */
 export function matches(task, { state, verdict, q }) {
   if (state && task.state !== state) return false;

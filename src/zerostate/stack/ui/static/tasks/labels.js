@@ -80,14 +80,14 @@ export function figureValue(name, value) {
   if (!/^\d{1,19}$/.test(value)) return value;
   if (name.endsWith("_ns")) return duration(Number(value));
   if (name.endsWith("_bytes")) return bytes(Number(value));
-  if (name === "fuel_used") return `${grouped(value)} units`;
-  return name === "price" ? grouped(value) : value;
+  if (name === "fuel_used") return `${groupDigits(value)} units`;
+  return name === "price" ? groupDigits(value) : value;
 }
 
 /**
  * @param {string} digits An integer of any length.
  */
-export function grouped(digits) {
+export function groupDigits(digits) {
   return BigInt(digits).toLocaleString("en-US");
 }
 
@@ -97,11 +97,11 @@ export function grouped(digits) {
  *   are never collapsed.
  */
 export function splitFigures(figures) {
-  const main = MAIN_FIGURES.flatMap((name) => figures.filter((one) => one.name === name));
-  const rest = figures.filter((one) => !main.includes(one));
+  const main = MAIN_FIGURES.flatMap((name) => figures.filter((figure) => figure.name === name));
+  const rest = figures.filter((figure) => !main.includes(figure));
   return {
-    main: [...main, ...rest.filter((one) => one.judgement === "contradicts")],
-    others: rest.filter((one) => one.judgement !== "contradicts"),
+    main: [...main, ...rest.filter((figure) => figure.judgement === "contradicts")],
+    others: rest.filter((figure) => figure.judgement !== "contradicts"),
   };
 }
 

@@ -5,14 +5,14 @@
 /** @import { Task } from "./api.js" */
 /** @import { Figure } from "./labels.js" */
 import { ApiError } from "../base/api.js";
-import { h, notice, outside } from "../base/dom.js";
-import { cut, dateTime, duration } from "../base/format.js";
+import { h, notice, untrustedText } from "../base/dom.js";
+import { dateTime, duration, truncate } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { getTask } from "./api.js";
 import { guildCard, messagesCard, stagesCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
-import { JUDGEMENTS, STATES, figureLabel, figureValue, grouped, splitFigures } from "./labels.js";
+import { JUDGEMENTS, STATES, figureLabel, figureValue, groupDigits, splitFigures } from "./labels.js";
 
 /** Longer values are truncated; the tooltip has the full value. */
 const MAX_VALUE_CHARS = 26;
@@ -38,7 +38,7 @@ export async function show(page) {
     return;
   }
   if (page.signal.aborted) return;
-  setTitle(`Task ${cut(task.program ?? task.traceId.slice(0, 8), 40)}`);
+  setTitle(`Task ${truncate(task.program ?? task.traceId.slice(0, 8), 40)}`);
   page.view.replaceChildren(
     head(task),
     verdictCard(task),
@@ -55,15 +55,15 @@ function head(task) {
   return h(
     "div",
     { class: "view-head task-head" },
-    h("h1", {}, outside(task.program ?? "", "", "Task"), " ", h("span", { class: `mark ${state.mark}`, title: state.title }, state.label)),
+    h("h1", {}, untrustedText(task.program ?? "", "", "Task"), " ", h("span", { class: `mark ${state.mark}`, title: state.title }, state.label)),
     h("a", { class: "button", href: `/trace/${task.traceId}`, "data-nav": true }, "View trace"),
-    h("p", {}, "Requester: ", peerName(task.requester), " · Executor: ", peerName(task.executor), " · ", h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))), took, task.price && ` · Price: ${grouped(task.price)}`),
-    task.error && h("p", { class: "task-error" }, h("strong", {}, outside(task.error.type, "", "error")), " ", outside(task.error.message, "", "")),
+    h("p", {}, "Requester: ", peerName(task.requester), " · Executor: ", peerName(task.executor), " · ", h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))), took, task.price && ` · Price: ${groupDigits(task.price)}`),
+    task.error && h("p", { class: "task-error" }, h("strong", {}, untrustedText(task.error.type, "", "error")), " ", untrustedText(task.error.message, "", "")),
   );
 }
 
 /** @type {Record<string, string>} Description of each verdict. */
-const MEANINGS = {
+const VERDICT_DESCRIPTIONS = {
   verified: "Spans, receipt and payment match.",
   differs: "Evidence conflicts.",
   "no evidence": "No signed evidence supports the spans.",
@@ -79,8 +79,8 @@ function verdictCard(task) {
   return h(
     "section",
     { class: `card verdict ${task.judgement}`, "data-testid": "verdict" },
-    h("h2", {}, h("span", { class: `mark ${mark}` }, label), " ", MEANINGS[task.verdict] ?? task.verdict),
-    task.reasons.length > 0 && h("ul", { class: "reasons" }, ...task.reasons.map((reason) => h("li", {}, outside(reason)))),
+    h("h2", {}, h("span", { class: `mark ${mark}` }, label), " ", VERDICT_DESCRIPTIONS[task.verdict] ?? task.verdict),
+    task.reasons.length > 0 && h("ul", { class: "reasons" }, ...task.reasons.map((reason) => h("li", {}, untrustedText(reason)))),
     figuresTable(main, task, "Resource usage and cost"),
     others.length > 0 && h("details", {}, h("summary", {}, `${others.length} more fields compared`), figuresTable(others, task, "Other fields")),
     h(
@@ -107,7 +107,7 @@ function figuresTable(figures, task, caption) {
       { class: "data figures blocks" },
       h("caption", { class: "visually-hidden" }, caption),
       h("thead", {}, h("tr", {}, ...columns.map((name) => h("th", { scope: "col" }, name)))),
-      h("tbody", {}, ...figures.map((one) => figureRow(one, task))),
+      h("tbody", {}, ...figures.map((figure) => figureRow(figure, task))),
     ),
   );
 }
@@ -118,7 +118,7 @@ function figuresTable(figures, task, caption) {
  */
 function figureRow(figure, task) {
   const { label, mark } = JUDGEMENTS[figure.judgement];
-  const said = [figure.claimed, ...[figure.signed, figure.paid].map((one) => (one === null ? [] : [one]))];
+  const sources = [figure.claimed, ...[figure.signed, figure.paid].map((value) => (value === null ? [] : [value]))];
   const columns = ["Spans", "Receipt", "Payment"];
   // Values from a forged receipt or payment are shown, but flagged.
   const isProven = [true, task.receipt !== null, task.payment !== null];
@@ -126,11 +126,11 @@ function figureRow(figure, task) {
     "tr",
     { class: figure.judgement, "data-figure": figure.name },
     h("th", { scope: "row" }, figureLabel(figure.name)),
-    ...said.map((values, index) => {
+    ...sources.map((values, index) => {
       const isForged = values.length > 0 && !isProven[index];
       return h("td", { "data-label": columns[index], class: isForged ? "unproven" : "" }, ...cells(figure.name, values), isForged && h("small", {}, " invalid signature"));
     }),
-    h("td", { class: "why" }, h("span", { class: `mark ${mark}` }, label), figure.why && h("small", {}, " ", outside(figure.why))),
+    h("td", { class: "why" }, h("span", { class: `mark ${mark}` }, label), figure.why && h("small", {}, " ", untrustedText(figure.why))),
   );
 }
 
@@ -141,7 +141,7 @@ function figureRow(figure, task) {
 function cells(name, values) {
   if (!values.length) return [h("span", { class: "nothing" }, "–")];
   return values.flatMap((value, index) => {
-    const shown = h("span", { title: value }, outside(cut(figureValue(name, value), MAX_VALUE_CHARS)));
+    const shown = h("span", { title: value }, untrustedText(truncate(figureValue(name, value), MAX_VALUE_CHARS)));
     return index ? [", ", shown] : [shown];
   });
 }

@@ -3,14 +3,14 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TaskSummary } from "./api.js" */
-import { h, notice, outside } from "../base/dom.js";
+import { h, notice, untrustedText } from "../base/dom.js";
 import { ago, dateTime, duration, plural, shortId } from "../base/format.js";
-import { part, setTitle } from "../base/page.js";
+import { asyncSection, setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
-import { address, rangeParams, rangePicker, readRange } from "../base/timerange.js";
+import { buildUrl, rangeParams, rangePicker, readRange } from "../base/timerange.js";
 import { getTasks } from "./api.js";
 import { matches } from "./filter.js";
-import { JUDGEMENTS, STATES, grouped } from "./labels.js";
+import { JUDGEMENTS, STATES, groupDigits } from "./labels.js";
 
 const PAGE_SIZE = 100;
 
@@ -28,9 +28,9 @@ export function show(page) {
   if (after) query.set("pageToken", after);
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Tasks"), rangePicker(page, range)),
-    part(page, getTasks(query, page.signal), ({ tasks, nextPageToken, partial }) => {
+    asyncSection(page, getTasks(query, page.signal), ({ tasks, nextPageToken, partial }) => {
       if (!tasks.length && !after) return [empty(range.lookback)];
-      const older = nextPageToken && address("/tasks", { ...Object.fromEntries(params), ...rangeParams({ ...range, lookback: "" }), lookback: "", page: nextPageToken });
+      const older = nextPageToken && buildUrl("/tasks", { ...Object.fromEntries(params), ...rangeParams({ ...range, lookback: "" }), lookback: "", page: nextPageToken });
       return [
         ...filtered(page, tasks),
         h("p", { class: "pages" }, older && h("a", { href: older, "data-nav": true }, "Older tasks"), partial && " Search timed out; results may be incomplete."),
@@ -65,16 +65,16 @@ function filtered(page, tasks) {
   const text = h("input", { type: "search", name: "q", placeholder: "Program, peer or ID", "aria-label": "Filter by program, peer or ID", value: params.get("q") ?? "" });
   const count = h("p", { class: "task-count", role: "status" });
   const apply = () => {
-    const wanted = { state: state.value, verdict: verdict.value, q: text.value.trim() };
+    const filter = { state: state.value, verdict: verdict.value, q: text.value.trim() };
     let shown = 0;
     for (const [index, task] of tasks.entries()) {
-      const isShown = matches(task, wanted);
+      const isShown = matches(task, filter);
       rows[index].hidden = !isShown;
       shown += Number(isShown);
     }
     count.textContent = shown === tasks.length ? plural(shown, "task") : `${shown} of ${plural(tasks.length, "task")}`;
     const url = new URL(page.url);
-    for (const [name, value] of Object.entries(wanted)) {
+    for (const [name, value] of Object.entries(filter)) {
       if (value) url.searchParams.set(name, value);
       else url.searchParams.delete(name);
     }
@@ -112,11 +112,11 @@ function taskRow(task) {
   return h(
     "tr",
     { "data-trace": task.traceId },
-    h("th", { scope: "row" }, h("a", { href: `/task/${task.traceId}`, "data-nav": true }, outside(task.program ?? "", "", "task")), " ", h("small", { class: "mono" }, shortId(task.traceId))),
-    h("td", { "data-label": "State" }, h("span", { class: `mark ${state.mark}`, title: state.title }, state.label), task.error && h("small", {}, " ", outside(task.error.type))),
+    h("th", { scope: "row" }, h("a", { href: `/task/${task.traceId}`, "data-nav": true }, untrustedText(task.program ?? "", "", "task")), " ", h("small", { class: "mono" }, shortId(task.traceId))),
+    h("td", { "data-label": "State" }, h("span", { class: `mark ${state.mark}`, title: state.title }, state.label), task.error && h("small", {}, " ", untrustedText(task.error.type))),
     h("td", { "data-label": "Verdict" }, h("span", { class: `mark ${verdict.mark}`, title: task.why }, verdict.label)),
     h("td", { class: "n", "data-label": "Duration" }, task.durationNano === null ? "–" : duration(Number(task.durationNano))),
-    h("td", { class: "n", "data-label": "Price" }, task.price === null ? "–" : grouped(task.price)),
+    h("td", { class: "n", "data-label": "Price" }, task.price === null ? "–" : groupDigits(task.price)),
     h("td", { class: "wide" }, peerName(task.executor)),
     h("td", { class: "wide" }, peerName(task.requester)),
     h("td", { class: "wide", title: dateTime(startNs) }, ago(startNs, Date.now())),

@@ -2,21 +2,21 @@
 // Timeline, guild and message cards of a task.
 
 /** @import { Message, Stage, Task } from "./api.js" */
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { bytes, duration, plural } from "../base/format.js";
 import { peerName } from "../base/peers.js";
-import { address, rangeParams } from "../base/timerange.js";
+import { buildUrl, rangeParams } from "../base/timerange.js";
 import { figureLabel, figureValue, stageLabel, warningLabel } from "./labels.js";
 
 /** @param {Task} task */
 export function stagesCard(task) {
-  const starts = task.stages.map((one) => Number(BigInt(one.startTimeUnixNano) - BigInt(task.startTimeUnixNano)));
-  const total = Math.max(1, ...task.stages.map((one, index) => starts[index] + Number(one.durationNano)));
+  const starts = task.stages.map((item) => Number(BigInt(item.startTimeUnixNano) - BigInt(task.startTimeUnixNano)));
+  const total = Math.max(1, ...task.stages.map((item, index) => starts[index] + Number(item.durationNano)));
   return h(
     "section",
     { class: "card" },
     h("h2", {}, "Timeline"),
-    h("ol", { class: "stages" }, ...task.stages.map((one, index) => stage(task, one, Math.max(0, starts[index]), total))),
+    h("ol", { class: "stages" }, ...task.stages.map((item, index) => stage(task, item, Math.max(0, starts[index]), total))),
     ...task.limits.filter(({ used }) => used !== null).map(limit),
     task.warnings.length > 0 &&
       h(
@@ -31,24 +31,24 @@ export function stagesCard(task) {
 
 /**
  * @param {Task} task
- * @param {Stage} one
+ * @param {Stage} step
  * @param {number} startNs Offset from the start of the task.
  * @param {number} totalNs
  */
-function stage(task, one, startNs, totalNs) {
+function stage(task, step, startNs, totalNs) {
   const bar = h("span", { class: "stage-bar", "aria-hidden": "true" });
   bar.style.setProperty("--from", `${(100 * startNs) / totalNs}%`);
-  bar.style.setProperty("--length", `${(100 * Number(one.durationNano)) / totalNs}%`);
+  bar.style.setProperty("--length", `${(100 * Number(step.durationNano)) / totalNs}%`);
   return h(
     "li",
-    { class: `${one.isPhase ? "phase" : ""} ${one.error ? "failed" : ""}` },
-    h("a", { href: `/trace/${task.traceId}?span=${one.spanId}`, "data-nav": true, title: one.name }, outside(stageLabel(one.name))),
+    { class: `${step.isPhase ? "phase" : ""} ${step.error ? "failed" : ""}` },
+    h("a", { href: `/trace/${task.traceId}?span=${step.spanId}`, "data-nav": true, title: step.name }, untrustedText(stageLabel(step.name))),
     h("span", { class: "stage-track" }, bar),
-    h("span", { class: "stage-time" }, duration(Number(one.durationNano)), one.error && h("span", { class: "mark error" }, outside(one.error))),
+    h("span", { class: "stage-time" }, duration(Number(step.durationNano)), step.error && h("span", { class: "mark error" }, untrustedText(step.error))),
   );
 }
 
-/** @param {Task["limits"][number]} one */
+/** @param {Task["limits"][number]} usage */
 function limit({ name, used, limit: most }) {
   const ratio = Number(used) / Number(most);
   return h(
@@ -73,7 +73,7 @@ export function guildCard({ guild, executor }) {
       h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Member"), h("th", { scope: "col" }, "Role"))),
       h("tbody", {}, ...guild.members.map((member) => h("tr", {}, h("td", {}, peerName(member)), h("td", {}, member.role)))),
     ),
-    h("p", { class: "hint" }, "Required capabilities: ", outside(guild.capabilities.join(", "), "", "none")),
+    h("p", { class: "hint" }, "Required capabilities: ", untrustedText(guild.capabilities.join(", "), "", "none")),
     h(
       "p",
       { class: "hint" },
@@ -83,7 +83,7 @@ export function guildCard({ guild, executor }) {
       ". ",
       executor && h("span", {}, "Executed by ", peerName(executor), "."),
     ),
-    ...guild.declined.map(({ peer, error }) => h("p", {}, h("span", { class: "mark warn" }, "Declined"), " ", peerName(peer), ": ", outside(error))),
+    ...guild.declined.map(({ peer, error }) => h("p", {}, h("span", { class: "mark warn" }, "Declined"), " ", peerName(peer), ": ", untrustedText(error))),
   );
 }
 
@@ -92,12 +92,12 @@ const PATHS = { gossip: "gossip", direct: "direct", relayed: "relayed" };
 /** @param {Task} task */
 export function messagesCard({ messages, traceId }) {
   const columns = ["Message", "From", "To", "Route", "Size", "Duration"];
-  const count = (/** @type {Message["path"]} */ path) => messages.filter((one) => one.path === path).length;
-  const ways = /** @type {Message["path"][]} */ (["direct", "relayed", "gossip"]).filter(count).map((path) => `${count(path)} ${PATHS[path]}`);
+  const count = (/** @type {Message["path"]} */ path) => messages.filter((message) => message.path === path).length;
+  const routes = /** @type {Message["path"][]} */ (["direct", "relayed", "gossip"]).filter(count).map((path) => `${count(path)} ${PATHS[path]}`);
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, "Messages ", h("small", {}, messages.length ? `${plural(messages.length, "message")}: ${ways.join(", ")}` : "none recorded")),
+    h("h2", {}, "Messages ", h("small", {}, messages.length ? `${plural(messages.length, "message")}: ${routes.join(", ")}` : "none recorded")),
     messages.length > 0 &&
       h(
         "div",
@@ -106,37 +106,37 @@ export function messagesCard({ messages, traceId }) {
           "table",
           { class: "data messages blocks" },
           h("thead", {}, h("tr", {}, ...columns.map((name) => h("th", { scope: "col", class: name === "Size" || name === "Duration" ? "n" : "" }, name)))),
-          h("tbody", {}, ...messages.map((one) => messageRow(one, traceId))),
+          h("tbody", {}, ...messages.map((message) => messageRow(message, traceId))),
         ),
       ),
   );
 }
 
 /**
- * @param {Message} one
+ * @param {Message} message
  * @param {string} traceId
  */
-function messageRow(one, traceId) {
-  const to = one.to ? peerName(one.to) : h("span", {}, "broadcast");
-  const reached = one.receivers === null ? null : h("a", { href: spreadOf(one), "data-nav": true }, `reached ${plural(one.receivers, "peer")}`);
+function messageRow(message, traceId) {
+  const to = message.to ? peerName(message.to) : h("span", {}, "broadcast");
+  const reached = message.receivers === null ? null : h("a", { href: propagationUrl(message), "data-nav": true }, `reached ${plural(message.receivers, "peer")}`);
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, h("a", { href: `/trace/${traceId}?span=${one.spanId}`, "data-nav": true }, outside(one.type))),
-    h("td", { "data-label": "From" }, peerName(one.from)),
+    h("th", { scope: "row" }, h("a", { href: `/trace/${traceId}?span=${message.spanId}`, "data-nav": true }, untrustedText(message.type))),
+    h("td", { "data-label": "From" }, peerName(message.from)),
     h("td", { "data-label": "To" }, to),
-    h("td", { "data-label": "Route" }, PATHS[one.path], one.relay && h("span", {}, " via ", peerName(one.relay)), reached && ", ", reached, one.attempts > 1 && `, ${one.attempts} attempts`, " ", one.error && h("span", { class: "mark error" }, outside(one.error))),
-    h("td", { class: "n", "data-label": "Size" }, one.bytes === null ? "–" : bytes(one.bytes)),
-    h("td", { class: "n", "data-label": "Duration" }, duration(Number(one.durationNano))),
+    h("td", { "data-label": "Route" }, PATHS[message.path], message.relay && h("span", {}, " via ", peerName(message.relay)), reached && ", ", reached, message.attempts > 1 && `, ${message.attempts} attempts`, " ", message.error && h("span", { class: "mark error" }, untrustedText(message.error))),
+    h("td", { class: "n", "data-label": "Size" }, message.bytes === null ? "–" : bytes(message.bytes)),
+    h("td", { class: "n", "data-label": "Duration" }, duration(Number(message.durationNano))),
   );
 }
 
 /** Margin around a message for the time range of the linked Network view. */
 const AROUND_MS = 600_000;
 
-/** @param {Message} one */
-function spreadOf({ messageId, startTimeUnixNano }) {
+/** @param {Message} message */
+function propagationUrl({ messageId, startTimeUnixNano }) {
   const atMs = Number(BigInt(startTimeUnixNano) / 1_000_000n);
   const range = { startMs: atMs - AROUND_MS, endMs: atMs + AROUND_MS, lookback: "" };
-  return address("/network", { ...rangeParams(range), message: messageId });
+  return buildUrl("/network", { ...rangeParams(range), message: messageId });
 }

@@ -2,11 +2,11 @@
 // API requests for the trace views.
 
 /** @import { KeyValue, OtlpSpan, ResourceSpans, Scope } from "../base/otlp.js" */
-/** @import { Answer } from "../logs/rows.js" */
+/** @import { LogPage } from "../logs/rows.js" */
 /** @import { Span, Trace } from "./model.js" */
 import { getJson } from "../base/api.js";
 import { kindName, nanos } from "../base/otlp.js";
-import { idsOf, sentStart } from "./model.js";
+import { idsOf, rawStartNs } from "./model.js";
 
 /**
  * @typedef {object} Outline A trace in columnar form: one value per span, ordered by start.
@@ -47,21 +47,21 @@ import { idsOf, sentStart } from "./model.js";
  * @param {string} traceId
  * @param {string} rest
  */
-const address = (traceId, rest) => `/api/zs/traces/${encodeURIComponent(traceId)}/${rest}`;
+const traceApiUrl = (traceId, rest) => `/api/zs/traces/${encodeURIComponent(traceId)}/${rest}`;
 
 /**
  * @param {string} traceId
  * @param {AbortSignal} signal
  * @returns {Promise<Outline>}
  */
-export const getOutline = (traceId, signal) => getJson(address(traceId, "outline"), signal);
+export const getOutline = (traceId, signal) => getJson(traceApiUrl(traceId, "outline"), signal);
 
 /**
  * @param {string} traceId
  * @param {AbortSignal} signal
  * @returns {Promise<PathColumns>}
  */
-export const getPath = (traceId, signal) => getJson(address(traceId, "critical-path?form=columns"), signal);
+export const getPath = (traceId, signal) => getJson(traceApiUrl(traceId, "critical-path?form=columns"), signal);
 
 /**
  * @param {string} traceId
@@ -71,7 +71,7 @@ export const getPath = (traceId, signal) => getJson(address(traceId, "critical-p
  */
 export async function getMentions(traceId, text, signal) {
   const query = new URLSearchParams({ text });
-  return idsOf((await getJson(address(traceId, `mentions?${query}`), signal)).spanIds);
+  return idsOf((await getJson(traceApiUrl(traceId, `mentions?${query}`), signal)).spanIds);
 }
 
 /**
@@ -82,7 +82,7 @@ export async function getMentions(traceId, text, signal) {
  */
 export async function getValues(traceId, attribute, signal) {
   const query = new URLSearchParams({ of: attribute });
-  const { spanIds, values, value } = await getJson(address(traceId, `values?${query}`), signal);
+  const { spanIds, values, value } = await getJson(traceApiUrl(traceId, `values?${query}`), signal);
   return new Map(idsOf(spanIds).map((id, at) => [id, values[value[at]]]));
 }
 
@@ -93,19 +93,19 @@ export async function getValues(traceId, attribute, signal) {
  * @returns {Promise<Contents>}
  */
 export async function getContents(trace, span, signal) {
-  const body = await getJson(address(trace.traceId, `spans/${span.storedId}`), signal);
-  const found = [...contentsOf(body.result?.resourceSpans ?? [])];
-  const startNs = sentStart(trace, span);
+  const body = await getJson(traceApiUrl(trace.traceId, `spans/${span.storedId}`), signal);
+  const candidates = [...contentsOf(body.result?.resourceSpans ?? [])];
+  const startNs = rawStartNs(trace, span);
   // IDs may be shared by a client/server pair or by malformed spans.
-  const wanted = found.find(({ raw }) => nanos(raw.startTimeUnixNano) === startNs && kindName(raw.kind) === span.kind);
-  return wanted ?? found[0];
+  const match = candidates.find(({ raw }) => nanos(raw.startTimeUnixNano) === startNs && kindName(raw.kind) === span.kind);
+  return match ?? candidates[0];
 }
 
 /**
  * @param {Trace} trace
  * @param {Span} span
  * @param {AbortSignal} signal
- * @returns {Promise<Answer>} The first page of the span's logs.
+ * @returns {Promise<LogPage>} The first page of the span's logs.
  */
 export function getLogs(trace, span, signal) {
   const query = new URLSearchParams({ traceId: trace.traceId, spanId: span.storedId, order: "oldest" });

@@ -7,12 +7,12 @@
 /** @import { Span, Trace } from "./model.js" */
 import { getServices, getSummaries } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
-import { h, notice, outside } from "../base/dom.js";
+import { h, notice, untrustedText } from "../base/dom.js";
 import { dateTime, duration, number, parseTraceId, percent, plural, shortId } from "../base/format.js";
-import { failure, setTitle } from "../base/page.js";
-import { address } from "../base/timerange.js";
+import { errorNotice, setTitle } from "../base/page.js";
+import { buildUrl } from "../base/timerange.js";
 import { getOutline } from "./api.js";
-import { alike, differencesOf, summaryNs, usual } from "./differences.js";
+import { baselineCandidates, defaultBaseline, differencesOf, summaryNs } from "./differences.js";
 import { buildTrace, titleSpan } from "./model.js";
 import { operationsOf } from "./operations.js";
 
@@ -26,9 +26,9 @@ const MAX_ROWS = 400;
 
 /** The summary names at most this many operations, each with at least this share of the difference. */
 const MAX_NAMED = 3;
-const WORTH_NAMING = 0.05;
+const MIN_NAMED_SHARE = 0.05;
 
-const TEXTS = { new: "added", gone: "removed", slower: "slower", faster: "faster", alike: "" };
+const CHANGE_LABELS = { new: "added", gone: "removed", slower: "slower", faster: "faster", alike: "" };
 
 /** @param {Page} page URL parameters `a` and `b` are the trace IDs; `b` defaults to a typical trace. */
 export async function show(page) {
@@ -36,25 +36,25 @@ export async function show(page) {
   const [a, b] = ["a", "b"].map((name) => parseTraceId(params.get(name) ?? "")?.traceId);
   setTitle("Compare traces");
   if (!a) {
-    page.view.replaceChildren(askForTraces(page));
+    page.view.replaceChildren(traceIdForm(page));
     return;
   }
   page.view.replaceChildren(h("p", { class: "loading" }, "Loading traces…"));
   try {
-    const [here, services] = await Promise.all([read(a, page), getServices(page.signal).catch(() => [])]);
-    const others = await candidates(here, page);
-    const chosen = b ?? usual(others, here.services)?.traceId;
+    const [current, services] = await Promise.all([read(a, page), getServices(page.signal).catch(() => [])]);
+    const others = await candidates(current, page);
+    const chosen = b ?? defaultBaseline(others, current.services)?.traceId;
     if (!chosen) {
-      page.view.replaceChildren(...alone(here, page));
+      page.view.replaceChildren(...noBaseline(current, page));
       return;
     }
-    const there = await read(chosen, page);
+    const baseline = await read(chosen, page);
     if (page.signal.aborted) return;
-    if (!b) history.replaceState(null, "", address("/compare", { a: here.traceId, b: chosen }));
-    const colour = serviceColours([...services, ...here.services.keys(), ...there.services.keys()]);
-    page.view.replaceChildren(...drawn(page, here, there, others, colour));
+    if (!b) history.replaceState(null, "", buildUrl("/compare", { a: current.traceId, b: chosen }));
+    const colour = serviceColours([...services, ...current.services.keys(), ...baseline.services.keys()]);
+    page.view.replaceChildren(...drawComparison(page, current, baseline, others, colour));
   } catch (error) {
-    if (!page.signal.aborted) page.view.replaceChildren(failure(error, page, "Failed to compare traces"));
+    if (!page.signal.aborted) page.view.replaceChildren(errorNotice(error, page, "Failed to compare traces"));
   }
 }
 
@@ -81,19 +81,19 @@ async function candidates(trace, page) {
     "query.startTimeMax": new Date(startMs + LOOKBACK_MS).toISOString(),
     "query.searchDepth": String(MAX_CANDIDATES),
   });
-  return alike(await getSummaries(query, page.signal), { ...root, traceId: trace.traceId });
+  return baselineCandidates(await getSummaries(query, page.signal), { ...root, traceId: trace.traceId });
 }
 
 /** @param {Page} page */
-function askForTraces(page) {
+function traceIdForm(page) {
   const fields = ["a", "b"].map((name, at) =>
     h("label", {}, at ? "Baseline trace ID (optional) " : "Trace ID ", h("input", { name, class: "mono", spellcheck: "false", required: !at })),
   );
   const form = h("form", { class: "pair-form" }, ...fields, h("button", { type: "submit", class: "primary" }, "Compare"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    const given = new FormData(form);
-    page.navigate(address("/compare", { a: String(given.get("a")).trim(), b: String(given.get("b")).trim() }));
+    const formData = new FormData(form);
+    page.navigate(buildUrl("/compare", { a: String(formData.get("a")).trim(), b: String(formData.get("b")).trim() }));
   });
   return h("section", { class: "card" }, h("h1", {}, "Compare traces"), form);
 }
@@ -102,27 +102,27 @@ function askForTraces(page) {
  * @param {Trace} trace
  * @param {Page} page
  */
-function alone(trace, page) {
+function noBaseline(trace, page) {
   const text = "No other trace has the same root operation within one hour of this trace. Enter a baseline trace ID.";
   const back = h("a", { href: `/trace/${trace.traceId}`, "data-nav": true }, "Back to trace");
-  return [askForTraces(page), notice("empty", "No baseline trace found", h("p", {}, text), h("p", {}, back))];
+  return [traceIdForm(page), notice("empty", "No baseline trace found", h("p", {}, text), h("p", {}, back))];
 }
 
 /**
  * @param {Page} page
- * @param {Trace} here
- * @param {Trace} there
+ * @param {Trace} current
+ * @param {Trace} baseline
  * @param {Summary[]} others
  * @param {(service: string) => string} colour
  */
-function drawn(page, here, there, others, colour) {
-  const [whole, other] = [operationsOf(here), operationsOf(there)];
+function drawComparison(page, current, baseline, others, colour) {
+  const [whole, other] = [operationsOf(current), operationsOf(baseline)];
   const differences = differencesOf(whole, other);
-  const name = titleSpan(here)?.name ?? "";
-  const swap = h("a", { href: address("/compare", { a: there.traceId, b: here.traceId }), "data-nav": true }, "Swap");
-  const head = h("header", { class: "view-head" }, h("h1", {}, "Compare ", outside(name)), swap);
-  const pair = h("div", { class: "cards pair" }, card("This trace", here), card("Baseline", there, chooser(page, here, there, others)));
-  return [head, pair, h("p", { class: "where", "data-testid": "difference" }, ...summary(here, there, differences)), table(differences, here, there, colour)];
+  const name = titleSpan(current)?.name ?? "";
+  const swap = h("a", { href: buildUrl("/compare", { a: baseline.traceId, b: current.traceId }), "data-nav": true }, "Swap");
+  const head = h("header", { class: "view-head" }, h("h1", {}, "Compare ", untrustedText(name)), swap);
+  const pair = h("div", { class: "cards pair" }, card("This trace", current), card("Baseline", baseline, chooser(page, current, baseline, others)));
+  return [head, pair, h("p", { class: "where", "data-testid": "difference" }, ...summary(current, baseline, differences)), table(differences, current, baseline, colour)];
 }
 
 /**
@@ -143,52 +143,52 @@ function card(title, trace, more = null) {
 
 /**
  * @param {Page} page
- * @param {Trace} here
- * @param {Trace} there
+ * @param {Trace} current
+ * @param {Trace} baseline
  * @param {Summary[]} others Shortest first.
  */
-function chooser(page, here, there, others) {
+function chooser(page, current, baseline, others) {
   if (!others.length) return null;
   /** @type {Record<number, string>} */
   const special = { [others.length - 1]: "longest", 0: "shortest", [others.length >> 1]: "median" };
-  const options = others.map((one, at) => {
-    const label = `${duration(summaryNs(one))}${special[at] ? ` (${special[at]})` : ""} · ${shortId(one.traceId)}`;
-    return h("option", { value: one.traceId, selected: one.traceId === there.traceId }, label);
+  const options = others.map((item, at) => {
+    const label = `${duration(summaryNs(item))}${special[at] ? ` (${special[at]})` : ""} · ${shortId(item.traceId)}`;
+    return h("option", { value: item.traceId, selected: item.traceId === baseline.traceId }, label);
   });
-  if (!others.some((one) => one.traceId === there.traceId)) {
-    options.unshift(h("option", { value: there.traceId, selected: true }, `${shortId(there.traceId)} (selected by ID)`));
+  if (!others.some((item) => item.traceId === baseline.traceId)) {
+    options.unshift(h("option", { value: baseline.traceId, selected: true }, `${shortId(baseline.traceId)} (selected by ID)`));
   }
   const choose = h("select", { "aria-label": "Baseline trace" }, ...options);
-  choose.addEventListener("change", () => page.navigate(address("/compare", { a: here.traceId, b: choose.value })));
+  choose.addEventListener("change", () => page.navigate(buildUrl("/compare", { a: current.traceId, b: choose.value })));
   return choose;
 }
 
 /**
- * @param {Trace} here
- * @param {Trace} there
+ * @param {Trace} current
+ * @param {Trace} baseline
  * @param {Difference[]} differences
  */
-function summary(here, there, differences) {
-  const moreNs = here.durationNs - there.durationNs;
-  const text = moreNs ? difference(moreNs, there.durationNs) : "the same time";
+function summary(current, baseline, differences) {
+  const deltaNs = current.durationNs - baseline.durationNs;
+  const text = deltaNs ? difference(deltaNs, baseline.durationNs) : "the same time";
   const most = [...differences]
-    .filter((one) => one.moreSelfNs * moreNs > 0 && Math.abs(one.moreSelfNs) >= WORTH_NAMING * Math.abs(moreNs))
-    .sort((a, b) => Math.abs(b.moreSelfNs) - Math.abs(a.moreSelfNs))
+    .filter((item) => item.selfDeltaNs * deltaNs > 0 && Math.abs(item.selfDeltaNs) >= MIN_NAMED_SHARE * Math.abs(deltaNs))
+    .sort((a, b) => Math.abs(b.selfDeltaNs) - Math.abs(a.selfDeltaNs))
     .slice(0, MAX_NAMED);
-  const parts = most.flatMap((one, at) => [at ? ", " : ", mostly due to ", outside(one.service), ": ", outside(one.name), ` (${signed(one.moreSelfNs)})`]);
+  const parts = most.flatMap((item, at) => [at ? ", " : ", mostly due to ", untrustedText(item.service), ": ", untrustedText(item.name), ` (${signed(item.selfDeltaNs)})`]);
   return ["This trace took ", h("b", {}, text), ...parts, "."];
 }
 
 /**
- * @param {number} moreNs
- * @param {number} thanNs
+ * @param {number} deltaNs
+ * @param {number} baselineNs
  */
-function difference(moreNs, thanNs) {
-  const times = thanNs ? moreNs / thanNs + 1 : 0;
+function difference(deltaNs, baselineNs) {
+  const times = baselineNs ? deltaNs / baselineNs + 1 : 0;
   // A factor is easier to read than a percentage such as 5,421%.
-  if (times >= 3) return `${duration(moreNs)} longer (${number(Math.round(times))}×)`;
-  const share = thanNs ? ` (${percent(Math.abs(moreNs) / thanNs)})` : "";
-  return `${duration(Math.abs(moreNs))}${share} ${moreNs > 0 ? "longer" : "shorter"}`;
+  if (times >= 3) return `${duration(deltaNs)} longer (${number(Math.round(times))}×)`;
+  const share = baselineNs ? ` (${percent(Math.abs(deltaNs) / baselineNs)})` : "";
+  return `${duration(Math.abs(deltaNs))}${share} ${deltaNs > 0 ? "longer" : "shorter"}`;
 }
 
 /** @param {number} ns */
@@ -196,25 +196,25 @@ const signed = (ns) => (ns ? `${ns > 0 ? "+" : "−"}${duration(Math.abs(ns))}` 
 
 /**
  * @param {Difference[]} differences
- * @param {Trace} here
- * @param {Trace} there
+ * @param {Trace} current
+ * @param {Trace} baseline
  * @param {(service: string) => string} colour
  */
-function table(differences, here, there, colour) {
+function table(differences, current, baseline, colour) {
   const titles = ["Change", "This trace", "Baseline", "Duration diff", "Self time diff"];
-  const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), ...titles.map((one, at) => h("th", { scope: "col", class: at ? "n" : "" }, one)));
-  const rows = differences.slice(0, MAX_ROWS).map((one) => {
-    const name = h("th", { scope: "row" }, h("i", { class: `dot ${colour(one.service)}` }), outside(one.name), " ", outside(one.service, "aside"));
-    name.style.setProperty("--depth", String(Math.min(one.depth, 20)));
+  const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), ...titles.map((item, at) => h("th", { scope: "col", class: at ? "n" : "" }, item)));
+  const rows = differences.slice(0, MAX_ROWS).map((item) => {
+    const name = h("th", { scope: "row" }, h("i", { class: `dot ${colour(item.service)}` }), untrustedText(item.name), " ", untrustedText(item.service, "aside"));
+    name.style.setProperty("--depth", String(Math.min(item.depth, 20)));
     return h(
       "tr",
-      { class: `change-${one.change}`, "data-testid": "difference-row" },
+      { class: `change-${item.change}`, "data-testid": "difference-row" },
       name,
-      h("td", { "data-label": titles[0] }, ...marks(one)),
-      cell(titles[1], here, one.here),
-      cell(titles[2], there, one.there),
-      h("td", { class: "n", "data-label": titles[3] }, signed(one.moreNs)),
-      h("td", { class: "n", "data-label": titles[4] }, signed(one.moreSelfNs)),
+      h("td", { "data-label": titles[0] }, ...marks(item)),
+      cell(titles[1], current, item.current),
+      cell(titles[2], baseline, item.baseline),
+      h("td", { class: "n", "data-label": titles[3] }, signed(item.deltaNs)),
+      h("td", { class: "n", "data-label": titles[4] }, signed(item.selfDeltaNs)),
     );
   });
   const rest = differences.length - rows.length;
@@ -227,12 +227,12 @@ function table(differences, here, there, colour) {
 }
 
 /** @param {Difference} difference */
-function marks({ change, here, there }) {
-  const [failsHere, failsThere] = [Boolean(here?.errorCount), Boolean(there?.errorCount)];
+function marks({ change, current, baseline }) {
+  const [currentFailed, baselineFailed] = [Boolean(current?.errorCount), Boolean(baseline?.errorCount)];
   return [
-    TEXTS[change] && h("span", { class: `mark ${change}` }, TEXTS[change]),
-    failsHere && !failsThere && h("span", { class: "mark error" }, "new error"),
-    here && failsThere && !failsHere && h("span", { class: "mark faster" }, "no error"),
+    CHANGE_LABELS[change] && h("span", { class: `mark ${change}` }, CHANGE_LABELS[change]),
+    currentFailed && !baselineFailed && h("span", { class: "mark error" }, "new error"),
+    current && baselineFailed && !currentFailed && h("span", { class: "mark faster" }, "no error"),
   ];
 }
 
@@ -243,7 +243,7 @@ function marks({ change, here, there }) {
  */
 function cell(title, trace, operation) {
   if (!operation?.longest) return h("td", { class: "n nothing", "data-label": title }, "–");
-  const href = address(`/trace/${trace.traceId}`, { span: operation.longest.spanId });
+  const href = buildUrl(`/trace/${trace.traceId}`, { span: operation.longest.spanId });
   const times = operation.spanCount > 1 ? ` in ${plural(operation.spanCount, "span")}` : "";
   return h("td", { class: "n", "data-label": title }, h("a", { href, "data-nav": true }, duration(operation.durationNs)), h("small", {}, times));
 }

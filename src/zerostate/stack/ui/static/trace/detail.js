@@ -3,57 +3,57 @@
 
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { KeyValue, OtlpEvent, OtlpSpan } from "../base/otlp.js" */
-/** @import { Answer } from "../logs/rows.js" */
+/** @import { LogPage } from "../logs/rows.js" */
 /** @import { Log } from "../logs/params.js" */
 /** @import { Contents } from "./api.js" */
 /** @import { Span, Trace } from "./model.js" */
-/** @import { Stretch } from "./path.js" */
-import { copyButton, h, outside } from "../base/dom.js";
-import { dateTime, duration, percent, plural, shortId, signed, visibleLines } from "../base/format.js";
-import { attribute, nanos, readable } from "../base/otlp.js";
-import { MAX_ITEMS, attributeTable, limited, longText, section } from "../base/values.js";
+/** @import { Segment } from "./critical_path.js" */
+import { copyButton, h, untrustedText } from "../base/dom.js";
+import { dateTime, duration, escapeValue, percent, plural, shortId, signedDuration } from "../base/format.js";
+import { attribute, displayValue, nanos } from "../base/otlp.js";
+import { MAX_ITEMS, attributeTable, batchedList, longText, section } from "../base/values.js";
 import { logList } from "../logs/rows.js";
-import { sentStart } from "./model.js";
-import { lengthNs } from "./path.js";
+import { rawStartNs } from "./model.js";
+import { lengthNs } from "./critical_path.js";
 import { selfNs } from "./self_time.js";
 
 /** The attribute in which the query API reports warnings about a span. */
 const WARNINGS_KEY = "@jaeger@warnings";
 
 /**
- * @typedef {object} Shown Inputs of the panel; the promises resolve after it is first rendered.
+ * @typedef {object} DetailProps Inputs of the panel; the promises resolve after it is first rendered.
  * @property {Trace} trace
  * @property {Span} span
  * @property {string} colour
- * @property {Stretch[] | undefined} path The span's critical path segments.
+ * @property {Segment[] | undefined} path The span's critical path segments.
  * @property {Promise<TraceLink[]>} links Links between this trace and others.
  * @property {Promise<Contents>} contents
- * @property {Promise<Answer>} logs The span's log records.
+ * @property {Promise<LogPage>} logs The span's log records.
  *
  * @typedef {{onClose: () => void, onSelect: (spanId: string) => void}} Listener
  */
 
 /**
- * @param {Shown} shown
+ * @param {DetailProps} props
  * @param {Listener} listener
  */
-export function spanDetail(shown, listener) {
-  const { trace, span, colour } = shown;
+export function spanDetail(props, listener) {
+  const { trace, span, colour } = props;
   const close = h("button", { type: "button", class: "close", "aria-label": "Close details", onclick: listener.onClose }, "×");
   const rest = h("div", { "aria-busy": "true" }, h("p", { class: "aside" }, "Loading attributes and events…"));
   const logs = h("div");
-  shown.logs.then((answer) => logs.replaceChildren(...logsPart(trace, span, answer)), () => {});
-  shown.contents
+  props.logs.then((response) => logs.replaceChildren(...logsPart(trace, span, response)), () => {});
+  props.contents
     .then((contents) => rest.replaceChildren(...contentsParts(trace, span, contents, logs, listener.onSelect)))
     .catch((error) => rest.replaceChildren(h("p", { class: "field-error" }, `Failed to load span details: ${error.message}`)))
     .finally(() => rest.removeAttribute("aria-busy"));
   const linkedFrom = h("div");
-  shown.links.then((links) => linkedFrom.replaceChildren(...linksTo(span, links)), () => {});
+  props.links.then((links) => linkedFrom.replaceChildren(...linksTo(span, links)), () => {});
   return h(
     "aside",
     { class: `detail ${colour}`, "data-testid": "span-detail", "data-span-id": span.spanId, "aria-label": "Span details" },
     h("header", {}, h("h2", {}, h("i", { class: "stripe" }), longText(span.name, "unnamed")), close),
-    facts(shown, listener.onSelect),
+    facts(props, listener.onSelect),
     rest,
     linkedFrom,
   );
@@ -76,9 +76,9 @@ function contentsParts(trace, span, { raw, resource, scope }, logs, onSelect) {
     ...warnings(raw),
     logs,
     section("Attributes", attributeTable(attributes), attributes.length),
-    section("Events", limited(events, (event) => eventItem(trace, span, event)), events.length),
-    section("Links", limited(links, (link) => linkItem(trace, link, onSelect)), links.length),
-    section("Resource", h("div", {}, h("p", { class: "aside" }, outside(origin.join(" · "), "", "")), attributeTable(resource)), resource.length),
+    section("Events", batchedList(events, (event) => eventItem(trace, span, event)), events.length),
+    section("Links", batchedList(links, (link) => linkItem(trace, link, onSelect)), links.length),
+    section("Resource", h("div", {}, h("p", { class: "aside" }, untrustedText(origin.join(" · "), "", "")), attributeTable(resource)), resource.length),
     dropped(raw),
   ];
   return parts.filter((part) => part !== null);
@@ -87,11 +87,11 @@ function contentsParts(trace, span, { raw, resource, scope }, logs, onSelect) {
 /**
  * @param {Trace} trace
  * @param {Span} span
- * @param {Answer} answer
+ * @param {LogPage} response
  */
 function logsPart(trace, span, { logs, nextPageToken }) {
-  const startNs = sentStart(trace, span);
-  const time = (/** @type {Log} */ log) => signed(Number(nanos(log.timeUnixNano) - startNs));
+  const startNs = rawStartNs(trace, span);
+  const time = (/** @type {Log} */ log) => signedDuration(Number(nanos(log.timeUnixNano) - startNs));
   const list = logList(logs, { time, hasService: false, link: () => false });
   const all = h("a", { href: `/trace/${trace.traceId}?view=logs`, "data-nav": true }, nextPageToken ? "More in trace logs" : "View trace logs");
   const part = section("Logs", h("div", { class: "span-logs" }, list, all), logs.length);
@@ -99,14 +99,14 @@ function logsPart(trace, span, { logs, nextPageToken }) {
 }
 
 /**
- * @param {Shown} shown
+ * @param {DetailProps} props
  * @param {(spanId: string) => void} onSelect
  */
 function facts({ trace, span, path }, onSelect) {
   const list = h("dl", { class: "facts" });
   const add = (/** @type {string} */ term, /** @type {(Node | string)[]} */ ...value) =>
     list.append(h("dt", {}, term), h("dd", {}, ...value));
-  add("Service", outside(span.service));
+  add("Service", untrustedText(span.service));
   add("Kind", span.kind);
   add("Status", h("span", { class: span.status === "ERROR" ? "mark error" : "" }, span.status));
   add("Start", `+${duration(span.offsetNs)}`, h("small", {}, dateTime(trace.startNs + BigInt(span.offsetNs))));
@@ -126,7 +126,7 @@ function facts({ trace, span, path }, onSelect) {
  */
 function clockText(trace, span) {
   const off = `${duration(Math.abs(span.clockOffsetNs))} ${span.clockOffsetNs > 0 ? "behind" : "ahead"}`;
-  return `${off}${trace.isAsSent ? " (not adjusted)" : " (adjusted)"}`;
+  return `${off}${trace.isUnadjusted ? " (not adjusted)" : " (adjusted)"}`;
 }
 
 /** @param {KeyValue[]} resource */
@@ -149,7 +149,7 @@ function parentLink(trace, parentId, onSelect) {
   const parent = trace.bySpanId.get(parentId);
   if (!parent) return h("span", { class: "absent" }, h("span", { class: "mono" }, parentId), " (missing)");
   const button = h("button", { type: "button", class: "link", onclick: () => onSelect(parentId) });
-  button.append(outside(parent.name));
+  button.append(untrustedText(parent.name));
   return button;
 }
 
@@ -166,7 +166,7 @@ function errors(span, raw) {
   return h(
     "section",
     { class: "errors", "aria-label": "Errors" },
-    h("h3", {}, "Error", type && h("code", {}, outside(type))),
+    h("h3", {}, "Error", type && h("code", {}, untrustedText(type))),
     raw.status?.message && h("p", { class: "error-message" }, longText(raw.status.message)),
     ...exceptions.map((event) => exceptionItem(event.attributes ?? [])),
   );
@@ -174,8 +174,8 @@ function errors(span, raw) {
 
 /** @param {OtlpSpan} raw */
 function warnings(raw) {
-  const found = raw.attributes?.find((kv) => kv.key === WARNINGS_KEY)?.value?.arrayValue?.values ?? [];
-  return found.map((value) => h("p", { class: "warning" }, longText(readable(value).text)));
+  const values = raw.attributes?.find((kv) => kv.key === WARNINGS_KEY)?.value?.arrayValue?.values ?? [];
+  return values.map((value) => h("p", { class: "warning" }, longText(displayValue(value).text)));
 }
 
 /** @param {KeyValue[]} attributes */
@@ -184,9 +184,9 @@ function exceptionItem(attributes) {
   return h(
     "div",
     { class: "exception" },
-    h("p", {}, h("code", {}, outside(attribute(attributes, "exception.type") || "exception")), " ",
+    h("p", {}, h("code", {}, untrustedText(attribute(attributes, "exception.type") || "exception")), " ",
       longText(attribute(attributes, "exception.message") ?? "", "no message")),
-    stack && h("details", {}, h("summary", {}, "Stack trace"), h("pre", { tabindex: 0 }, visibleLines(stack))),
+    stack && h("details", {}, h("summary", {}, "Stack trace"), h("pre", { tabindex: 0 }, escapeValue(stack))),
   );
 }
 
@@ -196,13 +196,13 @@ function exceptionItem(attributes) {
  * @param {OtlpEvent} event
  */
 function eventItem(trace, span, event) {
-  const sinceSpan = Number(nanos(event.timeUnixNano) - sentStart(trace, span));
+  const sinceSpan = Number(nanos(event.timeUnixNano) - rawStartNs(trace, span));
   const title = `${duration(sinceSpan + span.offsetNs)} after trace start`;
   return h(
     "li",
     { class: "event" },
-    h("p", {}, h("span", { class: "mono offset", title }, signed(sinceSpan)), " ",
-      outside(event.name ?? "", "event-name")),
+    h("p", {}, h("span", { class: "mono offset", title }, signedDuration(sinceSpan)), " ",
+      untrustedText(event.name ?? "", "event-name")),
     event.attributes?.length ? attributeTable(event.attributes) : null,
   );
 }
@@ -213,11 +213,11 @@ function eventItem(trace, span, event) {
  * @param {(spanId: string) => void} onSelect
  */
 function linkItem(trace, link, onSelect) {
-  const here = link.traceId === trace.traceId;
-  const target = here && trace.bySpanId.get(link.spanId);
+  const isSameTrace = link.traceId === trace.traceId;
+  const target = isSameTrace && trace.bySpanId.get(link.spanId);
   const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-  const label = target ? outside(target.name) : `trace ${shortId(link.traceId)} · span ${link.spanId}`;
-  const go = here
+  const label = target ? untrustedText(target.name) : `trace ${shortId(link.traceId)} · span ${link.spanId}`;
+  const go = isSameTrace
     ? h("button", { type: "button", class: "link", onclick: () => onSelect(link.spanId) }, label, " (this trace)")
     : h("a", { href, "data-nav": true, class: "mono" }, label);
   return h("li", { class: "span-link" }, go, link.attributes?.length ? attributeTable(link.attributes) : null);
@@ -228,13 +228,13 @@ function linkItem(trace, link, onSelect) {
  * @param {TraceLink[]} links
  */
 function linksTo(span, links) {
-  const found = links.filter((link) => link.direction === "in" && link.ownSpanIds.includes(span.storedId));
+  const incoming = links.filter((link) => link.direction === "in" && link.ownSpanIds.includes(span.storedId));
   const item = (/** @type {TraceLink} */ link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-    const name = link.rootServiceName ? outside(link.rootOperationName) : `trace ${shortId(link.traceId)}`;
-    return h("li", { class: "span-link" }, h("a", { href, "data-nav": true }, name), " ", outside(link.rootServiceName, "aside", ""));
+    const name = link.rootServiceName ? untrustedText(link.rootOperationName) : `trace ${shortId(link.traceId)}`;
+    return h("li", { class: "span-link" }, h("a", { href, "data-nav": true }, name), " ", untrustedText(link.rootServiceName, "aside", ""));
   };
-  const part = section("Linked from", limited(found, item), found.length);
+  const part = section("Linked from", batchedList(incoming, item), incoming.length);
   return part ? [part] : [];
 }
 

@@ -14,64 +14,64 @@ const MIN_CHANGE = 0.1;
  * @property {string} name
  * @property {string} service
  * @property {number} depth
- * @property {Operation | undefined} here The operation in the inspected trace.
- * @property {Operation | undefined} there The operation in the baseline trace.
- * @property {number} moreNs Duration minus the baseline's.
- * @property {number} moreSelfNs Self time minus the baseline's.
+ * @property {Operation | undefined} current The operation in the inspected trace.
+ * @property {Operation | undefined} baseline The operation in the baseline trace.
+ * @property {number} deltaNs Duration minus the baseline's.
+ * @property {number} selfDeltaNs Self time minus the baseline's.
  * @property {Change} change
  */
 
 /**
- * @param {Operation} here Root of the operation tree.
- * @param {Operation} there
+ * @param {Operation} current Root of the operation tree.
+ * @param {Operation} baseline
  * @returns {Difference[]} In pre-order, with the largest differences first among siblings.
  */
-export function differencesOf(here, there) {
+export function differencesOf(current, baseline) {
   /** @type {Difference[]} */
-  const found = [];
-  const waiting = below(here, there);
-  for (let next = waiting.pop(); next; next = waiting.pop()) {
-    found.push(next);
-    waiting.push(...below(next.here, next.there));
+  const differences = [];
+  const stack = childDifferences(current, baseline);
+  for (let next = stack.pop(); next; next = stack.pop()) {
+    differences.push(next);
+    stack.push(...childDifferences(next.current, next.baseline));
   }
-  return found;
+  return differences;
 }
 
 /**
- * @param {Operation | undefined} here
- * @param {Operation | undefined} there
+ * @param {Operation | undefined} current
+ * @param {Operation | undefined} baseline
  * @returns {Difference[]} Sorted by absolute difference, ascending.
  */
-function below(here, there) {
-  const [own, others] = [here?.children ?? new Map(), there?.children ?? new Map()];
+function childDifferences(current, baseline) {
+  const [own, others] = [current?.children ?? new Map(), baseline?.children ?? new Map()];
   return [...new Set([...own.keys(), ...others.keys()])]
     .map((key) => difference(own.get(key), others.get(key)))
-    .sort((a, b) => Math.abs(a.moreNs) - Math.abs(b.moreNs));
+    .sort((a, b) => Math.abs(a.deltaNs) - Math.abs(b.deltaNs));
 }
 
 /**
- * @param {Operation | undefined} here
- * @param {Operation | undefined} there At least one of `here` and `there` is defined.
+ * @param {Operation | undefined} current
+ * @param {Operation | undefined} baseline At least one of `current` and `baseline` is defined.
  * @returns {Difference}
  */
-function difference(here, there) {
-  const { name, service, depth } = /** @type {Operation} */ (here ?? there);
-  const moreNs = (here?.durationNs ?? 0) - (there?.durationNs ?? 0);
-  const moreSelfNs = (here?.selfNs ?? 0) - (there?.selfNs ?? 0);
-  return { name, service, depth: depth - 1, here, there, moreNs, moreSelfNs, change: changeOf(here, there) };
+function difference(current, baseline) {
+  const { name, service, depth } = /** @type {Operation} */ (current ?? baseline);
+  const deltaNs = (current?.durationNs ?? 0) - (baseline?.durationNs ?? 0);
+  const selfDeltaNs = (current?.selfNs ?? 0) - (baseline?.selfNs ?? 0);
+  return { name, service, depth: depth - 1, current, baseline, deltaNs, selfDeltaNs, change: changeOf(current, baseline) };
 }
 
 /**
- * @param {Operation | undefined} here
- * @param {Operation | undefined} there
+ * @param {Operation | undefined} current
+ * @param {Operation | undefined} baseline
  * @returns {Change}
  */
-function changeOf(here, there) {
-  if (!there) return "new";
-  if (!here) return "gone";
-  const moreNs = here.durationNs - there.durationNs;
-  if (Math.abs(moreNs) <= MIN_CHANGE * Math.max(here.durationNs, there.durationNs)) return "alike";
-  return moreNs > 0 ? "slower" : "faster";
+function changeOf(current, baseline) {
+  if (!baseline) return "new";
+  if (!current) return "gone";
+  const deltaNs = current.durationNs - baseline.durationNs;
+  if (Math.abs(deltaNs) <= MIN_CHANGE * Math.max(current.durationNs, baseline.durationNs)) return "alike";
+  return deltaNs > 0 ? "slower" : "faster";
 }
 
 /** @param {Summary} trace */
@@ -85,9 +85,9 @@ export const summaryNs = (trace) => Number(BigInt(trace.maxEndTimeUnixNano) - Bi
  * @param {Map<string, unknown>} services Services of the inspected trace.
  * @returns {Summary | undefined}
  */
-export function usual(others, services) {
-  const same = others.filter((one) => one.services.length === services.size && one.services.every(({ name }) => services.has(name)));
-  const [among = []] = [same.filter((one) => !one.errorSpanCount), same, others].filter((some) => some.length);
+export function defaultBaseline(others, services) {
+  const same = others.filter((summary) => summary.services.length === services.size && summary.services.every(({ name }) => services.has(name)));
+  const [among = []] = [same.filter((summary) => !summary.errorSpanCount), same, others].filter((group) => group.length);
   return among[among.length >> 1];
 }
 
@@ -98,8 +98,8 @@ export function usual(others, services) {
  * @param {{traceId: string, service: string, name: string}} root Root of the inspected trace.
  * @returns {Summary[]} Other traces with the same root, shortest first.
  */
-export function alike(traces, { traceId, service, name }) {
+export function baselineCandidates(traces, { traceId, service, name }) {
   return traces
-    .filter((one) => one.rootServiceName === service && one.rootOperationName === name && one.traceId !== traceId)
+    .filter((summary) => summary.rootServiceName === service && summary.rootOperationName === name && summary.traceId !== traceId)
     .sort((a, b) => summaryNs(a) - summaryNs(b));
 }

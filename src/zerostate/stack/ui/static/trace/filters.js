@@ -1,7 +1,7 @@
 // @ts-check
 // Span filters and text search within a trace. Pure.
 
-/** @import { CriticalPath } from "./path.js" */
+/** @import { CriticalPath } from "./critical_path.js" */
 /** @import { Span, Trace, TreeNode } from "./model.js" */
 import { rowsOf } from "./model.js";
 
@@ -31,7 +31,7 @@ export function readFilter(params) {
  */
 export function filterParams({ services, isErrors, isOnPath }) {
   /** @type {[string, string][]} */
-  const params = services.map((one) => ["service", one]);
+  const params = services.map((service) => ["service", service]);
   if (isErrors) params.push(["only", "errors"]);
   if (isOnPath) params.push(["only", "critical-path"]);
   return params;
@@ -43,13 +43,13 @@ export function filterParams({ services, isErrors, isOnPath }) {
  * @param {CriticalPath} path
  * @returns {Set<Span> | null} The matching spans; null if no filter is active.
  */
-export function fitting(trace, { services, isErrors, isOnPath }, path) {
+export function filterSpans(trace, { services, isErrors, isOnPath }, path) {
   if (!services.length && !isErrors && !isOnPath) return null;
-  const wanted = new Set(services);
+  const selected = new Set(services);
   return new Set(
     trace.spans.filter(
       (span) =>
-        (!wanted.size || wanted.has(span.service)) &&
+        (!selected.size || selected.has(span.service)) &&
         (!isErrors || span.status === "ERROR") &&
         (!isOnPath || path.has(span)),
     ),
@@ -74,16 +74,16 @@ export function withAncestors(spans) {
  * @param {string} text
  * @returns {Set<Span>} Spans whose name or service contains `text`.
  */
-export function named(trace, text) {
-  const wanted = text.toLowerCase();
+export function findByName(trace, text) {
+  const needle = text.toLowerCase();
   /** @type {Map<string, boolean>} */
-  const known = new Map();
-  const fits = (/** @type {string} */ name) => {
-    const found = known.get(name) ?? name.toLowerCase().includes(wanted);
-    known.set(name, found);
-    return found;
+  const cache = new Map();
+  const matches = (/** @type {string} */ name) => {
+    const isMatch = cache.get(name) ?? name.toLowerCase().includes(needle);
+    cache.set(name, isMatch);
+    return isMatch;
   };
-  return new Set(trace.spans.filter((span) => fits(span.name) || fits(span.service)));
+  return new Set(trace.spans.filter((span) => matches(span.name) || matches(span.service)));
 }
 
 /**

@@ -2,11 +2,11 @@
 // Flame graph tab. Frame width is proportional to total time.
 
 /** @import { Frame, Operation } from "./operations.js" */
-/** @import { Shown } from "./trace.js" */
+/** @import { TraceContext } from "./trace.js" */
 import { canvasColour } from "../base/colours.js";
-import { h, notice, outside } from "../base/dom.js";
-import { duration, percent, plural, visible } from "../base/format.js";
-import { address } from "../base/timerange.js";
+import { h, notice, untrustedText } from "../base/dom.js";
+import { duration, escapeName, percent, plural } from "../base/format.js";
+import { buildUrl } from "../base/timerange.js";
 import { framesOf, operationsOf } from "./operations.js";
 
 const FRAME_PX = 22;
@@ -19,12 +19,12 @@ const MIN_TEXT_PX = 28;
 
 const HELP = "Click a frame or press Enter to zoom in, Escape to zoom out, and the arrow keys to navigate.";
 
-/** @param {Shown} shown */
+/** @param {TraceContext} traceContext */
 export function draw({ page, trace, colour }) {
   const whole = operationsOf(trace);
   if (!whole.totalNs) return { nodes: [notice("empty", "No flame graph available", h("p", {}, "All spans in this trace have zero duration."))] };
   const canvas = h("canvas", { class: "flame", tabindex: 0, role: "img", "aria-label": `Flame graph of the trace. ${HELP}` });
-  const told = h("div", { class: "flame-told", role: "status" });
+  const status = h("div", { class: "flame-status", role: "status" });
   let top = whole;
   let chosen = whole;
   /** @type {Frame[]} */
@@ -46,8 +46,8 @@ export function draw({ page, trace, colour }) {
     context.scale(scale, scale);
     context.font = `12px ${getComputedStyle(canvas).fontFamily}`;
     context.textBaseline = "middle";
-    const colours = new Map([...trace.services.keys()].map((one) => [one, canvasColour("--service", colour(one))]));
-    const [surface, text, quiet, bad] = ["--surface", "--text", "--raised", "--bad"].map((one) => canvasColour(one));
+    const colours = new Map([...trace.services.keys()].map((key) => [key, canvasColour("--service", colour(key))]));
+    const [surface, text, quiet, bad] = ["--surface", "--text", "--raised", "--bad"].map((key) => canvasColour(key));
     for (const { operation, from, to } of frames) {
       const [x, y, length] = [from * width, (operation.depth - skipped) * FRAME_PX, (to - from) * width];
       // Ancestors are dimmed; clicking one zooms out.
@@ -71,7 +71,7 @@ export function draw({ page, trace, colour }) {
   /** @param {Operation} operation */
   function choose(operation) {
     chosen = operation;
-    told.replaceChildren(...describe(operation));
+    status.replaceChildren(...describe(operation));
     paint();
   }
 
@@ -80,9 +80,9 @@ export function draw({ page, trace, colour }) {
     const share = `${duration(operation.totalNs)} (${percent(operation.totalNs / whole.totalNs)})`;
     const overlap = whole.totalNs > trace.durationNs ? "; concurrent spans are summed" : "";
     if (!operation.parent) return [h("b", {}, "Total"), ` ${share} across ${plural(trace.spans.length, "span")}${overlap}`];
-    const href = address(`/trace/${trace.traceId}`, { span: operation.longest?.spanId });
+    const href = buildUrl(`/trace/${trace.traceId}`, { span: operation.longest?.spanId });
     return [
-      outside(operation.service), ": ", h("b", {}, outside(operation.name)),
+      untrustedText(operation.service), ": ", h("b", {}, untrustedText(operation.name)),
       ` · total ${share}, self ${duration(operation.selfNs)}, ${plural(operation.spanCount, "span")}`,
       operation.errorCount ? `, ${plural(operation.errorCount, "error")}` : "",
       ". ", h("a", { href, "data-nav": true }, operation.spanCount > 1 ? "View longest span" : "View in timeline"),
@@ -141,8 +141,8 @@ export function draw({ page, trace, colour }) {
     sizes.disconnect();
     themes.disconnect();
   });
-  told.append(...describe(whole));
-  return { nodes: [told, canvas, h("p", { class: "note" }, `${HELP} A red line marks errors. `, h("a", { href: address(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " shows the same data as a table.")] };
+  status.append(...describe(whole));
+  return { nodes: [status, canvas, h("p", { class: "note" }, `${HELP} A red line marks errors. `, h("a", { href: buildUrl(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " shows the same data as a table.")] };
 }
 
 /**
@@ -155,7 +155,7 @@ export function draw({ page, trace, colour }) {
  */
 function write(context, operation, x, y, length, colour) {
   context.fillStyle = colour;
-  const name = operation.parent ? visible(operation.name.slice(0, 200)) || "unnamed" : "Total";
+  const name = operation.parent ? escapeName(operation.name.slice(0, 200)) || "unnamed" : "Total";
   const roomPx = length - 10;
   const errors = operation.errorCount ? ` · ${plural(operation.errorCount, "error")}` : "";
   let text = operation.parent ? `${name} · ${duration(operation.durationNs)}${errors}` : name;

@@ -2,39 +2,39 @@
 // Logs tab: the trace's log records in chronological order.
 
 /** @import { Log } from "../logs/params.js" */
-/** @import { Shown } from "./trace.js" */
+/** @import { TraceContext } from "./trace.js" */
 import { getJson } from "../base/api.js";
-import { h, notice, outside } from "../base/dom.js";
-import { signed } from "../base/format.js";
+import { h, notice, untrustedText } from "../base/dom.js";
+import { signedDuration } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
-import { part } from "../base/page.js";
-import { address } from "../base/timerange.js";
+import { asyncSection } from "../base/page.js";
+import { buildUrl } from "../base/timerange.js";
 import { logPages } from "../logs/rows.js";
 
-/** @param {Shown} shown */
+/** @param {TraceContext} traceContext */
 export function draw({ page, trace }) {
   const params = { traceId: trace.traceId, order: "oldest", limit: "1000" };
   const spanOf = new Map(trace.spans.map((span) => [span.storedId, span]));
-  const told = {
+  const rowOptions = {
     /** @param {Log} log */
     time(log) {
       const offset = spanOf.get(log.spanId ?? "")?.clockOffsetNs ?? 0;
-      return signed(Number(nanos(log.timeUnixNano) - trace.startNs) + offset);
+      return signedDuration(Number(nanos(log.timeUnixNano) - trace.startNs) + offset);
     },
     /** @param {Log} log */
     link({ spanId }) {
       const span = spanOf.get(spanId ?? "");
-      const href = address(`/trace/${trace.traceId}`, { span: span?.spanId });
-      return span ? h("a", { href, "data-nav": true, class: "log-trace" }, outside(span.name)) : false;
+      const href = buildUrl(`/trace/${trace.traceId}`, { span: span?.spanId });
+      return span ? h("a", { href, "data-nav": true, class: "log-trace" }, untrustedText(span.name)) : false;
     },
   };
-  const list = part(page, getJson(address("/api/zs/logs", params), page.signal), (answer) =>
-    answer.logs.length ? logPages(page, params, answer, told) : [nothing()],
+  const list = asyncSection(page, getJson(buildUrl("/api/zs/logs", params), page.signal), (response) =>
+    response.logs.length ? logPages(page, params, response, rowOptions) : [emptyState()],
   );
   return { nodes: [list] };
 }
 
-function nothing() {
+function emptyState() {
   return notice(
     "empty",
     "No logs for this trace",

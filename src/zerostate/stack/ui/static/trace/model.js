@@ -49,18 +49,18 @@ const ID_DIGITS = 16;
  * @property {number} errorCount
  * @property {number} orphanCount
  * @property {Clock[]} clocks Skewed clocks.
- * @property {boolean} isAsSent Whether clock skew adjustment is disabled.
+ * @property {boolean} isUnadjusted Whether clock skew adjustment is disabled.
  *
  * @typedef {{node: TreeNode, expanded: boolean}} Row
  */
 
 /**
  * @param {Outline} outline
- * @param {{isAsSent?: boolean}} [options] `isAsSent` disables clock skew adjustment.
+ * @param {{isUnadjusted?: boolean}} [options] `isUnadjusted` disables clock skew adjustment.
  * @returns {Trace}
  */
-export function buildTrace(outline, { isAsSent = false } = {}) {
-  const read = readSpans(outline, isAsSent);
+export function buildTrace(outline, { isUnadjusted = false } = {}) {
+  const read = readSpans(outline, isUnadjusted);
   const spans = [...read].sort(byStart);
   const earliestNs = spans[0]?.offsetNs ?? 0;
   let durationNs = 0;
@@ -73,7 +73,7 @@ export function buildTrace(outline, { isAsSent = false } = {}) {
   /** @type {Map<string, Span>} */
   const bySpanId = new Map();
   for (const span of read) if (!bySpanId.has(span.spanId)) bySpanId.set(span.spanId, span);
-  const { roots, orphanCount } = plant(spans, bySpanId);
+  const { roots, orphanCount } = linkParents(spans, bySpanId);
   return {
     traceId: outline.traceId,
     roots,
@@ -86,7 +86,7 @@ export function buildTrace(outline, { isAsSent = false } = {}) {
     errorCount: spans.reduce((count, span) => count + Number(span.status === "ERROR"), 0),
     orphanCount,
     clocks: outline.clocks,
-    isAsSent,
+    isUnadjusted,
   };
 }
 
@@ -95,16 +95,16 @@ export function buildTrace(outline, { isAsSent = false } = {}) {
  * @param {Span} span
  * @returns {bigint} The span's start time without skew adjustment.
  */
-export function sentStart(trace, span) {
-  return trace.startNs + BigInt(span.offsetNs - (trace.isAsSent ? 0 : span.clockOffsetNs));
+export function rawStartNs(trace, span) {
+  return trace.startNs + BigInt(span.offsetNs - (trace.isUnadjusted ? 0 : span.clockOffsetNs));
 }
 
 /**
  * @param {Outline} outline
- * @param {boolean} isAsSent
+ * @param {boolean} isUnadjusted
  * @returns {Span[]}
  */
-function readSpans(outline, isAsSent) {
+function readSpans(outline, isUnadjusted) {
   const ids = idsOf(outline.spanIds);
   return ids.map((spanId, at) => {
     const parent = outline.parent[at];
@@ -119,7 +119,7 @@ function readSpans(outline, isAsSent) {
       service: outline.services[outline.service[at]],
       kind: kindName(outline.kind[at]),
       status: statusName({ code: outline.status[at] }),
-      offsetNs: outline.start[at] + (isAsSent ? 0 : clockOffsetNs),
+      offsetNs: outline.start[at] + (isUnadjusted ? 0 : clockOffsetNs),
       durationNs: outline.duration[at],
       clockOffsetNs,
       depth: 0,
@@ -146,7 +146,7 @@ function byStart(a, b) {
  * @param {Map<string, Span>} bySpanId
  * @returns {{roots: TreeNode[], orphanCount: number}}
  */
-function plant(spans, bySpanId) {
+function linkParents(spans, bySpanId) {
   /** @type {TreeNode[]} */
   const roots = [];
   /** @type {Map<string, MissingParent>} */
@@ -161,16 +161,16 @@ function plant(spans, bySpanId) {
       roots.push(span);
     } else {
       orphanCount += 1;
-      let stand = missing.get(span.parentSpanId);
-      if (!stand) {
-        stand = standIn(span, spans.length + missing.size);
-        missing.set(span.parentSpanId, stand);
-        roots.push(stand);
+      let placeholder = missing.get(span.parentSpanId);
+      if (!placeholder) {
+        placeholder = missingParent(span, spans.length + missing.size);
+        missing.set(span.parentSpanId, placeholder);
+        roots.push(placeholder);
       }
-      span.parent = stand;
-      stand.children.push(span);
-      const endNs = Math.max(stand.offsetNs + stand.durationNs, span.offsetNs + span.durationNs);
-      stand.durationNs = endNs - stand.offsetNs;
+      span.parent = placeholder;
+      placeholder.children.push(span);
+      const endNs = Math.max(placeholder.offsetNs + placeholder.durationNs, span.offsetNs + span.durationNs);
+      placeholder.durationNs = endNs - placeholder.offsetNs;
     }
   }
   return { roots, orphanCount };
@@ -181,7 +181,7 @@ function plant(spans, bySpanId) {
  * @param {number} key
  * @returns {MissingParent}
  */
-function standIn(orphan, key) {
+function missingParent(orphan, key) {
   return {
     type: "missing",
     key,
@@ -221,7 +221,7 @@ export function idsOf(joined) {
 /** @param {Outline} outline */
 function countByService({ services, service }) {
   const counts = new Array(services.length).fill(0);
-  for (const one of service) counts[one] += 1;
+  for (const index of service) counts[index] += 1;
   return new Map(services.map((name, at) => /** @type {[string, number]} */ ([name, counts[at]])).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 

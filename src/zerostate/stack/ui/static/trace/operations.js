@@ -27,27 +27,27 @@ export function operationsOf(trace) {
   const whole = operation("", "", null);
   const all = [whole];
   /** @type {[TreeNode, Operation][]} */
-  const waiting = trace.roots.map((node) => [node, whole]);
-  for (let next = waiting.pop(); next; next = waiting.pop()) {
+  const stack = trace.roots.map((node) => [node, whole]);
+  for (let next = stack.pop(); next; next = stack.pop()) {
     const [node, above] = next;
-    let here = above;
+    let merged = above;
     // Children of a missing parent take its position.
     if (node.type === "span") {
       const key = operationKey(node);
-      here = above.children.get(key) ?? operation(node.name, node.service, above);
-      if (!here.spanCount) {
-        above.children.set(key, here);
-        all.push(here);
+      merged = above.children.get(key) ?? operation(node.name, node.service, above);
+      if (!merged.spanCount) {
+        above.children.set(key, merged);
+        all.push(merged);
       }
-      add(here, node);
+      add(merged, node);
     }
-    for (const child of node.children) waiting.push([child, here]);
+    for (const child of node.children) stack.push([child, merged]);
   }
   // Parents precede their children in `all`, so iterate in reverse.
-  for (const one of all.reverse()) {
-    one.totalNs += one.selfNs;
-    if (one.parent) one.parent.totalNs += one.totalNs;
-    one.children = new Map([...one.children].sort(([, a], [, b]) => b.totalNs - a.totalNs));
+  for (const entry of all.reverse()) {
+    entry.totalNs += entry.selfNs;
+    if (entry.parent) entry.parent.totalNs += entry.totalNs;
+    entry.children = new Map([...entry.children].sort(([, a], [, b]) => b.totalNs - a.totalNs));
   }
   return whole;
 }

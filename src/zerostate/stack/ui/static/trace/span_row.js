@@ -1,12 +1,12 @@
 // @ts-check
 // Timeline row: a span's name and its bar within the viewport.
 
-/** @import { Stretch } from "./path.js" */
+/** @import { Segment } from "./critical_path.js" */
 /** @import { MissingParent, Span } from "./model.js" */
-/** @import { Part } from "./zoom.js" */
-import { h, shownName } from "../base/dom.js";
+/** @import { Viewport } from "./zoom.js" */
+import { displayName, h } from "../base/dom.js";
 import { duration, percent } from "../base/format.js";
-import { lengthNs } from "./path.js";
+import { lengthNs } from "./critical_path.js";
 
 /** Indentation stops at this depth so that names stay legible. */
 const MAX_INDENT = 40;
@@ -22,7 +22,7 @@ const LABEL_GAP_PX = 8;
 
 const MISSING = "Span not received: it has not been exported yet, or its process crashed.";
 
-/** @typedef {{part: Part, durationNs: number, path: Stretch[] | undefined}} Scale */
+/** @typedef {{viewport: Viewport, durationNs: number, path: Segment[] | undefined}} Scale */
 
 /**
  * A recyclable row. While scrolling, updating text is much cheaper than creating elements.
@@ -70,14 +70,14 @@ export class SpanRow {
    * @param {Span} span The span shown in this row.
    * @param {Scale} scale
    */
-  drawTrack(span, { part, durationNs, path }) {
+  drawTrack(span, { viewport, durationNs, path }) {
     /** @param {number} ns */
-    const place = (ns) => ((durationNs ? ns / durationNs : 0) - part.from) / (part.to - part.from);
+    const place = (ns) => ((durationNs ? ns / durationNs : 0) - viewport.from) / (viewport.to - viewport.from);
     this.#drawBar(place(span.offsetNs), durationNs ? place(span.offsetNs + span.durationNs) : 1, duration(span.durationNs));
-    const stretches = path && durationNs ? joined(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)])) : [];
+    const segments = path && durationNs ? mergeSegments(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)])) : [];
     const title = `${percent(lengthNs(path) / durationNs)} of the critical path`;
-    for (const spare of this.#underlines.splice(stretches.length)) spare.remove();
-    for (const [at, [from, to]] of stretches.entries()) {
+    for (const spare of this.#underlines.splice(segments.length)) spare.remove();
+    for (const [at, [from, to]] of segments.entries()) {
       this.#underlines[at] ??= this.#track.appendChild(h("span", { class: "on-path", "data-testid": "on-path" }));
       this.#underlines[at].title = title;
       stretch(this.#underlines[at], from, to);
@@ -151,7 +151,7 @@ function write(element, text) {
  * @param {string} name An untrusted name.
  */
 function writeName(element, name) {
-  element.title = shownName(name);
+  element.title = displayName(name);
   element.classList.toggle("nothing", !name);
   write(element, element.title || "unnamed");
 }
@@ -160,20 +160,20 @@ function writeName(element, name) {
 const MIN_GAP = 0.002;
 
 /**
- * @param {[number, number][]} stretches In chronological order.
+ * @param {[number, number][]} segments In chronological order.
  * @returns {[number, number][]} The visible segments, merged where they nearly touch. A span with
  *   thousands of children has as many segments.
  */
-function joined(stretches) {
+function mergeSegments(segments) {
   /** @type {[number, number][]} */
-  const found = [];
-  for (const [from, to] of stretches) {
+  const merged = [];
+  for (const [from, to] of segments) {
     if (to < 0 || from > 1) continue;
-    const last = found.at(-1);
+    const last = merged.at(-1);
     if (last && from - last[1] < MIN_GAP) last[1] = to;
-    else found.push([from, to]);
+    else merged.push([from, to]);
   }
-  return found;
+  return merged;
 }
 
 /**

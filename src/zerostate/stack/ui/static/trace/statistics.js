@@ -1,16 +1,16 @@
 // @ts-check
 // Statistics tab: span metrics grouped by service, operation, kind or attribute.
 
-/** @import { Column, Figures } from "./figures.js" */
+/** @import { Column, SpanStats } from "./span_stats.js" */
 /** @import { Span } from "./model.js" */
-/** @import { Shown } from "./trace.js" */
+/** @import { TraceContext } from "./trace.js" */
 import { getJson } from "../base/api.js";
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { duration, number, percent, plural } from "../base/format.js";
-import { part } from "../base/page.js";
-import { address } from "../base/timerange.js";
+import { asyncSection } from "../base/page.js";
+import { buildUrl } from "../base/timerange.js";
 import { getValues } from "./api.js";
-import { COLUMNS, figuresOf, sorted } from "./figures.js";
+import { COLUMNS, sorted, spanStats } from "./span_stats.js";
 import { operationKey } from "./operations.js";
 
 const MAX_ROWS = 500;
@@ -21,16 +21,16 @@ const BY = /** @type {const} */ ([
   ["kind", "Kind"],
 ]);
 
-/** @param {Shown} shown */
-export function draw(shown) {
-  const { page, trace } = shown;
+/** @param {TraceContext} traceContext */
+export function draw(traceContext) {
+  const { page, trace } = traceContext;
   const params = page.url.searchParams;
   const by = params.get("by") || "operation";
   const isKnown = BY.some(([name]) => name === by);
   const go = (/** @type {string} */ next) =>
-    page.navigate(address(`/trace/${trace.traceId}`, { view: "statistics", by: next, sort: params.get("sort") }));
+    page.navigate(buildUrl(`/trace/${trace.traceId}`, { view: "statistics", by: next, sort: params.get("sort") }));
   const tabs = BY.map(([name, label]) =>
-    h("a", { class: "chip", href: address(page.url.pathname, { view: "statistics", by: name }), "data-nav": true, "aria-current": name === by && "true" }, label),
+    h("a", { class: "chip", href: buildUrl(page.url.pathname, { view: "statistics", by: name }), "data-nav": true, "aria-current": name === by && "true" }, label),
   );
   const names = h("datalist", { id: "attribute-names" });
   const attribute = h("input", {
@@ -42,12 +42,12 @@ export function draw(shown) {
     if (attribute.value.trim()) go(attribute.value.trim());
   });
   attribute.addEventListener("focus", () => void suggest(names, page.signal), { once: true });
-  const table = part(page, keys(shown, by), (keyOf) => [figuresTable(shown, by, figuresOf(trace.spans, keyOf))]);
+  const table = asyncSection(page, keys(traceContext, by), (keyOf) => [statsTable(traceContext, by, spanStats(trace.spans, keyOf))]);
   return { nodes: [h("div", { class: "by-line" }, h("nav", { class: "chips", "aria-label": "Group by" }, ...tabs), form), table] };
 }
 
 /**
- * @param {Shown} shown
+ * @param {TraceContext} traceContext
  * @param {string} by
  * @returns {Promise<(span: Span) => string>} Returns a span's group key.
  */
@@ -72,16 +72,16 @@ async function suggest(list, signal) {
 }
 
 /**
- * @param {Shown} shown
+ * @param {TraceContext} traceContext
  * @param {string} by
- * @param {Figures[]} figures
+ * @param {SpanStats[]} figures
  */
-function figuresTable({ page, trace, colour }, by, figures) {
-  const wanted = page.url.searchParams.get("sort") ?? "selfNs";
-  const isAscending = wanted.startsWith("-");
+function statsTable({ page, trace, colour }, by, figures) {
+  const requested = page.url.searchParams.get("sort") ?? "selfNs";
+  const isAscending = requested.startsWith("-");
   /** @type {Column} */
-  const column = [...COLUMNS.map(([name]) => name), /** @type {const} */ ("key")].find((name) => name === wanted.replace("-", "")) ?? "selfNs";
-  const allNs = figures.reduce((sum, one) => sum + one.selfNs, 0) || 1;
+  const column = [...COLUMNS.map(([name]) => name), /** @type {const} */ ("key")].find((name) => name === requested.replace("-", "")) ?? "selfNs";
+  const allNs = figures.reduce((sum, group) => sum + group.selfNs, 0) || 1;
   const heading = (/** @type {Column} */ name, /** @type {string} */ label) => {
     const isHere = name === column;
     // Names sort ascending by default, numbers descending.
@@ -92,22 +92,22 @@ function figuresTable({ page, trace, colour }, by, figures) {
     const button = h("button", { type: "button", class: "sort", onclick: () => page.navigate(url.href) }, label);
     return h("th", { scope: "col", class: name === "key" ? "" : "n", "aria-sort": isHere && order }, button);
   };
-  const row = (/** @type {Figures} */ one) => {
-    const share = one.selfNs / allNs;
+  const row = (/** @type {SpanStats} */ group) => {
+    const share = group.selfNs / allNs;
     const meter = h("i", { class: "self-share" });
     meter.style.setProperty("--share", String(share));
-    const href = address(`/trace/${trace.traceId}`, { span: one.longest.spanId });
+    const href = buildUrl(`/trace/${trace.traceId}`, { span: group.longest.spanId });
     return h(
       "tr",
       {},
-      h("th", { scope: "row" }, ...nameOf(by, one, colour)),
-      h("td", { class: "n" }, meter, h("span", { class: "self-time" }, duration(one.selfNs)), h("small", { class: "part-of" }, share < 0.01 ? "<1%" : percent(share))),
-      h("td", { class: "n" }, number(one.spanCount)),
-      h("td", { class: one.errorCount ? "n bad" : "n" }, number(one.errorCount)),
-      h("td", { class: "n" }, duration(one.minNs)),
-      h("td", { class: "n" }, duration(one.medianNs)),
-      h("td", { class: "n" }, h("a", { href, "data-nav": true, title: "Open the longest span" }, duration(one.maxNs))),
-      h("td", { class: "n" }, duration(one.totalNs)),
+      h("th", { scope: "row" }, ...nameOf(by, group, colour)),
+      h("td", { class: "n" }, meter, h("span", { class: "self-time" }, duration(group.selfNs)), h("small", { class: "part-of" }, share < 0.01 ? "<1%" : percent(share))),
+      h("td", { class: "n" }, number(group.spanCount)),
+      h("td", { class: group.errorCount ? "n bad" : "n" }, number(group.errorCount)),
+      h("td", { class: "n" }, duration(group.minNs)),
+      h("td", { class: "n" }, duration(group.medianNs)),
+      h("td", { class: "n" }, h("a", { href, "data-nav": true, title: "Open the longest span" }, duration(group.maxNs))),
+      h("td", { class: "n" }, duration(group.totalNs)),
     );
   };
   const label = BY.find(([name]) => name === by)?.[1] ?? by;
@@ -123,12 +123,12 @@ function figuresTable({ page, trace, colour }, by, figures) {
 
 /**
  * @param {string} by
- * @param {Figures} figures
+ * @param {SpanStats} figures
  * @param {(service: string) => string} colour
  */
 function nameOf(by, { key, longest }, colour) {
   const dot = h("i", { class: `dot ${colour(longest.service)}` });
-  if (by === "service") return [dot, outside(longest.service)];
-  if (by === "operation") return [dot, outside(longest.name), " ", outside(longest.service, "aside")];
-  return [outside(key, "", "not set")];
+  if (by === "service") return [dot, untrustedText(longest.service)];
+  if (by === "operation") return [dot, untrustedText(longest.name), " ", untrustedText(longest.service, "aside")];
+  return [untrustedText(key, "", "not set")];
 }

@@ -2,17 +2,17 @@
 // Virtualised span waterfall. A WAI-ARIA treegrid: one row has focus, arrow keys move it, and Enter
 // opens the details. Only visible rows are in the DOM.
 
-/** @import { CriticalPath } from "./path.js" */
+/** @import { CriticalPath } from "./critical_path.js" */
 /** @import { Row, Span, Trace, TreeNode } from "./model.js" */
-/** @import { Part } from "./zoom.js" */
+/** @import { Viewport } from "./zoom.js" */
 import { h } from "../base/dom.js";
 import { withAncestors } from "./filters.js";
 import { rowsOf } from "./model.js";
-import { missingRow, SpanRow } from "./span_row.js";
-import { byKey, moved, scaled, tickLabel, WHOLE, within } from "./zoom.js";
+import { SpanRow, missingRow } from "./span_row.js";
+import { FULL_VIEWPORT, byKey, clampViewport, moved, scaled, tickLabel } from "./zoom.js";
 
 /** Extra rows above and below the viewport, so that scrolling shows no gaps. */
-const SPARE_ROWS = 6;
+const OVERSCAN_ROWS = 6;
 
 const TICKS = 4;
 
@@ -26,15 +26,15 @@ const WHEEL_FACTOR = 1.25;
  * @typedef {object} Listener
  * @property {(span: Span) => void} onOpen
  * @property {() => void} onClose
- * @property {(part: Part) => void} onZoom
+ * @property {(viewport: Viewport) => void} onZoom
  */
 
 export class Timeline {
   /** @type {Set<number>} */ #collapsed = new Set();
   /** @type {Set<TreeNode> | null} */ #kept = null;
-  /** @type {Set<TreeNode>} */ #found = new Set();
+  /** @type {Set<TreeNode>} */ #matches = new Set();
   /** @type {Row[]} */ #rows = [];
-  /** @type {Int32Array} Row index by node key. */ #places;
+  /** @type {Int32Array} Row index by node key. */ #rowIndices;
   /** @type {Map<TreeNode, HTMLElement>} */ #elements = new Map();
   /** @type {WeakMap<Element, SpanRow>} Keyed by row element. */ #spanRows = new WeakMap();
   /** @type {Set<HTMLElement>} Row elements available for reuse. */ #unused = new Set();
@@ -44,7 +44,7 @@ export class Timeline {
   #rowPx = parseFloat(getComputedStyle(document.documentElement).getPropertyValue("--row"));
   #ticks = h("div", { class: "cell track", role: "columnheader", "aria-label": "Time" });
   #body = h("div", { role: "rowgroup", class: "rows" });
-  #isAsked = false;
+  #isScheduled = false;
 
   /**
    * @param {Trace} trace
@@ -56,22 +56,22 @@ export class Timeline {
     this.trace = trace;
     this.colour = colour;
     this.listener = listener;
-    this.part = WHOLE;
+    this.viewport = FULL_VIEWPORT;
     // Missing-parent placeholders are roots, with keys that follow the span keys.
-    this.#places = new Int32Array(trace.spans.length + trace.roots.length);
+    this.#rowIndices = new Int32Array(trace.spans.length + trace.roots.length);
     const name = h("div", { class: "cell name", role: "columnheader" }, "Span");
     const ruler = h("div", { class: "ruler", role: "row", "aria-rowindex": 1 }, name, this.#ticks);
     this.element = h("div", { class: "grid", role: "treegrid", "aria-label": "Trace spans" }, ruler, this.#body);
     this.#body.addEventListener("click", (event) => this.#onClick(event));
     this.#body.addEventListener("keydown", (event) => this.#onKey(event));
     this.element.addEventListener("wheel", (event) => this.#onWheel(event), { passive: false });
-    for (const type of ["scroll", "resize"]) window.addEventListener(type, () => this.#ask(), { signal, passive: true });
+    for (const type of ["scroll", "resize"]) window.addEventListener(type, () => this.#scheduleDraw(), { signal, passive: true });
     // The timeline's position is known only once attached, and shifts with the content above it.
-    const sizes = new ResizeObserver(() => this.#ask());
-    for (const one of [this.element, document.body]) sizes.observe(one);
+    const sizes = new ResizeObserver(() => this.#scheduleDraw());
+    for (const target of [this.element, document.body]) sizes.observe(target);
     signal.addEventListener("abort", () => sizes.disconnect());
-    this.#arrange();
-    this.zoom(WHOLE);
+    this.#layOut();
+    this.zoom(FULL_VIEWPORT);
   }
 
   /** @param {CriticalPath} path The segments to underline. */
@@ -83,20 +83,20 @@ export class Timeline {
   /** @param {Set<TreeNode> | null} kept Nodes that pass the filter; null for all. */
   keep(kept) {
     this.#kept = kept;
-    this.#arrange();
+    this.#layOut();
   }
 
-  /** @param {Iterable<TreeNode>} found Search matches to highlight. */
-  markFound(found) {
-    this.#found = new Set(found);
+  /** @param {Iterable<TreeNode>} matches Search matches to highlight. */
+  markFound(matches) {
+    this.#matches = new Set(matches);
     this.#draw();
   }
 
-  /** @param {Part} part The time range that fills the width. */
-  zoom(part) {
-    this.part = within(part, this.trace.durationNs);
-    const stepNs = ((this.part.to - this.part.from) * this.trace.durationNs) / TICKS;
-    const fromNs = this.part.from * this.trace.durationNs;
+  /** @param {Viewport} viewport The time range that fills the width. */
+  zoom(viewport) {
+    this.viewport = clampViewport(viewport, this.trace.durationNs);
+    const stepNs = ((this.viewport.to - this.viewport.from) * this.trace.durationNs) / TICKS;
+    const fromNs = this.viewport.from * this.trace.durationNs;
     this.#ticks.replaceChildren(
       ...Array.from({ length: TICKS + 1 }, (_, at) => {
         const tick = h("span", { class: "tick" }, tickLabel(fromNs + at * stepNs, stepNs));
@@ -111,12 +111,12 @@ export class Timeline {
   collapseAll() {
     const parents = this.trace.spans.filter((span) => span.children.length && span.parent);
     this.#collapsed = new Set(parents.map((span) => span.key));
-    this.#arrange();
+    this.#layOut();
   }
 
   expandAll() {
     this.#collapsed.clear();
-    this.#arrange();
+    this.#layOut();
   }
 
   /**
@@ -130,9 +130,9 @@ export class Timeline {
     if (!span) return this.#draw();
     for (let at = span.parent; at; at = at.parent) this.#collapsed.delete(at.key);
     // An explicitly selected span is shown even if the filter excludes it.
-    if (this.#kept) for (const one of withAncestors([span])) this.#kept.add(one);
+    if (this.#kept) for (const target of withAncestors([span])) this.#kept.add(target);
     this.#active = span;
-    this.#arrange();
+    this.#layOut();
     this.#reveal(span, focus);
   }
 
@@ -142,31 +142,31 @@ export class Timeline {
   }
 
   /** Recompute the row list and render the visible rows. */
-  #arrange() {
+  #layOut() {
     this.#rows = rowsOf(this.trace.roots, this.#collapsed, this.#kept);
-    this.#places.fill(HIDDEN);
-    this.#rows.forEach(({ node }, at) => (this.#places[node.key] = at));
-    if (!this.#active || this.#places[this.#active.key] === HIDDEN) this.#active = this.#rows[0]?.node ?? null;
+    this.#rowIndices.fill(HIDDEN);
+    this.#rows.forEach(({ node }, at) => (this.#rowIndices[node.key] = at));
+    if (!this.#active || this.#rowIndices[this.#active.key] === HIDDEN) this.#active = this.#rows[0]?.node ?? null;
     this.element.setAttribute("aria-rowcount", String(this.#rows.length + 1));
     this.#body.style.height = `${this.#rows.length * this.#rowPx}px`;
     this.#draw();
   }
 
   /** Schedule a render for the next frame, coalescing repeated calls. */
-  #ask() {
-    if (this.#isAsked) return;
-    this.#isAsked = true;
+  #scheduleDraw() {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
     requestAnimationFrame(() => {
-      this.#isAsked = false;
+      this.#isScheduled = false;
       if (this.element.isConnected) this.#draw({ isOnlyScrolled: true });
     });
   }
 
   /** @param {{isOnlyScrolled?: boolean}} [options] `isOnlyScrolled` skips updating existing rows. */
   #draw({ isOnlyScrolled = false } = {}) {
-    const wanted = this.#inSight();
+    const visible = this.#visibleRows();
     for (const [node, element] of this.#elements) {
-      if (wanted.has(node)) continue;
+      if (visible.has(node)) continue;
       this.#elements.delete(node);
       if (node.type === "span") this.#unused.add(element);
       else element.remove();
@@ -174,9 +174,9 @@ export class Timeline {
     // Keep DOM order equal to row order for screen readers. Existing rows are never moved, because
     // they would lose focus.
     let next = /** @type {HTMLElement | null} */ (this.#body.firstElementChild);
-    for (const [node, at] of wanted) {
+    for (const [node, at] of visible) {
       const known = this.#elements.get(node);
-      const element = known ?? this.#make(node, next);
+      const element = known ?? this.#createRow(node, next);
       if (!known && element !== next) this.#body.insertBefore(element, next);
       next = /** @type {HTMLElement | null} */ (element.nextElementSibling);
       if (!known || !isOnlyScrolled) this.#update(element, node, at);
@@ -185,26 +185,26 @@ export class Timeline {
   }
 
   /** @returns {Map<TreeNode, number>} The visible rows and the focused row, in order. */
-  #inSight() {
+  #visibleRows() {
     const top = this.#body.getBoundingClientRect().top;
     let first = Math.max(0, Math.floor(-top / this.#rowPx));
     let end = Math.min(this.#rows.length, Math.ceil((innerHeight - top) / this.#rowPx));
     // After a jump every row is new, so defer the off-screen rows to the next frame.
-    if (first < end && ![first, end - 1].some((at) => this.#elements.has(this.#rows[at].node))) this.#ask();
-    else [first, end] = [Math.max(0, first - SPARE_ROWS), Math.min(this.#rows.length, end + SPARE_ROWS)];
-    const places = [];
-    for (let at = first; at < end; at++) places.push(at);
-    const active = this.#active ? this.#places[this.#active.key] : undefined;
-    if (active !== undefined && active < first) places.unshift(active);
-    if (active !== undefined && active >= Math.max(first, end)) places.push(active);
-    return new Map(places.map((at) => [this.#rows[at].node, at]));
+    if (first < end && ![first, end - 1].some((at) => this.#elements.has(this.#rows[at].node))) this.#scheduleDraw();
+    else [first, end] = [Math.max(0, first - OVERSCAN_ROWS), Math.min(this.#rows.length, end + OVERSCAN_ROWS)];
+    const rowIndices = [];
+    for (let at = first; at < end; at++) rowIndices.push(at);
+    const active = this.#active ? this.#rowIndices[this.#active.key] : undefined;
+    if (active !== undefined && active < first) rowIndices.unshift(active);
+    if (active !== undefined && active >= Math.max(first, end)) rowIndices.push(active);
+    return new Map(rowIndices.map((at) => [this.#rows[at].node, at]));
   }
 
   /**
    * @param {TreeNode} node
    * @param {HTMLElement | null} next The element currently at the row's position.
    */
-  #make(node, next) {
+  #createRow(node, next) {
     const element = node.type === "span" ? this.#rowOfSpan(node, next) : missingRow(node);
     this.#elements.set(node, element);
     this.#drawTrack(element, node);
@@ -237,7 +237,7 @@ export class Timeline {
     element.setAttribute("aria-selected", String(node === this.#selected));
     if (node.children.length) element.setAttribute("aria-expanded", String(this.#rows[at].expanded));
     else element.removeAttribute("aria-expanded");
-    element.classList.toggle("match", this.#found.has(node));
+    element.classList.toggle("match", this.#matches.has(node));
   }
 
   #drawTracks() {
@@ -250,7 +250,7 @@ export class Timeline {
    */
   #drawTrack(element, node) {
     if (node.type !== "span") return;
-    this.#spanRows.get(element)?.drawTrack(node, { part: this.part, durationNs: this.trace.durationNs, path: this.#path.get(node) });
+    this.#spanRows.get(element)?.drawTrack(node, { viewport: this.viewport, durationNs: this.trace.durationNs, path: this.#path.get(node) });
   }
 
   /**
@@ -279,7 +279,7 @@ export class Timeline {
     if (!node) return;
     this.#active = node;
     const onToggle = /** @type {Element} */ (event.target).closest(".toggle");
-    if (node.children.length && (onToggle || node.type === "missing")) this.#fold(node);
+    if (node.children.length && (onToggle || node.type === "missing")) this.#toggle(node);
     else if (node.type === "span") this.#open(node);
   }
 
@@ -291,9 +291,9 @@ export class Timeline {
   }
 
   /** @param {TreeNode} node */
-  #fold(node) {
+  #toggle(node) {
     if (!this.#collapsed.delete(node.key)) this.#collapsed.add(node.key);
-    this.#arrange();
+    this.#layOut();
     this.#reveal(node, true);
   }
 
@@ -311,18 +311,18 @@ export class Timeline {
     if (!event.ctrlKey && (!along || Math.abs(along) < Math.abs(event.deltaY))) return;
     event.preventDefault();
     const { left, width } = this.#ticks.getBoundingClientRect();
-    if (!event.ctrlKey) return this.listener.onZoom(moved(this.part, along / width));
+    if (!event.ctrlKey) return this.listener.onZoom(moved(this.viewport, along / width));
     const at = Math.max(0, Math.min(1, (event.clientX - left) / width));
-    this.listener.onZoom(scaled(this.part, event.deltaY > 0 ? WHEEL_FACTOR : 1 / WHEEL_FACTOR, at));
+    this.listener.onZoom(scaled(this.viewport, event.deltaY > 0 ? WHEEL_FACTOR : 1 / WHEEL_FACTOR, at));
   }
 
   /** @param {KeyboardEvent} event */
   #onKey(event) {
     const node = this.#nodeAt(event);
     if (!node || event.altKey || event.ctrlKey || event.metaKey) return;
-    const part = byKey(event.key, this.part);
-    if (part) this.listener.onZoom(part);
-    else if (!this.#act(event.key, node)) return;
+    const viewport = byKey(event.key, this.viewport);
+    if (viewport) this.listener.onZoom(viewport);
+    else if (!this.#handleKey(event.key, node)) return;
     event.preventDefault();
   }
 
@@ -331,8 +331,8 @@ export class Timeline {
    * @param {TreeNode} node
    * @returns {boolean} Whether the key was handled.
    */
-  #act(key, node) {
-    const at = this.#places[node.key];
+  #handleKey(key, node) {
+    const at = this.#rowIndices[node.key];
     const { expanded } = this.#rows[at];
     const pageRows = Math.max(1, Math.floor(innerHeight / this.#rowPx) - 6);
     if (key === "ArrowDown") this.#goTo(at + 1);
@@ -343,13 +343,13 @@ export class Timeline {
     else if (key === "End") this.#goTo(this.#rows.length - 1);
     else if (key === "ArrowRight") {
       if (expanded) this.#goTo(at + 1);
-      else if (node.children.length) this.#fold(node);
+      else if (node.children.length) this.#toggle(node);
     } else if (key === "ArrowLeft") {
-      if (expanded) this.#fold(node);
-      else if (node.parent) this.#goTo(this.#places[node.parent.key]);
+      if (expanded) this.#toggle(node);
+      else if (node.parent) this.#goTo(this.#rowIndices[node.parent.key]);
     } else if (key === "Enter" || key === " ") {
       if (node.type === "span") this.#open(node);
-      else this.#fold(node);
+      else this.#toggle(node);
     } else if (key === "Escape") this.listener.onClose();
     else return false;
     return true;

@@ -3,22 +3,22 @@
 
 /** @import { Filter } from "./filters.js" */
 /** @import { Span, Trace } from "./model.js" */
-/** @import { CriticalPath } from "./path.js" */
-/** @import { Part } from "./zoom.js" */
-/** @import { Shown } from "./trace.js" */
+/** @import { CriticalPath } from "./critical_path.js" */
+/** @import { Viewport } from "./zoom.js" */
+/** @import { TraceContext } from "./trace.js" */
 import { h } from "../base/dom.js";
 import { getContents, getLogs, getMentions } from "./api.js";
 import { spanDetail } from "./detail.js";
-import { filterParams, fitting, inTreeOrder, named, readFilter, withAncestors } from "./filters.js";
-import { Overview } from "./overview.js";
+import { filterParams, filterSpans, findByName, inTreeOrder, readFilter, withAncestors } from "./filters.js";
+import { Minimap } from "./minimap.js";
 import { Timeline } from "./timeline.js";
 import { finder, legend, zoomButtons } from "./tools.js";
-import { partText, readPart, within } from "./zoom.js";
+import { clampViewport, formatViewport, parseViewport } from "./zoom.js";
 
 /** Debounce delay for the server-side attribute search. */
-const PAUSE_MS = 250;
+const DEBOUNCE_MS = 250;
 
-/** @param {Shown} shown */
+/** @param {TraceContext} traceContext */
 export function draw({ page, trace, colour, path: whenPath, links }) {
   const { signal } = page;
   const params = page.url.searchParams;
@@ -31,9 +31,9 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   let matches = [];
 
   const timeline = new Timeline(trace, colour, { onOpen: open, onClose: close, onZoom: zoom }, signal);
-  const overview = new Overview(trace, colour, zoom, signal);
+  const minimap = new Minimap(trace, colour, zoom, signal);
   const search = finder(params.get("find") ?? "", { onSearch: find, onStep: step });
-  const layout = h("div", { class: "trace-layout" }, h("div", { class: "timeline" }, overview.element, timeline.element), side);
+  const layout = h("div", { class: "trace-layout" }, h("div", { class: "timeline" }, minimap.element, timeline.element), side);
 
   /** @param {Span} span */
   function open(span) {
@@ -44,13 +44,13 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     side.replaceChildren(detail);
     layout.classList.add("with-detail");
     message.textContent = "";
-    remember({ span: span.spanId });
+    updateUrl({ span: span.spanId });
   }
   function close() {
     side.replaceChildren();
     layout.classList.remove("with-detail");
     timeline.select(null);
-    remember({ span: null });
+    updateUrl({ span: null });
     timeline.focus();
   }
   /** @param {string} spanId */
@@ -64,20 +64,20 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     open(span);
     timeline.select(span, { focus });
   }
-  /** @param {Part} part */
+  /** @param {Viewport} part */
   function zoom(part) {
-    const shown = within(part, trace.durationNs);
-    timeline.zoom(shown);
-    overview.show(shown);
-    remember({ part: partText(shown) });
+    const traceContext = clampViewport(part, trace.durationNs);
+    timeline.zoom(traceContext);
+    minimap.show(traceContext);
+    updateUrl({ part: formatViewport(traceContext) });
   }
   /** @param {Filter} next */
-  function keep(next) {
+  function applyFilter(next) {
     filter = next;
-    const fits = fitting(trace, filter, path);
-    message.textContent = fits?.size === 0 ? "No spans match these filters." : "";
-    timeline.keep(fits && withAncestors(fits));
-    remember({ service: null, only: null }, filterParams(filter));
+    const matching = filterSpans(trace, filter, path);
+    message.textContent = matching?.size === 0 ? "No spans match these filters." : "";
+    timeline.keep(matching && withAncestors(matching));
+    updateUrl({ service: null, only: null }, filterParams(filter));
   }
 
   let searching = new AbortController();
@@ -86,33 +86,33 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   function find(text) {
     searching.abort();
     searching = new AbortController();
-    remember({ find: text });
-    const found = text ? named(trace, text) : new Set();
-    mark(found);
+    updateUrl({ find: text });
+    const result = text ? findByName(trace, text) : new Set();
+    mark(result);
     if (!text) return;
-    search.tell(found.size, false);
-    void findValues(text, found, AbortSignal.any([signal, searching.signal]));
+    search.showCount(result.size, false);
+    void findValues(text, result, AbortSignal.any([signal, searching.signal]));
   }
-  /** @param {Set<Span>} found */
-  function mark(found) {
+  /** @param {Set<Span>} result */
+  function mark(result) {
     at = -1;
-    matches = inTreeOrder(trace, found);
-    timeline.markFound(found);
+    matches = inTreeOrder(trace, result);
+    timeline.markFound(result);
   }
   /**
    * @param {string} text
-   * @param {Set<Span>} found
+   * @param {Set<Span>} result
    * @param {AbortSignal} until
    */
-  async function findValues(text, found, until) {
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+  async function findValues(text, result, until) {
+    await new Promise((resolve) => setTimeout(resolve, DEBOUNCE_MS));
     if (until.aborted) return;
     try {
       const ids = await getMentions(trace.traceId, text, until);
       const spans = ids.flatMap((id) => trace.bySpanId.get(id) ?? []);
-      const every = new Set([...found, ...spans]);
-      if (every.size > found.size) mark(every);
-      search.tell(every.size, true);
+      const every = new Set([...result, ...spans]);
+      if (every.size > result.size) mark(every);
+      search.showCount(every.size, true);
     } catch (error) {
       if (!until.aborted) message.textContent = `Attribute search failed: ${error instanceof Error ? error.message : error}`;
     }
@@ -121,7 +121,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   function step(by) {
     if (!matches.length) return;
     at = at < 0 && by < 0 ? matches.length - 1 : (at + by + matches.length) % matches.length;
-    search.tellPlace(at);
+    search.showIndex(at);
     show(matches[at], false);
   }
 
@@ -134,27 +134,27 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     h("button", { type: "button", onclick: () => timeline.expandAll() }, "Expand all"),
     h("button", { type: "button", onclick: () => timeline.collapseAll() }, "Collapse all"),
   );
-  const tools = h("div", { class: "tool-line" }, search.element, zoomButtons(() => timeline.part, zoom), folding);
+  const tools = h("div", { class: "tool-line" }, search.element, zoomButtons(() => timeline.viewport, zoom), folding);
   whenPath.then(
-    (found) => {
-      path = found;
+    (result) => {
+      path = result;
       timeline.markPath(path);
-      if (filter.isOnPath) keep(filter);
+      if (filter.isOnPath) applyFilter(filter);
     },
     // The critical path is optional.
     () => {},
   );
   return {
-    nodes: [legend(trace, colour, filter, keep), tools, message, layout],
+    nodes: [legend(trace, colour, filter, applyFilter), tools, message, layout],
     /** Apply the URL state. Call after attaching to the document, because it scrolls. */
     start() {
-      if (fitting(trace, filter, path)) keep(filter);
-      const part = readPart(params.get("part"));
-      if (partText(part)) zoom(part);
+      if (filterSpans(trace, filter, path)) applyFilter(filter);
+      const part = parseViewport(params.get("part"));
+      if (formatViewport(part)) zoom(part);
       const text = params.get("find");
       if (text) find(text);
-      const wanted = params.get("span");
-      if (wanted) jump(wanted.toLowerCase());
+      const requestedSpanId = params.get("span");
+      if (requestedSpanId) jump(requestedSpanId.toLowerCase());
     },
   };
 }
@@ -165,7 +165,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
  * @param {Record<string, string | null>} changes A null value removes the parameter.
  * @param {[string, string][]} [more]
  */
-function remember(changes, more = []) {
+function updateUrl(changes, more = []) {
   const url = new URL(location.href);
   for (const [name, value] of Object.entries(changes)) {
     if (value) url.searchParams.set(name, value);

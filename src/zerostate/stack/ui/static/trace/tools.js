@@ -3,10 +3,10 @@
 
 /** @import { Filter } from "./filters.js" */
 /** @import { Trace } from "./model.js" */
-/** @import { Part } from "./zoom.js" */
-import { h, outside } from "../base/dom.js";
+/** @import { Viewport } from "./zoom.js" */
+import { h, untrustedText } from "../base/dom.js";
 import { number } from "../base/format.js";
-import { moved, scaled, WHOLE } from "./zoom.js";
+import { FULL_VIEWPORT, moved, scaled } from "./zoom.js";
 
 /** Services listed before "more" is clicked. */
 const MAX_SERVICES = 24;
@@ -24,10 +24,10 @@ export function legend(trace, colour, filter, onFilter) {
   const change = () => onFilter({ services, isErrors, isOnPath });
   const chips = [...trace.services].map(([service, spans]) => {
     const chip = toggleButton(`chip ${colour(service)}`, services.includes(service), (isOn) => {
-      services = isOn ? [...services, service] : services.filter((one) => one !== service);
+      services = isOn ? [...services, service] : services.filter((name) => name !== service);
       change();
     });
-    chip.append(h("i", { class: "dot" }), outside(service), " ", h("b", {}, number(spans)));
+    chip.append(h("i", { class: "dot" }), untrustedText(service), " ", h("b", {}, number(spans)));
     return h("li", {}, chip);
   });
   const rest = chips.splice(MAX_SERVICES);
@@ -63,8 +63,8 @@ function toggleButton(className, isOn, onChange) {
 /**
  * @typedef {object} Finder
  * @property {HTMLElement} element
- * @property {(count: number, isComplete: boolean) => void} tell Shows the number of matches.
- * @property {(at: number) => void} tellPlace Shows the index of the current match.
+ * @property {(count: number, isComplete: boolean) => void} showCount Shows the number of matches.
+ * @property {(at: number) => void} showIndex Shows the index of the current match.
  */
 
 /**
@@ -76,14 +76,14 @@ function toggleButton(className, isOn, onChange) {
  */
 export function finder(text, { onSearch, onStep }) {
   const input = h("input", { type: "search", value: text, placeholder: "Find in trace", "aria-label": "Find in trace" });
-  const told = h("output", { class: "find-count" });
+  const counter = h("output", { class: "find-count" });
   const step = (/** @type {1 | -1} */ by, /** @type {string} */ label, /** @type {string} */ sign) =>
     h("button", { type: "button", "aria-label": label, title: label, onclick: () => onStep(by) }, sign);
   const steps = h("span", { hidden: !text }, step(-1, "Previous match", "↑"), step(1, "Next match", "↓"));
   let count = 0;
   input.addEventListener("input", () => {
     steps.hidden = !input.value;
-    if (!input.value) told.value = "";
+    if (!input.value) counter.value = "";
     onSearch(input.value);
   });
   input.addEventListener("keydown", (event) => {
@@ -92,31 +92,31 @@ export function finder(text, { onSearch, onStep }) {
     onStep(event.shiftKey ? -1 : 1);
   });
   return {
-    element: h("span", { class: "find-in-trace", role: "search" }, input, told, steps),
-    tell(found, isComplete) {
-      count = found;
-      told.value = `${number(found)}${isComplete ? "" : " …"}`;
+    element: h("span", { class: "find-in-trace", role: "search" }, input, counter, steps),
+    showCount(matchCount, isComplete) {
+      count = matchCount;
+      counter.value = `${number(matchCount)}${isComplete ? "" : " …"}`;
     },
-    tellPlace(at) {
-      told.value = count ? `${number(at + 1)} of ${number(count)}` : "0";
+    showIndex(at) {
+      counter.value = count ? `${number(at + 1)} of ${number(count)}` : "0";
     },
   };
 }
 
 /**
- * @param {() => Part} part Returns the current viewport.
- * @param {(part: Part) => void} onZoom
+ * @param {() => Viewport} viewport Returns the current viewport.
+ * @param {(viewport: Viewport) => void} onZoom
  */
-export function zoomButtons(part, onZoom) {
-  const button = (/** @type {string} */ label, /** @type {string} */ sign, /** @type {() => Part} */ next) =>
+export function zoomButtons(viewport, onZoom) {
+  const button = (/** @type {string} */ label, /** @type {string} */ sign, /** @type {() => Viewport} */ next) =>
     h("button", { type: "button", "aria-label": label, title: label, onclick: () => onZoom(next()) }, sign);
   return h(
     "span",
     { class: "tools", role: "group", "aria-label": "Zoom" },
-    button("Pan left (,)", "‹", () => moved(part(), -0.25)),
-    button("Zoom out (-)", "−", () => scaled(part(), 2)),
-    button("Zoom in (+)", "+", () => scaled(part(), 0.5)),
-    button("Pan right (.)", "›", () => moved(part(), 0.25)),
-    button("Reset zoom (0)", "Reset", () => WHOLE),
+    button("Pan left (,)", "‹", () => moved(viewport(), -0.25)),
+    button("Zoom out (-)", "−", () => scaled(viewport(), 2)),
+    button("Zoom in (+)", "+", () => scaled(viewport(), 0.5)),
+    button("Pan right (.)", "›", () => moved(viewport(), 0.25)),
+    button("Reset zoom (0)", "Reset", () => FULL_VIEWPORT),
   );
 }

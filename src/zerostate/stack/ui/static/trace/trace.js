@@ -6,37 +6,37 @@
 /** @import { Outline } from "./api.js" */
 /** @import { Trace } from "./model.js" */
 /** @import { Page } from "../base/page.js" */
-/** @import { CriticalPath } from "./path.js" */
+/** @import { CriticalPath } from "./critical_path.js" */
 import { ApiError, getLinks, getOldest, getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
-import { h, notice, painted } from "../base/dom.js";
-import { minute, parseTraceId, shortId } from "../base/format.js";
+import { afterPaint, h, notice } from "../base/dom.js";
+import { dateMinute, parseTraceId, shortId } from "../base/format.js";
 import { setTitle } from "../base/page.js";
-import { address } from "../base/timerange.js";
+import { buildUrl } from "../base/timerange.js";
 import { getOutline, getPath } from "./api.js";
-import { head } from "./head.js";
+import { head } from "./header.js";
 import { buildTrace } from "./model.js";
-import { readPath } from "./path.js";
+import { readPath } from "./critical_path.js";
 
 /**
- * @typedef {object} Shown State shared by the tabs.
+ * @typedef {object} TraceContext State shared by the tabs.
  * @property {Page} page
  * @property {Trace} trace
  * @property {(service: string) => string} colour
  * @property {Promise<CriticalPath>} path
  * @property {Promise<TraceLink[]>} links
  *
- * @typedef {{nodes: Node[], start?: () => void}} Drawn `start` is called once the nodes are in the
+ * @typedef {{nodes: Node[], start?: () => void}} TabContent `start` is called once the nodes are in the
  *   document.
  */
 
-/** @type {Record<string, [string, () => Promise<{draw: (shown: Shown) => Drawn}>]>} */
+/** @type {Record<string, [string, () => Promise<{draw: (traceContext: TraceContext) => TabContent}>]>} */
 const TABS = {
   "": ["Timeline", () => import("./timeline_view.js")],
   flame: ["Flame graph", () => import("./flame_view.js")],
   logs: ["Logs", () => import("./logs_view.js")],
   statistics: ["Statistics", () => import("./statistics.js")],
-  files: ["Export", () => import("./files.js")],
+  files: ["Export", () => import("./export_view.js")],
 };
 
 /** Cache lifetime across tab switches; more spans may still arrive. */
@@ -99,20 +99,20 @@ async function read(traceId, signal) {
 /**
  * @param {Page} page
  * @param {string} view
- * @param {(shown: Shown) => Drawn} draw
+ * @param {(traceContext: TraceContext) => TabContent} draw
  */
 function drawTrace(page, view, draw) {
   const { outline, services } = /** @type {NonNullable<typeof last>} */ (last);
-  const trace = buildTrace(outline, { isAsSent: page.url.searchParams.get("times") === "sent" });
+  const trace = buildTrace(outline, { isUnadjusted: page.url.searchParams.get("times") === "sent" });
   const { traceId } = trace;
   const url = new URL(page.url);
   url.pathname = `/trace/${traceId}`;
   if (url.href !== page.url.href) history.replaceState(null, "", url);
   // Defer until after paint: for a large trace, computing the path competes with rendering for CPU.
-  const path = painted()
+  const path = afterPaint()
     .then(() => getPath(traceId, page.signal))
     .then((columns) => readPath(trace, columns));
-  const shown = {
+  const traceContext = {
     page,
     trace,
     colour: serviceColours([...services, ...trace.services.keys()]),
@@ -120,11 +120,11 @@ function drawTrace(page, view, draw) {
     links: getLinks(traceId, page.signal),
   };
   const tabs = Object.entries(TABS).map(([name, [label]]) => {
-    const href = address(url.pathname, { view: name, times: url.searchParams.get("times") });
+    const href = buildUrl(url.pathname, { view: name, times: url.searchParams.get("times") });
     return h("a", { href, "data-nav": true, "aria-current": name === view && "page" }, label);
   });
-  const { nodes, start } = draw(shown);
-  page.view.replaceChildren(head(shown), h("nav", { class: "tabs", "aria-label": "Trace views" }, ...tabs), ...nodes);
+  const { nodes, start } = draw(traceContext);
+  page.view.replaceChildren(head(traceContext), h("nav", { class: "tabs", "aria-label": "Trace views" }, ...tabs), ...nodes);
   start?.();
 }
 
@@ -138,7 +138,7 @@ function failure(error, page, traceId, oldest) {
   const retry = h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Retry");
   const id = h("p", { class: "mono" }, traceId);
   if (error instanceof ApiError && error.status === 404) {
-    const reach = oldest ? ` The oldest stored trace is from ${minute(oldest)}.` : "";
+    const reach = oldest ? ` The oldest stored trace is from ${dateMinute(oldest)}.` : "";
     const text = `The trace has not arrived yet or has expired.${reach} Check the ID, or browse `;
     const search = h("a", { href: "/search", "data-nav": true }, "recent traces");
     return notice("error", "Trace not found", id, h("p", {}, text, search, "."), retry);

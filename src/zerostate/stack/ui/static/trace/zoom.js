@@ -1,30 +1,30 @@
 // @ts-check
 // Timeline viewport: zoom, pan and URL encoding. Pure.
 
-/** @typedef {{from: number, to: number}} Part `from` and `to` are fractions of the trace's duration. */
+/** @typedef {{from: number, to: number}} Viewport `from` and `to` are fractions of the trace's duration. */
 
-/** @type {Part} */
-export const WHOLE = { from: 0, to: 1 };
+/** @type {Viewport} */
+export const FULL_VIEWPORT = { from: 0, to: 1 };
 
 /** Minimum viewport length; clocks have no finer resolution. */
 const MIN_NS = 10;
 
 /**
- * @param {Part} part
+ * @param {Viewport} viewport
  * @param {number} durationNs Duration of the trace.
- * @returns {Part} The viewport clamped to the trace and to the minimum length.
+ * @returns {Viewport} The viewport clamped to the trace and to the minimum length.
  */
-export function within({ from, to }, durationNs) {
+export function clampViewport({ from, to }, durationNs) {
   const length = Math.min(1, Math.max(to - from, durationNs ? MIN_NS / durationNs : 1));
   const start = Math.min(Math.max(from, 0), 1 - length);
   return { from: start, to: start + length };
 }
 
 /**
- * @param {Part} part
+ * @param {Viewport} viewport
  * @param {number} factor Values below 1 zoom in.
  * @param {number} [at] The fixed point, as a fraction of the viewport.
- * @returns {Part}
+ * @returns {Viewport}
  */
 export function scaled({ from, to }, factor, at = 0.5) {
   const length = to - from;
@@ -33,31 +33,31 @@ export function scaled({ from, to }, factor, at = 0.5) {
 }
 
 /**
- * @param {Part} part
+ * @param {Viewport} viewport
  * @param {number} by Distance as a fraction of the viewport.
- * @returns {Part}
+ * @returns {Viewport}
  */
 export function moved({ from, to }, by) {
   const distance = by * (to - from);
   return { from: from + distance, to: to + distance };
 }
 
-/** @param {Part} part */
+/** @param {Viewport} viewport */
 export const isWhole = ({ from, to }) => from <= 0 && to >= 1;
 
 /**
  * Return the viewport after a key press, or null if the key is not bound.
  *
  * @param {string} key
- * @param {Part} part
- * @returns {Part | null}
+ * @param {Viewport} viewport
+ * @returns {Viewport | null}
  */
-export function byKey(key, part) {
-  if (key === "+" || key === "=") return scaled(part, 0.5);
-  if (key === "-") return scaled(part, 2);
-  if (key === "0") return WHOLE;
-  if (key === "<" || key === ",") return moved(part, -0.25);
-  if (key === ">" || key === ".") return moved(part, 0.25);
+export function byKey(key, viewport) {
+  if (key === "+" || key === "=") return scaled(viewport, 0.5);
+  if (key === "-") return scaled(viewport, 2);
+  if (key === "0") return FULL_VIEWPORT;
+  if (key === "<" || key === ",") return moved(viewport, -0.25);
+  if (key === ">" || key === ".") return moved(viewport, 0.25);
   return null;
 }
 
@@ -83,19 +83,19 @@ export function tickLabel(ns, stepNs) {
 
 /**
  * @param {string | null} text
- * @returns {Part} The viewport encoded by `partText`, or the entire trace if invalid.
+ * @returns {Viewport} The viewport encoded by `formatViewport`, or the entire trace if invalid.
  */
-export function readPart(text) {
+export function parseViewport(text) {
   const [from, to] = (text ?? "").split("-").map(Number);
-  return from >= 0 && from < to && to <= 1 ? { from, to } : WHOLE;
+  return from >= 0 && from < to && to <= 1 ? { from, to } : FULL_VIEWPORT;
 }
 
 /**
- * @param {Part} part
+ * @param {Viewport} viewport
  * @returns {string | null} The URL parameter value; null for the entire trace.
  */
-export function partText(part) {
-  if (isWhole(part)) return null;
-  const digits = Math.max(3, 2 - Math.floor(Math.log10(part.to - part.from)));
-  return `${part.from.toFixed(digits)}-${part.to.toFixed(digits)}`;
+export function formatViewport(viewport) {
+  if (isWhole(viewport)) return null;
+  const digits = Math.max(3, 2 - Math.floor(Math.log10(viewport.to - viewport.from)));
+  return `${viewport.from.toFixed(digits)}-${viewport.to.toFixed(digits)}`;
 }

@@ -3,14 +3,14 @@
 
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { Span, Trace } from "./model.js" */
-/** @import { Shown } from "./trace.js" */
-import { copyButton, h, outside } from "../base/dom.js";
-import { cut, dateTime, duration, number, percent, plural, shortId, visible } from "../base/format.js";
+/** @import { TraceContext } from "./trace.js" */
+import { copyButton, h, untrustedText } from "../base/dom.js";
+import { dateTime, duration, escapeName, number, percent, plural, shortId, truncate } from "../base/format.js";
 import { setTitle } from "../base/page.js";
-import { address } from "../base/timerange.js";
+import { buildUrl } from "../base/timerange.js";
 import { getContents } from "./api.js";
 import { errorOrigin, titleSpan } from "./model.js";
-import { idleNs, longestWait } from "./path.js";
+import { idleNs, topCriticalOperation } from "./critical_path.js";
 
 /** Maximum linked traces listed; a settlement may link to thousands of tasks. */
 const MAX_LINKS = 100;
@@ -22,7 +22,7 @@ const OPEN_LINKS = 3;
 const MAX_CLOCKS = 3;
 
 /** Show both root and total duration if this share of the trace lies outside the root span. */
-const WENT_ON = 0.05;
+const TOTAL_DURATION_SHARE = 0.05;
 
 /** Length limit for the document title. */
 const MAX_TITLE_CHARS = 80;
@@ -33,28 +33,28 @@ const MAX_MESSAGE_CHARS = 160;
 /** Name of the root span of a peer network task. */
 const TASK_SPAN = "task.run";
 
-/** @param {Shown} shown */
-export function head(shown) {
-  const { trace } = shown;
+/** @param {TraceContext} traceContext */
+export function head(traceContext) {
+  const { trace } = traceContext;
   const root = titleSpan(trace);
   const isWhole = root !== null && !root.parentSpanId;
-  const title = root ? outside(root.name, "title-name") : "Empty trace";
-  setTitle(`${cut(visible(root?.name ?? ""), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
+  const title = root ? untrustedText(root.name, "title-name") : "Empty trace";
+  setTitle(`${truncate(escapeName(root?.name ?? ""), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
   const named = h(
     "div",
     {},
-    h("h1", {}, title, root && outside(root.service, "title-service"), !isWhole && h("span", { class: "mark orphan" }, "Root span missing")),
+    h("h1", {}, title, root && untrustedText(root.service, "title-service"), !isWhole && h("span", { class: "mark orphan" }, "Root span missing")),
     h("p", { class: "trace-id-line" }, h("span", { class: "mono", "data-testid": "trace-id" }, trace.traceId),
-      copyButton(trace.traceId, "trace ID"), ...ways(trace)),
+      copyButton(trace.traceId, "trace ID"), ...viewLinks(trace)),
   );
   return h(
     "header",
     { class: "trace-head", "data-trace-id": trace.traceId },
     h("div", { class: "head-top" }, named, facts(trace, root)),
-    whereTimeWent(shown),
-    whereItFailed(shown),
-    clocks(shown),
-    linkedTraces(shown),
+    criticalPathSummary(traceContext),
+    errorSummary(traceContext),
+    clocks(traceContext),
+    linkedTraces(traceContext),
   );
 }
 
@@ -63,11 +63,11 @@ export function head(shown) {
  *
  * @param {Trace} trace
  */
-function ways(trace) {
+function viewLinks(trace) {
   const isTask = trace.spans.some((span) => span.name === TASK_SPAN);
   return [
     isTask && h("a", { href: `/task/${trace.traceId}`, "data-nav": true }, "Task details"),
-    h("a", { href: address("/compare", { a: trace.traceId }), "data-nav": true }, "Compare"),
+    h("a", { href: buildUrl("/compare", { a: trace.traceId }), "data-nav": true }, "Compare"),
   ];
 }
 
@@ -76,13 +76,13 @@ function ways(trace) {
  * @param {Span | null} root
  */
 function facts(trace, root) {
-  const wentOn = root && !root.parentSpanId && root.durationNs < trace.durationNs * (1 - WENT_ON);
+  const outlastsRoot = root && !root.parentSpanId && root.durationNs < trace.durationNs * (1 - TOTAL_DURATION_SHARE);
   return h(
     "dl",
     { class: "head-facts" },
     fact("Start", dateTime(trace.startNs)),
-    wentOn ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs)) : null,
-    fact(wentOn ? "Total duration" : "Duration", duration(trace.durationNs)),
+    outlastsRoot ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs)) : null,
+    fact(outlastsRoot ? "Total duration" : "Duration", duration(trace.durationNs)),
     fact("Services", number(trace.services.size)),
     fact("Depth", number(trace.depth)),
     fact("Spans", number(trace.spans.length)),
@@ -103,20 +103,20 @@ function fact(term, value, className = "") {
 /**
  * Render the critical path summary once the path has loaded.
  *
- * @param {Shown} shown
+ * @param {TraceContext} traceContext
  */
-function whereTimeWent({ trace, path }) {
+function criticalPathSummary({ trace, path }) {
   const line = h("p", { class: "where", "data-testid": "where-time-went" });
   path.then(
-    (found) => {
-      const wait = longestWait(trace, found);
+    (loaded) => {
+      const wait = topCriticalOperation(trace, loaded);
       if (!wait) return;
       const { span, spanCount, ns } = wait;
-      const href = address(`/trace/${trace.traceId}`, { span: span.spanId });
-      const name = h("a", { href, "data-nav": true }, outside(span.name));
+      const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
+      const name = h("a", { href, "data-nav": true }, untrustedText(span.name));
       const many = spanCount > 1 ? `, ${plural(spanCount, "span")}` : "";
-      line.append("Critical path: ", h("b", {}, percent(wait.share)), ` (${duration(ns)}${many}) in `, outside(span.service), ": ", name, ".");
-      const waitedNs = idleNs(trace, found);
+      line.append("Critical path: ", h("b", {}, percent(wait.share)), ` (${duration(ns)}${many}) in `, untrustedText(span.service), ": ", name, ".");
+      const waitedNs = idleNs(trace, loaded);
       if (waitedNs <= ns) return;
       const share = percent(waitedNs / trace.durationNs);
       line.prepend(h("span", {}, `Idle time: ${share} (for example, queueing). `));
@@ -126,51 +126,51 @@ function whereTimeWent({ trace, path }) {
   return line;
 }
 
-/** @param {Shown} shown */
-function whereItFailed({ page, trace, path }) {
+/** @param {TraceContext} traceContext */
+function errorSummary({ page, trace, path }) {
   const span = errorOrigin(trace);
   if (!span) return null;
-  const href = address(`/trace/${trace.traceId}`, { span: span.spanId });
+  const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
   const ending = h("span");
   // Fetch after the critical path so that the first paint of a large trace is not delayed.
   path
     .then(() => getContents(trace, span, page.signal))
     .then(({ raw }) => {
-      if (raw.status?.message) ending.replaceChildren(" – ", outside(cut(raw.status.message, MAX_MESSAGE_CHARS)));
+      if (raw.status?.message) ending.replaceChildren(" – ", untrustedText(truncate(raw.status.message, MAX_MESSAGE_CHARS)));
     })
     // The message is optional.
     .catch(() => {});
-  const name = h("a", { href, "data-nav": true }, outside(cut(span.name, MAX_TITLE_CHARS)));
+  const name = h("a", { href, "data-nav": true }, untrustedText(truncate(span.name, MAX_TITLE_CHARS)));
   const root = titleSpan(trace);
   const note = root && !root.parentSpanId && root.status !== "ERROR" ? " (root span succeeded)" : "";
-  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, h("b", {}, "Error"), ` origin${note} in `, outside(span.service), ": ", name, ending);
+  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, h("b", {}, "Error"), ` origin${note} in `, untrustedText(span.service), ": ", name, ending);
 }
 
-/** @param {Shown} shown */
+/** @param {TraceContext} traceContext */
 function clocks({ page, trace }) {
   if (!trace.clocks.length) return null;
   const named = trace.clocks.slice(0, MAX_CLOCKS).map(({ host, offset, spanCount }) => {
     const off = `${duration(Math.abs(offset))} ${offset > 0 ? "behind" : "ahead"}`;
-    return h("li", {}, "Estimated clock skew: ", outside(host), ` is ${off} (${plural(spanCount, "span")})`);
+    return h("li", {}, "Estimated clock skew: ", untrustedText(host), ` is ${off} (${plural(spanCount, "span")})`);
   });
   const rest = trace.clocks.length - named.length;
   if (rest > 0) named.push(h("li", {}, `and ${plural(rest, "more host")}`));
   const url = new URL(page.url);
-  if (trace.isAsSent) url.searchParams.delete("times");
+  if (trace.isUnadjusted) url.searchParams.delete("times");
   else url.searchParams.set("times", "sent");
-  const other = h("a", { href: url.pathname + url.search, "data-nav": true }, trace.isAsSent ? "Adjust for skew" : "Show raw timestamps");
-  const said = trace.isAsSent ? "Showing raw timestamps." : "Timestamps are adjusted.";
-  return h("div", { class: "clocks", "data-testid": "clocks" }, h("ul", {}, ...named), h("p", {}, `${said} `, other));
+  const other = h("a", { href: url.pathname + url.search, "data-nav": true }, trace.isUnadjusted ? "Adjust for skew" : "Show raw timestamps");
+  const note = trace.isUnadjusted ? "Showing raw timestamps." : "Timestamps are adjusted.";
+  return h("div", { class: "clocks", "data-testid": "clocks" }, h("ul", {}, ...named), h("p", {}, `${note} `, other));
 }
 
-/** @param {Shown} shown */
+/** @param {TraceContext} traceContext */
 function linkedTraces({ page, links }) {
   const target = h("section", { class: "linked", "aria-label": "Linked traces" });
   links
-    .then((found) => {
+    .then((loaded) => {
       target.append(
-        ...linkList("Linked from", found.filter((link) => link.direction === "in")),
-        ...linkList("Links to", found.filter((link) => link.direction === "out")),
+        ...linkList("Linked from", loaded.filter((link) => link.direction === "in")),
+        ...linkList("Links to", loaded.filter((link) => link.direction === "out")),
       );
     })
     .catch((error) => {
@@ -190,12 +190,12 @@ function linkList(title, links) {
   const items = traces.slice(0, MAX_LINKS).map((link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
     const absent = link.spanNames.length ? "Root span missing" : "Trace not found";
-    const name = link.rootServiceName ? outside(link.rootOperationName) : absent;
+    const name = link.rootServiceName ? untrustedText(link.rootOperationName) : absent;
     return h(
       "li",
       { "data-testid": "linked-trace", "data-trace-id": link.traceId },
       h("a", { href, "data-nav": true }, name),
-      link.rootServiceName && outside(link.rootServiceName, "aside"),
+      link.rootServiceName && untrustedText(link.rootServiceName, "aside"),
       h("span", { class: "mono aside" }, shortId(link.traceId)),
     );
   });

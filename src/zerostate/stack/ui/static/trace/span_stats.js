@@ -5,7 +5,7 @@
 import { selfNs } from "./self_time.js";
 
 /**
- * @typedef {object} Figures
+ * @typedef {object} SpanStats
  * @property {string} key
  * @property {Span} longest
  * @property {number} spanCount
@@ -20,9 +20,9 @@ import { selfNs } from "./self_time.js";
 /**
  * @param {Span[]} spans
  * @param {(span: Span) => string} keyOf
- * @returns {Figures[]}
+ * @returns {SpanStats[]}
  */
-export function figuresOf(spans, keyOf) {
+export function spanStats(spans, keyOf) {
   /** @type {Map<string, Span[]>} */
   const groups = new Map();
   for (const span of spans) {
@@ -62,13 +62,13 @@ export const COLUMNS = /** @type {const} */ ([
 /** @typedef {typeof COLUMNS[number][0] | "key"} Column */
 
 /**
- * @param {Figures[]} figures
+ * @param {SpanStats[]} stats
  * @param {Column} column
  * @param {boolean} isAscending
  */
-export function sorted(figures, column, isAscending) {
+export function sorted(stats, column, isAscending) {
   const sign = isAscending ? 1 : -1;
-  return [...figures].sort((a, b) => {
+  return [...stats].sort((a, b) => {
     const order = a[column] < b[column] ? -1 : a[column] > b[column] ? 1 : 0;
     return order * sign || (a.key < b.key ? -1 : 1);
   });

@@ -3,7 +3,7 @@
 
 /** @import { Page } from "../base/page.js" */
 import { ApiError, errorMessage } from "../base/api.js";
-import { h, outside } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { plural, shortId } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 
@@ -21,14 +21,14 @@ import { setTitle } from "../base/page.js";
  *
  * @type {File[]}
  */
-let waiting = [];
+let pendingFiles = [];
 
 /**
  * @param {File[]} files
  * @param {(url: string) => void} navigate
  */
-export function take(files, navigate) {
-  waiting = files;
+export function importFiles(files, navigate) {
+  pendingFiles = files;
   navigate("/import");
 }
 
@@ -51,8 +51,8 @@ export function show(page) {
     ),
     results,
   );
-  const files = waiting;
-  waiting = [];
+  const files = pendingFiles;
+  pendingFiles = [];
   if (files.length) open(files);
 }
 
@@ -65,19 +65,19 @@ export function show(page) {
  */
 async function openAll(files, results, page) {
   for (const file of files) {
-    const line = h("li", { class: "card", "data-testid": "imported-file" }, outside(file.name), ": importing…");
+    const line = h("li", { class: "card", "data-testid": "imported-file" }, untrustedText(file.name), ": importing…");
     results.prepend(line);
     try {
-      const found = await send(file, page.signal);
-      if (files.length === 1 && found.traceCount === 1 && !found.leftOut.length) {
-        page.navigate(`/trace/${found.traceIds[0]}`);
+      const result = await send(file, page.signal);
+      if (files.length === 1 && result.traceCount === 1 && !result.leftOut.length) {
+        page.navigate(`/trace/${result.traceIds[0]}`);
         return;
       }
-      line.replaceChildren(...described(file, found));
+      line.replaceChildren(...importSummary(file, result));
     } catch (error) {
       if (page.signal.aborted) return;
       const message = error instanceof Error ? error.message : String(error);
-      line.replaceChildren(outside(file.name), h("p", { class: "field-error" }, message));
+      line.replaceChildren(untrustedText(file.name), h("p", { class: "field-error" }, message));
     }
   }
 }
@@ -96,13 +96,13 @@ async function send(file, signal) {
 
 /**
  * @param {File} file
- * @param {Imported} found
+ * @param {Imported} result
  */
-function described(file, { format, spanCount, leftOut, traceCount, traceIds }) {
+function importSummary(file, { format, spanCount, leftOut, traceCount, traceIds }) {
   const links = traceIds.map((id) => h("li", {}, h("a", { href: `/trace/${id}`, "data-nav": true, class: "mono" }, shortId(id))));
   const rest = traceCount - traceIds.length;
   return [
-    h("p", {}, outside(file.name), ` (${format || "empty"}): ${plural(spanCount, "span")} in ${plural(traceCount, "trace")} imported`),
+    h("p", {}, untrustedText(file.name), ` (${format || "empty"}): ${plural(spanCount, "span")} in ${plural(traceCount, "trace")} imported`),
     ...leftOut.map(({ count, what, because }) => h("p", { class: "field-error" }, `${plural(count, what)} skipped: ${because}`)),
     h("ul", { class: "chips" }, ...links, rest > 0 && h("li", {}, `and ${plural(rest, "more trace")}`)),
   ];

@@ -2,26 +2,26 @@
 // Trace minimap with the timeline's current viewport.
 
 /** @import { Trace, TreeNode } from "./model.js" */
-/** @import { Part } from "./zoom.js" */
+/** @import { Viewport } from "./zoom.js" */
 import { canvasColour } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { rowsOf } from "./model.js";
-import { isWhole, WHOLE } from "./zoom.js";
+import { FULL_VIEWPORT, isWhole } from "./zoom.js";
 
 const HEIGHT_PX = 56;
 
 /** Shorter drags are clicks. */
 const MIN_DRAG_PX = 4;
 
-export class Overview {
+export class Minimap {
   #canvas = h("canvas", { class: "overview-spans", "aria-hidden": "true" });
   #shown = h("div", { class: "overview-part" });
-  #part = WHOLE;
+  #viewport = FULL_VIEWPORT;
 
   /**
    * @param {Trace} trace
    * @param {(service: string) => string} colour
-   * @param {(part: Part) => void} onZoom
+   * @param {(viewport: Viewport) => void} onZoom
    * @param {AbortSignal} signal
    */
   constructor(trace, colour, onZoom, signal) {
@@ -35,7 +35,7 @@ export class Overview {
       this.#shown,
     );
     this.element.addEventListener("pointerdown", (event) => this.#onDown(event));
-    this.element.addEventListener("dblclick", () => onZoom(WHOLE));
+    this.element.addEventListener("dblclick", () => onZoom(FULL_VIEWPORT));
     const sizes = new ResizeObserver(() => this.#draw());
     sizes.observe(this.element);
     const themes = new MutationObserver(() => this.#draw());
@@ -48,17 +48,17 @@ export class Overview {
     });
   }
 
-  /** @param {Part} part The timeline's viewport. */
-  show(part) {
-    this.#part = part;
-    this.#mark(part);
+  /** @param {Viewport} viewport The timeline's viewport. */
+  show(viewport) {
+    this.#viewport = viewport;
+    this.#mark(viewport);
   }
 
-  /** @param {Part} part */
-  #mark(part) {
-    this.#shown.hidden = isWhole(part);
-    this.#shown.style.setProperty("--from", String(part.from));
-    this.#shown.style.setProperty("--to", String(part.to));
+  /** @param {Viewport} viewport */
+  #mark(viewport) {
+    this.#shown.hidden = isWhole(viewport);
+    this.#shown.style.setProperty("--from", String(viewport.from));
+    this.#shown.style.setProperty("--to", String(viewport.to));
   }
 
   #draw() {
@@ -85,10 +85,10 @@ export class Overview {
    *   style is the main cost.
    */
   #lines(nodes, width, rowPx) {
-    const colours = new Map([...this.trace.services.keys()].map((one) => [one, canvasColour("--service", this.colour(one))]));
+    const colours = new Map([...this.trace.services.keys()].map((key) => [key, canvasColour("--service", this.colour(key))]));
     const failed = canvasColour("--bad");
     /** @type {Map<string, [number, number, number][]>} */
-    const lines = new Map([...new Set(colours.values()), failed].map((one) => [one, []]));
+    const lines = new Map([...new Set(colours.values()), failed].map((key) => [key, []]));
     const pxPerNs = width / (this.trace.durationNs || 1);
     // In large traces many rows map to the same pixels; draw each only once.
     const drawn = new Set();
@@ -120,14 +120,14 @@ export class Overview {
     const done = new AbortController();
     const { signal } = done;
     this.element.addEventListener("pointermove", (move) => this.#mark(between(move)), { signal });
-    this.element.addEventListener("pointercancel", () => (this.#mark(this.#part), done.abort()), { signal });
+    this.element.addEventListener("pointercancel", () => (this.#mark(this.#viewport), done.abort()), { signal });
     this.element.addEventListener(
       "pointerup",
       (up) => {
         done.abort();
-        const part = between(up);
-        if ((part.to - part.from) * width < MIN_DRAG_PX) this.#mark(this.#part);
-        else this.onZoom(part);
+        const viewport = between(up);
+        if ((viewport.to - viewport.from) * width < MIN_DRAG_PX) this.#mark(this.#viewport);
+        else this.onZoom(viewport);
       },
       { signal },
     );

@@ -1,21 +1,21 @@
 // @ts-check
 // Ratio, duration and timestamp formatting for the service views. Pure.
 
-import { duration, minute } from "../base/format.js";
+import { dateMinute, duration } from "../base/format.js";
 
 /** @param {number} ratio From 0 to 1. */
-export function share(ratio) {
+export function formatRatio(ratio) {
   if (ratio <= 0) return "0%";
   if (ratio < 0.001) return "<0.1%";
   return `${Number((ratio * 100).toPrecision(ratio < 0.1 ? 2 : 3))}%`;
 }
 
 /** @param {number} us */
-export function time(us) {
+export function formatMicros(us) {
   return duration(us * 1000);
 }
 
 /** @param {number} atMs Since the Unix epoch. */
-export function moment(atMs) {
-  return minute(BigInt(Math.round(atMs)) * 1_000_000n);
+export function formatTimestamp(atMs) {
+  return dateMinute(BigInt(Math.round(atMs)) * 1_000_000n);
 }

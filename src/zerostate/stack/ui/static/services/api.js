@@ -6,7 +6,7 @@
 import { getJson } from "../base/api.js";
 
 /**
- * @typedef {object} Sums
+ * @typedef {object} Metrics
  * @property {number} calls
  * @property {number} errors
  * @property {number} callsPerSecond
@@ -16,14 +16,14 @@ import { getJson } from "../base/api.js";
  * @property {number} p95
  * @property {number} p99
  *
- * @typedef {Sums & {start: number}} Point
+ * @typedef {Metrics & {start: number}} Point
  * @typedef {{traceID: string, spanID: string, duration: number}} Slowest
  *
  * @typedef {object} ServiceOnly
  * @property {string} service
- * @property {Sums} [spans] Metrics over all spans, if the service received no requests.
+ * @property {Metrics} [spans] Metrics over all spans, if the service received no requests.
  * @property {Point[]} [points]
- * @typedef {Sums & ServiceOnly} Service
+ * @typedef {Metrics & ServiceOnly} Service
  *
  * @typedef {"request" | "messaging" | "database" | "external" | "publish" | "consume"} Connection
  * @typedef {object} CallOnly
@@ -31,7 +31,7 @@ import { getJson } from "../base/api.js";
  * @property {string} server
  * @property {Connection} connection
  * @property {{p50: number, p95: number, p99: number}} atServer
- * @typedef {Sums & CallOnly} Call
+ * @typedef {Metrics & CallOnly} Call
  *
  * @typedef {object} Graph
  * @property {Service[]} services
@@ -43,7 +43,7 @@ import { getJson } from "../base/api.js";
  * @property {string} kind
  * @property {Slowest} slowest
  * @property {Point[]} points
- * @typedef {Sums & OperationOnly} Operation
+ * @typedef {Metrics & OperationOnly} Operation
  *
  * @typedef {object} HistoryOnly
  * @property {number} start
@@ -52,7 +52,7 @@ import { getJson } from "../base/api.js";
  * @property {Slowest | null} slowest
  * @property {number[]} bounds Heatmap bucket boundaries; one more than the number of rows.
  * @property {(Point & {counts: number[]})[]} points Non-empty steps only.
- * @typedef {Sums & HistoryOnly} History
+ * @typedef {Metrics & HistoryOnly} History
  */
 
 /**
@@ -62,7 +62,7 @@ import { getJson } from "../base/api.js";
  * @param {AbortSignal} signal
  * @returns {Promise<any>}
  */
-function ask(name, { startMs, endMs, stepMin }, params, signal) {
+function request(name, { startMs, endMs, stepMin }, params, signal) {
   // The server includes the entire minute that contains `end`.
   const query = new URLSearchParams({ start: `${startMs * 1000}`, end: `${Math.floor(endMs * 1000) - 1}`, step: `${stepMin}m` });
   // An operation may have an empty name.
@@ -77,7 +77,7 @@ function ask(name, { startMs, endMs, stepMin }, params, signal) {
  * @returns {Promise<Graph>}
  */
 export function getGraph(steps, signal, service) {
-  return ask("service-graph", steps, { service }, signal);
+  return request("service-graph", steps, { service }, signal);
 }
 
 /**
@@ -87,7 +87,7 @@ export function getGraph(steps, signal, service) {
  * @returns {Promise<Operation[]>}
  */
 export async function getMeasuredOperations(service, steps, signal) {
-  return (await ask("operations", steps, { service }, signal)).operations;
+  return (await request("operations", steps, { service }, signal)).operations;
 }
 
 /**
@@ -97,5 +97,5 @@ export async function getMeasuredOperations(service, steps, signal) {
  * @returns {Promise<History>}
  */
 export function getHistory({ service, operation, kind }, steps, signal) {
-  return ask("durations", steps, { service, operation, kind }, signal);
+  return request("durations", steps, { service, operation, kind }, signal);
 }

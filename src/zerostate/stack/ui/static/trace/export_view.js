@@ -1,16 +1,16 @@
 // @ts-check
 // Export tab: trace downloads and a JSON preview.
 
-/** @import { Shown } from "./trace.js" */
+/** @import { TraceContext } from "./trace.js" */
 import { getJson } from "../base/api.js";
 import { copyButton, h } from "../base/dom.js";
 import { plural } from "../base/format.js";
-import { part } from "../base/page.js";
+import { asyncSection } from "../base/page.js";
 
 /** Larger traces get no preview, because laying out the text takes seconds. */
 const MAX_SPANS_AS_TEXT = 500;
 
-/** @param {Shown} shown */
+/** @param {TraceContext} traceContext */
 export function draw({ page, trace }) {
   const { traceId } = trace;
   const forms = [
@@ -24,8 +24,8 @@ export function draw({ page, trace }) {
     const text = `This trace is too large to preview (${plural(trace.spans.length, "span")}).`;
     return { nodes: [files, h("p", { class: "note" }, text)] };
   }
-  const body = part(page, getJson(forms[0][0], page.signal), (answer) => {
-    const text = JSON.stringify(answer.result, null, 2);
+  const body = asyncSection(page, getJson(forms[0][0], page.signal), (response) => {
+    const text = JSON.stringify(response.result, null, 2);
     return [h("h2", {}, "OTLP JSON ", copyButton(text, "JSON")), h("pre", { tabindex: 0 }, text)];
   }, "card json");
   return { nodes: [files, body] };

@@ -1,22 +1,22 @@
 // @ts-check
 // Selection and baseline definitions for attribute comparisons. Pure.
 
-/** @import { History } from "./data.js" */
+/** @import { History } from "./api.js" */
 /** @import { Region } from "./heat.js" */
-import { share, time } from "./figures.js";
+import { formatMicros, formatRatio } from "./format.js";
 import { readRegion } from "./heat.js";
 import { duration, equals, spansWith } from "./queries.js";
 
-/** @typedef {{startMs: number, endMs: number}} Times */
+/** @typedef {{startMs: number, endMs: number}} Interval */
 
 /**
  * A comparison between two sets of spans.
  *
- * @typedef {object} Question
+ * @typedef {object} ComparisonSpec
  * @property {[string, string]} titles Column headings for the selection and the baseline.
  * @property {[string, string]} sets Names of the two sets for use in a sentence.
  * @property {string[]} conditions Conditions that define the selection within the view's scope.
- * @property {Times} times Time range of the selection.
+ * @property {Interval} times Time range of the selection.
  * @property {Record<string, string>} params For `/api/zs/compare`.
  */
 
@@ -27,7 +27,7 @@ import { duration, equals, spansWith } from "./queries.js";
 const DAY_MS = 86_400_000;
 
 /** From this error ratio up, the default comparison is errors instead of slow spans. */
-const WORTH_A_LOOK = 0.01;
+const ERROR_RATIO_THRESHOLD = 0.01;
 
 /**
  * @param {URLSearchParams} params URL parameters of the view.
@@ -35,10 +35,10 @@ const WORTH_A_LOOK = 0.01;
  * @returns {Choice}
  */
 export function choiceOf(params, { errorRatio }) {
-  const wanted = params.get("compare");
-  if (wanted === "slow" || wanted === "errors" || wanted === "day" || wanted === "versions") return wanted;
+  const requested = params.get("compare");
+  if (requested === "slow" || requested === "errors" || requested === "day" || requested === "versions") return requested;
   if (readRegion(params)) return "region";
-  return errorRatio >= WORTH_A_LOOK ? "errors" : "slow";
+  return errorRatio >= ERROR_RATIO_THRESHOLD ? "errors" : "slow";
 }
 
 /**
@@ -57,36 +57,36 @@ export function mostVarying(operations) {
 /**
  * Narrow a time range to a window short enough to scan every span.
  *
- * @param {Times} range
- * @param {number} mostMs
- * @param {Times} [about] A range that the window must contain; defaults to the end of `range`.
- * @returns {Times}
+ * @param {Interval} range
+ * @param {number} maxWindowMs
+ * @param {Interval} [about] A range that the window must contain; defaults to the end of `range`.
+ * @returns {Interval}
  */
-export function partOf(range, mostMs, about = { startMs: range.endMs, endMs: range.endMs }) {
-  if (range.endMs - range.startMs <= mostMs) return range;
-  const endMs = Math.min(range.endMs, Math.max(about.endMs, (about.startMs + about.endMs + mostMs) / 2));
-  return { startMs: Math.max(range.startMs, Math.min(about.startMs, endMs - mostMs)), endMs };
+export function scanWindow(range, maxWindowMs, about = { startMs: range.endMs, endMs: range.endMs }) {
+  if (range.endMs - range.startMs <= maxWindowMs) return range;
+  const endMs = Math.min(range.endMs, Math.max(about.endMs, (about.startMs + about.endMs + maxWindowMs) / 2));
+  return { startMs: Math.max(range.startMs, Math.min(about.startMs, endMs - maxWindowMs)), endMs };
 }
 
 /**
  * @param {Choice} choice
- * @param {object} given
- * @param {string[]} given.scope Conditions that select the view's spans.
- * @param {Times} given.range
- * @param {number} given.mostMs Longest window that can be scanned.
- * @param {History} given.history
- * @param {Region | null} given.region
- * @param {[string, string] | null} given.versions The new and the old version.
- * @returns {Question | null} null if a required region or version pair is missing.
+ * @param {object} options
+ * @param {string[]} options.scope Conditions that select the view's spans.
+ * @param {Interval} options.range
+ * @param {number} options.maxWindowMs Longest window that can be scanned.
+ * @param {History} options.history
+ * @param {Region | null} options.region
+ * @param {[string, string] | null} options.versions The new and the old version.
+ * @returns {ComparisonSpec | null} null if a required region or version pair is missing.
  */
-export function questionOf(choice, { scope, range, mostMs, history, region, versions }) {
+export function comparisonSpec(choice, { scope, range, maxWindowMs, history, region, versions }) {
   const q = spansWith(...scope);
-  const times = partOf(range, mostMs);
+  const times = scanWindow(range, maxWindowMs);
   const among = { q, start: seconds(times.startMs), end: seconds(times.endMs) };
   if (choice === "region") {
     if (!region) return null;
-    const near = partOf(range, mostMs, region);
-    const conditions = [`duration >= ${duration(region.leastUs)}`, `duration < ${duration(region.mostUs)}`];
+    const near = scanWindow(range, maxWindowMs, region);
+    const conditions = [`duration >= ${duration(region.minUs)}`, `duration < ${duration(region.maxUs)}`];
     return {
       titles: ["Selection", "Baseline"],
       sets: ["selected spans", "the baseline"],
@@ -107,7 +107,7 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
     const conditions = [`duration >= ${duration(history.p95 * 0.99)}`];
     return {
       titles: ["Slow", "Baseline"],
-      sets: [`slow spans (≥ ${time(history.p95)})`, "the baseline"],
+      sets: [`slow spans (≥ ${formatMicros(history.p95)})`, "the baseline"],
       conditions,
       times,
       params: { ...among, selection: spansWith(...conditions) },
@@ -123,7 +123,7 @@ export function questionOf(choice, { scope, range, mostMs, history, region, vers
     };
   }
   if (choice === "day") {
-    const latest = partOf(range, Math.min(mostMs / 2, DAY_MS));
+    const latest = scanWindow(range, Math.min(maxWindowMs / 2, DAY_MS));
     const [start, end] = [seconds(latest.startMs), seconds(latest.endMs)];
     return {
       titles: ["Current", "Previous day"],
@@ -153,8 +153,8 @@ function seconds(atMs) {
  * @typedef {{spans: number, share: number}} Share
  * @typedef {{value: string | number, selection: Share, baseline: Share}} ValueShares
  * @typedef {{attribute: string, score: number, restatesSelection: boolean, values: ValueShares[]}} Difference
- * @typedef {{calls: number, callsPerSecond: number, errorRatio: number, p95: number}} Then
- * @typedef {{service: string, operation: string, kind: string, selection: Then | null, baseline: Then | null}} Change
+ * @typedef {{calls: number, callsPerSecond: number, errorRatio: number, p95: number}} PeriodMetrics
+ * @typedef {{service: string, operation: string, kind: string, selection: PeriodMetrics | null, baseline: PeriodMetrics | null}} Change
  * @typedef {object} Comparison
  * @property {{spans: number}} selection
  * @property {{spans: number}} baseline
@@ -174,10 +174,10 @@ export function plainName(attribute) {
 /**
  * Return the parts of the headline before and after the top attribute and value.
  *
- * @param {ValueShares} found
- * @param {Question} question
+ * @param {ValueShares} shares
+ * @param {ComparisonSpec} question
  * @returns {[string, string]}
  */
 export function headline({ selection, baseline }, { sets }) {
-  return [`${share(selection.share)} of ${sets[0]} have `, `, compared with ${share(baseline.share)} of ${sets[1]}.`];
+  return [`${formatRatio(selection.share)} of ${sets[0]} have `, `, compared with ${formatRatio(baseline.share)} of ${sets[1]}.`];
 }

@@ -7,8 +7,8 @@ import { idsOf } from "./model.js";
 import { operationKey } from "./operations.js";
 
 /**
- * @typedef {{fromNs: number, toNs: number}} Stretch Offsets from the trace's start.
- * @typedef {Map<Span, Stretch[]>} CriticalPath Critical path segments by span.
+ * @typedef {{fromNs: number, toNs: number}} Segment Offsets from the trace's start.
+ * @typedef {Map<Span, Segment[]>} CriticalPath Critical path segments by span.
  */
 
 /**
@@ -25,18 +25,18 @@ export function readPath(trace, columns) {
     const span = spans[place];
     // The path may include spans that arrived after the trace was loaded.
     if (!span) continue;
-    const fromNs = columns.start[at] + laterNs - (trace.isAsSent ? span.clockOffsetNs : 0);
-    const stretch = { fromNs, toNs: fromNs + columns.duration[at] };
+    const fromNs = columns.start[at] + laterNs - (trace.isUnadjusted ? span.clockOffsetNs : 0);
+    const segment = { fromNs, toNs: fromNs + columns.duration[at] };
     const known = path.get(span);
-    if (known) known.push(stretch);
-    else path.set(span, [stretch]);
+    if (known) known.push(segment);
+    else path.set(span, [segment]);
   }
   return path;
 }
 
-/** @param {Stretch[] | undefined} stretches */
-export function lengthNs(stretches) {
-  return (stretches ?? []).reduce((sum, { fromNs, toNs }) => sum + toNs - fromNs, 0);
+/** @param {Segment[] | undefined} segments */
+export function lengthNs(segments) {
+  return (segments ?? []).reduce((sum, { fromNs, toNs }) => sum + toNs - fromNs, 0);
 }
 
 /**
@@ -46,7 +46,7 @@ export function lengthNs(stretches) {
  */
 export function idleNs(trace, path) {
   let busyNs = 0;
-  for (const stretches of path.values()) busyNs += lengthNs(stretches);
+  for (const segments of path.values()) busyNs += lengthNs(segments);
   return Math.max(0, trace.durationNs - busyNs);
 }
 
@@ -57,15 +57,15 @@ export function idleNs(trace, path) {
  * @param {CriticalPath} path
  * @returns {{span: Span, spanCount: number, ns: number, share: number} | null}
  */
-export function longestWait(trace, path) {
+export function topCriticalOperation(trace, path) {
   /** @type {Map<string, {span: Span, spanCount: number, ns: number, longestNs: number}>} */
-  const found = new Map();
-  for (const [span, stretches] of path) {
-    const ns = lengthNs(stretches);
+  const byOperation = new Map();
+  for (const [span, segments] of path) {
+    const ns = lengthNs(segments);
     const key = operationKey(span);
-    const known = found.get(key);
+    const known = byOperation.get(key);
     if (!known) {
-      found.set(key, { span, spanCount: 1, ns, longestNs: ns });
+      byOperation.set(key, { span, spanCount: 1, ns, longestNs: ns });
       continue;
     }
     known.ns += ns;
@@ -75,6 +75,6 @@ export function longestWait(trace, path) {
       known.span = span;
     }
   }
-  const [first] = [...found.values()].sort((a, b) => b.ns - a.ns);
+  const [first] = [...byOperation.values()].sort((a, b) => b.ns - a.ns);
   return first?.ns ? { ...first, share: first.ns / trace.durationNs } : null;
 }
