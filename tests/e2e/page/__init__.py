@@ -1,5 +1,5 @@
-"""The page in a real browser.
+"""Browser tests of the web UI.
 
-This file makes the folder a package, with which pytest ends the browser that its tests share:
-while that runs, no other test can start an event loop.
+This file makes the directory a package, so that pytest closes the shared browser after
+its last test. No other test can start an event loop while Playwright is running.
 """

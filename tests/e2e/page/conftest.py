@@ -1,4 +1,4 @@
-"""One stack and one browser for the tests of all views."""
+"""Shared stack and browser fixtures for the web UI tests."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -6,7 +6,7 @@ from typing import Any, Final
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-from kit.page.spans import send, stories
+from kit.page.spans import sample_traces, send
 from kit.page.watch import Watch
 from kit.processes.requirements import require
 from kit.processes.stack import StackProcess
@@ -22,30 +22,30 @@ CHROMIUM_FLAGS: Final = [
     "--disable-sync",
 ]
 
-PATIENCE_MS: Final = 30_000
-"""How long a page may take: the tests share the machine with many processes."""
+TIMEOUT_MS: Final = 30_000
+"""Generous, because the tests share the machine with many processes."""
 
 WatchedPage = tuple[Page, Watch]
 
 
 @pytest.fixture(scope="package")
 def browser() -> Iterator[Browser]:
-    """One for this folder; see its ``__init__.py``."""
+    """Launch one browser for the package; see its ``__init__.py``."""
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
             executable_path=require("chromium"), args=CHROMIUM_FLAGS
         )
-        expect.set_options(timeout=PATIENCE_MS)
+        expect.set_options(timeout=TIMEOUT_MS)
         yield browser
         browser.close()
 
 
 @pytest.fixture(scope="session")
 def stack(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StackProcess]:
-    """A stack that has the traces of kit.page.spans; `send` brings it more."""
+    """Start a stack seeded with the sample traces; add more with `send`."""
     require("chromium")
     with StackProcess(tmp_path_factory.mktemp("stack")) as stack:
-        send(stack, *stories())
+        send(stack, *sample_traces())
         yield stack
 
 
@@ -66,28 +66,28 @@ def _phone(browser: Browser) -> WatchedPage:
 
 @pytest.fixture
 def page(_desktop: WatchedPage) -> Iterator[Page]:
-    """A page as a desktop shows it, which must keep its console and dialogs empty."""
-    yield from _lend(*_desktop)
+    """Yield a desktop page; fail the test on console errors or dialogs."""
+    yield from _checked(*_desktop)
 
 
 @pytest.fixture
 def phone(_phone: WatchedPage) -> Iterator[Page]:
-    """The same on a phone."""
-    yield from _lend(*_phone)
+    """Yield a phone-sized page; fail the test on console errors or dialogs."""
+    yield from _checked(*_phone)
 
 
 def _watched(browser: Browser, **context: Any) -> WatchedPage:
     page = browser.new_context(**context).new_page()
-    page.set_default_timeout(PATIENCE_MS)
+    page.set_default_timeout(TIMEOUT_MS)
     watch = Watch()
-    watch.over(page)
+    watch.attach(page)
     return page, watch
 
 
-def _lend(page: Page, watch: Watch) -> Iterator[Page]:
+def _checked(page: Page, watch: Watch) -> Iterator[Page]:
     watch.problems.clear()
     yield page
-    # A new page for each test would take a process that has compiled none of our modules.
+    # Reuse the page: a new one would start a renderer with a cold module cache.
     page.mouse.move(0, 0)
     page.goto("about:blank")
     assert watch.problems == []

@@ -1,4 +1,4 @@
-"""The alerts of a stack, and the stack itself, in a real browser."""
+"""Browser tests of the Alerts and Status views."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from kit.page.access import accessible
-from kit.page.spans import send, stories
+from kit.page.spans import sample_traces, send
 from kit.processes.stack import StackProcess
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
@@ -22,18 +22,18 @@ groups:
 """
 
 
-def test_a_firing_alert_leads_to_its_traces(page: Page, tmp_path: Path) -> None:
+def test_firing_alert_links_to_its_traces(page: Page, tmp_path: Path) -> None:
     rules = tmp_path / "alerts.yaml"
     rules.write_text(RULES)
     with StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack:
-        send(stack, *stories())
+        send(stack, *sample_traces())
         page.goto(f"{stack.ready['ui']}/alerts")
         rule = page.get_by_test_id("rule")
         expect(rule).to_contain_text("threshold > 0")
         rule.get_by_role("link", name="Failures").click()
         expect(rule.get_by_role("figure")).to_be_visible()
         accessible(page)
-        # It fires at the next evaluation, of which the view is not told.
+        # The alert fires at the next evaluation, and the view does not auto-refresh.
         firing = rule.get_by_role("listitem").filter(has_text="page-executor")
         while not firing.count():
             page.reload()
@@ -42,14 +42,16 @@ def test_a_firing_alert_leads_to_its_traces(page: Page, tmp_path: Path) -> None:
         expect(page.get_by_role("link", name="task.run").first).to_be_visible()
 
 
-def test_without_rules_there_is_an_example(phone: Page, ui: str) -> None:
+def test_alerts_view_shows_example_without_rules(phone: Page, ui: str) -> None:
     phone.goto(f"{ui}/alerts")
     expect(phone.get_by_test_id("notice-empty")).to_contain_text("alerts check")
     expect(phone.get_by_test_id("notice-empty")).to_contain_text(f"--url {ui}")
     accessible(phone)
 
 
-def test_a_stack_tells_of_itself(phone: Page, ui: str, stack: StackProcess) -> None:
+def test_status_view_shows_endpoints_and_retention(
+    phone: Page, ui: str, stack: StackProcess
+) -> None:
     phone.goto(f"{ui}/about")
     expect(phone.get_by_role("main")).to_contain_text(stack.ready["otlp_grpc"])
     expect(phone.get_by_role("main")).to_contain_text("7 days --keep")

@@ -1,4 +1,4 @@
-"""A read-only stack with a damaged segment reports it everywhere, until it is repaired."""
+"""Reporting and repair of a damaged segment in a read-only stack."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
 
 def in_thread(function, *arguments):
-    # Playwright runs an event loop on this one.
+    # Playwright runs an event loop on the main thread.
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(function, *arguments).result()
 

@@ -1,4 +1,4 @@
-"""What stands above every view, in a real browser."""
+"""Browser tests of the header: trace ID lookup and keyboard shortcuts."""
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -9,7 +9,7 @@ from kit.page.spans import TASK_ID
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
 
-def test_the_first_digits_of_an_id_open_its_trace(page: Page, ui: str) -> None:
+def test_trace_id_prefix_opens_trace(page: Page, ui: str) -> None:
     page.goto(f"{ui}/about")
     page.get_by_role("textbox", name="Trace ID").fill(TASK_ID[:12].upper())
     page.get_by_role("button", name="Open").click()
@@ -17,7 +17,7 @@ def test_the_first_digits_of_an_id_open_its_trace(page: Page, ui: str) -> None:
     expect(page.get_by_test_id("trace-id")).to_have_text(TASK_ID)
 
 
-def test_keys_open_views_and_fields_and_say_so(page: Page, ui: str) -> None:
+def test_keyboard_shortcuts_navigate_and_open_help(page: Page, ui: str) -> None:
     page.goto(f"{ui}/about")
     expect(page.get_by_role("heading", level=1)).to_be_visible()
     page.keyboard.press("?")

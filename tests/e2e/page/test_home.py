@@ -1,4 +1,4 @@
-"""The first view in a real browser: what goes on, or how to begin."""
+"""Browser tests of the Overview and onboarding."""
 
 import shlex
 import subprocess
@@ -14,7 +14,7 @@ from kit.processes.stack import StackProcess
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
 
-def test_the_overview_leads_to_what_is_behind_each_figure(page: Page, ui: str) -> None:
+def test_overview_links_errors_to_their_spans(page: Page, ui: str) -> None:
     page.goto(ui)
     services = page.get_by_role("table").first
     expect(services).to_contain_text(MARKUP_NAME)
@@ -26,7 +26,7 @@ def test_the_overview_leads_to_what_is_behind_each_figure(page: Page, ui: str) -
     expect(page.get_by_test_id("span-detail")).to_contain_text("execution.wasm.execute")
 
 
-def test_the_overview_fits_a_phone(phone: Page, ui: str) -> None:
+def test_overview_fits_phone_viewport(phone: Page, ui: str) -> None:
     phone.goto(ui)
     services = phone.get_by_role("table").first
     expect(services).to_contain_text("page-executor")
@@ -37,9 +37,7 @@ def test_the_overview_fits_a_phone(phone: Page, ui: str) -> None:
     accessible(phone)
 
 
-def test_an_empty_stack_waits_for_the_trace_that_it_says_how_to_send(
-    page: Page, tmp_path: Path
-) -> None:
+def test_onboarding_snippet_sends_first_trace(page: Page, tmp_path: Path) -> None:
     with StackProcess(tmp_path) as stack:
         page.goto(stack.ready["ui"])
         command = page.locator("pre").filter(has_text="curl")
@@ -52,5 +50,5 @@ def test_an_empty_stack_waits_for_the_trace_that_it_says_how_to_send(
             timeout=30,
         )
         expect(page.get_by_role("link", name="hello").first).to_be_visible()
-        # Or it would complain that the stack is gone.
+        # Leave the page first, or it logs failed requests once the stack stops.
         page.goto("about:blank")

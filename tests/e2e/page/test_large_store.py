@@ -1,4 +1,4 @@
-"""Every view, at both widths, with 10 million spans in the store."""
+"""Browser tests of every view, on desktop and phone, with 10 million stored spans."""
 
 import re
 import runpy
@@ -13,7 +13,7 @@ import trio
 from playwright.sync_api import Locator, Page, expect
 
 from kit.page.access import fits
-from kit.page.spans import send, stories
+from kit.page.spans import sample_traces, send
 from kit.processes.requirements import require
 from kit.processes.stack import StackProcess
 from kit.stack.logs import log_request, said
@@ -24,9 +24,9 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.browser,
     pytest.mark.e2e,
-    # The stack ends a search after 30 s, which is too little beside two dozen peers.
+    # The 30 s search timeout is too short when dozens of peers run concurrently.
     pytest.mark.alone,
-    # The first test waits for the store to be written.
+    # The first test also generates the store.
     pytest.mark.timeout(600),
 ]
 
@@ -35,7 +35,7 @@ SPANS: Final = 10_000_000
 SERVICES: Final = ("web", "shop", "stock", "bank", "mail")
 
 ALL: Final = "lookback=24h"
-"""The generated spans are of the last ten hours."""
+"""The generated spans cover the last ten hours."""
 
 RULES: Final = """
 groups:
@@ -56,7 +56,7 @@ def task(tmp_path_factory: pytest.TempPathFactory) -> Story:
 def stack(
     task: Story, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[StackProcess]:
-    """A stack with the benchmarks' spans, and a little of what these lack."""
+    """Start a stack with the benchmark spans plus a task, peers and logs."""
     require("chromium")
     folder = tmp_path_factory.mktemp("large")
     generator = runpy.run_path(str(GENERATOR))
@@ -67,7 +67,7 @@ def stack(
     rules.write_text(RULES)
     with StackProcess(folder / "data", "--alerts", str(rules)) as stack:
         alice = peer("alice", compared(2, "bob", ahead_ms=-1_000))
-        send(stack, *stories(), alice)
+        send(stack, *sample_traces(), alice)
         post(stack, "traces", task.payload())
         post(stack, "logs", log_request(said("sold out", time.time_ns())))
         yield stack
@@ -90,64 +90,64 @@ def post(stack: StackProcess, signal: str, body: bytes) -> None:
     httpx.post(url, content=body, headers=headers).raise_for_status()
 
 
-def complete(page: Page) -> None:
-    """Assert that all parts of a view have come, that none failed, and that it fits."""
+def assert_loaded(page: Page) -> None:
+    """Assert that every section loaded without errors or horizontal overflow."""
     expect(page.locator("main [aria-busy], main .loading")).to_have_count(0)
     expect(page.get_by_test_id("notice-error")).to_have_count(0)
     fits(page)
 
 
-def lists_all_services(table: Locator) -> None:
+def assert_lists_all_services(table: Locator) -> None:
     for service in SERVICES:
         expect(table.get_by_role("link", name=service, exact=True)).to_be_visible()
 
 
-def test_the_overview_has_services_errors_and_tasks(
+def test_overview_lists_services_errors_and_tasks(
     screen: Page, ui: str, task: Story
 ) -> None:
     screen.goto(f"{ui}/?{ALL}")
-    lists_all_services(screen.get_by_role("table").first)
+    assert_lists_all_services(screen.get_by_role("table").first)
     expect(screen.get_by_role("link", name="out of fuel")).to_be_visible()
     expect(screen.locator(f'a[href="/task/{task.trace_id}"]')).to_be_visible()
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_a_search_lists_traces_page_by_page(screen: Page, ui: str) -> None:
+def test_trace_search_paginates(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/search?service=shop&{ALL}")
     rows = screen.get_by_test_id("trace-row")
     expect(rows).to_have_count(100)
     expect(rows.last).to_contain_text("11 spans")
     expect(screen.get_by_role("img", name="duration over time")).to_be_visible()
-    complete(screen)
+    assert_loaded(screen)
     screen.get_by_role("button", name="Load 100 more").click()
     expect(rows).to_have_count(200)
 
 
-def test_spans_of_all_services_are_found_and_compared(screen: Page, ui: str) -> None:
+def test_span_search_compares_attributes_across_services(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/search?show=spans&tags=http.response.status_code=500&{ALL}")
     expect(screen.get_by_test_id("found-span")).to_have_count(100)
     screen.get_by_text("Common attributes").click()
     common = screen.locator(".in-common")
     expect(common).to_contain_text(re.compile(r"\d{3} spans vs\. [\d,]{7} "))
     expect(common).to_contain_text("Comparison limited to")
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_a_search_computes_series(screen: Page, ui: str) -> None:
+def test_metrics_query_returns_series_per_service(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/search?traceql={{ }} | rate() by (resource.service.name)&{ALL}")
     for service in SERVICES:
         expect(screen.get_by_role("region", name="Series")).to_contain_text(service)
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_one_of_the_oldest_traces_is_read_in_every_way(screen: Page, ui: str) -> None:
+def test_old_trace_renders_in_every_tab(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/search?tags=order.id=00000007-1&{ALL}")
     screen.get_by_test_id("trace-row").get_by_role("link").click()
     expect(screen.get_by_role("treegrid")).to_have_attribute("aria-rowcount", "12")
     expect(screen.get_by_test_id("where-time-went")).to_contain_text("Critical path")
     screen.get_by_test_id("span-row").first.click()
     expect(screen.get_by_test_id("span-detail")).to_contain_text("00000007-1")
-    complete(screen)
+    assert_loaded(screen)
     screen.keyboard.press("Escape")
     tabs = screen.get_by_role("navigation", name="Trace views")
     for tab, content in {
@@ -158,68 +158,68 @@ def test_one_of_the_oldest_traces_is_read_in_every_way(screen: Page, ui: str) ->
     }.items():
         tabs.get_by_role("link", name=tab).click()
         expect(content).to_be_visible()
-        complete(screen)
+        assert_loaded(screen)
     screen.get_by_role("link", name="Compare").click()
     expect(screen.get_by_test_id("difference-row").first).to_contain_text("operation 0")
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_the_map_leads_to_a_service_and_an_operation(screen: Page, ui: str) -> None:
+def test_service_map_links_to_service_and_operation(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/services?{ALL}")
     services = screen.get_by_role("table", name="Services")
-    lists_all_services(services)
+    assert_lists_all_services(services)
     expect(screen.locator(".map-node").filter(has_text="bank")).to_have_count(1)
-    complete(screen)
+    assert_loaded(screen)
     services.get_by_role("link", name="shop", exact=True).click()
     expect(screen.locator(".heat canvas")).to_be_visible()
     expect(screen.locator(".why")).to_contain_text("baseline span")
-    complete(screen)
+    assert_loaded(screen)
     operations = screen.get_by_role("table", name="Operations")
     operations.get_by_role("link", name="operation 7").click()
     expect(screen.get_by_role("table", name="Upstream callers")).to_contain_text("web")
     expect(screen.locator(".why")).to_contain_text("baseline span")
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_a_task_is_listed_and_confirmed(screen: Page, ui: str, task: Story) -> None:
+def test_task_is_listed_and_confirmed(screen: Page, ui: str, task: Story) -> None:
     screen.goto(f"{ui}/tasks?{ALL}")
     link = screen.locator(f"[data-trace='{task.trace_id}']").get_by_role("link")
     expect(link).to_be_visible()
-    complete(screen)
+    assert_loaded(screen)
     link.click()
     expect(screen.locator("[data-figure=price]")).to_contain_text("Confirmed")
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_the_network_has_its_peers(screen: Page, ui: str) -> None:
+def test_network_view_lists_peers(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/network?{ALL}")
     connections = screen.get_by_role("region", name="Connections")
     expect(connections).to_contain_text("alice is ahead")
     expect(screen.get_by_role("region", name="Deliveries")).to_contain_text("requester")
-    complete(screen)
+    assert_loaded(screen)
 
 
 def test_logs_are_listed(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/logs?{ALL}")
     expect(screen.get_by_test_id("log")).to_contain_text("sold out")
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_a_rule_has_its_history(screen: Page, ui: str) -> None:
+def test_alert_rule_shows_history(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/alerts")
     rule = screen.get_by_test_id("rule")
     rule.get_by_role("link", name="Busy").click()
     expect(rule.get_by_role("figure")).to_be_visible()
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_files_can_be_chosen(screen: Page, ui: str) -> None:
+def test_import_view_shows_file_input(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/import")
     expect(screen.locator("input[type=file]")).to_be_visible()
-    complete(screen)
+    assert_loaded(screen)
 
 
-def test_the_stack_counts_its_spans(screen: Page, ui: str) -> None:
+def test_status_view_shows_span_count(screen: Page, ui: str) -> None:
     screen.goto(f"{ui}/about")
     expect(screen.get_by_role("main")).to_contain_text(re.compile(r"10,0\d\d,\d{3}"))
-    complete(screen)
+    assert_loaded(screen)

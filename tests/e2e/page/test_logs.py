@@ -1,4 +1,4 @@
-"""Logs: searched, read beside their trace, and leading to it."""
+"""Browser tests of log search and log-to-trace navigation."""
 
 import re
 import time
@@ -27,18 +27,16 @@ def _logged(stack: StackProcess) -> None:
     failure.span_id, failure.severity_number = span_id(STEP), 17
     failure.attributes.add(key="task.id").value.string_value = "t-1"
     other = said(HOSTILE, now_ns - NS_PER_S, severity_number=9)
-    answer = httpx.post(
+    response = httpx.post(
         f"{stack.ready['otlp_http']}/v1/logs",
         content=log_request(failure, other, service="page-executor"),
         headers={"content-type": "application/x-protobuf"},
     )
-    assert answer.status_code == 200
+    assert response.status_code == 200
 
 
 @pytest.mark.usefixtures("_logged")
-def test_a_line_is_found_and_leads_to_its_span(
-    page: Page, phone: Page, ui: str
-) -> None:
+def test_log_search_result_links_to_its_span(page: Page, phone: Page, ui: str) -> None:
     page.goto(f"{ui}/logs")
     lines = page.get_by_test_id("log")
     expect(lines).to_have_count(2)

@@ -1,4 +1,4 @@
-"""The search in a real browser."""
+"""Browser tests of trace search."""
 
 import re
 from pathlib import Path
@@ -22,29 +22,29 @@ def search(page: Page) -> None:
     expect(page.get_by_test_id("results")).not_to_have_attribute("aria-busy", "true")
 
 
-def test_a_trace_is_found_and_opened(page: Page, ui: str) -> None:
+def test_search_result_opens_trace(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search")
-    found = page.locator(f'[data-testid=trace-row][data-trace-id="{TASK_ID}"]')
-    expect(found).to_contain_text("task.run")
-    expect(found).to_contain_text("5 spans")
-    expect(found).to_contain_text("1 error")
-    expect(found).to_contain_text("1 orphan")
-    asked = page.evaluate("performance.getEntriesByType('resource').map(e => e.name)")
-    assert sum("/trace-summaries" in one for one in asked) == 1
+    trace_row = page.locator(f'[data-testid=trace-row][data-trace-id="{TASK_ID}"]')
+    expect(trace_row).to_contain_text("task.run")
+    expect(trace_row).to_contain_text("5 spans")
+    expect(trace_row).to_contain_text("1 error")
+    expect(trace_row).to_contain_text("1 orphan")
+    urls = page.evaluate("performance.getEntriesByType('resource').map(e => e.name)")
+    assert sum("/trace-summaries" in url for url in urls) == 1
     accessible(page)
-    found.get_by_role("link").click()
+    trace_row.get_by_role("link").click()
     expect(page).to_have_url(f"{ui}/trace/{TASK_ID}")
     page.go_back()
-    expect(found).to_be_visible()
+    expect(trace_row).to_be_visible()
 
 
-def test_a_phone_has_room_for_it(phone: Page, ui: str) -> None:
+def test_search_fits_phone_viewport(phone: Page, ui: str) -> None:
     phone.goto(f"{ui}/search?show=spans&tags=fuel=9007199254740993")
     expect(phone.get_by_test_id("found-span")).to_have_count(1)
     accessible(phone)
 
 
-def test_the_fields_and_the_query_say_the_same(page: Page, ui: str) -> None:
+def test_query_builder_and_editor_stay_in_sync(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search")
     page.get_by_label("Service").select_option("page-executor")
     page.get_by_label("Status").select_option("error")
@@ -66,7 +66,7 @@ def test_the_fields_and_the_query_say_the_same(page: Page, ui: str) -> None:
     expect(query(page)).to_have_value("{ }")
 
 
-def test_suggestions_are_chosen_by_keyboard(page: Page, ui: str) -> None:
+def test_autocomplete_supports_keyboard_selection(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?show=spans")
     query(page).fill("{ ")
     query(page).press_sequentially("fue")
@@ -86,8 +86,8 @@ def test_suggestions_are_chosen_by_keyboard(page: Page, ui: str) -> None:
     expect(query(page)).to_be_focused()
 
 
-def test_an_error_is_shown_where_it_is(browser: Browser, ui: str) -> None:
-    # The browser itself notes a refused request on the console.
+def test_syntax_error_is_highlighted_at_its_position(browser: Browser, ui: str) -> None:
+    # Unmonitored page: the browser logs the 400 response to its console.
     page = browser.new_page()
     page.goto(f"{ui}/search?traceql=%7B%20duration%20%3E%20%7D")
     expect(page.get_by_role("alert")).to_contain_text("expected a value, found “}”")
@@ -96,9 +96,7 @@ def test_an_error_is_shown_where_it_is(browser: Browser, ui: str) -> None:
     page.close()
 
 
-def test_a_search_without_results_says_what_would_have_some(
-    page: Page, ui: str
-) -> None:
+def test_empty_result_suggests_alternative_queries(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?service=page-executor&tags=fuel%3D1")
     notice = page.get_by_test_id("notice-empty")
     expect(notice).to_contain_text("No matches in any stored trace")
@@ -106,7 +104,7 @@ def test_a_search_without_results_says_what_would_have_some(
     expect(page.get_by_test_id("trace-row").first).to_be_visible()
 
 
-def test_metrics_are_a_chart_that_leads_to_traces(page: Page, ui: str) -> None:
+def test_metrics_query_series_link_to_traces(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search")
     query(page).fill("{ } | count_over_time() by (resource.service.name)")
     search(page)
@@ -121,13 +119,13 @@ def test_metrics_are_a_chart_that_leads_to_traces(page: Page, ui: str) -> None:
     expect(page.get_by_test_id("trace-row").first).to_contain_text("task.run")
 
 
-def test_what_was_found_is_compared_with_the_rest(page: Page, ui: str) -> None:
+def test_common_attributes_compares_matches_with_baseline(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?service=page-executor&tags=error=true")
     page.get_by_text("Common attributes").click()
     expect(page.get_by_text("1 span vs. 2 baseline spans")).to_be_visible()
 
 
-def test_an_area_of_the_chart_is_searched(page: Page, ui: str) -> None:
+def test_scatter_plot_selection_narrows_search(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?show=spans&service=page-odd")
     chart = page.get_by_role("img", name="duration over time")
     box = chart.bounding_box()
@@ -141,7 +139,7 @@ def test_an_area_of_the_chart_is_searched(page: Page, ui: str) -> None:
     expect(page.get_by_test_id("found-span")).to_have_count(3)
 
 
-def test_names_are_searched_for_as_they_are(page: Page, ui: str) -> None:
+def test_operation_filter_preserves_whitespace_in_names(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?service=page-odd")
     rows = page.get_by_test_id("trace-row")
     unnamed = rows.filter(has_text="unnamed")
@@ -154,7 +152,7 @@ def test_names_are_searched_for_as_they_are(page: Page, ui: str) -> None:
         expect(rows).to_contain_text(shown)
 
 
-def test_an_empty_stack_says_how_to_send_traces(page: Page, tmp_path: Path) -> None:
+def test_search_on_empty_store_shows_setup_hint(page: Page, tmp_path: Path) -> None:
     with StackProcess(tmp_path) as stack:
         page.goto(f"{stack.ready['ui']}/search")
         expect(page.get_by_test_id("notice-empty")).to_contain_text("zerostate doctor")

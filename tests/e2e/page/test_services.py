@@ -1,4 +1,4 @@
-"""The map of services, and why one of them is slow, in a real browser."""
+"""Browser tests of the service map and root cause analysis."""
 
 import re
 
@@ -14,14 +14,14 @@ from zerostate.stack.otlp import ResourceSpans, SpanKind
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
 TRACE_IDS = 0x9E3779B97F4A7C15F39CC0605CEDC835
-"""Multiples of it differ in all digits, as random ids do."""
+"""Multiples of this constant differ in every digit, like random IDs."""
 
 REQUESTS = 60
 SLOW = 10
 
 
 def _shop() -> list[ResourceSpans]:
-    """Requests to a shop that tells others by messages; it is slow in one region."""
+    """Build requests to a shop that publishes messages and is slow in one region."""
     topic = (("messaging.destination.name", "map-topic"),)
     web, shop, mail = [], [], []
     for number in range(REQUESTS):
@@ -54,7 +54,7 @@ def _sent(stack: StackProcess) -> None:
     send(stack, *_shop())
 
 
-def test_the_map_shows_a_service_with_its_neighbours(page: Page, ui: str) -> None:
+def test_service_map_focuses_on_service_and_neighbours(page: Page, ui: str) -> None:
     page.goto(f"{ui}/services")
     services = page.get_by_role("table", name="Services")
     expect(services.get_by_role("row").filter(has_text="map-shop")).to_contain_text("%")
@@ -81,9 +81,7 @@ def test_the_map_shows_a_service_with_its_neighbours(page: Page, ui: str) -> Non
     expect(nodes).to_have_count(3)
 
 
-def test_the_cause_of_slow_requests_is_told_and_leads_to_their_traces(
-    page: Page, ui: str
-) -> None:
+def test_root_cause_attribute_is_shown_and_links_to_traces(page: Page, ui: str) -> None:
     page.goto(f"{ui}/services?q=map-shop")
     page.get_by_role("table", name="Services").get_by_role(
         "link", name="map-shop"
@@ -117,7 +115,7 @@ def test_the_cause_of_slow_requests_is_told_and_leads_to_their_traces(
     expect(cause).to_contain_text("of selected spans")
 
 
-def test_services_can_be_read_on_a_phone(phone: Page, ui: str) -> None:
+def test_service_views_fit_phone_viewport(phone: Page, ui: str) -> None:
     phone.goto(f"{ui}/services")
     expect(phone.get_by_role("table", name="Services")).to_contain_text("map-shop")
     accessible(phone)
@@ -127,7 +125,7 @@ def test_services_can_be_read_on_a_phone(phone: Page, ui: str) -> None:
     accessible(phone)
 
 
-def test_names_from_outside_stay_text(page: Page, ui: str) -> None:
+def test_untrusted_service_names_render_as_text(page: Page, ui: str) -> None:
     for service in (MARKUP_NAME, RIGHT_TO_LEFT):
         page.goto(f"{ui}/services")
         page.get_by_label("Filter services").fill(service[:12])

@@ -1,4 +1,4 @@
-"""Tasks of the peer network in a real browser."""
+"""Browser tests of the task views."""
 
 import re
 
@@ -21,13 +21,13 @@ HOSTILE = 0xBAD1
 
 @pytest.fixture(scope="module")
 def paid(stack: StackProcess, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The trace id of a task that went well."""
+    """Store a successful, paid task and return its trace ID."""
     return stored(stack, trio.run(record_story, tmp_path_factory.mktemp("paid"))[0])
 
 
 @pytest.fixture(scope="module")
 def forged(stack: StackProcess, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """That of one whose executor claims more fuel than it signed for."""
+    """Store a task whose spans report more fuel than its receipt; return its trace ID."""
     story, _ = trio.run(record_story, tmp_path_factory.mktemp("forged"))
     claimed = story.claiming("execution.resources.measure", wasm__fuel__used=999_999)
     return stored(stack, claimed)
@@ -35,7 +35,7 @@ def forged(stack: StackProcess, tmp_path_factory: pytest.TempPathFactory) -> str
 
 @pytest.fixture(scope="module")
 def hostile(stack: StackProcess) -> str:
-    """That of one whose texts all come from somebody who means harm."""
+    """Store a task with malicious strings and return its trace ID."""
     peer = ((attr.PEER_ID, LONG_NAME),)
     manifest = (
         (attr.MANIFEST_NAME, MARKUP_NAME),
@@ -59,14 +59,12 @@ def hostile(stack: StackProcess) -> str:
 def stored(stack: StackProcess, story: Story) -> str:
     url = f"{stack.ready['otlp_http']}/v1/traces"
     headers = {"Content-Type": "application/x-protobuf"}
-    answer = httpx.post(url, content=story.payload(), headers=headers)
-    assert answer.status_code == httpx.codes.OK, answer.text
+    response = httpx.post(url, content=story.payload(), headers=headers)
+    assert response.status_code == httpx.codes.OK, response.text
     return story.trace_id
 
 
-def test_tasks_are_listed_with_their_verdicts(
-    page: Page, ui: str, paid: str, forged: str
-) -> None:
+def test_task_list_shows_verdicts(page: Page, ui: str, paid: str, forged: str) -> None:
     page.goto(f"{ui}/tasks")
     expect(page.locator(f"[data-trace='{forged}']")).to_contain_text("Contradicted")
     page.get_by_role("searchbox").fill(paid[:16])
@@ -76,7 +74,7 @@ def test_tasks_are_listed_with_their_verdicts(
     expect(page).to_have_url(f"{ui}/task/{paid}")
 
 
-def test_the_numbers_of_a_task_are_confirmed(page: Page, ui: str, paid: str) -> None:
+def test_paid_task_fields_are_confirmed(page: Page, ui: str, paid: str) -> None:
     page.goto(f"{ui}/task/{paid}")
     verdict = page.get_by_test_id("verdict")
     expect(verdict).to_contain_text("Spans, receipt and payment match.")
@@ -87,7 +85,7 @@ def test_the_numbers_of_a_task_are_confirmed(page: Page, ui: str, paid: str) -> 
     expect(page).to_have_url(re.compile(f"/trace/{paid}[?]span="))
 
 
-def test_a_phone_shows_which_number_is_contradicted(
+def test_contradicted_field_is_flagged_on_phone(
     phone: Page, ui: str, forged: str
 ) -> None:
     phone.goto(ui)
@@ -102,7 +100,7 @@ def test_a_phone_shows_which_number_is_contradicted(
     accessible(phone)
 
 
-def test_hostile_text_stays_text(
+def test_untrusted_task_strings_render_as_text(
     page: Page, phone: Page, ui: str, hostile: str
 ) -> None:
     for each in (page, phone):
@@ -111,6 +109,6 @@ def test_hostile_text_stays_text(
         accessible(each)
 
 
-def test_without_tasks_the_page_says_how_to_run_one(page: Page, ui: str) -> None:
+def test_empty_task_list_suggests_demo(page: Page, ui: str) -> None:
     page.goto(f"{ui}/tasks?start=2020-01-01T00:00:00Z&end=2020-01-02T00:00:00Z")
     expect(page.get_by_test_id("notice-empty")).to_contain_text("zerostate demo")

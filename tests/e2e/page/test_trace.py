@@ -1,4 +1,4 @@
-"""One trace in a real browser: its timeline, its spans, the way to other traces."""
+"""Browser tests of the trace timeline, span details and links."""
 
 import re
 
@@ -29,7 +29,7 @@ def row(page: Page, name: str) -> Locator:
     )
 
 
-def test_a_trace_is_read_from_the_tree_to_the_span(page: Page, ui: str) -> None:
+def test_timeline_shows_span_tree_and_details(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     expect(page.get_by_test_id("trace-id")).to_have_text(TASK_ID)
     legend = page.get_by_test_id("service-legend")
@@ -65,9 +65,7 @@ def test_a_trace_is_read_from_the_tree_to_the_span(page: Page, ui: str) -> None:
     expect(page).to_have_url(re.compile(f"span={span_id(STEP).hex()}$"))
 
 
-def test_attributes_keep_every_digit_and_markup_is_only_text(
-    page: Page, ui: str
-) -> None:
+def test_attributes_preserve_int64_and_escape_markup(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}?span={span_id(WORK).hex()}")
     detail = page.get_by_test_id("span-detail")
     expect(detail).to_contain_text("9007199254740993")
@@ -84,7 +82,7 @@ def test_attributes_keep_every_digit_and_markup_is_only_text(
     expect(page.locator("img[src=x], main script, b[onmouseover]")).to_have_count(0)
 
 
-def test_the_keyboard_moves_opens_closes_and_folds(page: Page, ui: str) -> None:
+def test_timeline_keyboard_navigation(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     detail = page.get_by_test_id("span-detail")
     row(page, "task.run").focus()
@@ -106,7 +104,7 @@ def test_the_keyboard_moves_opens_closes_and_folds(page: Page, ui: str) -> None:
     expect(row(page, "task.run")).to_be_focused()
 
 
-def test_links_lead_to_the_other_trace_and_back(page: Page, ui: str) -> None:
+def test_span_links_navigate_between_traces(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     linked = page.get_by_test_id("linked-trace")
     expect(linked).to_have_attribute("data-trace-id", OTHER_ID)
@@ -121,23 +119,21 @@ def test_links_lead_to_the_other_trace_and_back(page: Page, ui: str) -> None:
     expect(page.get_by_test_id("span-detail")).to_contain_text("other.root")
 
 
-def test_an_unknown_trace_is_told_plainly(browser: Browser, ui: str) -> None:
-    # Without the watch: a browser reports the API's 404 on its console.
+def test_unknown_trace_shows_not_found(browser: Browser, ui: str) -> None:
+    # Unmonitored page: the browser logs the 404 response to its console.
     page = browser.new_page()
     page.goto(f"{ui}/trace/{'ab' * 16}")
     expect(page.get_by_test_id("notice-error")).to_contain_text("Trace not found")
     page.close()
 
 
-def test_only_rows_in_sight_are_drawn_and_the_keyboard_reaches_all(
-    page: Page, ui: str, stack: StackProcess
-) -> None:
+def test_timeline_virtualises_rows(page: Page, ui: str, stack: StackProcess) -> None:
     calls = [
         span(0xB16, n, f"call {n}", parent=1, start_ms=n, error=n < 100)
         for n in range(2, 2001)
     ]
     root = span(0xB16, 1, "all", duration_ms=2001)
-    # So many errors would crowd out those that other tests look for in the last hour.
+    # Backdated so that these errors do not crowd out those of other tests.
     send(stack, of_service("many", root, *calls), ago_min=120)
     page.goto(f"{ui}/trace/{0xB16:032x}")
     grid = page.get_by_role("treegrid")
@@ -149,7 +145,7 @@ def test_only_rows_in_sight_are_drawn_and_the_keyboard_reaches_all(
     expect(row(page, "call 1990")).to_be_in_viewport()
     expect(row(page, "call 2")).to_have_count(0)
     assert page.get_by_test_id("span-row").count() < 100
-    # Rows are used again, and keep nothing of the spans that they showed before.
+    # Recycled rows retain no state from their previous spans.
     expect(grid.get_by_text("ERROR")).to_have_count(0)
     expect(grid.locator(".failed, [aria-expanded]")).to_have_count(0)
     names = grid.locator(".span-name").all_text_contents()
@@ -158,7 +154,7 @@ def test_only_rows_in_sight_are_drawn_and_the_keyboard_reaches_all(
     expect(row(page, "call 2")).to_be_in_viewport()
 
 
-def test_filters_keep_spans_in_their_tree_and_a_search_finds_values(
+def test_filters_keep_ancestors_and_search_matches_attributes(
     page: Page, ui: str
 ) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
@@ -173,7 +169,7 @@ def test_filters_keep_spans_in_their_tree_and_a_search_finds_values(
     expect(row(page, MARKUP_NAME)).to_have_count(0)
     expect(row(page, "task.run")).to_be_visible()
 
-    # In an attribute of a span that the filter hides.
+    # The match is in an attribute of a span that the filter hides.
     search = page.get_by_role("searchbox", name="Find in trace")
     search.fill("ONMOUSEOVER")
     expect(page.locator(".find-count")).to_have_text("1")
@@ -181,12 +177,10 @@ def test_filters_keep_spans_in_their_tree_and_a_search_finds_values(
     expect(row(page, MARKUP_NAME)).to_have_attribute("aria-selected", "true")
 
 
-def test_a_stretch_of_time_fills_the_width_and_is_in_the_address(
-    page: Page, ui: str
-) -> None:
+def test_minimap_drag_zooms_and_updates_url(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     expect(row(page, "task.run")).to_be_visible()
-    # It comes later, and moves what is below.
+    # Linked traces load later and shift the layout.
     expect(page.get_by_test_id("linked-trace")).to_be_visible()
     box = page.locator(".overview").bounding_box()
     assert box is not None
@@ -203,13 +197,13 @@ def test_a_stretch_of_time_fills_the_width_and_is_in_the_address(
     expect(scale).to_contain_text("100 ms")
 
 
-def test_the_head_says_where_the_time_went(page: Page, ui: str) -> None:
+def test_header_shows_critical_path_summary(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     where = page.get_by_test_id("where-time-went")
     expect(where).to_contain_text("50% (50 ms) in page-requester: task.run")
 
 
-def test_the_head_leads_to_where_an_error_began(page: Page, ui: str) -> None:
+def test_header_links_to_error_origin(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     where = page.get_by_test_id("where-it-failed")
     expect(where).to_have_text(
@@ -220,9 +214,7 @@ def test_the_head_leads_to_where_an_error_began(page: Page, ui: str) -> None:
     expect(page.get_by_test_id("span-detail")).to_contain_text("the fuel ran out")
 
 
-def test_hostile_text_fits_a_phone_and_everybody_can_use_it(
-    phone: Page, ui: str
-) -> None:
+def test_untrusted_strings_are_accessible_on_phone(phone: Page, ui: str) -> None:
     phone.goto(f"{ui}/trace/{HOSTILE_ID}")
     expect(phone.get_by_test_id("span-row")).to_have_count(3)
     accessible(phone)

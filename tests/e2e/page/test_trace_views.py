@@ -1,4 +1,4 @@
-"""Other ways to look at a trace: flame graph, figures, files, a second trace."""
+"""Browser tests of the flame graph, statistics, export, import and comparison."""
 
 import re
 from pathlib import Path
@@ -14,25 +14,25 @@ from kit.stack.spans import of_service, span
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
 
-def test_a_flame_graph_is_read_and_zoomed_by_keyboard(page: Page, ui: str) -> None:
+def test_flame_graph_keyboard_navigation(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     page.get_by_role("link", name="Flame graph").click()
-    told = page.locator(".flame-status")
-    expect(told).to_contain_text("Total")
+    status = page.locator(".flame-status")
+    expect(status).to_contain_text("Total")
     accessible(page)
     page.locator("canvas.flame").focus()
     for name in ("task.run", "execution.task", "execution.wasm.execute"):
         page.keyboard.press("ArrowDown")
-        expect(told).to_contain_text(name)
-    expect(told).to_contain_text("1 error")
+        expect(status).to_contain_text(name)
+    expect(status).to_contain_text("1 error")
     page.keyboard.press("Enter")
-    told.get_by_role("link").click()
+    status.get_by_role("link").click()
     expect(page.get_by_test_id("span-detail")).to_contain_text("out of fuel")
     page.go_back()
-    expect(told).to_be_visible()
+    expect(status).to_be_visible()
 
 
-def test_figures_are_sorted_and_counted_by_any_attribute(page: Page, ui: str) -> None:
+def test_statistics_sort_and_group_by_attribute(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}?view=statistics")
     rows = page.locator(".span-figures tbody tr")
     expect(rows).to_have_count(5)
@@ -47,9 +47,7 @@ def test_figures_are_sorted_and_counted_by_any_attribute(page: Page, ui: str) ->
     expect(rows.filter(has_text="not set")).to_contain_text("4")
 
 
-def test_a_file_that_was_downloaded_can_be_opened(
-    page: Page, ui: str, tmp_path: Path
-) -> None:
+def test_exported_trace_can_be_imported(page: Page, ui: str, tmp_path: Path) -> None:
     page.goto(f"{ui}/trace/{OTHER_ID}?view=files")
     with page.expect_download() as download:
         page.get_by_role("link", name="Download Jaeger JSON").click()
@@ -67,7 +65,7 @@ def test_a_file_that_was_downloaded_can_be_opened(
     expect(imported.last).to_contain_text("1 span in 1 trace")
 
 
-def test_a_trace_is_compared_with_the_median_of_those_alike(
+def test_comparison_defaults_to_median_baseline(
     page: Page, ui: str, stack: StackProcess
 ) -> None:
     for number, query_ms in enumerate((10, 20, 90, 50), start=0xC0):

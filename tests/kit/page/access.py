@@ -1,4 +1,4 @@
-"""Whether everybody can use what a page shows now."""
+"""Accessibility and layout assertions for browser tests."""
 
 from functools import cache
 from pathlib import Path
@@ -13,30 +13,30 @@ _PACKAGES: Final = Path(__file__).parents[2] / "interop" / "page"
 _IS_LOADED: Final = "() => 'axe' in window"
 _CHECK: Final = """rules => axe.run({
   ...(rules && { runOnly: rules }),
-  // Of what is right it would make reports, too, and load all style sheets again.
+  // Skip reports for passing rules, and do not refetch style sheets.
   resultTypes: ["violations"],
   preload: false,
 })"""
 
 
 def accessible(page: Page) -> None:
-    """Assert that axe-core finds nothing, in light and in dark, and that the page fits.
+    """Assert no axe-core violations in either theme, and no horizontal overflow.
 
-    Only what is drawn is looked at: wait for it first. Once for each view is enough.
+    Only rendered content is checked, so wait for it first. One call per view is enough.
     """
     if not page.evaluate(_IS_LOADED):
-        # Not as a script element, which the page's own policy would refuse.
+        # The UI's Content Security Policy would block a script element.
         page.evaluate(_axe())
     page.emulate_media(color_scheme="dark")
-    found = page.evaluate(_CHECK, ["color-contrast"])["violations"]
+    violations = page.evaluate(_CHECK, ["color-contrast"])["violations"]
     page.emulate_media(color_scheme="light")
-    found += page.evaluate(_CHECK)["violations"]
-    assert not found, "\n\n".join(map(_in_words, found))
+    violations += page.evaluate(_CHECK)["violations"]
+    assert not violations, "\n\n".join(map(_format_violation, violations))
     fits(page)
 
 
 def fits(page: Page) -> None:
-    """Assert that nobody has to scroll sideways to read the page."""
+    """Assert that the page has no horizontal overflow."""
     excess_px = page.evaluate("() => document.documentElement.scrollWidth - innerWidth")
     assert excess_px <= 0, f"the page is {excess_px} px wider than its window"
 
@@ -47,7 +47,7 @@ def _axe() -> str:
     return (_PACKAGES / "node_modules" / "axe-core" / "axe.min.js").read_text()
 
 
-def _in_words(violation: dict[str, Any]) -> str:
+def _format_violation(violation: dict[str, Any]) -> str:
     places = [
         f"{node['target']}: {node['failureSummary']}" for node in violation["nodes"][:5]
     ]

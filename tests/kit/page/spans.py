@@ -1,4 +1,4 @@
-"""The spans that the tests of the page look at, one minute old."""
+"""Sample traces for the web UI tests."""
 
 import time
 from dataclasses import replace
@@ -25,7 +25,7 @@ OTHER_ID: Final = f"{OTHER:032x}"
 HOSTILE_ID: Final = f"{HOSTILE:032x}"
 
 ROOT, WORK, STEP, MARKUP, ORPHAN = range(0xA1, 0xA6)
-"""The task's spans; `span_id` of kit.stack.spans has their ids."""
+"""Span numbers of the task trace; `kit.stack.spans.span_id` converts them to IDs."""
 
 LOST_PARENT: Final = 0x1A2B3C4D5E6F7A8B
 MARKUP_NAME: Final = "<img src=x onerror=alert(1)>"
@@ -35,27 +35,27 @@ RIGHT_TO_LEFT: Final = "שלום \u202eevil"
 
 
 def send(stack: StackProcess, *spans: ResourceSpans, ago_min: int = 1) -> None:
-    """Export `spans`, which begin at `T0_NS`, as if that had been some minutes ago."""
+    """Export `spans`, shifting `T0_NS` to `ago_min` minutes ago."""
     shift_ns = time.time_ns() - ago_min * 60_000 * MS_NS - T0_NS
     moved = [
         replace(
             of,
             scope_spans=tuple(
-                replace(scope, spans=tuple(_later(s, shift_ns) for s in scope.spans))
+                replace(scope, spans=tuple(_shifted(s, shift_ns) for s in scope.spans))
                 for scope in of.scope_spans
             ),
         )
         for of in spans
     ]
-    answer = httpx.post(
+    response = httpx.post(
         f"{stack.ready['otlp_http']}/v1/traces",
         content=batch(*moved).payload,
         headers={"Content-Type": "application/x-protobuf"},
     )
-    assert answer.status_code == httpx.codes.OK, answer.text
+    assert response.status_code == httpx.codes.OK, response.text
 
 
-def _later(span: Span, shift_ns: int) -> Span:
+def _shifted(span: Span, shift_ns: int) -> Span:
     return replace(
         span,
         start_ns=span.start_ns + shift_ns,
@@ -64,8 +64,8 @@ def _later(span: Span, shift_ns: int) -> Span:
     )
 
 
-def stories() -> list[ResourceSpans]:
-    """A task that failed on another peer, a trace it links to, and hostile text."""
+def sample_traces() -> list[ResourceSpans]:
+    """Return a failed remote task, a linked trace, and traces with malicious strings."""
     return [*_task(), *_hostile(), *_odd_names()]
 
 
@@ -123,7 +123,7 @@ def _task() -> list[ResourceSpans]:
 
 
 def _hostile() -> list[ResourceSpans]:
-    """Names and values that break a page which takes them for its own."""
+    """Return names and values that break a UI that does not escape or truncate them."""
     value = (("big", "<i>" + "y" * 1_000_000), (LONG_NAME, RIGHT_TO_LEFT))
     return [
         of_service(

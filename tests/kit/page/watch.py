@@ -1,4 +1,4 @@
-"""What a page must never do, whatever it shows."""
+"""Detection of console errors, uncaught exceptions and dialogs in browser tests."""
 
 from dataclasses import dataclass, field
 
@@ -7,11 +7,11 @@ from playwright.sync_api import Page
 
 @dataclass
 class Watch:
-    """Notes messages on the console, errors and dialogs of the pages it is over."""
+    """A recorder of console warnings, errors and dialogs on attached pages."""
 
     problems: list[str] = field(default_factory=list)
 
-    def over(self, page: Page) -> None:
+    def attach(self, page: Page) -> None:
         page.on("console", lambda m: self._console(m.type, m.text))
         page.on("pageerror", lambda error: self.problems.append(f"error {error}"))
         page.on("dialog", self._dialog)

@@ -1,4 +1,4 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
@@ -8,7 +8,7 @@ import { alertRange, condition, ownLabels, sortByUrgency, stateAge, valueFormat 
 
 const RULE = { expr: "{ } | rate() > 5", comparison: ">", threshold: 5, forSeconds: 0, rangeSeconds: 300, labels: {} };
 
-test("a rule's values have the unit that its expression gives them", () => {
+test("valueFormat infers the unit from the rule expression", () => {
   const slow = { ...RULE, expr: "{ } | quantile_over_time(duration, .95) by (name) > 0.4" };
   const share = { ...RULE, expr: "({ status = error } | rate()) / ({ } | rate()) > 0.1" };
   assert.equal(valueFormat(slow)(0.5632), "563 ms");
@@ -16,17 +16,17 @@ test("a rule's values have the unit that its expression gives them", () => {
   assert.equal(valueFormat(RULE)(1234.5), "1,230");
 });
 
-test("a condition reads as a sentence", () => {
+test("condition formats the operator, threshold and pending period", () => {
   assert.equal(condition(RULE), "> 5");
   assert.equal(condition({ ...RULE, comparison: "<=", forSeconds: 300 }), "≤ 5 for 5 min");
 });
 
-test("what needs somebody comes first, also a rule that cannot be evaluated", () => {
+test("sortByUrgency ranks evaluation errors just below firing rules", () => {
   const rules = [{ state: "inactive" }, { state: "inactive", lastError: "x" }, { state: "pending" }, { state: "firing" }];
   assert.deepEqual(sortByUrgency(rules), [rules[3], rules[1], rules[2], rules[0]]);
 });
 
-test("an alert is told from others by its own labels, and its spans lie before it", () => {
+test("ownLabels drops static labels and alertRange covers the evaluation window", () => {
   const rule = { ...RULE, forSeconds: 60, labels: { severity: "page" } };
   const labels = { alertname: "A", severity: "page", "resource.service.name": "shop" };
   assert.deepEqual(ownLabels(rule, labels), [["service.name", "shop"]]);
@@ -35,7 +35,7 @@ test("an alert is told from others by its own labels, and its spans lie before i
   assert.equal(alertRange(rule, { ...alert, state: "firing" }, 9e6).endMs, 9e6);
 });
 
-test("what was not stored comes with a reason and advice, also a reason that is new", () => {
+test("losses gives a reason and advice, including for unknown reasons", () => {
   const ledger = {
     droppedSpans: { malformed_ids: 2, "filter/noise": 5 },
     sampledOutSpans: { "filter/noise": 5 },
@@ -49,12 +49,12 @@ test("what was not stored comes with a reason and advice, also a reason that is 
   assert.match(losses(ledger)[3].advice, /OTEL_LOGS_EXPORTER=none/);
 });
 
-test("a dropped span says who left it out, or where it was lost and why", () => {
+test("dropReason names the component and the reason", () => {
   assert.equal(dropReason({ component: "tail_sampling", reason: "sampled_out" }), "sampled out by tail_sampling");
   assert.equal(dropReason({ component: "otlp", reason: "queue_full" }), "queue full (otlp)");
 });
 
-test("exporters tell what they sent, unless the stack itself is the only one", () => {
+test("exporterSummaries is empty when the local store is the only exporter", () => {
   const nothing = { sentSpans: 0, queuedSpans: 0, droppedSpans: {} };
   assert.deepEqual(exporterSummaries({ exporters: { zerostate: nothing } }), []);
   const other = { sentSpans: 1, queuedSpans: 2000, droppedSpans: { queue_full: 3 } };
@@ -64,12 +64,12 @@ test("exporters tell what they sent, unless the stack itself is the only one", (
   ]);
 });
 
-test("times and sizes are told in the units that people set", () => {
+test("diskSize and formatRetention use the units of the CLI flags", () => {
   assert.deepEqual([0, 999, 2e10, 1.5e6].map(diskSize), ["0 B", "999 B", "20 GB", "1.5 MB"]);
   assert.deepEqual([604_800, 43_200, 5400].map(formatRetention), ["7 days", "12 hours", "90 minutes"]);
 });
 
-test("a port tells who reaches it and what they must show", () => {
+test("describeAccess reports exposure, authentication and TLS", () => {
   const port = { purpose: "page", number: 16686, exposed: true, encrypted: true, protection: "token" };
   assert.equal(describeAccess(port), "Remote access, token authentication, TLS (port 16686)");
   assert.equal(

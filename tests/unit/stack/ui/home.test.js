@@ -1,4 +1,4 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
@@ -20,12 +20,12 @@ function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
 }
 
-test("a rate has two digits and the unit that fits", () => {
-  const wanted = [[1234.5, "1,235/s"], [12.34, "12/s"], [0.0534, "3.2/min"], [0.0005, "1.8/h"], [0, "0/h"]];
-  for (const [perSecond, text] of wanted) assert.equal(rate(perSecond), text);
+test("rate uses two significant digits and a suitable unit", () => {
+  const expected = [[1234.5, "1,235/s"], [12.34, "12/s"], [0.0534, "3.2/min"], [0.0005, "1.8/h"], [0, "0/h"]];
+  for (const [perSecond, text] of expected) assert.equal(rate(perSecond), text);
 });
 
-test("a small chart has 15 to 45 points, whatever the time", () => {
+test("stepMinutes yields 15 to 45 points for any range", () => {
   for (const minutes of [15, 60, 360, 1440, 7 * 1440, 30 * 1440]) {
     const points = minutes / stepMinutes(minutes * 60_000);
     assert.ok(points >= 15 && points <= 45, `${minutes}: ${points}`);
@@ -33,13 +33,13 @@ test("a small chart has 15 to 45 points, whatever the time", () => {
   assert.equal(stepMinutes(0), 1);
 });
 
-test("times without calls have a rate of 0 and no durations, and a step under way is left out", () => {
+test("onGrid fills gaps and drops an incomplete final step", () => {
   const point = { start: 4 * MINUTE_US, callsPerSecond: 3, errorRatio: 0.5, p95: 70 };
   const grid = onGrid([point], { start: 2 * MINUTE_US, end: 7 * MINUTE_US, stepMinutes: 2 });
   assert.deepEqual(grid, { rates: [0, 3], errors: [null, 0.5], p95s: [null, 70] });
 });
 
-test("services that fail come first, then busy ones", () => {
+test("byUrgency sorts by errors, then by calls", () => {
   const services = [
     { service: "idle", errors: 0, calls: 1 },
     { service: "busy", errors: 0, calls: 9 },
@@ -48,7 +48,7 @@ test("services that fail come first, then busy ones", () => {
   assert.deepEqual(byUrgency(services).map(({ service }) => service), ["job", "busy", "idle"]);
 });
 
-test("a call is listed once among the slowest, as its server saw it", () => {
+test("slowest omits a client operation that has a server side", () => {
   const [client, server, inner] = [
     { service: "web", kind: "client", p95: 9 },
     { service: "shop", kind: "server", p95: 8 },
@@ -58,7 +58,7 @@ test("a call is listed once among the slowest, as its server saw it", () => {
   assert.deepEqual(slowest([client], 5), [client]);
 });
 
-test("a call of a database is among the slowest", () => {
+test("slowest includes database calls", () => {
   const [web, shop, query] = [
     { service: "web", kind: "server", p95: 12 },
     { service: "shop", kind: "server", p95: 11 },
@@ -68,35 +68,35 @@ test("a call of a database is among the slowest", () => {
   assert.deepEqual(slowest([query, shop, web], 2), [web, shop]);
 });
 
-test("what every service does for itself is listed once among the slowest", () => {
+test("slowest lists a shared internal operation once", () => {
   const of = (service, operation, kind, p95) => ({ service, operation, kind, p95 });
   const all = [of("a", "close", "internal", 9), of("b", "close", "internal", 8), of("a", "GET /", "server", 7), of("b", "GET /", "server", 6)];
   assert.deepEqual(slowest(all, 5), [all[0], all[2], all[3]]);
 });
 
-test("an error is listed where it began, once for all that are alike", () => {
+test("failures groups errors by their origin", () => {
   const thrown = { events: [{ name: "exception", attributes: [{ key: "exception.message", value: { stringValue: "no money" } }] }] };
-  const found = failures([
+  const result = failures([
     failed("c1", { parentSpanId: "b1", ...thrown }),
     failed("b1", { name: "order", status: { code: 2, message: "pay failed" } }, "front"),
     failed("c2", { traceId: "cd", ...thrown }),
   ]);
-  assert.equal(found.length, 1);
-  assert.deepEqual([found[0].message, found[0].spanId, found[0].count, found[0].service], ["no money", "c1", 2, "shop"]);
+  assert.equal(result.length, 1);
+  assert.deepEqual([result[0].message, result[0].spanId, result[0].count, result[0].service], ["no money", "c1", 2, "shop"]);
 });
 
-test("traces are grouped by what they began with, and the frequent ones can be left out", () => {
+test("groupByRoot groups traces and excludeFrequentQuery excludes frequent roots", () => {
   const kinds = groupByRoot([summary("1", "a", "beat"), summary("2", "a", "order"), summary("3", "b", "beat"), summary("4")]);
   assert.deepEqual(kinds.map(({ operation, traces }) => [operation, traces.length]), [["beat", 2], ["order", 1], [undefined, 1]]);
   assert.equal(excludeFrequentQuery(kinds.slice(0, 1)), '{ nestedSetParent < 0 && name != "beat" }');
 });
 
-test("the address of the traces behind a figure has its time and conditions", () => {
+test("tracesWith encodes the conditions and time range", () => {
   const url = new URL(tracesWith({ startMs: 0, endMs: 1, lookback: "6h" }, 'name = "a"', false, "status = error"), "http://x");
   assert.deepEqual(Object.fromEntries(url.searchParams), { traceql: '{ name = "a" && status = error }', lookback: "6h" });
 });
 
-test("a stack is sent to where the reader found it", () => {
+test("externalUrl uses the browser's hostname and the curl snippet is valid OTLP", () => {
   assert.equal(externalUrl("http://127.0.0.1:4318", "localhost"), "http://127.0.0.1:4318");
   assert.equal(externalUrl("http://127.0.0.1:4318", "traces.example"), "http://traces.example:4318");
   const [{ text }] = commands("http://127.0.0.1:4318", 5);
@@ -104,7 +104,7 @@ test("a stack is sent to where the reader found it", () => {
   assert.match(body.resourceSpans[0].scopeSpans[0].spans[0].traceId, /^[0-9a-f]{32}$/);
 });
 
-test("where a token is needed, all commands show where it goes", () => {
+test("commands include a token placeholder only when one is required", () => {
   for (const { text, hint } of commands("https://a:1", 5, true)) {
     assert.match(text, /Authorization[:=] ?Bearer|"authorization": "Bearer/);
     assert.match(hint, /zerostate token add NAME --write/);
@@ -112,13 +112,13 @@ test("where a token is needed, all commands show where it goes", () => {
   for (const { text } of commands("http://a:1", 5)) assert.doesNotMatch(text, /TOKEN/);
 });
 
-test("an address for gRPC has a scheme only if it is encrypted", () => {
+test("externalGrpcEndpoint has a scheme only with TLS", () => {
   assert.equal(externalGrpcEndpoint("127.0.0.1:4317", "traces.example"), "traces.example:4317");
   assert.equal(externalGrpcEndpoint("https://127.0.0.1:4317", "traces.example"), "https://traces.example:4317");
   assert.equal(externalGrpcEndpoint("127.0.0.1:4317", "localhost"), "127.0.0.1:4317");
 });
 
-test("what finds out why nothing arrives is told where this stack is", () => {
+test("doctorCommand adds --url for a non-default origin", () => {
   assert.equal(doctorCommand("http://127.0.0.1:16686"), "zerostate doctor");
   assert.equal(doctorCommand("https://traces.example"), "zerostate doctor --url https://traces.example");
 });

@@ -1,11 +1,11 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
 
 import { apiParams, logMessage, logSummary, logsUrl, readPairs, readSearch, severity, validatePairs } from "./static/logs/params.js";
 
-test("a severity's number decides, and its text where there is none", () => {
+test("severity prefers the number and falls back to the text", () => {
   const label = (severityNumber, severityText) => Object.values(severity({ severityNumber, severityText })).join(" ");
   assert.equal(label(9, "Information"), "INFO quiet");
   assert.equal(label(20), "ERROR error");
@@ -15,7 +15,7 @@ test("a severity's number decides, and its text where there is none", () => {
   assert.equal(label(77), " quiet");
 });
 
-test("a line has the first line of what was said, and all of a structure", () => {
+test("logSummary returns the first line of a string or an entire structured body", () => {
   const text = { body: { stringValue: "failed\n  at x()\n" } };
   const map = { body: { kvlistValue: { values: [{ key: "a", value: { arrayValue: { values: [{ intValue: "1" }] } } }] } } };
   assert.equal(logSummary(text), "failed …");
@@ -24,14 +24,14 @@ test("a line has the first line of what was said, and all of a structure", () =>
   assert.equal(logSummary({ body: {}, eventName: "click" }), "click");
 });
 
-test("attributes are read as people write them, and what is neither is told", () => {
+test("readPairs parses quoted values and validatePairs reports invalid input", () => {
   assert.deepEqual(readPairs('a.b=1 name="Ada L" empty=""'), [["a.b", "1"], ["name", "Ada L"], ["empty", ""]]);
   assert.equal(validatePairs(' a=1  b="x y" '), "");
   assert.match(validatePairs("a=1 oops"), /oops/);
   assert.match(validatePairs('a="x'), /Invalid filter/);
 });
 
-test("an address gives back the search that it was made of", () => {
+test("log search round-trips through the URL", () => {
   const address = "/logs?words=%22card+declined%22&severity=error&attributes=n%3D1&lookback=6h";
   const search = readSearch(new URL(address, "http://x").searchParams, 21_600_000);
   assert.equal(logsUrl(search), address);

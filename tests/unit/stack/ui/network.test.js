@@ -1,11 +1,11 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
 
 import { HEIGHT, WIDTH, ringLayout } from "./static/network/layout.js";
 
-test("peers stand apart on a ring, and those who are connected side by side", () => {
+test("ringLayout gives distinct positions and keeps connected peers adjacent", () => {
   const peers = ["a", "b", "c", "d", "e"];
   const at = ringLayout(peers, [{ peers: ["a", "d"] }, { peers: ["d", "b"] }, { peers: ["a", "gone"] }]);
   assert.deepEqual([...at.keys()].slice(0, 3), ["a", "d", "b"]);

@@ -1,4 +1,4 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
@@ -18,7 +18,7 @@ const KNOWN = ["span.http.route", "event.http.route", "event.exception.type", "s
 
 const queryOf = (address) => readSearch(new URLSearchParams(address), KNOWN, NOW).query;
 
-test("tokens add up to the query, whatever it is", () => {
+test("tokens concatenate to the original query", () => {
   for (const query of ['{ span."a b" =~ `x` && duration>1.5ms } // end', '{ .a = "open', "{ span. } | ?", "👩 \\", ""]) {
     assert.equal(tokens(query).map(({ text }) => text).join(""), query);
   }
@@ -26,7 +26,7 @@ test("tokens add up to the query, whatever it is", () => {
   assert.deepEqual(kinds, ["operator", "attribute", "operator", "number", "operator", "attribute", "operator", "string", "operator", "operator", "operator", "operator"]);
 });
 
-test("texts and names are quoted and read back", () => {
+test("strings and attribute names round-trip through quoting", () => {
   for (const text of ["", "a b", 'Ann "A."', "two\nlines", "\\", "`"]) assert.equal(unquoted(quoted(text)), text);
   assert.equal(unquoted("`a\\`"), "a\\");
   assert.equal(unquoted('"a\nb"'), "a\nb");
@@ -35,7 +35,7 @@ test("texts and names are quoted and read back", () => {
   assert.equal(attributeField("", 'user "x"'), '."user \\"x\\""');
 });
 
-test("a query that the fields can show is read and written", () => {
+test("simple queries round-trip through the query builder", () => {
   const query = '{ resource.service.name = "shop" && duration >= 5ms && span.a = -1.5 && status = error && .b = nil }';
   assert.equal(writeConditions(readConditions(query)), query);
   assert.deepEqual(readConditions("{ span:duration>1s&&span.cached }"), [
@@ -45,13 +45,13 @@ test("a query that the fields can show is read and written", () => {
   for (const empty of ["", "{ }", " {}\n"]) assert.deepEqual(readConditions(empty), []);
 });
 
-test("a query that says more is left to the editor", () => {
+test("readConditions returns null for unsupported queries", () => {
   const more = ["{ .a = 1 || .b = 2 }", "{ } >> { }", "{ } | rate()", "{ (.a = 1) }", "{ .a = .b }", "{ .a + 1 = 2 }", "{ .a = 1 // why\n}", "{ .a = }",
     "{ .a = 1 && }", "{ && .a = 1 }", "{ .a = 1", "{ error }"];
   for (const query of more) assert.equal(readConditions(query), null, query);
 });
 
-test("a value is a number, a word or text, as the field takes it", () => {
+test("literalOf infers the literal type from the field and input", () => {
   const typed = [["span.a", "=", "500", "500"], ["span.a", "=", '"500"', '"500"'], ["name", "=", "500", '"500"'], ["status", "=", "error", "error"],
     ["span.a", "=", "error", '"error"'], ["span.a", "=~", "5..", '"5.."'], ["span.a", ">", "100ms", "100ms"], ["span.a", "=", "GET ", '"GET "']];
   for (const [field, operator, text, value] of typed) {
@@ -60,12 +60,12 @@ test("a value is a number, a word or text, as the field takes it", () => {
   }
 });
 
-test("an attribute may be named without its scope", () => {
+test("fieldOf resolves unscoped attribute names", () => {
   const meant = { "http.route": ".http.route", "exception.type": "event.exception.type", unknown: ".unknown", "span.x": "span.x", name: "name", "trace:id": "trace:id", "a b": '."a b"', " ": "" };
   for (const [typed, field] of Object.entries(meant)) assert.equal(fieldOf(typed, KNOWN), field);
 });
 
-test("addresses from before ask the same in TraceQL", () => {
+test("legacy URL parameters translate to TraceQL", () => {
   assert.equal(queryOf("service=a%20b&operation=GET%20&minDuration=1.5ms&maxDuration=2s"), '{ resource.service.name = "a b" && name = "GET " && duration >= 1.5ms && duration <= 2s }');
   assert.equal(queryOf('tags=error=true fuel=9007199254740993 exception.type="My Error"'), '{ status = error && .fuel = 9007199254740993 && event.exception.type = "My Error" }');
   assert.equal(queryOf("tags=http.route=/x"), '{ (.http.route = "/x" || event.http.route = "/x") }');
@@ -74,21 +74,21 @@ test("addresses from before ask the same in TraceQL", () => {
   assert.equal(queryOf("tags=fuel"), "{ fuel }");
 });
 
-test("Jaeger's addresses work here, too", () => {
+test("readSearch accepts Jaeger UI URLs", () => {
   const address = `service=x&tags=${encodeURIComponent('{"http.status_code":"500"}')}&start=${NOW - 5000}000&end=${NOW}000&lookback=custom`;
   const { query, range } = readSearch(new URLSearchParams(address), [], NOW);
   assert.equal(query, '{ resource.service.name = "x" && .http.status_code = 500 }');
   assert.deepEqual(range, { startMs: NOW - 5000, endMs: NOW, lookback: "" });
 });
 
-test("an address says all of a search", () => {
+test("search state round-trips through the URL", () => {
   const search = { query: '{ name = "a&b" }', show: "spans", sort: "longest", limit: 50, range: { startMs: NOW - 1000, endMs: NOW, lookback: "" } };
   assert.deepEqual(readSearch(new URL(searchUrl(search), "http://x").searchParams, [], NOW), search);
   const { limit, show, range } = readSearch(new URLSearchParams("limit=-3&show=x&lookback=ever"), [], NOW);
   assert.deepEqual([limit, show, range.lookback], [100, "traces", "1h"]);
 });
 
-test("what can be written next is suggested", () => {
+test("suggestions depend on the context at the caret", () => {
   const at = (text) => {
     const place = contextAt(text, text.length);
     return suggestions(place, { fields: KNOWN, values: ['"GET /"', "500"] }).map(({ label }) => label);
@@ -106,14 +106,14 @@ test("what can be written next is suggested", () => {
   assert.deepEqual(at('{ name = "GET /"'), []);
 });
 
-test("a suggestion takes the place of the whole word", () => {
+test("a suggestion replaces the entire token", () => {
   const query = "{ span.http.x = 1 }";
   const { from, to, written } = contextAt(query, 8);
   assert.deepEqual([query.slice(from, to), written], ["span.http.x", "span.h"]);
   assert.equal(contextAt('{ name = "a" && .b = "c" }', 22).field, ".b");
 });
 
-test("a metrics query tells which spans it is about", () => {
+test("spanSelectorOf extracts the selector of a metrics query", () => {
   assert.ok(isMetrics("{ } | rate()"));
   assert.ok(!isMetrics('{ name = "rate" } | count() > 1'));
   assert.equal(spanSelectorOf("{ .a } | select(.b) | rate() by (c)"), "{ .a } | select(.b)");
@@ -121,13 +121,13 @@ test("a metrics query tells which spans it is about", () => {
   assert.equal(spanSelectorOf("{ .a }"), "{ .a }");
 });
 
-test("what was found is compared with the same kind of work", () => {
+test("splitComparison separates the scope from the selection", () => {
   const among = ['resource.service.name = "pay"'];
   assert.deepEqual(splitComparison('{ resource.service.name = "pay" && status = error }'), { among, selection: ["status = error"] });
   for (const query of ["{ }", '{ name = "x" }', "{ traceDuration > 1s }", "{ .a = 1 } >> { }"]) assert.equal(splitComparison(query), null, query);
 });
 
-test("a start is a time unless it was just now", () => {
+test("startLabel is relative for recent times and absolute otherwise", () => {
   const at = new Date(2026, 5, 15, 12, 0, 0).getTime();
   const ns = (ms) => BigInt(ms) * 1_000_000n;
   assert.equal(startLabel(ns(at - 120_000), at), "2 min ago");
@@ -135,7 +135,7 @@ test("a start is a time unless it was just now", () => {
   assert.equal(startLabel(ns(at - 86_400_000), at), "2026-06-14 12:00");
 });
 
-test("the last searches are remembered, each once", (t) => {
+test("query history is deduplicated and bounded", (t) => {
   const stored = new Map();
   globalThis.localStorage = { getItem: (key) => stored.get(key) ?? null, setItem: (key, value) => stored.set(key, value) };
   t.after(() => delete globalThis.localStorage);
@@ -147,7 +147,7 @@ test("the last searches are remembered, each once", (t) => {
   assert.deepEqual(recentSearches(), []);
 });
 
-test("points stand where their time and duration are", () => {
+test("scatter plot scales map points to pixels and back", () => {
   const points = [{ atMs: NOW, durationNs: 1e6 }, { atMs: NOW + 60_000, durationNs: 1e9 }];
   const axes = axesOf(points, 600, 200);
   for (const point of points) {
@@ -161,7 +161,7 @@ test("points stand where their time and duration are", () => {
   assert.equal(nearest(pixels, 300, 100, 10), -1);
 });
 
-test("one point, and points without a duration, have axes", () => {
+test("axesOf handles a single point and zero durations", () => {
   for (const points of [[{ atMs: NOW, durationNs: 0 }], [{ atMs: NOW, durationNs: 5 }, { atMs: NOW, durationNs: -1 }]]) {
     const axes = axesOf(points, 300, 100);
     assert.ok(pixelOf(axes, points[0]).every(Number.isFinite));

@@ -1,4 +1,4 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
@@ -24,11 +24,11 @@ function call(client, server, connection = "request") {
   return { client, server, connection, ...SUMS, atServer: { p50: 1, p95: 2, p99: 3 } };
 }
 
-test("shares are short", () => {
+test("formatRatio rounds to a short percentage", () => {
   assert.deepEqual([0, 0.0004, 0.0213, 0.5, 1].map(formatRatio), ["0%", "<0.1%", "2.1%", "50%", "100%"]);
 });
 
-test("steps end with the range, and rates are of the time that has passed", () => {
+test("steps align with the range end and rates use elapsed time", () => {
   const late = { startMs: T0_MS, endMs: T0_MS + 59.5 * MINUTE_MS };
   const steps = stepsOf(late, 30);
   assert.deepEqual(steps, { startMs: T0_MS, endMs: late.endMs, stepMin: 2 });
@@ -39,7 +39,7 @@ test("steps end with the range, and rates are of the time that has passed", () =
   assert.equal(at[29].callsPerSecond, 1);
 });
 
-test("a database has a node of its own, also if a service is called the same", () => {
+test("graphOf keeps a database distinct from a service of the same name", () => {
   const graph = graphOf({
     services: [{ service: "orders", ...SUMS }, { service: "web", ...SUMS }],
     calls: [call("web", "orders"), call("web", "orders", "external"), call("orders", "orders", "database")],
@@ -49,14 +49,14 @@ test("a database has a node of its own, also if a service is called the same", (
   assert.deepEqual([...neighbourhood(graph, "service:web").nodes.keys()], ["service:orders", "service:web"]);
 });
 
-test("messages go through their topic, where it is known", () => {
+test("graphOf routes messaging edges through a known topic", () => {
   const calls = [call("shop", "t", "publish"), call("t", "mail", "consume"), call("shop", "mail", "messaging"), call("shop", "log", "messaging")];
   const { nodes, edges } = graphOf({ services: [], calls });
   assert.deepEqual(edges.map(({ from, to }) => `${from} ${to}`), ["service:shop topic:t", "topic:t service:mail", "service:shop service:log"]);
   assert.equal(nodes.get("topic:t").metrics, null);
 });
 
-test("a map has room for every node, also of many services in a circle", () => {
+test("layout has no overlapping nodes in a large cyclic graph", () => {
   const names = Array.from({ length: 50 }, (_, number) => `service ${number}`);
   const calls = names.flatMap((name, at) => [call(name, names[(at + 1) % 50]), call(name, names[(at * 7) % 50]), call(name, name)]);
   const { nodes, edges, isDense } = drawingOf(graphOf({ services: [], calls }), { width: 1400, height: 600 });
@@ -67,7 +67,7 @@ test("a map has room for every node, also of many services in a circle", () => {
   assert.equal(overlaps, false);
 });
 
-test("no line passes behind a node, in either direction", () => {
+test("edges do not pass behind nodes in either orientation", () => {
   const pairs = ["web orders", "web catalog", "orders pay", "orders topic", "orders stock", "orders catalog", "orders db", "topic mail", "stock db", "catalog db", "mail web"];
   const graph = graphOf({ services: [], calls: pairs.map((pair) => call(...pair.split(" "))) });
   const drawings = [{ width: 9000, height: 300 }, { width: 300, height: 9000 }].map((box) => drawingOf(graph, box));
@@ -87,13 +87,13 @@ test("no line passes behind a node, in either direction", () => {
   }
 });
 
-test("zooming keeps the place under the pointer, and small drawings are not enlarged", () => {
+test("zoom keeps its anchor fixed and fitView does not enlarge", () => {
   const view = zoomed({ scale: 1, x: 10, y: 20 }, 2, { x: 110, y: 120 });
   assert.deepEqual(view, { scale: 2, x: -90, y: -80 });
   assert.deepEqual(fitView({ width: 100, height: 50 }, { width: 300, height: 100 }), { scale: 1, x: 100, y: 25 });
 });
 
-test("queries hold text from spans as text", () => {
+test("query builders escape span strings", () => {
   const odd = 'a"} || {\\\n`';
   assert.equal(spansWith(...conditionsOf({ service: odd })), `{ resource.service.name = ${JSON.stringify(odd)} && (kind = server || kind = consumer) }`);
   assert.equal(equals("status", "error"), "status = error");
@@ -105,12 +105,12 @@ test("queries hold text from spans as text", () => {
   assert.deepEqual(Object.fromEntries(url.searchParams), { traceql: "{ }", start: "1970-01-01T00:00:00.000Z", end: "1970-01-01T00:00:01.000Z" });
 });
 
-test("addresses keep an operation without a name", () => {
+test("service URLs preserve an empty operation name", () => {
   assert.equal(serviceUrl({ service: "a b", operation: "" }, { ...range, lookback: "6h" }), "/service?name=a+b&operation=&lookback=6h");
   assert.equal(withParams(new URL("http://localhost/services?focus=x&q=1"), { focus: "" }), "/services?q=1");
 });
 
-test("a region of a heat map survives its address", () => {
+test("heatmap selection round-trips through the URL", () => {
   const steps = { startMs: T0_MS, endMs: T0_MS + 10 * MINUTE_MS, stepMin: 1 };
   const history = { ...SUMS, bounds: [10, 20, 40], points: [{ ...SUMS, start: (T0_MS + 2 * MINUTE_MS) * 1000, counts: [0, 7] }] };
   assert.deepEqual(heatOf(steps, history), { columns: 10, rows: 2, most: 7, cells: [{ column: 2, row: 1, count: 7 }] });
@@ -121,29 +121,29 @@ test("a region of a heat map survives its address", () => {
   assert.deepEqual(durationTicks([10, 20, 40, 80, 160], 9).map(({ us }) => us), [10, 20, 50, 100]);
 });
 
-test("times below a heat map are round", () => {
+test("heatmap time ticks are round", () => {
   const ticks = timeTicks({ startMs: T0_MS, endMs: T0_MS + 60 * MINUTE_MS, stepMin: 1 }, 6);
   assert.ok(ticks.length > 3 && ticks.length < 8);
   assert.ok(ticks.every((atMs) => new Date(atMs).getMinutes() % 10 === 0));
 });
 
-test("what is compared follows from the address, and from what there is", () => {
+test("comparison depends on the URL and the error ratio", () => {
   const params = new URLSearchParams();
   assert.equal(choiceOf(params, { errorRatio: 0.001 }), "slow");
   assert.equal(choiceOf(params, { errorRatio: 0.2 }), "errors");
   params.set("compare", "versions");
   assert.equal(choiceOf(params, { errorRatio: 0.2 }), "versions");
-  const given = { scope: ["name = \"a\""], range, maxWindowMs: Infinity, history: SUMS, region: null, versions: null };
-  assert.equal(comparisonSpec("region", given), null);
-  assert.equal(comparisonSpec("versions", given), null);
-  assert.equal(comparisonSpec("slow", given).params.selection, "{ duration >= 19800ns }");
-  const day = comparisonSpec("day", given).params;
+  const options = { scope: ["name = \"a\""], range, maxWindowMs: Infinity, history: SUMS, region: null, versions: null };
+  assert.equal(comparisonSpec("region", options), null);
+  assert.equal(comparisonSpec("versions", options), null);
+  assert.equal(comparisonSpec("slow", options).params.selection, "{ duration >= 19800ns }");
+  const day = comparisonSpec("day", options).params;
   assert.equal(Number(day.start) - Number(day.baselineStart), 86_400);
-  const versions = comparisonSpec("versions", { ...given, versions: ["2", "1"] });
+  const versions = comparisonSpec("versions", { ...options, versions: ["2", "1"] });
   assert.match(versions.params.q, /\(resource.service.version = "2" \|\| resource.service.version = "1"\)/);
 });
 
-test("of a long time, only a part is looked at span by span: the newest, or what is around a region", () => {
+test("scanWindow selects the newest window or one around a region", () => {
   const hour = 3_600_000;
   assert.deepEqual(scanWindow({ startMs: 0, endMs: 10 * hour }, 2 * hour), { startMs: 8 * hour, endMs: 10 * hour });
   const region = { startMs: 4 * hour, endMs: 5 * hour };
@@ -152,25 +152,25 @@ test("of a long time, only a part is looked at span by span: the newest, or what
   assert.deepEqual(scanWindow({ startMs: 0, endMs: 10 * hour }, 2 * hour, long), long);
 });
 
-test("rows sort by numbers and by names", () => {
+test("sorted orders numbers and strings", () => {
   assert.deepEqual(sorted([3, 10, 2], (n) => n, true), [10, 3, 2]);
   assert.deepEqual(sorted(["b", "a"], (text) => text, false), ["a", "b"]);
 });
 
-test("the two newest versions are compared unless the address names others", () => {
+test("chosenVersions defaults to the two newest versions", () => {
   assert.deepEqual(chosenVersions(new URLSearchParams(), ["3", "2", "1"]), ["3", "2"]);
   assert.deepEqual(chosenVersions(new URLSearchParams("version=1&with=3"), ["3", "2", "1"]), ["1", "3"]);
   assert.equal(chosenVersions(new URLSearchParams(), ["3"]), null);
 });
 
-test("a drawing that is too wide begins where its traffic does", () => {
+test("centreOn clamps panning to the drawing's bounds", () => {
   const [content, frame] = [{ width: 1000, height: 50 }, { width: 300, height: 100 }];
   const at = (x) => centreOn({ scale: 1, x: 0, y: 25 }, content, frame, { x, y: 25 });
   assert.deepEqual([20, 500, 990].map((x) => at(x).x), [0, -350, -700]);
   assert.equal(at(500).y, 25);
 });
 
-test("a line meets each of its points, so its label is on it", () => {
+test("curve passes through every point", () => {
   for (const places of [[[0, 0], [9, 0]], [[0, 0], [50, 200], [90, 0]], [[0, 0], [0, 0], [5, 5], [9, 5]]]) {
     const path = curve(places.map(([x, y]) => ({ x, y })), true);
     const ends = path.split(/[MC]/).slice(1).map((part) => part.split(" ").slice(-2).map(Number));
@@ -179,7 +179,7 @@ test("a line meets each of its points, so its label is on it", () => {
   }
 });
 
-test("the step that varies most is neither the call itself nor one that is always slow", () => {
+test("mostVarying ignores server spans and uniformly slow operations", () => {
   const [call, steady, tax, cache] = [["server", 10, 900], ["client", 500, 700], ["internal", 5, 90], ["client", 1, 9]].map(([kind, p50, p95]) => ({ kind, p50, p95 }));
   assert.equal(mostVarying([call, steady, cache, tax]), tax);
   assert.equal(mostVarying([call, steady]), undefined);

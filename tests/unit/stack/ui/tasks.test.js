@@ -1,4 +1,4 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
@@ -7,7 +7,7 @@ import { shortPeer } from "./static/base/peers.js";
 import { matches } from "./static/tasks/filter.js";
 import { figureLabel, figureValue, splitFigures } from "./static/tasks/labels.js";
 
-test("a number of a task has its unit, and what is no number stays as it came", () => {
+test("figureValue adds units and leaves non-numeric values unchanged", () => {
   assert.equal(figureValue("wall_time_ns", "465000000"), "465 ms");
   assert.equal(figureValue("memory_peak_bytes", "131072"), "128 KiB");
   assert.equal(figureValue("fuel_used", "25726"), "25,726 units");
@@ -16,21 +16,21 @@ test("a number of a task has its unit, and what is no number stays as it came", 
   assert.equal(figureLabel("module_sha256"), "Module SHA-256");
 });
 
-test("the numbers that matter come first, and none that is contradicted is folded away", () => {
+test("splitFigures orders main fields and never collapses contradicted ones", () => {
   const figure = (name, judgement = "confirmed") => ({ name, judgement, claimed: [] });
   const { main, others } = splitFigures([figure("task_id"), figure("outcome", "contradicts"), figure("price"), figure("wall_time_ns")]);
   assert.deepEqual(main.map(({ name }) => name), ["wall_time_ns", "price", "outcome"]);
   assert.deepEqual(others.map(({ name }) => name), ["task_id"]);
 });
 
-test("tasks are found by state, verdict, and whatever names them", () => {
+test("matches filters tasks by state, verdict and text", () => {
   const peer = { peerId: "12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5", service: "fast-one" };
   const task = { state: "failed", judgement: "confirmed", program: "sha256", traceId: "ab12", taskId: null, error: { type: "trap" }, executor: peer, requester: null };
-  const wanted = (more) => matches(task, { state: "", verdict: "", q: "", ...more });
-  for (const q of ["", "SHA", "ab1", "trap", "Fast", "timQ5"]) assert.ok(wanted({ q }), q);
-  assert.ok(!wanted({ q: "slow" }));
-  assert.ok(wanted({ state: "failed", verdict: "confirmed" }));
-  assert.ok(!wanted({ state: "paid" }));
-  assert.ok(!wanted({ verdict: "contradicts" }));
+  const accepts = (more) => matches(task, { state: "", verdict: "", q: "", ...more });
+  for (const q of ["", "SHA", "ab1", "trap", "Fast", "timQ5"]) assert.ok(accepts({ q }), q);
+  assert.ok(!accepts({ q: "slow" }));
+  assert.ok(accepts({ state: "failed", verdict: "confirmed" }));
+  assert.ok(!accepts({ state: "paid" }));
+  assert.ok(!accepts({ verdict: "contradicts" }));
   assert.equal(shortPeer(peer.peerId), "…MtimQ5");
 });

@@ -1,4 +1,4 @@
-// Run by test_page_modules.py with Node, beside a copy of the page's static files.
+// Run by test_page_modules.py under Node, next to a copy of the UI's static files.
 
 import assert from "node:assert/strict";
 import test from "node:test";
@@ -14,7 +14,7 @@ import { FULL_VIEWPORT, byKey, clampViewport, formatViewport, moved, parseViewpo
 
 const START = 1_700_000_000_000_000_000n;
 
-/** Ids have 16 digits; one character is enough to tell these apart. */
+/** Pad a short test ID to 16 digits. */
 const full = (id) => id.padStart(16, "0");
 const short = (id) => id.replace(/^0+(?=.)/, "");
 
@@ -23,10 +23,10 @@ function span(id, parent = "", from = 0, to = 10, more = {}) {
 }
 
 function outline(spans, more = {}) {
-  const services = [...new Set(spans.map((one) => one.service))];
-  const names = [...new Set(spans.map((one) => one.name))];
-  const ids = spans.map((one) => one.id);
-  // The first of those that share an id.
+  const services = [...new Set(spans.map((item) => item.service))];
+  const names = [...new Set(spans.map((item) => item.name))];
+  const ids = spans.map((item) => item.id);
+  // Duplicate IDs resolve to the first span.
   const places = new Map(ids.map((id, place) => [id, place]).reverse());
   return {
     traceId: "ab",
@@ -35,12 +35,12 @@ function outline(spans, more = {}) {
     names,
     spanIds: ids.join(""),
     parent: spans.map(({ parent }) => (parent ? (places.get(parent) ?? parent) : -1)),
-    service: spans.map((one) => services.indexOf(one.service)),
-    name: spans.map((one) => names.indexOf(one.name)),
+    service: spans.map((item) => services.indexOf(item.service)),
+    name: spans.map((item) => names.indexOf(item.name)),
     kind: spans.map(() => 2),
-    status: spans.map((one) => one.status),
-    start: spans.map((one) => one.from),
-    duration: spans.map((one) => Math.max(0, one.to - one.from)),
+    status: spans.map((item) => item.status),
+    start: spans.map((item) => item.from),
+    duration: spans.map((item) => Math.max(0, item.to - item.from)),
     storedIds: {},
     clockOffset: {},
     clocks: [],
@@ -57,7 +57,7 @@ function drawn(built, collapsed = [], kept = null) {
   });
 }
 
-test("children hang below their parent, ordered by start", () => {
+test("children are nested under their parent in start order", () => {
   const built = trace(span("c", "a", 5), span("b", "a", 1, 4), span("a", "", 0, 20), span("d", "b", 2, 3));
   assert.deepEqual(drawn(built), ["a", "  b", "    d", "  c"]);
   assert.equal(built.depth, 3);
@@ -65,7 +65,7 @@ test("children hang below their parent, ordered by start", () => {
   assert.equal(built.orphanCount, 0);
 });
 
-test("orphans of one parent stand under one row, those of another under another", () => {
+test("orphans are grouped under one placeholder per missing parent", () => {
   const built = trace(span("a"), span("b", "7", 2, 5), span("c", "7", 3, 9), span("d", "8", 6, 7));
   assert.deepEqual(drawn(built), ["a", "missing 7", "  b", "  c", "missing 8", "  d"]);
   assert.equal(built.orphanCount, 3);
@@ -74,18 +74,18 @@ test("orphans of one parent stand under one row, those of another under another"
   assert.equal(stand.durationNs, 7);
 });
 
-test("a folded node hides what is below it", () => {
+test("a collapsed node hides its descendants", () => {
   const built = trace(span("a", "", 0, 9), span("b", "a", 1, 3), span("c", "b", 2, 3), span("d", "a", 4, 5));
   assert.deepEqual(drawn(built, [at(built, "b").key]), ["a", "  b", "  d"]);
 });
 
-test("rings of parents are cut and every span is drawn once", () => {
+test("parent cycles are broken and every span appears once", () => {
   const built = trace(span("a", "c", 0), span("b", "a", 1), span("c", "b", 2), span("5", "5", 3));
   assert.equal(drawn(built).length, 4);
   assert.deepEqual(drawn(trace(span("a", "a"))), ["a"]);
 });
 
-test("spans that share an id are all drawn", () => {
+test("spans with duplicate IDs are all shown", () => {
   const built = trace(span("a", "", 0, 9), span("a", "", 1, 2), span("b", "a", 3, 4));
   assert.deepEqual(drawn(built), ["a", "  b", "a"]);
 });
@@ -98,13 +98,13 @@ test("a trace of 20,000 levels is built without recursion", () => {
   assert.equal(operationsOf(built).children.size, 1);
 });
 
-test("a child that starts before its parent still hangs below it", () => {
+test("a child that starts before its parent stays nested", () => {
   const built = trace(span("c", "a", 0, 4), span("a", "", 1, 3));
   assert.deepEqual(drawn(built), ["a", "  c"]);
   assert.equal(titleSpan(built).spanId, full("a"));
 });
 
-test("a clock that was off is corrected, unless times are wanted as sent", () => {
+test("clock skew is adjusted unless raw timestamps are requested", () => {
   const sent = outline([span("b", "a", 0, 50), span("a", "", 40, 140)], { clockOffset: { 0: 65 } });
   const corrected = buildTrace(sent);
   const [a, b] = ["a", "b"].map((id) => at(corrected, id));
@@ -115,16 +115,16 @@ test("a clock that was off is corrected, unless times are wanted as sent", () =>
   assert.equal(rawStartNs(asSent, at(asSent, "b")), START);
 });
 
-test("a span without a duration fills no time", () => {
+test("a span that ends before it starts has zero duration", () => {
   assert.equal(trace(span("a", "", 1, 0)).durationNs, 0);
 });
 
-test("a span works itself while none of its children runs", () => {
+test("selfNs excludes time covered by children", () => {
   const children = [span("b", "a", 10, 30), span("c", "a", 20, 40), span("d", "a", 25, 28), span("e", "a", 90, 200)];
   assert.equal(selfNs(at(trace(span("a", "", 0, 100), ...children), "a")), 100 - 30 - 10);
 });
 
-test("filters keep what fits in its place", () => {
+test("filters keep matching spans and their ancestors", () => {
   const built = trace(
     span("a", "", 0, 99, { service: "web" }),
     span("b", "a", 1, 9, { service: "db", status: 2 }),
@@ -142,14 +142,14 @@ test("filters keep what fits in its place", () => {
   assert.equal(new URLSearchParams(filterParams(readFilter(new URLSearchParams(query)))).toString(), query);
 });
 
-test("spans are found by their name or service, and come in the order of the tree", () => {
+test("findByName matches span and service names in tree order", () => {
   const built = trace(span("a", "", 0, 99), span("b", "a", 5, 9, { name: "GET Stock" }), span("c", "a", 1, 2, { service: "stock" }));
-  const found = findByName(built, "STOCK");
-  assert.deepEqual(inTreeOrder(built, found).map((one) => short(one.spanId)), ["c", "b"]);
+  const result = findByName(built, "STOCK");
+  assert.deepEqual(inTreeOrder(built, result).map((item) => short(item.spanId)), ["c", "b"]);
   assert.deepEqual(inTreeOrder(built, findByName(built, "nothing")), []);
 });
 
-test("most of the time went to the operation that the end waited for longest", () => {
+test("topCriticalOperation aggregates critical path time by operation", () => {
   const built = trace(span("a", "", 0, 100), span("b", "a", 10, 40, { name: "q" }), span("c", "a", 50, 90, { name: "q" }));
   const columns = {
     startTimeUnixNano: String(START),
@@ -167,7 +167,7 @@ test("most of the time went to the operation that the end waited for longest", (
   assert.equal(idleNs(built, new Map()), 100);
 });
 
-test("alike spans below alike spans are one operation", () => {
+test("operationsOf merges spans with the same call path", () => {
   const built = trace(
     span("a", "", 0, 100, { name: "page" }),
     span("b", "a", 0, 30, { name: "q" }),
@@ -185,21 +185,21 @@ test("alike spans below alike spans are one operation", () => {
   assert.deepEqual(frames.map(({ operation, from, to }) => [operation.name, from, to]), [["", 0, 1], ["page", 0, 1], ["q", 0, 0.8]]);
 });
 
-test("a comparison tells what is new, gone, slower and faster", () => {
-  const one = (...more) => operationsOf(trace(span("a", "", 0, 100, { name: "page" }), ...more));
-  const current = one(span("b", "a", 0, 50, { name: "q" }), span("c", "a", 50, 60, { name: "new" }), span("e", "a", 60, 90, { name: "same" }));
-  const baseline = one(span("b", "a", 0, 10, { name: "q" }), span("d", "a", 10, 30, { name: "old" }), span("e", "a", 30, 61, { name: "same" }));
-  const found = differencesOf(current, baseline).map((each) => [each.name, each.depth, each.change, each.deltaNs]);
-  assert.deepEqual(found, [["page", 0, "alike", 0], ["q", 1, "slower", 40], ["old", 1, "gone", -20], ["new", 1, "new", 10], ["same", 1, "alike", -1]]);
+test("differencesOf classifies added, removed, slower and faster operations", () => {
+  const withChildren = (...more) => operationsOf(trace(span("a", "", 0, 100, { name: "page" }), ...more));
+  const current = withChildren(span("b", "a", 0, 50, { name: "q" }), span("c", "a", 50, 60, { name: "new" }), span("e", "a", 60, 90, { name: "same" }));
+  const baseline = withChildren(span("b", "a", 0, 10, { name: "q" }), span("d", "a", 10, 30, { name: "old" }), span("e", "a", 30, 61, { name: "same" }));
+  const result = differencesOf(current, baseline).map((each) => [each.name, each.depth, each.change, each.deltaNs]);
+  assert.deepEqual(result, [["page", 0, "alike", 0], ["q", 1, "slower", 40], ["old", 1, "gone", -20], ["new", 1, "new", 10], ["same", 1, "alike", -1]]);
 });
 
-test("a comparison has the durations of spans, though their children overlap", () => {
+test("differencesOf uses span durations when children overlap", () => {
   const current = operationsOf(trace(span("a", "", 0, 100), span("b", "a", 0, 90), span("c", "a", 0, 90)));
   const [root] = differencesOf(current, operationsOf(trace(span("a", "", 0, 100))));
   assert.deepEqual([root.current.durationNs, root.deltaNs, root.change], [100, 0, "alike"]);
 });
 
-test("an error began below the highest span that failed, in the last child that did", () => {
+test("errorOrigin follows the last failed child of the topmost error", () => {
   const bad = { status: 2 };
   const origin = (...spans) => short(errorOrigin(trace(...spans))?.spanId ?? "-");
   assert.equal(origin(span("a")), "-");
@@ -208,7 +208,7 @@ test("an error began below the highest span that failed, in the last child that 
   assert.equal(origin(span("a", "", 0, 9, bad), span("b", "a"), span("c", "b", 1, 2, bad)), "a");
 });
 
-test("a trace is compared with those of the same root, the shortest first", () => {
+test("baselineCandidates returns traces with the same root, shortest first", () => {
   const summary = (traceId, ns, rootOperationName = "page") => {
     return { traceId, rootServiceName: "web", rootOperationName, minStartTimeUnixNano: "0", maxEndTimeUnixNano: String(ns) };
   };
@@ -216,16 +216,16 @@ test("a trace is compared with those of the same root, the shortest first", () =
   assert.deepEqual(baselineCandidates(all, { traceId: "a", service: "web", name: "page" }).map((each) => each.traceId), ["c", "b"]);
 });
 
-test("unless the reader chooses, a trace is compared with a usual one of its kind", () => {
+test("defaultBaseline prefers the median trace with the same services and no errors", () => {
   const summary = (traceId, names, errorSpanCount = 0) => ({ traceId, errorSpanCount, services: [...names].map((name) => ({ name })) });
   const all = [summary("a", "w"), summary("b", "wo", 1), summary("c", "wo"), summary("d", "wo"), summary("e", "w")];
   const chosen = (names, among = all) => defaultBaseline(among, new Map([...names].map((name) => [name, 1])))?.traceId;
   assert.deepEqual([chosen("ow"), chosen("w"), chosen("x"), chosen("ow", all.slice(0, 2)), chosen("w", [])], ["d", "e", "c", "b", undefined]);
 });
 
-test("figures are about the spans of a group", () => {
+test("spanStats aggregates each group", () => {
   const built = trace(span("a", "", 0, 40, { status: 2 }), span("b", "", 0, 10), span("c", "", 0, 20, { service: "db" }), span("d", "", 0, 30));
-  const [svc, db] = spanStats(built.spans, (one) => one.service).sort((x, y) => y.spanCount - x.spanCount);
+  const [svc, db] = spanStats(built.spans, (item) => item.service).sort((x, y) => y.spanCount - x.spanCount);
   assert.deepEqual([svc.spanCount, svc.errorCount, svc.minNs, svc.medianNs, svc.maxNs, svc.totalNs, svc.selfNs], [3, 1, 10, 30, 40, 80, 80]);
   assert.equal(svc.longest, at(built, "a"));
   assert.deepEqual(sorted([svc, db], "maxNs", true), [db, svc]);
@@ -234,7 +234,7 @@ test("figures are about the spans of a group", () => {
   assert.equal(even[0].medianNs, 3);
 });
 
-test("the part in sight stays within the trace, and within what clocks can tell", () => {
+test("viewport is clamped to the trace and the minimum length", () => {
   assert.deepEqual(clampViewport({ from: -0.5, to: 0.5 }, 1e9), { from: 0, to: 1 });
   assert.deepEqual(clampViewport({ from: 0.75, to: 1.25 }, 1e9), { from: 0.5, to: 1 });
   assert.deepEqual(clampViewport({ from: 0.5, to: 0.5 }, 100), { from: 0.5, to: 0.6 });
@@ -245,7 +245,7 @@ test("the part in sight stays within the trace, and within what clocks can tell"
   assert.equal(byKey("x", FULL_VIEWPORT), null);
 });
 
-test("the part in sight is in the address", () => {
+test("viewport round-trips through the URL", () => {
   const part = { from: 0.25, to: 0.75 };
   assert.deepEqual(parseViewport(formatViewport(part)), part);
   assert.equal(formatViewport(FULL_VIEWPORT), null);
@@ -254,7 +254,7 @@ test("the part in sight is in the address", () => {
   assert.ok(Math.abs(tiny.to - tiny.from - 1.01e-7) < 2e-9);
 });
 
-test("times on a scale differ as long as there is room between them", () => {
+test("tickLabel uses enough digits to distinguish adjacent ticks", () => {
   const labels = (from, step) => [0, 1, 2].map((n) => tickLabel(from + n * step, step));
   assert.deepEqual(labels(0, 15e9), ["0 s", "15 s", "30 s"]);
   assert.deepEqual(labels(6e9, 0.75e9), ["6 s", "6.75 s", "7.5 s"]);
