@@ -99,7 +99,7 @@ def test_root_cause_attribute_is_shown_and_links_to_traces(page: Page, ui: str) 
     heat.scroll_into_view_if_needed()
     box = heat.bounding_box()
     assert box is not None
-    # All of the time, and the upper half of the durations.
+    # Select the full time range and the upper half of the durations.
     page.mouse.move(box["x"] + 70, box["y"] + 2)
     page.mouse.down()
     page.mouse.move(box["x"] + box["width"] - 2, box["y"] + 90, steps=4)

@@ -48,7 +48,7 @@ def _axe() -> str:
 
 
 def _format_violation(violation: dict[str, Any]) -> str:
-    places = [
+    targets = [
         f"{node['target']}: {node['failureSummary']}" for node in violation["nodes"][:5]
     ]
-    return "\n".join([f"{violation['id']}: {violation['help']}", *places])
+    return "\n".join([f"{violation['id']}: {violation['help']}", *targets])

@@ -103,8 +103,8 @@ function connectionsCard(page, peers, connections) {
 
 /** @type {Record<string, string>} */
 const REASONS = {
-  local: "closed locally",
-  remote: "closed by peer or lost",
+  local: "local close",
+  remote: "remote close or connection lost",
   watchdog: "timed out",
   banned: "banned",
 };

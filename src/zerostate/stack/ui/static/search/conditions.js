@@ -154,6 +154,6 @@ export function fieldOf(typed, known) {
   const text = typed.trim();
   if (!text || known.includes(text)) return text;
   const [token, ...more] = tokens(text);
-  const isWhole = !more.length && (token.kind === "attribute" || token.text.includes(":") || INTRINSICS.some(([name]) => name === text));
-  return isWhole ? text : scopedFields(text, known)[0];
+  const isQualified = !more.length && (token.kind === "attribute" || token.text.includes(":") || INTRINSICS.some(([name]) => name === text));
+  return isQualified ? text : scopedFields(text, known)[0];
 }

@@ -98,7 +98,7 @@ export function contextAt(query, caret) {
 
 /**
  * @param {Token[]} before
- * @returns {{expected: CompletionContext["wanted"], field: string}}
+ * @returns {{expected: CompletionContext["expected"], field: string}}
  */
 function expectedAfter(before) {
   /** @type {string[]} Stack of open brackets: "{", "(", or a function name. */
@@ -109,7 +109,7 @@ function expectedAfter(before) {
     else if (text === "}" || text === ")") open.pop();
   }
   const last = before.at(-1);
-  const none = (/** @type {CompletionContext["wanted"]} */ expected) => ({ expected, field: "" });
+  const none = (/** @type {CompletionContext["expected"]} */ expected) => ({ expected, field: "" });
   if (!last) return none("spans");
   if (!open.includes("{")) {
     const around = open.at(-1) ?? "";
@@ -133,7 +133,7 @@ function expectedAfter(before) {
  */
 export function suggestions(place, { fields, values }) {
   const listed = (/** @type {[string, string][]} */ pairs) => pairs.map(([text, hint]) => ({ text, hint }));
-  /** @type {Record<CompletionContext["wanted"], () => Suggestion[]>} */
+  /** @type {Record<CompletionContext["expected"], () => Suggestion[]>} */
   const all = {
     field: () => [...listed(INTRINSICS), ...fields.map((text) => ({ text }))],
     operator: () => listed(COMPARISONS),

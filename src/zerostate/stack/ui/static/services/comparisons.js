@@ -175,7 +175,7 @@ export function plainName(attribute) {
  * Return the parts of the headline before and after the top attribute and value.
  *
  * @param {ValueShares} shares
- * @param {ComparisonSpec} question
+ * @param {ComparisonSpec} spec
  * @returns {[string, string]}
  */
 export function headline({ selection, baseline }, { sets }) {

@@ -37,8 +37,8 @@ export function fitView(content, frame, minScale = 0) {
  * @returns {View}
  */
 export function centreOn({ scale, x, y }, content, frame, place) {
-  /** @type {(now: number, at: number, length: number, room: number) => number} */
-  const moved = (now, at, length, room) => (length * scale <= room ? now : Math.min(0, Math.max(room - length * scale, room / 2 - at * scale)));
+  /** @type {(now: number, at: number, length: number, frameLength: number) => number} */
+  const moved = (now, at, length, frameLength) => (length * scale <= frameLength ? now : Math.min(0, Math.max(frameLength - length * scale, frameLength / 2 - at * scale)));
   return { scale, x: moved(x, place.x, content.width, frame.width), y: moved(y, place.y, content.height, frame.height) };
 }
 

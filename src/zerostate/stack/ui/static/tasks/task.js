@@ -86,7 +86,7 @@ function verdictCard(task) {
     h(
       "p",
       { class: "hint" },
-      "Span values are self-reported; the server verified all signatures. To verify independently: ",
+      "Span values are self-reported; the server checked all signatures. To verify independently: ",
       h("code", {}, `zerostate trace verify ${task.traceId.slice(0, 12)}`),
     ),
   );

@@ -156,12 +156,12 @@ export function draw({ page, trace, colour }) {
 function write(context, operation, x, y, length, colour) {
   context.fillStyle = colour;
   const name = operation.parent ? escapeName(operation.name.slice(0, 200)) || "unnamed" : "Total";
-  const roomPx = length - 10;
+  const availablePx = length - 10;
   const errors = operation.errorCount ? ` · ${plural(operation.errorCount, "error")}` : "";
   let text = operation.parent ? `${name} · ${duration(operation.durationNs)}${errors}` : name;
-  if (context.measureText(text).width > roomPx) text = name;
-  for (let px = context.measureText(text).width; px > roomPx && text.length > 2; px = context.measureText(text).width) {
-    text = `${text.slice(0, Math.max(1, Math.min(text.length - 2, Math.floor((text.length * roomPx) / px))))}…`;
+  if (context.measureText(text).width > availablePx) text = name;
+  for (let px = context.measureText(text).width; px > availablePx && text.length > 2; px = context.measureText(text).width) {
+    text = `${text.slice(0, Math.max(1, Math.min(text.length - 2, Math.floor((text.length * availablePx) / px))))}…`;
   }
-  context.fillText(text, x + 6, y + FRAME_PX / 2, roomPx);
+  context.fillText(text, x + 6, y + FRAME_PX / 2, availablePx);
 }

@@ -37,13 +37,13 @@ const TASK_SPAN = "task.run";
 export function head(traceContext) {
   const { trace } = traceContext;
   const root = titleSpan(trace);
-  const isWhole = root !== null && !root.parentSpanId;
+  const hasRoot = root !== null && !root.parentSpanId;
   const title = root ? untrustedText(root.name, "title-name") : "Empty trace";
   setTitle(`${truncate(escapeName(root?.name ?? ""), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
   const named = h(
     "div",
     {},
-    h("h1", {}, title, root && untrustedText(root.service, "title-service"), !isWhole && h("span", { class: "mark orphan" }, "Root span missing")),
+    h("h1", {}, title, root && untrustedText(root.service, "title-service"), !hasRoot && h("span", { class: "mark orphan" }, "Root span missing")),
     h("p", { class: "trace-id-line" }, h("span", { class: "mono", "data-testid": "trace-id" }, trace.traceId),
       copyButton(trace.traceId, "trace ID"), ...viewLinks(trace)),
   );
@@ -143,7 +143,7 @@ function errorSummary({ page, trace, path }) {
   const name = h("a", { href, "data-nav": true }, untrustedText(truncate(span.name, MAX_TITLE_CHARS)));
   const root = titleSpan(trace);
   const note = root && !root.parentSpanId && root.status !== "ERROR" ? " (root span succeeded)" : "";
-  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, h("b", {}, "Error"), ` origin${note} in `, untrustedText(span.service), ": ", name, ending);
+  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, h("b", {}, "Error origin"), `${note} in `, untrustedText(span.service), ": ", name, ending);
 }
 
 /** @param {TraceContext} traceContext */

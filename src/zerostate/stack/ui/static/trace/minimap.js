@@ -6,7 +6,7 @@
 import { canvasColour } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { rowsOf } from "./model.js";
-import { FULL_VIEWPORT, isWhole } from "./zoom.js";
+import { FULL_VIEWPORT, isFullViewport } from "./zoom.js";
 
 const HEIGHT_PX = 56;
 
@@ -56,7 +56,7 @@ export class Minimap {
 
   /** @param {Viewport} viewport */
   #mark(viewport) {
-    this.#shown.hidden = isWhole(viewport);
+    this.#shown.hidden = isFullViewport(viewport);
     this.#shown.style.setProperty("--from", String(viewport.from));
     this.#shown.style.setProperty("--to", String(viewport.to));
   }

@@ -43,7 +43,7 @@ export function moved({ from, to }, by) {
 }
 
 /** @param {Viewport} viewport */
-export const isWhole = ({ from, to }) => from <= 0 && to >= 1;
+export const isFullViewport = ({ from, to }) => from <= 0 && to >= 1;
 
 /**
  * Return the viewport after a key press, or null if the key is not bound.
@@ -95,7 +95,7 @@ export function parseViewport(text) {
  * @returns {string | null} The URL parameter value; null for the entire trace.
  */
 export function formatViewport(viewport) {
-  if (isWhole(viewport)) return null;
+  if (isFullViewport(viewport)) return null;
   const digits = Math.max(3, 2 - Math.floor(Math.log10(viewport.to - viewport.from)));
   return `${viewport.from.toFixed(digits)}-${viewport.to.toFixed(digits)}`;
 }
