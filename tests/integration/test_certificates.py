@@ -26,13 +26,13 @@ _GET = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
 
 
 @pytest.fixture(scope="module")
-def ours(tmp_path_factory):
-    return make_certificates(tmp_path_factory.mktemp("ours"))
+def primary(tmp_path_factory):
+    return make_certificates(tmp_path_factory.mktemp("primary"))
 
 
 @pytest.fixture(scope="module")
-def others(tmp_path_factory):
-    return make_certificates(tmp_path_factory.mktemp("others"))
+def renewed(tmp_path_factory):
+    return make_certificates(tmp_path_factory.mktemp("renewed"))
 
 
 class _Renewable:
@@ -72,9 +72,9 @@ async def _get(port, trusted, identity=None):
         writer.close()
 
 
-def test_http_reloads_certificate_and_client_ca(tmp_path, ours, others):
+def test_http_reloads_certificate_and_client_ca(tmp_path, primary, renewed):
     async def run():
-        renewable = _Renewable(tmp_path, ours)
+        renewable = _Renewable(tmp_path, primary)
         listening = listen("127.0.0.1", 0, "--otlp-http")
         port = port_of(listening)
         server = WebServer(
@@ -83,13 +83,13 @@ def test_http_reloads_certificate_and_client_ca(tmp_path, ours, others):
         running = asyncio.create_task(server.run_until_stopped())
         await server.ready.wait()
         responses = [
-            await _get(port, ours, identity) for identity in (ours, others, None)
+            await _get(port, primary, identity) for identity in (primary, renewed, None)
         ]
-        renewable.put(others)
+        renewable.put(renewed)
         with pytest.raises(ssl.SSLCertVerificationError):
-            await _get(port, ours, ours)
+            await _get(port, primary, primary)
         responses += [
-            await _get(port, others, identity) for identity in (others, ours, None)
+            await _get(port, renewed, identity) for identity in (renewed, primary, None)
         ]
         server.stop()
         await running
@@ -98,9 +98,9 @@ def test_http_reloads_certificate_and_client_ca(tmp_path, ours, others):
     assert asyncio.run(run()) == [b"in", b"", b""] * 2
 
 
-def test_idle_tls_client_does_not_delay_shutdown(ours):
+def test_idle_tls_client_does_not_delay_shutdown(primary):
     async def run():
-        files = TlsFiles(cert_file=ours.server, key_file=ours.server_key)
+        files = TlsFiles(cert_file=primary.server, key_file=primary.server_key)
         listening = listen("127.0.0.1", 0, "--ui")
         address = listening.getsockname()
         server = WebServer(
@@ -108,7 +108,7 @@ def test_idle_tls_client_does_not_delay_shutdown(ours):
         )
         running = asyncio.create_task(server.run_until_stopped())
         await server.ready.wait()
-        client = await asyncio.to_thread(_idle_connection, address, ours)
+        client = await asyncio.to_thread(_idle_connection, address, primary)
         server.stop()
         # Well below the 60 s grace period.
         await asyncio.wait_for(running, 30)
@@ -117,9 +117,9 @@ def test_idle_tls_client_does_not_delay_shutdown(ours):
     asyncio.run(run())
 
 
-def test_tls_handshake_times_out(ours):
+def test_tls_handshake_times_out(primary):
     async def run():
-        files = TlsFiles(cert_file=ours.server, key_file=ours.server_key)
+        files = TlsFiles(cert_file=primary.server, key_file=primary.server_key)
         listening = listen("127.0.0.1", 0, "--ui")
         port = port_of(listening)
         server = WebServer(
@@ -169,16 +169,18 @@ async def _export(port, trusted, identity):
     return "OK"
 
 
-def test_grpc_reloads_certificate_and_client_ca(tmp_path, ours, others):
+def test_grpc_reloads_certificate_and_client_ca(tmp_path, primary, renewed):
     async def run():
-        renewable = _Renewable(tmp_path, ours)
+        renewable = _Renewable(tmp_path, primary)
         ledger = Ledger()
         receiver = GrpcReceiver(Ingest(MemoryStore(), ledger))
         port = await receiver.start("127.0.0.1", 0, renewable.certificates)
-        responses = [await _export(port, ours, identity) for identity in (ours, others)]
-        renewable.put(others)
+        responses = [
+            await _export(port, primary, identity) for identity in (primary, renewed)
+        ]
+        renewable.put(renewed)
         responses += [
-            await _export(port, others, identity) for identity in (others, ours)
+            await _export(port, renewed, identity) for identity in (renewed, primary)
         ]
         await receiver.aclose(0)
         return responses, ledger.received_spans
@@ -186,10 +188,12 @@ def test_grpc_reloads_certificate_and_client_ca(tmp_path, ours, others):
     assert asyncio.run(run()) == (["OK", "UNAVAILABLE"] * 2, 2)
 
 
-def test_minimum_tls_version_is_enforced(ours):
-    files = TlsFiles(cert_file=ours.server, key_file=ours.server_key, min_version="1.3")
+def test_minimum_tls_version_is_enforced(primary):
+    files = TlsFiles(
+        cert_file=primary.server, key_file=primary.server_key, min_version="1.3"
+    )
     server = Certificates(files).server_context()
-    client = ssl.create_default_context(cafile=ours.ca)
+    client = ssl.create_default_context(cafile=primary.ca)
     client.maximum_version = ssl.TLSVersion.TLSv1_2
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client_side = client.wrap_bio(to_client, to_server, server_hostname="localhost")

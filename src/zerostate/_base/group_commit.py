@@ -16,24 +16,17 @@ from zerostate._base.sqlite import mapped, transaction
 from zerostate.errors import InternalError, StoreUnavailableError
 
 MAX_GATHERED: Final = 4096
-"""Maximum number of queued writes: 4 MB of signed states.
-
-Further writes are rejected, because queueing does not help a disk that is this far behind.
-"""
+"""Maximum number of queued writes: 4 MB of signed states. Further writes are rejected,
+because queueing does not help a disk that is this far behind."""
 
 MAX_BATCH_ROWS: Final = 256
-"""Approximate row limit per transaction.
-
-Larger batches save nothing, and make concurrent operations wait in lockstep, first for
-the disk and then for the network.
-"""
+"""Approximate row limit per transaction. Larger batches save nothing, and make concurrent
+operations wait in lockstep, first for the disk and then for the network."""
 
 T = TypeVar("T")
 Change = Callable[[sqlite3.Connection], T]
-"""A database write, run in a worker thread.
-
-It must not begin or end a transaction, and is retried if another change in its batch fails.
-"""
+"""A database write, run in a worker thread. It must not begin or end a transaction, and is
+retried if another change in its batch fails."""
 
 Weigh = Callable[[Change[Any]], int]
 """Estimates the number of rows that a change writes."""
@@ -49,7 +42,6 @@ def _one_row(_change: Change[Any]) -> int:
 def apply_each(
     connection: sqlite3.Connection, changes: Sequence[Change[Any]]
 ) -> Sequence[Any]:
-    """Apply `changes` one at a time."""
     return [change(connection) for change in changes]
 
 
@@ -66,10 +58,8 @@ class _Batch:
     """The result of each change, or its error."""
 
     followers: list[trio.lowlevel.Task] = field(default_factory=list)
-    """All callers except the leader.
-
-    Parking tasks directly is faster than an event and a cancel scope for each.
-    """
+    """All callers except the leader. Parking tasks directly is faster than an event and a
+    cancel scope for each."""
 
 
 def _deny_cancellation(_raise_cancel: object) -> trio.lowlevel.Abort:

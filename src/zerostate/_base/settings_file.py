@@ -175,7 +175,6 @@ def did_you_mean(name: str, known: Iterable[str]) -> str:
 
 
 def no_such_setting(name: str, known: Iterable[str]) -> str:
-    """Return the error message for an unknown setting."""
     return f"there is no such setting{did_you_mean(name, known)}"
 
 

@@ -22,18 +22,12 @@ from zerostate.errors import (
 )
 
 MAX_BACKUPS: Final = 8
-"""Maximum number of backups per schema version.
-
-Interrupted migrations and restores add more than one, and repeated failures must not
-fill the disk.
-"""
+"""Maximum number of backups per schema version. Interrupted migrations and restores add
+more than one, and repeated failures must not fill the disk."""
 
 LOG_PAGES: Final = 8192
-"""WAL checkpoint threshold, in 4 KiB pages.
-
-A checkpoint syncs twice and rewrites each page, so a small WAL is expensive. Replaying
-32 MiB takes well under a second.
-"""
+"""WAL checkpoint threshold, in 4 KiB pages. A checkpoint syncs twice and rewrites each
+page, so a small WAL is expensive. Replaying 32 MiB takes well under a second."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from zerostate.errors import PortInUseError
 
 
 def port_in_use():
-    raise PortInUseError("it is taken")
+    raise PortInUseError("port in use")
 
 
 def test_ready_event_includes_pid_and_address(capsys):
@@ -26,9 +26,9 @@ def test_failure_is_logged_and_reported_with_its_code(capsys):
     logged = []
 
     assert launch(port_in_use, log=logged.append, failed_exit_code=2) == 2
-    error = {"code": "port_in_use", "message": "it is taken"}
+    error = {"code": "port_in_use", "message": "port in use"}
     assert json.loads(capsys.readouterr().out) == {"event": "failed", "error": error}
-    assert list(map(str, logged)) == ["it is taken"]
+    assert list(map(str, logged)) == ["port in use"]
 
 
 def test_failed_event_can_be_disabled(capsys):
@@ -43,7 +43,7 @@ def test_unexpected_exception_propagates():
 
 def test_failure_line_includes_the_hint(capsys):
     def serve():
-        raise PortInUseError("it is taken").with_hint("use port 0")
+        raise PortInUseError("port in use").with_hint("use port 0")
 
     launch(serve, log=str)
     assert json.loads(capsys.readouterr().out)["error"]["hint"] == "use port 0"

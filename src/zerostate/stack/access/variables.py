@@ -15,7 +15,6 @@ TOKEN_VARIABLE: Final = "ZEROSTATE_TOKEN"  # noqa: S105  # not a secret
 
 
 def path_of(environ: Mapping[str, str], name: str) -> Path | None:
-    """Return the path in an environment variable, or None if it is unset or empty."""
     text = environ.get(name, "")
     return Path(text) if text else None
 

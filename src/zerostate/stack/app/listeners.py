@@ -53,7 +53,6 @@ class Listener(Generic[_Port]):
     def web_server(
         self, app: ASGIApp, drain_s: float, descriptors: DescriptorBudget
     ) -> WebServer:
-        """Return a `WebServer` that serves `app` on this socket."""
         return WebServer(
             app, self.listening, drain_s, descriptors, certificates=self.certificates
         )
@@ -70,7 +69,6 @@ class Listeners:
 
     @property
     def ports(self) -> tuple[Port, ...]:
-        """The settings of all bound ports."""
         sampling = [self.sampling.port] if self.sampling else []
         return (
             self.page.port,

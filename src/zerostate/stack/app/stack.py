@@ -74,10 +74,8 @@ _REQUESTS_DRAIN_S: Final = 5.0
 """The part of that deadline that in-flight requests may use."""
 
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
-"""Decoded spans are long-lived and have no cycles.
-
-With the default thresholds (700, 10, 10), the collector would scan them on every batch.
-"""
+"""Decoded spans are long-lived and have no cycles. With the default thresholds (700, 10,
+10), the collector would scan them on every batch."""
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 

@@ -23,11 +23,8 @@ class StoreBounds:
     """Span count at which a memtable is sealed. At most half of `max_spans`."""
 
     generation_bytes: int = 64 * 1024 * 1024
-    """Request bytes at which a memtable is sealed.
-
-    At most half of `max_bytes`. The active memtable and up to three full ones are held
-    in memory, decoded.
-    """
+    """Request bytes at which a memtable is sealed. At most half of `max_bytes`. The active
+    memtable and up to three full ones are held in memory, decoded."""
 
     def of_logs(self) -> "StoreBounds":
         """Return the limits for the log store."""

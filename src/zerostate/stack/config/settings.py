@@ -58,16 +58,15 @@ class StackConfig:
 
     cors_origins: tuple[str, ...] = ()
     """Origins allowed to send spans over OTLP/HTTP, such as ``http://localhost:3000``.
-
-    ``*`` is a wildcard. Empty by default.
-    """
+    ``*`` is a wildcard. Empty by default."""
 
     bounds: StoreBounds = field(default_factory=StoreBounds)
     """The retention limits."""
 
     retention: Mapping[str, str] | None = None
     """The retention options given, as arguments of `store_bounds`. Unless None, they
-    override those saved in `data_dir`, are saved in turn, and the result replaces `bounds`."""
+    override those saved in `data_dir`, are saved in turn, and the result replaces
+    `bounds`."""
 
     read_only: bool = False
     """Serve queries only, and change no file in `data_dir`."""
@@ -91,10 +90,8 @@ class StackConfig:
     """Accept spans from remote hosts without a token."""
 
     chosen: frozenset[str] = frozenset()
-    """Fields that were set explicitly, even if to their defaults.
-
-    The `pipelines` file must not contradict them.
-    """
+    """Fields that were set explicitly, even if to their defaults. The `pipelines` file must
+    not contradict them."""
 
     def __post_init__(self) -> None:
         problems = [f"bounds.{problem}" for problem in self.bounds.problems()]
@@ -149,9 +146,8 @@ class StackUrls:
     """Base URL for OTLP/HTTP exporters, without ``/v1/traces``; empty if disabled."""
 
     otlp_grpc: str
-    """``host:port`` for OTLP/gRPC exporters, prefixed with ``https://`` if TLS is
-    enabled; empty if disabled.
-    """
+    """``host:port`` for OTLP/gRPC exporters, prefixed with ``https://`` if TLS is enabled;
+    empty if disabled."""
 
     ui: str
     """Base URL of the web UI and query API, without the token."""

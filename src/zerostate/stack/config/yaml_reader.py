@@ -117,11 +117,7 @@ class YamlText:
         return {key.value: values.get(key.value) for key, _ in node.value}
 
     def items(self, node: yaml.Node, what: str) -> Iterable[yaml.Node]:
-        """Return the items of a list.
-
-        Raises:
-            ConfigError: `node` is not a list.
-        """
+        """Return the items of a list, or raise `ConfigError`."""
         if not isinstance(node, yaml.SequenceNode):
             raise self.error(
                 node, f"{what}: expected a list, with “- ” before each item"
@@ -129,11 +125,7 @@ class YamlText:
         return list(node.value)
 
     def text(self, node: yaml.Node, what: str) -> str:
-        """Return the source text of a string, number or boolean.
-
-        Raises:
-            ConfigError: `node` is not a scalar.
-        """
+        """Return the source text of a string, number or boolean, or raise `ConfigError`."""
         if not isinstance(node, yaml.ScalarNode):
             actual = _describe(node)
             hint = "; put it in quotes" if isinstance(node, yaml.MappingNode) else ""

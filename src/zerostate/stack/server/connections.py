@@ -13,16 +13,12 @@ from uvicorn.server import ServerState
 from zerostate.stack.server.descriptors import DescriptorBudget
 
 HEAD_TIMEOUT_S: Final = 30.0
-"""Timeout for the request headers, from the connection or their first byte.
-
-Browsers preconnect, and wait about 10 s.
-"""
+"""Timeout for the request headers, from the connection or their first byte. Browsers
+preconnect, and wait about 10 s."""
 
 TLS_SHUTDOWN_TIMEOUT_S: Final = 1.0
-"""Timeout for the TLS shutdown handshake.
-
-Idle clients never complete it, and would hold their file descriptors.
-"""
+"""Timeout for the TLS shutdown handshake. Idle clients never complete it, and would hold
+their file descriptors."""
 
 MIN_IDLE_S: Final = 1.0
 """Minimum idle time before a connection is evicted, since a request may be in transit."""

@@ -22,7 +22,6 @@ def split_origins(values: Iterable[str]) -> tuple[str, ...]:
 
 
 def origin_problems(origins: Iterable[str]) -> list[str]:
-    """Return an error message for each invalid origin."""
     return [
         f"{origin!r} is not a valid origin; expected scheme, host and port without a "
         "trailing slash, such as http://localhost:3000"

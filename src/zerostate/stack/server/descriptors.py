@@ -11,9 +11,8 @@ MAX_OPEN: Final = 32_768
 """Upper limit regardless of the rlimit, since an idle connection uses about 8 KiB."""
 
 RESERVED: Final = 512
-"""Descriptors reserved for the store's files, and for connections that arrive before
-idle ones are evicted.
-"""
+"""Descriptors reserved for the store's files, and for connections that arrive before idle
+ones are evicted."""
 
 _OUT_OF_DESCRIPTORS: Final = (errno.EMFILE, errno.ENFILE)
 

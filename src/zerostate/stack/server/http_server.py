@@ -23,11 +23,8 @@ HANDSHAKE_TIMEOUT_S: Final = 10.0
 """TLS handshake timeout. A connection cannot be evicted during its handshake."""
 
 KEEP_ALIVE_S: Final = 75
-"""Keep-alive timeout.
-
-It exceeds exporters' batch intervals, so that they do not write to a connection that is
-being closed.
-"""
+"""Keep-alive timeout. It exceeds exporters' batch intervals, so that they do not write to a
+connection that is being closed."""
 
 
 @final

@@ -8,8 +8,7 @@ from zerostate.stack.access.tls_files import TlsFiles
 
 Protection = Literal["none", "token", "certificate", "bearertokenauth"]
 """The required credential: none, a stack token, a client certificate, or a token of the
-``bearertokenauth`` extension.
-"""
+``bearertokenauth`` extension."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,10 +11,8 @@ from zerostate.errors import ConfigError, PortInUseError
 from zerostate.stack.server.port_info import Port
 
 BACKLOG: Final = 4096
-"""The listen backlog, sized for many services starting together.
-
-The kernel caps it at ``net.core.somaxconn``.
-"""
+"""The listen backlog, sized for many services starting together. The kernel caps it at
+``net.core.somaxconn``."""
 
 SEND_TIMEOUT_MS: Final = 30_000
 """Timeout for a client that has stopped reading its response."""

@@ -65,7 +65,6 @@ _FIXED_TYPES: Final = dict.fromkeys(
     "severity": "INTEGER",
     "body_is_json": "BOOLEAN",
 }
-"""SQL types of the fixed columns of spans and log records."""
 
 _NO_COLUMNS: Final[Mapping[str, exp.Expr]] = MappingProxyType({})
 
@@ -129,7 +128,7 @@ class Engine:
         Args:
             segments: The segments to scan; at least one.
             condition: The filter that defines the table `SPANS`; None for all rows.
-            question: A query of `SPANS`, which has the fixed and `computed` columns.
+            query: A query of `SPANS`, which has the fixed and `computed` columns.
             deadline_s: The deadline, on the monotonic clock.
             computed: Additional columns of `SPANS`, by name.
             others: Additional segments to scan for the table `CLIENTS`.
@@ -152,7 +151,6 @@ class Engine:
         deadline_s: float,
         computed: Mapping[str, exp.Expr],
     ) -> pa.Table:
-        """Like `rows`, but return an Arrow table."""
         with self._prepare(segments, condition, query, deadline_s, computed, ()) as (
             cursor,
             text,
@@ -169,7 +167,6 @@ class Engine:
         computed: Mapping[str, exp.Expr],
         others: Sequence[Segment],
     ) -> Iterator[tuple[duckdb.DuckDBPyConnection, str]]:
-        """Yield a cursor and the SQL statement to execute on it."""
         columns = _columns_of(query) & _FIXED_TYPES.keys()
         where = ""
         if condition is not None:
@@ -203,7 +200,6 @@ class Engine:
             others: Segments that may contain further spans of the matching traces.
             condition: Returned as the column `MATCHED`, which is false for `others`.
             deadline_s: The deadline, on the monotonic clock.
-            computed: Additional columns, by name.
         """
         referenced = _columns_of(condition).union(*map(_columns_of, computed.values()))
         columns = sorted(referenced.union(LINKING))
@@ -289,7 +285,6 @@ class Engine:
         columns: list[str],
         condition: str,
     ) -> bool:
-        """Return whether `condition` matches so many spans that most traces match."""
         if CLIENTS in condition:
             return False
         spans = self._relation(cursor, [segment], columns)
@@ -308,7 +303,7 @@ class Engine:
         """Return the column names and complete rows of `segment` that match `condition`.
 
         The `computed` columns come last. `first` is an optional ``ORDER BY … LIMIT …``
-        clause. Raises the same exceptions as `rows`.
+        clause. Raises like `rows`.
         """
         with self._cursor([segment], deadline_s) as cursor:
             source = self._source(cursor, segment)
@@ -370,7 +365,6 @@ class Engine:
         segments: Sequence[Segment],
         parts: Iterable[exp.Expr | None],
     ) -> dict[str, str]:
-        """Return the definition of the table `CLIENTS`, if any of `parts` references it."""
         if not ask_clients(filter(None, parts)):
             return {}
         spans = self._relation(cursor, segments, ["kind", "span_id", "trace_id"])

@@ -30,10 +30,8 @@ from zerostate.stack.store.segments.write.segment_store import SegmentStore
 from zerostate.stack.store.segments.write.signal import SPANS
 
 _MAINTENANCE_INTERVAL_S: Final = 60.0
-"""Interval between maintenance rounds.
-
-Reduced to a tenth of the retention period if that is shorter, but at least one second.
-"""
+"""Interval between maintenance rounds. Reduced to a tenth of the retention period if that
+is shorter, but at least one second."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -138,12 +136,10 @@ class DurableStore:
         return self._spans.counters
 
     async def write(self, batch: TraceBatch) -> None:
-        """See `Writer.write`."""
         if batch.span_count:
             await self.write_protobuf(batch.payload)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """See `ProtobufWriter.write_protobuf`."""
         return await self._spans.write(body)
 
     async def tend(self) -> None:

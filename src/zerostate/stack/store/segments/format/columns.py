@@ -109,7 +109,6 @@ def column_name(key: str, suffix: str) -> str:
 
 
 def attribute_key(column: str) -> str:
-    """Return the attribute key encoded in a column name."""
     return _ESCAPED.sub(_unescape, column[:-2])
 
 

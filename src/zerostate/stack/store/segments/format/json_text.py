@@ -31,22 +31,18 @@ def attributes_text(attributes: Attributes) -> str:
 
 
 def object_text(members: list[str]) -> str:
-    """Join encoded members into a JSON object."""
     return "{" + ",".join(members) + "}"
 
 
 def member_text(key: str, value: AnyValue) -> str:
-    """Encode one attribute as a JSON object member."""
     return f"{key_text(key)}:{value_text(value)}"
 
 
 def key_text(key: str) -> str:
-    """Encode an attribute key as a JSON string."""
     return encode_basestring("$" + key if key.startswith("$") else key)
 
 
 def value_text(value: AnyValue) -> str:  # noqa: PLR0911  # one per type
-    """Encode an attribute value as JSON."""
     match value:
         case str():
             return encode_basestring(value)
@@ -65,13 +61,11 @@ def value_text(value: AnyValue) -> str:  # noqa: PLR0911  # one per type
 
 
 def attributes_from_text(text: str) -> Attributes:
-    """Decode the output of `attributes_text`."""
     value = json.loads(text, object_pairs_hook=_from_pairs)
     return value.entries if isinstance(value, ValueMap) else ()
 
 
 def value_from_text(text: str) -> AnyValue:
-    """Decode the output of `value_text`."""
     return _from_json(json.loads(text, object_pairs_hook=_from_pairs))
 
 
@@ -94,7 +88,6 @@ def _from_json(value: object) -> AnyValue:
 
 
 def resource_text(resource_spans: ResourceSpans) -> str:
-    """Encode a resource and its schema URL."""
     resource = resource_spans.resource
     return _encode_origin(
         resource.attributes,
@@ -104,7 +97,6 @@ def resource_text(resource_spans: ResourceSpans) -> str:
 
 
 def scope_text(scope_spans: ScopeSpans) -> str:
-    """Encode an instrumentation scope and its schema URL."""
     scope = scope_spans.scope
     return _encode_origin(
         scope.attributes,

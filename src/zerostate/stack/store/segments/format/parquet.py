@@ -75,5 +75,4 @@ def from_parquet(contents: bytes, *, verify: bool = False) -> pa.Table:
 
 
 def read_columns(path: Path, names: Sequence[str]) -> pa.Table:
-    """Read selected columns of a segment file."""
     return pq.ParquetFile(path).read(list(names))

@@ -12,7 +12,6 @@ from zerostate.stack.store.segments.format.table import Part
 
 
 def reindex_spans(table: pa.Table) -> Segment:
-    """Rebuild an in-memory segment from a table of spans."""
     event_keys, link_keys = (
         _keys(pc.struct_field(pc.list_flatten(table[name]), "attributes"))
         for name in ("events", "links")
@@ -21,7 +20,6 @@ def reindex_spans(table: pa.Table) -> Segment:
 
 
 def reindex_logs(table: pa.Table) -> Segment:
-    """Rebuild an in-memory segment from a table of log records."""
     return log_segment_of(table, _keys(table[OVERFLOW]))
 
 

@@ -21,10 +21,8 @@ from zerostate.stack.store.segments.format.segment_metadata import (
 from zerostate.stack.store.segments.format.table import Part
 
 TraceNumbers = npt.NDArray[np.uint32]
-"""Sorted trace fingerprints: the last four bytes of each id, which are random.
-
-A collision only costs an unnecessary scan.
-"""
+"""Sorted trace fingerprints: the last four bytes of each id, which are random. A collision
+only costs an unnecessary scan."""
 
 
 @dataclass(frozen=True, slots=True, eq=False, weakref_slot=True)
@@ -126,7 +124,6 @@ class Segment:
         return _isin_sorted(numbers, self.traces)
 
     def may_share_traces(self, numbers: TraceNumbers) -> bool:
-        """Return whether any of the traces may have spans in this segment."""
         few, many = sorted((numbers, self.traces), key=len)
         return bool(_isin_sorted(few, many).any())
 

@@ -39,11 +39,7 @@ class SegmentFiles:
         return self.directory / f"{number:012d}.parquet"
 
     def numbers(self) -> set[int]:
-        """Return the numbers of the segment files on disk.
-
-        Raises:
-            StoreUnavailableError: The directory cannot be listed.
-        """
+        """Return the numbers of the segment files on disk, or raise `StoreUnavailableError`."""
         try:
             names = [_NAME.fullmatch(path.name) for path in self.directory.iterdir()]
         except OSError as error:
@@ -105,12 +101,10 @@ class SegmentFiles:
             self._marker(number).touch(_PRIVATE_FILE)
 
     def unmark_disposable(self, number: int) -> None:
-        """Undo `mark_disposable`."""
         with suppress(OSError):
             self._marker(number).unlink()
 
     def disposable(self) -> set[int]:
-        """Return the numbers of the segments that are marked as disposable."""
         markers = self.directory.glob("[0-9]" * 12 + _MARKER_SUFFIX)
         return {int(marker.stem) for marker in markers}
 
@@ -130,18 +124,13 @@ class SegmentFiles:
             )
 
     def has_size(self, segment: Segment) -> bool:
-        """Return whether the file exists and has the recorded size."""
         try:
             return self.path(segment.number).stat().st_size == segment.file_bytes
         except OSError:
             return False
 
     def remove(self, number: int) -> None:
-        """Delete a segment file if it exists.
-
-        Raises:
-            StoreUnavailableError: The file cannot be deleted.
-        """
+        """Delete a segment file if it exists, or raise `StoreUnavailableError`."""
         path = self.path(number)
         try:
             path.unlink(missing_ok=True)

@@ -15,8 +15,8 @@ from zerostate.stack.store.segments.format.json_text import (
 from zerostate.stack.traceql.syntax import Attribute, Scope
 
 _MAX_CHARS: Final = 65_536
-"""Maximum total length of a string listing. The metadata of up to 10,000 segments is held in memory.
-"""
+"""Maximum total length of a string listing. The metadata of up to 10,000 segments is held
+in memory."""
 
 _MAX_OPERATIONS: Final = 1_000
 """Maximum size of a complete operation listing. Some clients put ids in span names."""
@@ -99,7 +99,6 @@ class SegmentLabels:
         return in_columns or self.rest_keys.may_contain(attribute.name)
 
     def to_json(self) -> str:
-        """Serialise for the catalog."""
         document = {}
         for field in fields(self):
             listing = getattr(self, field.name)

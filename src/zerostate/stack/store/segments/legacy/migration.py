@@ -82,7 +82,6 @@ def _import(path: Path, catalog: Catalog, compactor: Compactor) -> None:
 
 
 def _unused_path(path: Path) -> Path:
-    """Return `path`, with a numeric suffix if it already exists."""
     number = 1
     candidate = path
     while candidate.exists():

@@ -228,7 +228,6 @@ class LogSearch:
 def _groups(
     segments: Sequence[Segment],
 ) -> Iterator[tuple[Sequence[Segment], Sequence[Segment]]]:
-    """Yield batches of increasing size, each with the remaining segments."""
     size = 1
     while segments:
         group, segments = segments[:size], segments[size:]

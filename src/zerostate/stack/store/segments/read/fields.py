@@ -44,8 +44,6 @@ from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, T
 from zerostate.stack.traceql.tags import TagCondition
 
 _SUFFIXES: Final = {Type.STRING: "s", Type.NUMBER: "id", Type.BOOLEAN: "b"}
-"""Column type suffixes by TraceQL type."""
-
 _JSON_TYPES: Final = {
     Type.STRING: ("VARCHAR",),
     Type.NUMBER: ("UBIGINT", "BIGINT", "DOUBLE"),
@@ -101,10 +99,10 @@ class SegmentFields:
             values = self._intrinsic(field.intrinsic)
             if field.intrinsic is Intrinsic.NESTED_SET_PARENT:
                 # Skip the client span lookup for spans that have a parent id.
-                by_name = exp.or_(_has_no_parent_id(), test(exp.convert(1)))
+                by_name = exp.or_(_has_no_parent(), test(exp.convert(1)))
                 return exp.and_(by_name, test(values))
             is_list = field.intrinsic in _LISTS
-            return _any_element(values, test) if is_list else _or_false(test(values))
+            return _any_of(values, test) if is_list else _or_false(test(values))
         if field.scope is Scope.ANY:
             own, shared = _scoped(field)
             return (
@@ -114,11 +112,9 @@ class SegmentFields:
             )
         terms = [_or_false(test(column)) for column in self._typed(field, kind)]
         terms += [
-            _any_element(
+            _any_of(
                 values,
-                lambda value: exp.and_(
-                    _has_json_type(value, kind), test(_value(value, kind))
-                ),
+                lambda item: exp.and_(_is_type(item, kind), test(_value(item, kind))),
             )
             for values in self._json(field)
         ]
@@ -146,7 +142,7 @@ class SegmentFields:
         candidates = [
             *self._typed(field, kind),
             *(
-                exp.case().when(_has_json_type(first, kind), _value(first, kind))
+                exp.case().when(_is_type(first, kind), _value(first, kind))
                 for first in firsts
             ),
         ]
@@ -172,10 +168,10 @@ class SegmentFields:
         # JSON columns contain the escaped form.
         escaped = encode_basestring(needle)[1:-1]
         terms.append(_contains(exp.column(OVERFLOW), escaped))
-        variable = exp.to_identifier("one")
+        item = exp.to_identifier("one")
         terms.append(
-            _any_element(
-                _comprehension(variable, variable, exp.column("events")),
+            _any_of(
+                _for_each(item, item, exp.column("events")),
                 lambda event: exp.or_(
                     _contains(
                         _call("struct_extract", event, exp.convert("name")), needle
@@ -227,7 +223,6 @@ class SegmentFields:
         return _intrinsic(intrinsic).copy()
 
     def _typed(self, field: Attribute, kind: Type) -> list[exp.Expr]:
-        """Return the typed columns that may contain the attribute."""
         if field == SERVICE_NAME:
             return [exp.column("service")] if kind is Type.STRING else []
         if lookup := self._lookups.get(field.scope):
@@ -246,7 +241,6 @@ class SegmentFields:
         return [exp.column(column, quoted=True)] if exists else []
 
     def _json(self, field: Attribute) -> list[exp.Expr]:
-        """Return the JSON lists that may contain the attribute's values."""
         scope, name = field.scope, field.name
         if lookup := self._lookups.get(scope):
             if lookup.can_resolve(name) or name == _SERVICE:
@@ -280,7 +274,6 @@ class SegmentFields:
 
 
 def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:
-    """Apply `test` to an enumeration, whose unknown values count as 0."""
     is_unknown = exp.or_(column < 0, column > int(last))
     return indexable_unless(is_unknown, column, exp.convert(0), test)
 
@@ -313,17 +306,16 @@ def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
     column, item = exp.column, exp.to_identifier("one")
     start = exp.cast(column("start_ns"), "HUGEINT")
     of_event = {
-        Intrinsic.EVENT_NAME: _struct_field(item, "name"),
-        Intrinsic.EVENT_TIME: exp.cast(_struct_field(item, "time_ns"), "HUGEINT")
-        - start,
+        Intrinsic.EVENT_NAME: _field(item, "name"),
+        Intrinsic.EVENT_TIME: exp.cast(_field(item, "time_ns"), "HUGEINT") - start,
     }
     of_link = {
-        Intrinsic.LINK_SPAN_ID: _hex(_struct_field(item, "span_id")),
-        Intrinsic.LINK_TRACE_ID: _hex(_struct_field(item, "trace_id")),
+        Intrinsic.LINK_SPAN_ID: _hex(_field(item, "span_id")),
+        Intrinsic.LINK_TRACE_ID: _hex(_field(item, "trace_id")),
     }
     for name, values in (("events", of_event), ("links", of_link)):
         if intrinsic in values:
-            return _comprehension(values[intrinsic], item, column(name))
+            return _for_each(values[intrinsic], item, column(name))
     kinds, codes = (exp.convert(max(enum)) for enum in (SpanKind, StatusCode))
     return {
         Intrinsic.DURATION: _call("greatest", column("duration_ns"), exp.convert(0)),
@@ -333,7 +325,7 @@ def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
         Intrinsic.KIND: _clamp_enum(column("kind"), kinds),
         Intrinsic.NAME: column("operation"),
         Intrinsic.NESTED_SET_PARENT: exp.case()
-        .when(exp.and_(_has_no_parent_id(), exp.not_(_shares_id())), exp.convert(-1))
+        .when(exp.and_(_has_no_parent(), exp.not_(_shares_id())), exp.convert(-1))
         .else_(exp.convert(1)),
         Intrinsic.PARENT_ID: _or_empty(_hex(column("parent_id"))),
         Intrinsic.STATUS: _clamp_enum(column("status"), codes),
@@ -342,7 +334,7 @@ def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
     }[intrinsic]
 
 
-def _has_no_parent_id() -> exp.Expr:
+def _has_no_parent() -> exp.Expr:
     return exp.column("parent_id").is_(exp.null())
 
 
@@ -355,7 +347,6 @@ def _shares_id() -> exp.Expr:
 
 
 def _clamp_enum(number: exp.Expr, last: exp.Expr) -> exp.Expr:
-    """Map enumeration values outside 0..`last` to 0."""
     within = exp.Between(this=number, low=exp.convert(0), high=last)
     return exp.case().when(within, number.copy()).else_(exp.convert(0))
 
@@ -373,14 +364,12 @@ def _member(text: exp.Expr, key: str, *parents: str) -> exp.Expr:
 
 
 def _nested(column: str, key: str) -> exp.Expr:
-    """Return the values of an attribute across all events or links of a span."""
     item = exp.to_identifier("one")
-    each = _elements(_member(_struct_field(item, "attributes"), key))
-    return _call("flatten", _comprehension(each, item, exp.column(column)))
+    each = _elements(_member(_field(item, "attributes"), key))
+    return _call("flatten", _for_each(each, item, exp.column(column)))
 
 
 def _elements(value: exp.Expr) -> exp.Expr:
-    """Convert a JSON array to a list, and any other value to a single-element list."""
     is_array = _call("json_type", value).eq("ARRAY")
     return (
         exp.case()
@@ -389,7 +378,7 @@ def _elements(value: exp.Expr) -> exp.Expr:
     )
 
 
-def _has_json_type(value: exp.Expr, *kinds: Type) -> exp.Expr:
+def _is_type(value: exp.Expr, *kinds: Type) -> exp.Expr:
     names = itertools.chain(*(_JSON_TYPES.get(kind, ()) for kind in kinds))
     return _call("json_type", value).isin(*names)
 
@@ -402,36 +391,34 @@ def _value(value: exp.Expr, kind: Type) -> exp.Expr:
     return exp.TryCast(this=value.copy(), to=exp.DataType.build(kind_name))
 
 
-def _any_element(values: exp.Expr, test: Test) -> exp.Expr:
-    """Return a non-null test that any element of a list passes `test`."""
+def _any_of(values: exp.Expr, test: Test) -> exp.Expr:
     item = exp.to_identifier("found")
-    matching = _comprehension(exp.convert(1), item, values, test(item))
+    matching = _for_each(exp.convert(1), item, values, test(item))
     return _or_false(_call("len", matching) > 0)
 
 
-def _comprehension(
+def _for_each(
     value: exp.Expr,
-    variable: exp.Identifier,
+    item: exp.Identifier,
     iterable: exp.Expr,
     test: exp.Expr | None = None,
 ) -> exp.Expr:
     each = exp.Comprehension(
-        this=value, expression=variable, iterator=iterable, condition=test
+        this=value, expression=item, iterator=iterable, condition=test
     )
     return exp.Array(expressions=[each])
 
 
 def _scalars(values: exp.Expr) -> exp.Expr:
-    """Filter a JSON list down to strings, numbers and booleans."""
     item = exp.to_identifier("plain")
-    return _comprehension(item, item, values, _has_json_type(item, *_JSON_TYPES))
+    return _for_each(item, item, values, _is_type(item, *_JSON_TYPES))
 
 
 def _first(values: exp.Expr) -> exp.Expr:
     return _call("list_extract", values, exp.convert(1))
 
 
-def _struct_field(struct: exp.Identifier, name: str) -> exp.Expr:
+def _field(struct: exp.Identifier, name: str) -> exp.Expr:
     return exp.Dot(this=struct.copy(), expression=exp.to_identifier(name))
 
 

@@ -69,7 +69,6 @@ class Rollups:
     def calls(
         self, segments: Sequence[Segment], query: MetricsQuery
     ) -> list[ServiceGraph]:
-        """Return the service graph rollups of `segments`."""
         stored = {segment.number for segment in segments if segment.table is None}
         rollups = []
         for column, numbers in _columns(segments, query):

@@ -112,7 +112,6 @@ def _by_key(attribute: tuple[str, AnyValue]) -> str:
 
 @lru_cache(maxsize=_ORIGIN_CACHE_SIZE)
 def origin_of(resource_text: str, scope_text: str) -> SpanOrigin:
-    """Decode the JSON of a resource and a scope."""
     resource, resource_schema_url = resource_from_text(resource_text)
     scope, scope_schema_url = scope_from_text(scope_text)
     return SpanOrigin(

@@ -62,7 +62,6 @@ class KeptSums:
 
 
 def encode_service_graph(calls: ServiceGraph) -> EncodedServiceGraph:
-    """Encode a service graph for the catalog."""
     minutes = calls.rollup.minutes
     first = int(minutes.min()) if len(minutes) else 0
     ends = b""
@@ -72,7 +71,6 @@ def encode_service_graph(calls: ServiceGraph) -> EncodedServiceGraph:
 
 
 def encode_rollup(rollup: Rollup) -> bytes:
-    """Encode a rollup for `decode_rollup`."""
     present, series_index = np.unique(rollup.series_index, return_inverse=True)
     rows = {name: getattr(rollup, name) for name in _ROWS} | {
         "series_index": series_index
@@ -85,11 +83,7 @@ def encode_rollup(rollup: Rollup) -> bytes:
 
 
 def decode_rollup(data: bytes) -> Rollup:
-    """Decode the output of `encode_rollup`.
-
-    Raises:
-        ValueError: `data` is malformed.
-    """
+    """Decode the output of `encode_rollup`, or raise `ValueError`."""
     series, columns = _from_bytes(data, [_ROWS, _CELLS])
     columns["buckets"] = np.cumsum(columns["buckets"], dtype=np.int16)
     return Rollup(tuple(map(tuple, series)), **columns)

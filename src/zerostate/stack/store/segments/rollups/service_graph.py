@@ -44,11 +44,8 @@ END_COLUMNS: Final = {
     "connection": "u1",
     "failed": "?",
 }
-"""The dtypes of `CallEnds`.
-
-``id`` and ``parent`` hash a span id with its trace id. ``peer`` is the callee named by
-a client span's attributes, or 0.
-"""
+"""The dtypes of `CallEnds`. ``id`` and ``parent`` hash a span id with its trace id.
+``peer`` is the callee named by a client span's attributes, or 0."""
 
 _PEERS: Final = (*DATABASE_KEYS, EXTERNAL_KEY)
 """Attributes that name a client span's callee, in order of precedence."""
@@ -74,9 +71,8 @@ _FACTORS: Final = np.array(
 _SERVER_SIDE: Final = 1
 _FAILED: Final = 2
 _FLAG_COMBINATIONS: Final = 4
-"""Flags in a series' status field: whether it holds server-side durations, and whether
-the calls failed.
-"""
+"""Flags in a series' status field: whether it holds server-side durations, and whether the
+calls failed."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -186,7 +182,6 @@ def call_metrics_of(
 def _metrics(
     key: tuple[int, str, str, int], rows: Iterable[OperationMetrics]
 ) -> CallMetrics:
-    """Combine the rollup rows of one edge."""
     ends: tuple[list[Durations], list[Durations]] = [], []
     failed = 0
     for row in rows:
@@ -260,7 +255,6 @@ def _pair(ends: CallEnds, *, may_continue: bool) -> tuple[CallEnds, CallEnds, Ca
 
 
 def _rollup(names: tuple[str, ...], callers: CallEnds, receivers: CallEnds) -> Rollup:
-    """Aggregate calls, given the caller and receiver of each."""
     codes = callers["service"].astype(np.int64) * len(names) + receivers["service"]
     codes = codes * len(Connection) + callers["connection"]
     codes = (
@@ -294,7 +288,6 @@ def _concat(parts: Sequence[CallEnds]) -> CallEnds:
 
 
 def _is_either(kinds: Numbers, pair: tuple[int, int]) -> Numbers:
-    """Return a mask of the `kinds` that equal either of two values."""
     mask: Numbers = (kinds == pair[0]) | (kinds == pair[1])
     return mask
 
@@ -316,7 +309,6 @@ def _hashes(table: pa.Table, name: str) -> Numbers:
 
 
 def _words(ids: pa.ChunkedArray) -> Numbers:
-    """View ids as 64-bit words."""
     width = ids.type.byte_width
     filled = pc.fill_null(ids, bytes(width)).combine_chunks()
     data = filled.buffers()[1][filled.offset * width :]
@@ -383,7 +375,6 @@ def _first_of(
 
 
 def _from_rest(rest: pa.ChunkedArray, key: str) -> pa.ChunkedArray:
-    """Extract a string attribute from the overflow column."""
     name = key.replace(".", r"\.")
     pattern = rf'[{{,]"{name}":(?P<value>"(?:[^"\\]|\\.)*")'
     matches = pc.struct_field(pc.extract_regex(rest, pattern), "value")

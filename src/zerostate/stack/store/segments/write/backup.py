@@ -25,8 +25,6 @@ from zerostate.stack.store.segments.write.quarantine import Quarantine
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """The result of a backup."""
-
     size_bytes: int
     damaged: tuple[Path, ...]
     """Corrupt or quarantined segment files, which the backup omits."""

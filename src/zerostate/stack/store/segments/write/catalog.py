@@ -188,7 +188,6 @@ class Catalog:
             return [number for (number,) in self._read_db.execute(query)]
 
     def has_rollups(self, segment: int) -> bool:
-        """Return whether the rollups of a segment are stored."""
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             query = "select 1 from calls where segment=?"
             return self._read_db.execute(query, (segment,)).fetchone() is not None
@@ -280,7 +279,6 @@ class Catalog:
         return Position(row[0], row[1], last_id if first_id is None else first_id - 1)
 
     def manifest(self, now: ClockReading, segments: Iterable[Segment]) -> Manifest:
-        """Return the manifest for `segments`, which must be those listed."""
         return Manifest(self.position(), now, tuple(map(Entry.of, segments)))
 
     def advance(self, generation: int, last_number: int) -> None:

@@ -128,7 +128,6 @@ def connect(path: Path | str) -> sqlite3.Connection:
 
 
 def last_log_id(db: sqlite3.Connection) -> int:
-    """Return the highest WAL entry id ever assigned."""
     row = db.execute("select seq from sqlite_sequence where name='log'").fetchone()
     return int(row[0]) if row else 0
 

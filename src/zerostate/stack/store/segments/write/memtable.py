@@ -66,7 +66,6 @@ class Recent:
         self._staged = []
 
     def is_full(self, bounds: StoreBounds) -> bool:
-        """Return whether the memtable has reached the segment size."""
         return (
             self.span_count >= bounds.generation_spans
             or self.body_bytes >= bounds.generation_bytes

@@ -65,7 +65,6 @@ class SegmentSet:
             }
 
     def add_memtable(self, memtable: Recent) -> None:
-        """Add `memtable` as the active memtable."""
         with self._changed:
             self.current = replace(
                 self.current, memtables=(*self.current.memtables, memtable)

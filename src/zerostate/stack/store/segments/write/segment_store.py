@@ -30,11 +30,8 @@ from zerostate.stack.store.segments.write.signal import Signal
 from zerostate.units import NS_PER_S
 
 _MAX_GROUP_BYTES: Final = 2 * 1024 * 1024
-"""Maximum size of a group commit.
-
-Decoding it takes about 20 ms, which delays its requests and other threads that need the
-GIL.
-"""
+"""Maximum size of a group commit. Decoding it takes about 20 ms, which delays its requests
+and other threads that need the GIL."""
 
 _MAX_MEMTABLES: Final = 4
 """Maximum number of memtables, including the active one, before writes stall."""
@@ -43,10 +40,8 @@ _STALL_TIMEOUT_S: Final = 2.0
 """How long a stalled write waits for a seal before it is rejected."""
 
 _SEAL_AFTER_NS: Final = 3600 * NS_PER_S
-"""Age at which a memtable is sealed even if it is not full.
-
-Capped at a tenth of the retention period, because only segments expire.
-"""
+"""Age at which a memtable is sealed even if it is not full. Capped at a tenth of the
+retention period, because only segments expire."""
 
 READ_ONLY: Final = "cannot store data: the stack is running with --read-only"
 

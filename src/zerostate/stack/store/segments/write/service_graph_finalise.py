@@ -15,18 +15,15 @@ from zerostate.units import NS_PER_S
 
 _PAIRING_WINDOW_NS: Final = 2 * 3600 * NS_PER_S
 """Maximum delay between storing the two ends of a call: an hour for late arrival, and
-another until the memtable is sealed.
-"""
+another until the memtable is sealed."""
 
 _BATCH_NS: Final = 1800 * NS_PER_S
 _MAX_BATCH_SEGMENTS: Final = 100
 """Time range and size limit of a batch. Batching amortises reading the neighbouring segments."""
 
 _MAX_NEIGHBOURS: Final = 1_000
-"""Maximum number of neighbouring segments to read, nearest first.
-
-This covers all of them at 4,000 spans/s, and takes about 200 MB.
-"""
+"""Maximum number of neighbouring segments to read, nearest first. This covers all of them
+at 4,000 spans/s, and takes about 200 MB."""
 
 
 @final

@@ -4,13 +4,13 @@ from zerostate.stack.store.segments.format.bloom_filter import BloomFilter, valu
 
 
 def test_filter_has_no_false_negatives():
-    texts = [f"é{number}" for number in range(100)]
+    strings = [f"é{number}" for number in range(100)]
     table = pa.table(
         {
             "k:s": pa.chunked_array(
                 [
-                    pa.array(texts[:50]).dictionary_encode(),
-                    pa.array(texts[50:]).dictionary_encode(),
+                    pa.array(strings[:50]).dictionary_encode(),
+                    pa.array(strings[50:]).dictionary_encode(),
                 ]
             ),
             "k:i": [None, -(2**63), *range(98)],
@@ -19,7 +19,7 @@ def test_filter_has_no_false_negatives():
 
     bloom = BloomFilter.of(table)
 
-    assert all(bloom.may_contain(value_hash("k:s", text)) for text in texts)
+    assert all(bloom.may_contain(value_hash("k:s", text)) for text in strings)
     assert all(
         bloom.may_contain(value_hash("k:i", value)) for value in (-(2**63), 0, 97)
     )

@@ -44,7 +44,7 @@ def test_query_over_span_limit_is_rejected(tmp_path, monkeypatch):
 
     async def work(store):
         await write(1, 2, 3)(store)
-        with pytest.raises(StoreUnavailableError, match="more than 2 spans"):
+        with pytest.raises(StoreUnavailableError, match="more than 2 spans; narrow"):
             await store.reader.series(series_query("{ } | count() = 1 | rate()"))
 
     with_store(tmp_path, work)
