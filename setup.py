@@ -32,7 +32,7 @@ class BuildCompiled(build_ext):
         root = SOURCES if self.inplace or self.editable_mode else Path(self.build_lib)
         folder = root.joinpath(*PACKAGE.split("."))
         folder.mkdir(parents=True, exist_ok=True)
-        why_not = folder / finder.WHY_NOT
+        why_not = folder / finder.BUILD_ERROR_FILE
         old = {why_not, *folder.glob(finder.file_name("*"))}
         try:
             new = {

@@ -25,11 +25,14 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
 from zerostate.stack.store.segments.format.parquet import to_parquet
-from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
+from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.memtable import Recent
-from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
+from zerostate.stack.store.segments.write.memtable import Memtable
+from zerostate.stack.store.segments.write.retention_clock import (
+    BootTimeClock,
+    RetentionClock,
+)
 from zerostate.stack.store.segments.write.signal import LOG_RECORDS
 
 SEGMENT_RECORDS = 65_536
@@ -50,7 +53,7 @@ def trace_id(number: int) -> bytes:
 
 def first_segment(last_ns: int) -> Segment:
     """Return one segment of records, decoded by the store's own code."""
-    memtable = Recent(LOG_RECORDS)
+    memtable = Memtable(LOG_RECORDS)
     bodies = []
     for first in range(0, SEGMENT_RECORDS, 512):
         request = ExportLogsServiceRequest()
@@ -80,7 +83,7 @@ def first_segment(last_ns: int) -> Segment:
         bodies.append(request.SerializeToString())
     memtable.decode(bodies)
     memtable.publish(bodies, range(0))
-    return memtable.whole()
+    return memtable.to_segment()
 
 
 def shifted_copy(first: Segment, back: int) -> Segment:
@@ -102,7 +105,7 @@ def shifted_copy(first: Segment, back: int) -> Segment:
         first,
         first_start_ns=first.first_start_ns - offset,
         last_start_ns=first.last_start_ns - offset,
-        traces=trace_numbers(table["trace_id"].unique().to_pylist()),
+        traces=trace_fingerprints(table["trace_id"].unique().to_pylist()),
         table=table,
     )
 
@@ -111,7 +114,7 @@ def fill(directory: Path, millions: int, last_ns: int) -> None:
     """Generate a log store in `directory`."""
     directory.mkdir(parents=True)
     catalog, files = Catalog(directory / "catalog.db"), SegmentFiles(directory)
-    clock = StoreTime(MachineClock(), None)
+    clock = RetentionClock(BootTimeClock(), None)
     first = first_segment(last_ns)
     for number in range(millions * 10**6 // SEGMENT_RECORDS, 0, -1):
         part = shifted_copy(first, number - 1)

@@ -42,11 +42,14 @@ from zerostate.stack.store import (
 from zerostate.stack.store.segments.format.parquet import to_parquet
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.format.table import Part
-from zerostate.stack.store.segments.rollups.rollup_codec import KeptSums
+from zerostate.stack.store.segments.format.table import SpanTable
+from zerostate.stack.store.segments.rollups.rollup_codec import EncodedRollups
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.memtable import Recent
-from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
+from zerostate.stack.store.segments.write.memtable import Memtable
+from zerostate.stack.store.segments.write.retention_clock import (
+    BootTimeClock,
+    RetentionClock,
+)
 from zerostate.stack.traceql import parse
 
 SEGMENT_SPANS = 65_536
@@ -65,7 +68,7 @@ def now() -> np.ndarray:
 
 def first_segment(last_ns: int, keys: int, segment_ns: int) -> Segment:
     """Return one segment of spans, decoded by the store's own code."""
-    memtable = Recent()
+    memtable = Memtable()
     random = np.random.default_rng(1)
     step_ns = segment_ns // SEGMENT_SPANS
     bodies = []
@@ -117,7 +120,7 @@ def first_segment(last_ns: int, keys: int, segment_ns: int) -> Segment:
         )
     memtable.decode(bodies)
     memtable.publish(bodies, range(1, 2))
-    return memtable.whole()
+    return memtable.to_segment()
 
 
 def shifted_copy(segment: Segment, earlier_ns: int, number: int) -> Segment:
@@ -143,21 +146,21 @@ def shifted_copy(segment: Segment, earlier_ns: int, number: int) -> Segment:
         strings = [f"{text}-{number}" for text in column.dictionary.to_pylist()]
         replace_column(name, pa.DictionaryArray.from_arrays(column.indices, strings))
     keys = (labels.rest_keys, labels.event_keys, labels.link_keys)
-    return Segment.of(Part(table, *(key_set.values for key_set in keys)))
+    return Segment.of(SpanTable(table, *(key_set.values for key_set in keys)))
 
 
 def fill(path: Path, segments: int, keys: int, segment_ns: int) -> None:
     """Generate a store of full segments, oldest first."""
     path.mkdir(parents=True, exist_ok=True)
     catalog, files = Catalog(path / "catalog.db"), SegmentFiles(path)
-    clock = StoreTime(MachineClock(), None)
+    clock = RetentionClock(BootTimeClock(), None)
     newest = first_segment(time.time_ns(), keys, segment_ns)
     for number in range(1, segments + 1):
         part = shifted_copy(newest, (segments - number) * segment_ns, number)
         contents = to_parquet(part.table)
         segment = part.on_disk(number, clock.now().store_ns, contents)
         files.write(segment, contents)
-        catalog.replace(clock.now(), segment, sums=KeptSums.of_spans(part.table))
+        catalog.replace(clock.now(), segment, sums=EncodedRollups.of_spans(part.table))
         print(f"\r{number} of {segments} segments", end="", flush=True)
     print()
     catalog.close()

@@ -22,7 +22,7 @@ import yaml
 from generate_semconv import ROOT, table, write_or_check
 
 from zerostate.cli.main import app
-from zerostate.telemetry.known_variables import READ_HERE
+from zerostate.telemetry.known_variables import KNOWN_VARIABLES
 
 DOCS = ROOT / "docs"
 SOURCE = yaml.safe_load(Path(__file__).with_name("references.yaml").read_text())
@@ -195,7 +195,9 @@ def env_page() -> Iterator[str]:
             options[parameter.envvar] = (variable, syntax, *rest)
     sections = SOURCE["variables"]
     described = {*options, *(name for rows in sections.values() for name in rows)}
-    general_forms = {name.replace("_OTLP_TRACES_", "_OTLP_") for name in READ_HERE}
+    general_forms = {
+        name.replace("_OTLP_TRACES_", "_OTLP_") for name in KNOWN_VARIABLES
+    }
     if missing := general_forms - described:
         sys.exit(f"tools/references.yaml: no description for {sorted(missing)}")
     yield "## Tracing stack"

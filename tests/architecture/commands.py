@@ -19,10 +19,10 @@ from typer.testing import CliRunner
 from architecture.repository import ROOT
 from zerostate.cli.main import app
 from zerostate.stack.config.settings import StackConfig
-from zerostate.telemetry.known_variables import READ_HERE
+from zerostate.telemetry.known_variables import KNOWN_VARIABLES
 
 _BIN = Path(sys.executable).parent
-_ENVIRONMENT = READ_HERE | {
+_ENVIRONMENT = KNOWN_VARIABLES | {
     "CLICKHOUSE_PASSWORD",
     "CLICKHOUSE_USER",
     "XDG_DATA_HOME",

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from architecture.repository import ROOT, documents, package_files
-from zerostate.telemetry.known_variables import READ_HERE
+from zerostate.telemetry.known_variables import KNOWN_VARIABLES
 
 
 def test_generated_references_are_up_to_date() -> None:
@@ -24,4 +24,6 @@ def test_environment_reference_lists_every_variable() -> None:
         for variable in re.findall(f'"({name})"', path.read_text())
     }
 
-    assert set(re.findall(f"`({name})`", page.read_text())) == READ_HERE | in_source
+    assert (
+        set(re.findall(f"`({name})`", page.read_text())) == KNOWN_VARIABLES | in_source
+    )

@@ -14,7 +14,7 @@ from architecture.repository import ROOT, committed_files
 from kit.processes.requirements import require
 from zerostate.stack.app.stack import DRAIN_DEADLINE_S
 from zerostate.stack.config.settings import StackConfig
-from zerostate.telemetry.known_variables import READ_HERE
+from zerostate.telemetry.known_variables import KNOWN_VARIABLES
 
 DEPLOYMENTS = ROOT / "deployments"
 CONFIG = StackConfig(data_dir=ROOT)
@@ -47,8 +47,8 @@ def test_service_files_use_valid_options_and_variables() -> None:
     assert len(commands) == 3
     for command in commands:
         check(command)
-    assert set(service("zerostate.yml")["environment"]) <= READ_HERE
-    assert set(re.findall(r"ZEROSTATE_\w+", UNIT + DOCKERFILE)) <= READ_HERE
+    assert set(service("zerostate.yml")["environment"]) <= KNOWN_VARIABLES
+    assert set(re.findall(r"ZEROSTATE_\w+", UNIT + DOCKERFILE)) <= KNOWN_VARIABLES
 
 
 def test_image_tag_matches_project_version() -> None:

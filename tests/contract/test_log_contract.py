@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
 from zerostate.stack.store.logs import LogReader
@@ -50,10 +50,14 @@ async def find_bodies(logs: LogReader, **query: object) -> list[object]:
 
 def test_find_filters_by_each_condition(with_store):
     records = [
-        said("Paid 5.00 (EUR)", 1, severity_number=9, trace_id=TRACE, span_id=SPAN),
-        said("cannot pay", 2, severity_number=17, trace_id=TRACE, span_id=b"o" * 8),
-        said("Grüße", 3, severity_number=13, severity_text="warn"),
-        said("nothing", 4),
+        text_record(
+            "Paid 5.00 (EUR)", 1, severity_number=9, trace_id=TRACE, span_id=SPAN
+        ),
+        text_record(
+            "cannot pay", 2, severity_number=17, trace_id=TRACE, span_id=b"o" * 8
+        ),
+        text_record("Grüße", 3, severity_number=13, severity_text="warn"),
+        text_record("nothing", 4),
     ]
     records[2].attributes.add(key="http.route").value.string_value = "/pay"
     records[2].attributes.add(key="n").value.int_value = 7
@@ -81,7 +85,7 @@ def test_find_filters_by_each_condition(with_store):
         assert before == ([], ())
         for body in (
             log_request(*records),
-            log_request(said("elsewhere", 9), service="bank"),
+            log_request(text_record("elsewhere", 9), service="bank"),
         ):
             # The second write simulates a retry after a lost response.
             first, retry = [await store.log_writer.write_protobuf(body) for _ in "12"]
@@ -99,12 +103,14 @@ def test_find_filters_by_each_condition(with_store):
 
 
 def test_record_fields_round_trip(with_store):
-    record = said("paid", 5, severity_number=9, severity_text="info", flags=1)
+    record = text_record("paid", 5, severity_number=9, severity_text="info", flags=1)
     record.event_name = "payment"
     record.attributes.add(key="to").value.string_value = "ada"
 
     async def scenario(store):
-        await store.log_writer.write_protobuf(log_request(record, said("plain", 4)))
+        await store.log_writer.write_protobuf(
+            log_request(record, text_record("plain", 4))
+        )
         return await store.logs.find(LogQuery())
 
     log, plain = with_store(scenario).logs
@@ -132,7 +138,11 @@ def test_malformed_and_empty_requests_store_nothing(with_store):
 def test_clickhouse_rejects_records_after_2106(clickhouse_addresses):
     from zerostate.stack.store.clickhouse.store import ClickHouseStore
 
-    records = said("late", AFTER_2106_NS), said("in time", 7), said("", 8)
+    records = (
+        text_record("late", AFTER_2106_NS),
+        text_record("in time", 7),
+        text_record("", 8),
+    )
     records[2].body.kvlist_value.values.add(key="n").value.int_value = 1
 
     async def scenario():

@@ -5,7 +5,7 @@ from dataclasses import replace
 from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store import outlines_in
-from zerostate.stack.traceql.syntax import Attribute, Mention, Scope
+from zerostate.stack.traceql.syntax import Attribute, Scope, TextSearch
 
 
 def test_outlines_match_spans_of_trace(query_store):
@@ -83,7 +83,7 @@ def test_outlines_include_value_of_requested_expression(query_store):
         return [
             await values(Attribute(Scope.SPAN, "text")),
             *[
-                [value == "true" for value in await values(Mention(text))]
+                [value == "true" for value in await values(TextSearch(text))]
                 for text in (
                     "quote",
                     'A "',

@@ -18,7 +18,7 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.store import TagCondition, TraceQuery
 from zerostate.stack.store.matching import span_condition
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.table import part_of
+from zerostate.stack.store.segments.format.table import span_table
 from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.traceql import parse
 
@@ -117,7 +117,7 @@ def test_query_fields_select_the_expected_traces(query_store):
 )
 def test_segments_are_skipped_by_their_metadata(fields, may_match):
     requests = [encode_protobuf(part.resource_spans) for part in spans()]
-    segment = Segment.of(part_of(Columns.join(decode_requests(requests)[0])))
+    segment = Segment.of(span_table(Columns.join(decode_requests(requests)[0])))
     query = TraceQuery(**fields)
     expression = query.traceql.condition if query.traceql else span_condition(query)
 

@@ -7,8 +7,8 @@ import pytest
 from kit.processes.nodes import (
     RUN,
     WAIT_S,
-    ask_peers_until,
     end,
+    poll_peers_until,
     ready_line,
     running,
     zerostate,
@@ -60,7 +60,7 @@ def test_ban_persists_across_restart_until_lifted(tmp_path):
         )
         with running(*RUN, bob, "--json", cwd=tmp_path) as second:
             bob_id = ready_line(second)["peer_id"]
-            ask_peers_until(alice_ready["ops"], is_connected)
+            poll_peers_until(alice_ready["ops"], is_connected)
             code, listed, _ = node("peers", cwd=tmp_path)
             assert code == 0
             assert bob_id in listed
@@ -69,13 +69,13 @@ def test_ban_persists_across_restart_until_lifted(tmp_path):
             code, output, errors = node("ban", bob_id, "--for", "3600", cwd=tmp_path)
             assert (code, errors) == (0, "")
             assert output.startswith(f"banned {bob_id}; expires in ")
-            ask_peers_until(alice_ready["ops"], has_rejected_banned_peer)
+            poll_peers_until(alice_ready["ops"], has_rejected_banned_peer)
             assert end(first)[0] == 0
 
             again = write_config(tmp_path, "alice", listen=[listen])
             with running(*RUN, again, "--json", cwd=tmp_path) as third:
                 url = ready_line(third)["ops"]
-                ask_peers_until(url, has_rejected_banned_peer)
+                poll_peers_until(url, has_rejected_banned_peer)
                 _, listed, _ = node("peers", cwd=tmp_path)
                 assert listed.startswith("No connected peers.\n\nBANNED")
 
@@ -84,7 +84,7 @@ def test_ban_persists_across_restart_until_lifted(tmp_path):
                     f"unbanned {bob_id}\n",
                     "",
                 )
-                ask_peers_until(url, is_connected)
+                poll_peers_until(url, is_connected)
                 assert end(third)[0] == 0
 
 

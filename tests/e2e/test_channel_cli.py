@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from architecture.repository import ROOT
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.payment.chain_world import config
 from kit.payment.cheap_key import seal_cheaply
 from kit.processes.devchain import Client
@@ -16,8 +16,8 @@ from kit.processes.held_ports import held_ports
 from kit.processes.nodes import (
     RUN,
     WAIT_S,
-    ask_until,
     end,
+    poll_until_status,
     ready_line,
     running,
     zerostate,
@@ -56,7 +56,7 @@ class Network:
         passphrase.write_text(PASSPHRASE + "\n")
 
     def save(self, name, **settings):
-        local = {"ops_listen": "127.0.0.1:0", "otlp_endpoint": NOBODY}
+        local = {"ops_listen": "127.0.0.1:0", "otlp_endpoint": UNREACHABLE_ADDRESS}
         named = {"service_name": name, "data_dir": f"{name}-data"}
         path = self.directory / f"{name}.json"
         path.write_text(json.dumps(named | local | settings))
@@ -109,7 +109,7 @@ class Network:
         works = {"bootstrap": known, "capabilities": ["wasm"]}
         bob = self.save("bob", **(works | self.paid | settings))
         with running(*RUN, bob, "--json", cwd=self.directory) as process:
-            ask_until(ready_line(process)["ops"], "/readyz", 200)
+            poll_until_status(ready_line(process)["ops"], "/readyz", 200)
             yield process
             process.kill()
 

@@ -17,7 +17,7 @@ from kit.export.certificates import make_certificates
 from kit.processes.requirements import cannot_run, require
 from kit.stack.pipelines import request
 from kit.stack.spans import span
-from zerostate.telemetry.known_variables import READ_HERE
+from zerostate.telemetry.known_variables import KNOWN_VARIABLES
 
 pytestmark = pytest.mark.e2e
 
@@ -119,7 +119,9 @@ def test_compose_combination_keeps_the_settings_of_every_file(options):
     assert {
         name: value for name, value in stack["environment"].items() if value
     } == expected
-    assert {name for name in stack["environment"] if "ZEROSTATE" in name} <= READ_HERE
+    assert {
+        name for name in stack["environment"] if "ZEROSTATE" in name
+    } <= KNOWN_VARIABLES
     assert {volume["target"] for volume in stack["volumes"]} == mounts
     assert not stack.get("command")
 

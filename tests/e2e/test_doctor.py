@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.stack import StackProcess
 from zerostate.execution.confinement_report import confinement_report
 
@@ -91,7 +91,7 @@ def test_tail_sampling_is_not_a_failure(tmp_path, wait, finding):
 
 
 def test_sandbox_measures_are_listed_without_a_stack():
-    result = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{NOBODY}")
+    result = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{UNREACHABLE_ADDRESS}")
 
     measures = confinement_report()
     section = result.stdout.partition("\nTask sandbox")[2].splitlines()[1:]
@@ -104,12 +104,13 @@ def test_sandbox_measures_are_listed_without_a_stack():
 
 
 def test_unreachable_endpoint_is_reported_with_remedy():
-    result = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{NOBODY}")
+    result = doctor(OTEL_EXPORTER_OTLP_ENDPOINT=f"http://{UNREACHABLE_ADDRESS}")
 
     assert result.returncode == 3
     assert "see the lines marked BAD" in result.stdout
     assert (
-        f"BAD  endpoint: cannot connect to http://{NOBODY}/v1/traces" in result.stdout
+        f"BAD  endpoint: cannot connect to http://{UNREACHABLE_ADDRESS}/v1/traces"
+        in result.stdout
     )
     assert "zerostate up" in result.stdout
 

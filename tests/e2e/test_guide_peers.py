@@ -8,13 +8,13 @@ import pytest
 
 from architecture.markdown import blocks
 from architecture.repository import ROOT
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.nodes import (
     RUN,
     WAIT_S,
-    ask_peers_until,
-    ask_until,
     end,
+    poll_peers_until,
+    poll_until_status,
     ready_line,
     running,
     zerostate,
@@ -40,7 +40,7 @@ def settings(name):
 def write_config(directory, name, **changes):
     """Write the guide's settings file, overriding the ports and endpoints."""
     path = directory / f"{name}.json"
-    changes |= {"ops_listen": "127.0.0.1:0", "otlp_endpoint": NOBODY}
+    changes |= {"ops_listen": "127.0.0.1:0", "otlp_endpoint": UNREACHABLE_ADDRESS}
     path.write_text(json.dumps(settings(name) | changes))
     return path
 
@@ -59,12 +59,12 @@ def test_documented_peers_connect(tmp_path):
         second = write_config(tmp_path, "bob", bootstrap=alice_ready["addresses"])
         with running(*RUN, second.name, "--json", cwd=tmp_path) as bob:
             bob_ready = ready_line(bob)
-            ask_until(bob_ready["ops"], "/readyz", 200)
+            poll_until_status(bob_ready["ops"], "/readyz", 200)
             for peer in (alice_ready, bob_ready):
-                peers = ask_peers_until(peer["ops"], lambda peers: peers["connected"])
+                peers = poll_peers_until(peer["ops"], lambda peers: peers["connected"])
                 assert peers["peer_id"] == peer["peer_id"]
                 assert peers["connected"] == 1
-            ask_peers_until(alice_ready["ops"], lambda peers: peers["reports"])
+            poll_peers_until(alice_ready["ops"], lambda peers: peers["reports"])
             output = output_of("node", "peers", "--node", "alice-data", cwd=tmp_path)
             (shown,) = [block.text for block in GUIDE if block.text.startswith("PEER ")]
             assert bob_ready["peer_id"] in output
@@ -91,12 +91,12 @@ def test_documented_relay_setup_reaches_peer(tmp_path):
             circuit = f"{relay_address}/p2p-circuit/p2p/{dave['peer_id']}"
             # With a slow disk, the relay may respond before dave is ready.
             assert dave["addresses"] in ([], [circuit])
-            peers = ask_peers_until(dave["ops"], lambda peers: peers["addresses"])
+            peers = poll_peers_until(dave["ops"], lambda peers: peers["addresses"])
             assert peers["addresses"] == [circuit]
 
             caller = write_config(tmp_path, "bob", listen=free, bootstrap=[circuit])
             with running(*RUN, caller.name, "--json", cwd=tmp_path) as third:
-                ask_until(ready_line(third)["ops"], "/readyz", 200)
+                poll_until_status(ready_line(third)["ops"], "/readyz", 200)
                 output = output_of("node", "peers", "--node", "bob-data", cwd=tmp_path)
                 relay_id = relay_address.rpartition("/")[2]
                 assert re.search(f"{dave['peer_id']} +relay {relay_id} ", output)
@@ -126,7 +126,7 @@ def test_documented_observer_joins_guild(tmp_path):
             running(*RUN, third.name, "--json", cwd=tmp_path) as carol,
         ):
             for peer in (bob, carol):
-                ask_until(ready_line(peer)["ops"], "/readyz", 200)
+                poll_until_status(ready_line(peer)["ops"], "/readyz", 200)
             [create] = [
                 line.split()[1:]
                 for block in GUIDE

@@ -9,13 +9,13 @@ import pytest
 
 from architecture.markdown import blocks
 from architecture.repository import ROOT
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.nodes import (
     RUN,
     WAIT_S,
-    ask,
-    ask_until,
     end,
+    http_get,
+    poll_until_status,
     ready_line,
     running,
     zerostate,
@@ -41,7 +41,7 @@ def settings_of_bob():
 
 def write_config(directory, **settings):
     path = directory / f"{settings['service_name']}.json"
-    local = {"ops_listen": "127.0.0.1:0", "otlp_endpoint": NOBODY}
+    local = {"ops_listen": "127.0.0.1:0", "otlp_endpoint": UNREACHABLE_ADDRESS}
     path.write_text(json.dumps(settings | local))
     return path
 
@@ -68,7 +68,7 @@ def peers(tmp_path_factory):
         bob = write_config(directory, **(settings_of_bob() | {"bootstrap": addresses}))
         with running(*RUN, bob.name, "--json", cwd=directory) as second:
             bob_info = ready_line(second)
-            ask_until(bob_info["ops"], "/readyz", 200)
+            poll_until_status(bob_info["ops"], "/readyz", 200)
             (directory / OPS).write_text(
                 json.dumps({"alice": alice_info["ops"], "bob": bob_info["ops"]})
             )
@@ -121,9 +121,11 @@ def test_leave_by_creator_dissolves_guild(peers):
 def guild_counts(url):
     """Return a node's guild count from /health and from /metrics."""
     (metric,) = re.findall(
-        r"^zerostate_guild_guilds (\S+)$", ask(url, "/metrics")[1].text, re.MULTILINE
+        r"^zerostate_guild_guilds (\S+)$",
+        http_get(url, "/metrics")[1].text,
+        re.MULTILINE,
     )
-    return ask(url, "/health")[1].json()["guilds"]["count"], float(metric)
+    return http_get(url, "/health")[1].json()["guilds"]["count"], float(metric)
 
 
 def count_open(*args, cwd):

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.forked import ForkedProcess
 from zerostate.node.__main__ import main
 
@@ -20,7 +20,7 @@ def write_config(tmp_path, **fields):
     settings = {
         "service_name": "peer-1",
         "data_dir": str(tmp_path / "data"),
-        "otlp_endpoint": NOBODY,
+        "otlp_endpoint": UNREACHABLE_ADDRESS,
         "die_with_parent": True,
         **fields,
     }

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.nodes import (
     RUN,
     WAIT_S,
-    ask,
-    ask_peers_until,
-    ask_until,
     end,
+    http_get,
+    poll_peers_until,
+    poll_until_status,
     ready_line,
     running,
     running_program,
@@ -29,7 +29,7 @@ def write_config(directory, **fields):
     settings = {
         "service_name": "peer-1",
         "data_dir": str(directory / "data"),
-        "otlp_endpoint": NOBODY,
+        "otlp_endpoint": UNREACHABLE_ADDRESS,
         "ops_listen": "127.0.0.1:0",
         "die_with_parent": True,
         **fields,
@@ -43,7 +43,7 @@ def test_prints_banner_and_exits_on_signal(tmp_path, number):
     with running(*RUN, write_config(tmp_path)) as node:
         lines = [node.stdout.readline() for _ in range(5)]
         url = lines[2].split()[-1]
-        assert ask(url, "/healthz")[0] == ask(url, "/readyz")[0] == 200
+        assert http_get(url, "/healthz")[0] == http_get(url, "/readyz")[0] == 200
         code, rest, errors = end(node, number)
 
     assert code == 0, errors
@@ -101,7 +101,7 @@ def test_second_node_on_same_directory_is_rejected(tmp_path):
         ready = ready_line(first)
         with running(*RUN, config) as second:
             output, errors = second.communicate(timeout=WAIT_S)
-        assert ask(ready["ops"], "/healthz")[0] == 200
+        assert http_get(ready["ops"], "/healthz")[0] == 200
         assert Path(ready["control"]).exists()
 
     assert second.returncode == 3
@@ -128,14 +128,14 @@ def test_readyz_succeeds_after_bootstrap_peer_connects(tmp_path):
     config = write_config(tmp_path / "b", bootstrap=[address], health_interval_s=1)
     with running(*RUN, config, "--json") as node:
         url = ready_line(node)["ops"]
-        response = ask_until(url, "/readyz", 503)
+        response = poll_until_status(url, "/readyz", 503)
         assert "bootstrap" in response.json()["reasons"][0]
-        assert ask(url, "/healthz")[0] == 200
+        assert http_get(url, "/healthz")[0] == 200
 
         with running(*RUN, again, "--json") as bootstrap:
             peer_id = ready_line(bootstrap)["peer_id"]
-            ask_until(url, "/readyz", 200)
-            reports = ask_peers_until(url, lambda peers: peers["reports"])["reports"]
+            poll_until_status(url, "/readyz", 200)
+            reports = poll_peers_until(url, lambda peers: peers["reports"])["reports"]
     (report,) = reports
     assert report["peer_id"] == peer_id
     # Both peers share a clock, so the true offset is zero.
@@ -148,15 +148,15 @@ def test_blocked_event_loop_fails_health_checks(tmp_path):
     program = Path(__file__).parent / "node_that_blocks.py"
     with running_program(sys.executable, program, config) as node:
         url = ready_line(node)["ops"]
-        ask_until(url, "/healthz", 200)
+        poll_until_status(url, "/healthz", 200)
 
         node.stdin.write("5\n")
         node.stdin.flush()
-        stuck = ask_until(url, "/healthz", 503)
-        metrics = ask(url, "/metrics")
+        stuck = poll_until_status(url, "/healthz", 503)
+        metrics = http_get(url, "/metrics")
         assert "has been blocked for" in stuck.json()["reasons"][0]
-        assert ask(url, "/readyz")[0] == ask(url, "/health")[0] == 503
+        assert http_get(url, "/readyz")[0] == http_get(url, "/health")[0] == 503
         assert metrics[0] == 200
 
         assert node.stdout.readline() == "resumed\n"
-        ask_until(url, "/healthz", 200)
+        poll_until_status(url, "/healthz", 200)

@@ -9,11 +9,11 @@ import pytest
 
 from architecture.markdown import blocks
 from architecture.repository import ROOT
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.nodes import (
     RUN,
-    ask_until,
     end,
+    poll_until_status,
     ready_line,
     running,
     zerostate,
@@ -22,7 +22,7 @@ from kit.processes.nodes import (
 pytestmark = pytest.mark.e2e
 
 TASK_ID = "task-[0-9a-f]{32}"
-UI_URL = f"http://{NOBODY}"
+UI_URL = f"http://{UNREACHABLE_ADDRESS}"
 INPUT = b"one two three\n"
 SHA256, TRAP = "examples/tasks/sha256.wasm", "examples/tasks/trap.wasm"
 
@@ -45,7 +45,7 @@ def on_alice(*words, cwd):
 
 
 def write_config(directory, name, **settings):
-    local = {"ops_listen": "127.0.0.1:0", "otlp_endpoint": NOBODY}
+    local = {"ops_listen": "127.0.0.1:0", "otlp_endpoint": UNREACHABLE_ADDRESS}
     path = directory / f"{name}.json"
     identity = {"service_name": name, "data_dir": f"{name}-data"}
     path.write_text(json.dumps(identity | local | settings))
@@ -63,7 +63,7 @@ def peers(tmp_path_factory):
         addresses = ready_line(first)["addresses"]
         bob = write_config(directory, "bob", bootstrap=addresses, capabilities=["wasm"])
         with running(*RUN, bob.name, "--json", cwd=directory) as second:
-            ask_until(ready_line(second)["ops"], "/readyz", 200)
+            poll_until_status(ready_line(second)["ops"], "/readyz", 200)
             yield directory
             assert end(second)[0] == 0
         assert end(first)[0] == 0
@@ -249,7 +249,7 @@ def test_task_result_survives_node_kill(tmp_path):
             capabilities=["wasm"],
         )
         with running(*RUN, bob.name, "--json", cwd=tmp_path) as second:
-            ask_until(ready_line(second)["ops"], "/readyz", 200)
+            poll_until_status(ready_line(second)["ops"], "/readyz", 200)
             words = ["task", "submit", SHA256, "--input", "README.md", "--json"]
             submitted = json.loads(on_alice(*words, cwd=tmp_path)[1])
         first.kill()

@@ -9,7 +9,7 @@ import pytest
 def record(directory, *module):
     import trio
 
-    from kit.stack.stored_story import record_story
+    from kit.stack.recorded_task import record_story
 
     return trio.run(record_story, directory, *module)
 

@@ -52,7 +52,7 @@ class _Renewable:
         shutil.copy(bundle.server, self.files.cert_file)
         shutil.copy(bundle.server_key, self.files.key_file)
         shutil.copy(bundle.ca, self.files.client_ca_file)
-        self.clock.advance(self.files.look_every_s)
+        self.clock.advance(self.files.reload_interval_s)
 
 
 async def _get(port, trusted, identity=None):

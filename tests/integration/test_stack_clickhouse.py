@@ -61,8 +61,8 @@ def test_stacks_share_data_and_recover_from_outage(server, tmp_path):
     assert health.json() == {"status": "unavailable", "problem": message}
     assert code == 0
     assert errors.splitlines() == [
-        f"storing requests fails: {message}; trying again",
-        "storing requests works again",
+        f"storing requests failed: {message}; retrying",
+        "storing requests has recovered",
     ]
 
 

@@ -20,7 +20,7 @@ from interop.collector_process import CollectorProcess, Counts
 from interop.collector_program import collector_program
 from kit.processes.held_ports import held_ports
 from kit.processes.stack import StackProcess
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from kit.stack.pipelines import request
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.stack.otlp import Span
@@ -166,7 +166,7 @@ def test_spans_from_both_sdks_round_trip_through_collector(circle: RoundTrip) ->
 
 
 def test_logs_pass_through_the_collector(circle: RoundTrip) -> None:
-    body = log_request(said("card declined", time.time_ns()))
+    body = log_request(text_record("card declined", time.time_ns()))
     httpx.post(f"{circle.entry}/v1/logs", content=body, headers=PROTOBUF)
 
     def find_logs() -> list[dict]:

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Literal
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.held_ports import held_ports
 from kit.processes.stack import StackProcess
 from processes.peer_process import (
@@ -305,7 +305,7 @@ def network_of(
         held_ports(len(plans) if kept else 0) as ports,
     ):
         peers = [_prepare(plan, directory) for plan in plans]
-        endpoint = stack.ready["otlp_http"] if stack else NOBODY
+        endpoint = stack.ready["otlp_http"] if stack else UNREACHABLE_ADDRESS
         settings = (
             dict(_persistent_settings(peers, ports))
             if kept

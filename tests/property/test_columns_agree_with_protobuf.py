@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from kit.plain_modules import plain_modules
 from kit.processes.requirements import cannot_run
 from kit.stack.otlp_bytes import canonical, damaged, non_canonical
-from zerostate.compiled.finder import why_plain
+from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import (
     DecodedRequest,
@@ -20,7 +20,7 @@ from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.span_extents import SpanExtents
 from zerostate.stack.store.records import SpanOrigin, StoredSpan
-from zerostate.stack.store.segments.format.table import part_of
+from zerostate.stack.store.segments.format.table import span_table
 from zerostate.stack.store.segments.read.stored_spans import stored_spans
 
 
@@ -68,7 +68,7 @@ def _spans(decoded: DecodedRequest) -> list[StoredSpan]:
 def _through_table(decoded: list[Columns]) -> list[StoredSpan]:
     if not decoded:
         return []
-    table = part_of(Columns.join(decoded)).table
+    table = span_table(Columns.join(decoded)).table
     columns = [column.to_pylist() for column in table.columns]
     return list(stored_spans(table.column_names, zip(*columns, strict=True)))
 
@@ -124,7 +124,7 @@ def _extents(kind: type[SpanExtents], body: bytes) -> object:
 
 @given(canonical | non_canonical | damaged)
 def test_compiled_span_extents_match_interpreted(body: bytes) -> None:
-    if reason := why_plain():
+    if reason := fallback_reason():
         cannot_run("compiled", f"not compiled, because {reason}")
 
     assert _extents(SpanExtents, body) == _extents(_plain_extents(), body)

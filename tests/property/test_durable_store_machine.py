@@ -15,7 +15,7 @@ from hypothesis.stateful import (
     rule,
 )
 
-from kit.stack.stores import files_at_most, numbers, one
+from kit.stack.stores import file_size_limit, numbers, one
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
@@ -65,7 +65,7 @@ class DurableStoreMachine(RuleBasedStateMachine):
 
     @rule()
     def write_to_a_full_disk(self) -> None:
-        with files_at_most(1), pytest.raises(StoreUnavailableError):
+        with file_size_limit(1), pytest.raises(StoreUnavailableError):
             self.loop.run(self.store.write(one(next(self.fresh))))
 
     @rule(hours=st.sampled_from([0.1, 2, 30]))

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from kit.stack.otlp_strategies import requests
 from kit.stack.stores import numbers, one, with_store
 from zerostate.stack.config.bounds import StoreBounds
@@ -18,7 +18,7 @@ from zerostate.stack.store.logs import LogQuery
 from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet
 from zerostate.stack.store.segments.format.reindex import reindex_spans
 from zerostate.stack.store.segments.write.catalog_rows import to_row
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.repair import repair
 from zerostate.testing import FakeClock
 
@@ -41,7 +41,9 @@ def history(tmp_path_factory):
         ]:  # fmt: skip
             for number in written:
                 await store.write(one(number))
-                await store.logs.write_protobuf(log_request(said(f"{number}", number)))
+                await store.logs.write_protobuf(
+                    log_request(text_record(f"{number}", number))
+                )
             snapshots.append(shutil.copytree(home / "data", home / f"{len(snapshots)}"))
             if hours:
                 clock.advance(hours * HOUR_S)
@@ -132,11 +134,11 @@ def test_repair_recovers_intact_files_and_reports_every_loss(
 @given(requests)
 def test_reindexing_a_file_yields_the_original_metadata(request):
     body = encode_protobuf(request)
-    memtable = Recent()
+    memtable = Memtable()
     memtable.decode([body])
     memtable.publish([body], range(1))
     assume(memtable.span_count)
-    original = memtable.whole()
+    original = memtable.to_segment()
 
     rebuilt = reindex_spans(from_parquet(to_parquet(original.table)))
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kit.stack.alike_spans import (
+from kit.stack.span_strategies import (
     calls,
     crowd,
     in_order,
@@ -27,7 +27,7 @@ from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.read.rollup_cache import Rollups
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 
 _CROWD = [encode_protobuf(crowd)]
 
@@ -44,10 +44,10 @@ def stored(tmp_path_factory):
     def _stored(segments):
         built = []
         for bodies, is_on_disk in segments:
-            recent = Recent()
+            recent = Memtable()
             recent.decode(bodies)
             recent.publish(bodies, range(1, 2))
-            segment = recent.whole()
+            segment = recent.to_segment()
             if is_on_disk:
                 contents = to_parquet(segment.table)
                 segment = segment.on_disk(next(numbers), 0, contents)

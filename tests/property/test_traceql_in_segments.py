@@ -15,13 +15,13 @@ from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.evaluation.values import span_matches
-from zerostate.stack.store.matching import collapse
+from zerostate.stack.store.matching import deduplicate_and_sort
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import condition
 from zerostate.stack.store.records import SpanOrigin, StoredSpan, Trace
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.table import part_of
+from zerostate.stack.store.segments.format.table import span_table
 from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.traceql import parse
 
@@ -141,11 +141,11 @@ def test_sql_conditions_match_reference(engine, trace_spans, queries):
     resource = (("k", "a"), ("K", 5))
     sent = batch(of_service("a", *trace_spans, resource=resource)).resource_spans
     decoded, _ = decode_requests([encode_protobuf(sent)])
-    segment = Segment.of(part_of(Columns.join(decoded)))
+    segment = Segment.of(span_table(Columns.join(decoded)))
     origin = SpanOrigin(sent[0].resource, sent[0].scope_spans[0].scope, "", "", "a")
     trace = Trace(
         trace_spans[0].trace_id,
-        tuple(collapse(StoredSpan(item, origin) for item in trace_spans)),
+        tuple(deduplicate_and_sort(StoredSpan(item, origin) for item in trace_spans)),
     )
     tree = TraceTree(trace)
 

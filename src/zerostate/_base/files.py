@@ -38,7 +38,7 @@ def read_private(path: Path, *, max_bytes: int, holds: str) -> bytes:
     return content
 
 
-def read_own(path: Path, *, max_bytes: int, holds: str) -> bytes:
+def read_private_nofollow(path: Path, *, max_bytes: int, holds: str) -> bytes:
     """Like `read_private`, but reject a symlink. For files that this program writes.
 
     Replacing a symlink would leave the old secret in its target.
@@ -50,7 +50,7 @@ def read_own(path: Path, *, max_bytes: int, holds: str) -> bytes:
     return read_private(path, max_bytes=max_bytes, holds=holds)
 
 
-def read_any(path: Path, *, max_bytes: int) -> bytes:
+def read_public(path: Path, *, max_bytes: int) -> bytes:
     """Like `read_private`, but without the permission check."""
     return _read(path, max_bytes)[0]
 
@@ -62,7 +62,7 @@ def create_private(path: Path, content: bytes) -> None:
         FileExistsError: `path` exists, even as a dangling symlink; nothing is changed.
         OSError: The write failed; no file is left behind.
     """
-    draft = draft_beside(path)
+    draft = create_sibling_draft(path)
     try:
         with draft.open("r+b") as file:
             file.write(content)
@@ -71,7 +71,7 @@ def create_private(path: Path, content: bytes) -> None:
         draft.unlink(missing_ok=True)
 
 
-def draft_beside(path: Path) -> Path:
+def create_sibling_draft(path: Path) -> Path:
     """Create an empty, private temporary file in the directory of `path`."""
     draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -105,7 +105,7 @@ def write_new(path: Path, content: bytes, *, mode: int = PRIVATE_MODE) -> None:
         os.fsync(file.fileno())
 
 
-def write_over(path: Path, content: bytes) -> None:
+def replace_atomically(path: Path, content: bytes) -> None:
     """Atomically create or replace a private file. Not thread-safe.
 
     Raises:

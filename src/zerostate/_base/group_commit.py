@@ -12,10 +12,10 @@ from typing import Any, Final, TypeVar, final
 
 import trio
 
-from zerostate._base.sqlite import mapped, transaction
+from zerostate._base.sqlite import transaction, translate_error
 from zerostate.errors import InternalError, StoreUnavailableError
 
-MAX_GATHERED: Final = 4096
+MAX_QUEUED_WRITES: Final = 4096
 """Maximum number of queued writes: 4 MB of signed states. Further writes are rejected,
 because queueing does not help a disk that is this far behind."""
 
@@ -113,7 +113,7 @@ class Committer:
             StoreError: Another database error occurred; nothing was written.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
-        if self._queued >= MAX_GATHERED:
+        if self._queued >= MAX_QUEUED_WRITES:
             raise StoreUnavailableError(
                 f"write queue is full: {self._queued} writes are waiting for the disk"
             )
@@ -134,7 +134,7 @@ class Committer:
             value: T = outcome
             return value
         if isinstance(outcome.error, sqlite3.Error):
-            raise mapped(outcome.error, self._name) from outcome.error
+            raise translate_error(outcome.error, self._name) from outcome.error
         raise outcome.error
 
     async def _flush(self, batch: _Batch) -> None:

@@ -107,7 +107,7 @@ class LoopbackHandler(BaseHTTPRequestHandler):
 
     def refusal(self) -> HTTPStatus | None:
         """Validate the headers; return an error status, or None if they are acceptable."""
-        if not self.names_loopback():
+        if not self.has_loopback_host():
             return HTTPStatus.FORBIDDEN
         if self.headers.get_content_type() != self.body_type:
             return HTTPStatus.UNSUPPORTED_MEDIA_TYPE
@@ -119,7 +119,7 @@ class LoopbackHandler(BaseHTTPRequestHandler):
             return HTTPStatus.REQUEST_ENTITY_TOO_LARGE
         return None
 
-    def names_loopback(self) -> bool:
+    def has_loopback_host(self) -> bool:
         """Return whether the ``Host`` header is a loopback host."""
         host = self.headers.get("Host", "").rpartition(":")[0].strip("[]")
         return is_loopback(host)

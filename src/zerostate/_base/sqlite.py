@@ -69,7 +69,7 @@ def open_database(
         StoreUnavailableError: An I/O error occurred.
     """
     ensure_private(path, "-wal", "-shm")
-    with mapped_errors(schema.name, path):
+    with translate_errors(schema.name, path):
         connection = sqlite3.connect(
             path, timeout=lock_wait_s, isolation_level=None, check_same_thread=False
         )
@@ -120,15 +120,15 @@ def transaction(connection: sqlite3.Connection) -> Iterator[None]:
 
 
 @contextmanager
-def mapped_errors(name: str, path: Path | None = None) -> Iterator[None]:
+def translate_errors(name: str, path: Path | None = None) -> Iterator[None]:
     """Translate SQLite errors to `ZeroStateError`, prefixed with `path` and `name`."""
     try:
         yield
     except sqlite3.Error as exc:
-        raise mapped(exc, f"{path}: {name}" if path else name) from exc
+        raise translate_error(exc, f"{path}: {name}" if path else name) from exc
 
 
-def mapped(exc: sqlite3.Error, where: str) -> ZeroStateError:
+def translate_error(exc: sqlite3.Error, where: str) -> ZeroStateError:
     """Translate an SQLite error to a `ZeroStateError`."""
     code = getattr(exc, "sqlite_errorcode", 0) & 0xFF
     if code in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:

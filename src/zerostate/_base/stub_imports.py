@@ -7,7 +7,7 @@ from types import ModuleType
 from typing import Never
 
 
-class Unused(Exception):  # noqa: N818  # may appear in `except` clauses
+class Stub(Exception):  # noqa: N818  # may appear in `except` clauses
     """A placeholder for a stubbed class or function. Calling it raises."""
 
     def __new__(cls, *_arguments: object, **_options: object) -> Never:
@@ -17,7 +17,7 @@ class Unused(Exception):  # noqa: N818  # may appear in `except` clauses
 
 
 @contextmanager
-def standing_in(modules: Mapping[str, Mapping[str, object]]) -> Iterator[None]:
+def stub_modules(modules: Mapping[str, Mapping[str, object]]) -> Iterator[None]:
     """Install stub modules for the duration of the block.
 
     Modules imported inside the block keep their references to the stubs; later imports

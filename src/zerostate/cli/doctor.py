@@ -15,7 +15,7 @@ from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_lines
 from zerostate.cli.query import QueryClient, open_query
-from zerostate.compiled.finder import why_plain
+from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import ConfigError, QueryError, TraceNotFoundError
 
 if TYPE_CHECKING:
@@ -193,7 +193,7 @@ def _variable_problems(config: "EffectiveConfig") -> "list[VariableProblem]":
 
 
 def _settings(config: "EffectiveConfig", *, shows_defaults: bool) -> Iterator[str]:
-    from zerostate.telemetry.setting_values import without_password  # noqa: PLC0415  # slow
+    from zerostate.telemetry.setting_values import mask_credentials  # noqa: PLC0415  # slow
 
     yield "Effective telemetry settings (source in parentheses)"
     origins = [
@@ -213,7 +213,7 @@ def _settings(config: "EffectiveConfig", *, shows_defaults: bool) -> Iterator[st
         for name in ("limits", "resource_attributes"):
             yield f"  {name:<{width}}  {_format_setting(name, config)}"
     destinations = [
-        without_password(config.traces_url) if name == "otlp" else name
+        mask_credentials(config.traces_url) if name == "otlp" else name
         for name in config.exporters
     ]
     yield f"  {'exporting to':<{width}}  {', '.join(destinations) or 'nowhere'}"
@@ -231,10 +231,10 @@ def _format_setting(name: str, config: "EffectiveConfig") -> str:
 
 
 async def _checks(config: "EffectiveConfig", url: str | None) -> AsyncIterator[Check]:
-    from zerostate.telemetry.provider import foreign_provider  # noqa: PLC0415  # slow
-    from zerostate.telemetry.sampling.contract import keeps_any_root  # noqa: PLC0415  # slow
+    from zerostate.telemetry.provider import third_party_provider  # noqa: PLC0415  # slow
+    from zerostate.telemetry.sampling.contract import samples_any_root  # noqa: PLC0415  # slow
 
-    foreign = foreign_provider()
+    foreign = third_party_provider()
     yield Check(
         "global provider",
         foreign is None,
@@ -245,7 +245,7 @@ async def _checks(config: "EffectiveConfig", url: str | None) -> AsyncIterator[C
     if not config.enabled:
         yield Check("tracing", is_good=False, finding="disabled: nothing is recorded")
         return
-    if not keeps_any_root(config.sampler):
+    if not samples_any_root(config.sampler):
         finding = "OTEL_TRACES_SAMPLER drops all root spans"
         yield Check("sampling", is_good=False, finding=finding)
     if "otlp" not in config.exporters:
@@ -265,9 +265,9 @@ async def _checks(config: "EffectiveConfig", url: str | None) -> AsyncIterator[C
 
 def _check_endpoint(config: "EffectiveConfig") -> Check:
     from zerostate.telemetry.destinations import first_hop  # noqa: PLC0415  # slow
-    from zerostate.telemetry.setting_values import without_password  # noqa: PLC0415  # slow
+    from zerostate.telemetry.setting_values import mask_credentials  # noqa: PLC0415  # slow
 
-    endpoint = without_password(config.traces_url)
+    endpoint = mask_credentials(config.traces_url)
     hop = first_hop(config)
     if hop.is_proxy:
         endpoint += f" through the proxy {hop.host}:{hop.port}"
@@ -395,5 +395,5 @@ async def _request_optional(query: QueryClient, path: str) -> object:
 
 
 def _hot_paths() -> str:
-    reason = why_plain()
+    reason = fallback_reason()
     return f"pure Python (slower) because {reason}" if reason else "compiled"

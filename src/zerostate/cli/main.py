@@ -47,7 +47,7 @@ from zerostate.cli.task.command import task_app
 from zerostate.cli.trace.command import trace_app
 from zerostate.cli.watchtower import watchtower_app
 from zerostate.errors import ConfigError, InternalError, OutputError, ZeroStateError
-from zerostate.stack.access.variables import is_on
+from zerostate.stack.access.variables import env_flag
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
@@ -87,7 +87,7 @@ def main(arguments: Sequence[str]) -> int:
     verbose = (
         "-v" in cli_arguments
         or "--verbose" in cli_arguments
-        or is_on(os.environ, VERBOSE_VARIABLE)
+        or env_flag(os.environ, VERBOSE_VARIABLE)
     )
     try:
         result = app(list(arguments), prog_name="zerostate", standalone_mode=False)

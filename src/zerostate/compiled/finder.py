@@ -26,7 +26,7 @@ VARIABLE: Final = "ZEROSTATE_COMPILED"
 FOLDER: Final = Path(__file__).parent
 """Directory of the compiled modules."""
 
-WHY_NOT: Final = "why_not.txt"
+BUILD_ERROR_FILE: Final = "why_not.txt"
 """File in `FOLDER` that records why compilation failed."""
 
 _SUFFIX: Final = EXTENSION_SUFFIXES[0]
@@ -62,7 +62,7 @@ def file_name(module: str) -> str:
 
 
 @cache
-def why_plain() -> str:
+def fallback_reason() -> str:
     """Return why `MODULES` run as pure Python, or an empty string if they are compiled."""
     if os.environ.get(VARIABLE) == "0":
         return f"{VARIABLE} is 0"
@@ -72,7 +72,7 @@ def why_plain() -> str:
         if any(FOLDER.glob(f"*{_SUFFIX}")):
             return "the source has changed since it was compiled"
         try:
-            return (FOLDER / WHY_NOT).read_text()
+            return (FOLDER / BUILD_ERROR_FILE).read_text()
         except OSError:
             return "it was not compiled for this Python"
     except (ImportError, OSError) as error:
@@ -95,7 +95,7 @@ class _Finder:
         _path: Sequence[str] | None = None,
         _target: ModuleType | None = None,
     ) -> ModuleSpec | None:
-        if fullname not in MODULES or why_plain():
+        if fullname not in MODULES or fallback_reason():
             return None
         file = str(FOLDER / file_name(fullname))
         return spec_from_file_location(fullname, file, loader=_Loader(fullname, file))

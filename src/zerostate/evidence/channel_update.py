@@ -28,7 +28,7 @@ MAX_AMOUNT: Final = (1 << 63) - 1
 The EIP-712 type is wider (int256), so raising the limit invalidates no signature.
 """
 
-MAX_SHARED: Final = 16
+MAX_BATCH_TASKS: Final = 16
 """Maximum number of tasks per state. Each adds 85 bytes, and every task stores a copy."""
 
 RECEIPT_HASH_BYTES: Final = 32
@@ -131,9 +131,9 @@ def check_update(update: ChannelUpdate) -> None:
         raise EvidenceError(
             "a state after state 0 must pay for a task, and no more than its net amount"
         )
-    if len(payments) > MAX_SHARED:
+    if len(payments) > MAX_BATCH_TASKS:
         raise EvidenceError(
-            f"the state pays for {len(payments)} tasks; at most {MAX_SHARED} are allowed"
+            f"the state pays for {len(payments)} tasks; at most {MAX_BATCH_TASKS} are allowed"
         )
     if len({payment.task_id for payment in payments}) < len(payments):
         raise EvidenceError("a state pays twice for one task")

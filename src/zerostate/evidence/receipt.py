@@ -207,7 +207,7 @@ def open_receipt(data: bytes) -> Receipt:
     return receipt
 
 
-def read_unproven(data: bytes) -> Receipt:
+def decode_unverified_receipt(data: bytes) -> Receipt:
     """Decode a receipt without verifying its signature, to display a forged one.
 
     Raises:

@@ -9,7 +9,7 @@ MAX_SHOWN_BYTES: Final = 16 << 10
 
 @final
 @dataclass(frozen=True, slots=True)
-class Printed:
+class CapturedOutput:
     """Diagnostic output captured separately from the task's result."""
 
     stderr: bytes = b""
@@ -33,15 +33,15 @@ class Printed:
         }
 
 
-NOTHING_PRINTED: Final = Printed()
+NO_CAPTURED_OUTPUT: Final = CapturedOutput()
 
 
 def tail_text(data: bytes) -> str:
     """Decode the tail of `data`. Control characters are not escaped."""
-    return end_of(data).decode(errors="replace")
+    return tail_bytes(data).decode(errors="replace")
 
 
-def end_of(data: bytes) -> bytes:
+def tail_bytes(data: bytes) -> bytes:
     """Return the tail of `data`, starting at a line boundary if it is truncated."""
     tail = data[-MAX_SHOWN_BYTES:]
     if len(tail) < len(data):

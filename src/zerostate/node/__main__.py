@@ -14,7 +14,7 @@ from typing import Final
 
 from zerostate._base.launcher import launch, report_ready
 from zerostate.errors import UnsupportedPlatformError
-from zerostate.node.process import ready_facts, run_until_signalled
+from zerostate.node.process import ready_fields, run_until_signalled
 from zerostate.telemetry.logs import configure_stdlib_logs
 
 _SERVICE: Final = "zerostate.node"
@@ -34,7 +34,7 @@ def main() -> int:
             raise UnsupportedPlatformError("nodes are only supported on Linux")
         run_until_signalled(
             arguments.config,
-            lambda config, ready: report_ready(ready_facts(config, ready)),
+            lambda config, ready: report_ready(ready_fields(config, ready)),
             parent_pid=parent_pid,
             verbose=arguments.verbose,
         )

@@ -44,7 +44,7 @@ from zerostate.node.task.requester import Requester
 from zerostate.node.task.results import ResultOutbox, deliver_late_result
 from zerostate.node.tracing import NodeTracer, node_sampler
 from zerostate.p2p import P2PTracer, PeerNode, open_peer_node
-from zerostate.p2p.background import Upkeep, open_background, start_clean
+from zerostate.p2p.background import Supervisor, open_background, start_clean
 from zerostate.p2p.host import HostOpener
 from zerostate.payment import PaymentTracer
 from zerostate.telemetry import (
@@ -224,7 +224,7 @@ async def open_layers(
             )
         )
         peers.relations.is_member = guilds.is_member_of_a_guild
-        upkeep = Upkeep()
+        upkeep = Supervisor()
         counts = [payments.stats, upkeep.stats]
         earnings: Earnings | None = None
         if EXECUTES in config.capabilities:

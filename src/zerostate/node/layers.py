@@ -13,7 +13,7 @@ from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.requester import Requester
 from zerostate.p2p import PeerNode
-from zerostate.p2p.background import Upkeep
+from zerostate.p2p.background import Supervisor
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,7 +40,7 @@ class Layers:
     earnings: Earnings | None
     """Payments due for executed tasks; None on a non-executor. The owner must call its `run`."""
 
-    upkeep: Upkeep
+    upkeep: Supervisor
     """Supervisor for background jobs."""
 
     counts: Sequence[Callable[[], Mapping[str, int]]]

@@ -79,7 +79,7 @@ def die_with_parent(parent_pid: int) -> None:
         raise SystemExit(1)
 
 
-def ready_facts(config: NodeConfig, ready: app.Ready) -> dict[str, object]:
+def ready_fields(config: NodeConfig, ready: app.Ready) -> dict[str, object]:
     """Return the JSON fields of a node's ready line."""
     return {
         "pid": os.getpid(),

@@ -79,7 +79,7 @@ async def open_background() -> AsyncIterator[trio.Nursery]:
 
 
 @final
-class Upkeep:
+class Supervisor:
     """Supervisor that restarts background tasks after errors."""
 
     def __init__(self) -> None:

@@ -133,7 +133,7 @@ class ChannelManager(ChannelHandlers):
         A task is paid at most once. An interrupted payment is resent unchanged on its
         original channel. A completed payment is returned again, with a new span only if
         it was part of a batch. The receipt is not verified here; see `verify_payment`.
-        Payments on one channel are serialised, and up to `MAX_SHARED` queued payments
+        Payments on one channel are serialised, and up to `MAX_BATCH_TASKS` queued payments
         are batched into one state.
 
         Raises:

@@ -10,7 +10,7 @@ import trio
 from typing_extensions import override
 
 from zerostate.errors import PaymentError
-from zerostate.evidence.channel_update import MAX_SHARED, TaskPayment
+from zerostate.evidence.channel_update import MAX_BATCH_TASKS, TaskPayment
 from zerostate.ids import ChannelId, TaskId
 from zerostate.payment.model import Payment
 from zerostate.units import Minor
@@ -159,7 +159,7 @@ class PaymentQueue:
         """
         batch: list[QueuedPayment] = []
         for queued in self._waiting.get(channel_id, ()):
-            if len(batch) == MAX_SHARED - 1:
+            if len(batch) == MAX_BATCH_TASKS - 1:
                 break
             if queued is not leader and queued.payment.amount <= balance:
                 balance = Minor(balance - queued.payment.amount)

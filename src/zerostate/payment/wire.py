@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 
 from zerostate.errors import WireError
 from zerostate.evidence.channel import MAX_STATE_BYTES
-from zerostate.evidence.channel_update import MAX_AMOUNT, MAX_SHARED
+from zerostate.evidence.channel_update import MAX_AMOUNT, MAX_BATCH_TASKS
 from zerostate.ids import ChannelId
 from zerostate.payment import messages_pb2 as pb
 from zerostate.payment.contract.signing import channel_id_bytes
@@ -46,7 +46,7 @@ CHANNEL_SYNC: Final = "channel_sync"
 
 CHANNEL_ID_BYTES: Final = 32
 
-MAX_BODY_BYTES: Final = MAX_STATE_BYTES + 64 * MAX_SHARED
+MAX_BODY_BYTES: Final = MAX_STATE_BYTES + 64 * MAX_BATCH_TASKS
 """Maximum body size: one state plus, for payments, a trace context per task."""
 
 

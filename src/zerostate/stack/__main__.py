@@ -14,8 +14,8 @@ from zerostate.stack.access.variables import (
     TLS_CERT_VARIABLE,
     TLS_CLIENT_CA_VARIABLE,
     TLS_KEY_VARIABLE,
-    is_on,
-    path_of,
+    env_flag,
+    env_path,
 )
 from zerostate.stack.config.retention import (
     KEEP_VARIABLE,
@@ -31,7 +31,7 @@ from zerostate.stack.config.settings import (
     StackConfig,
     StackUrls,
     default_data_dir,
-    given_retention,
+    explicit_retention,
 )
 from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
 from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
@@ -62,7 +62,7 @@ def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackCon
     alerts = options.alerts or environ.get(ALERTS_VARIABLE)
     pipelines = options.config or environ.get(CONFIG_VARIABLE)
     tls_variables = (TLS_CERT_VARIABLE, TLS_KEY_VARIABLE, TLS_CLIENT_CA_VARIABLE)
-    retention = given_retention(
+    retention = explicit_retention(
         keep=environ.get(KEEP_VARIABLE, ""),
         max_disk=environ.get(MAX_DISK_VARIABLE, ""),
         max_log_disk=environ.get(MAX_LOG_DISK_VARIABLE, ""),
@@ -79,13 +79,13 @@ def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackCon
         ),
         bounds=store_bounds(data_dir, **retention),
         retention=retention,
-        read_only=is_on(environ, "ZEROSTATE_READ_ONLY"),
+        read_only=env_flag(environ, "ZEROSTATE_READ_ONLY"),
         store=StoreAddress.parse(store) if store else None,
         alerts=Path(alerts) if alerts else None,
         pipelines=Path(pipelines) if pipelines else None,
-        tls=tls_files(*(path_of(environ, name) for name in tls_variables)),
-        requires_tokens=is_on(environ, REQUIRE_TOKENS_VARIABLE),
-        open_otlp=is_on(environ, OPEN_OTLP_VARIABLE),
+        tls=tls_files(*(env_path(environ, name) for name in tls_variables)),
+        requires_tokens=env_flag(environ, REQUIRE_TOKENS_VARIABLE),
+        open_otlp=env_flag(environ, OPEN_OTLP_VARIABLE),
     )
 
 

@@ -28,7 +28,7 @@ from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
 from zerostate.telemetry.bound_ids import bind_new, ids_in, unbind
-from zerostate.telemetry.outcome import record_ending
+from zerostate.telemetry.outcome import record_block_exit
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 
 if TYPE_CHECKING:
@@ -125,7 +125,7 @@ class SpanBlock(AbstractContextManager[Span]):
     ) -> None:
         try:
             if exc is not None and self._span.is_recording():
-                record_ending(self._span, exc)
+                record_block_exit(self._span, exc)
             elif self._succeeded:
                 self._confirm_success()
         finally:

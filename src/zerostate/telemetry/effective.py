@@ -17,7 +17,7 @@ from zerostate.telemetry.export_settings import (
     PROTOCOLS,
     export_settings,
 )
-from zerostate.telemetry.known_variables import strange_variables
+from zerostate.telemetry.known_variables import ineffective_variables
 from zerostate.telemetry.recorder.limits import DEFAULT_COUNT, SpanLimits
 from zerostate.telemetry.sampling import AlwaysOff, Sampler, parent_based
 from zerostate.telemetry.sampling.settings import sampler_setting
@@ -158,7 +158,7 @@ def resolve(
         is_insecure=export.is_insecure,
         log_level=_log_level(config, settings),
         origins=tuple(settings.origins),
-        ignored=(*settings.ignored, *strange_variables(environ)),
+        ignored=(*settings.ignored, *ineffective_variables(environ)),
     )
     _check(effective, settings.problems)
     if settings.problems:

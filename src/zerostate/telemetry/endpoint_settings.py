@@ -16,9 +16,9 @@ from zerostate.telemetry.export.endpoint import (
 from zerostate.telemetry.export.proxy import GRPC, parse_proxy, proxy_variable
 from zerostate.telemetry.setting_values import (
     is_http_url,
+    mask_credentials,
     parse_boolean,
     quoted,
-    without_password,
 )
 from zerostate.telemetry.variables import Settings
 
@@ -74,7 +74,7 @@ def _http_url(text: str) -> tuple[str, bool]:
 
 def _checked(url: str, text: str) -> tuple[str, bool]:
     if has_invalid_chars(url) or not is_http_url(url):
-        shown = quoted(without_password(text))
+        shown = quoted(mask_credentials(text))
         raise ValueError(f"{shown} is neither host:port nor an http(s) URL")
     return url, urlsplit(url).scheme == "http"
 

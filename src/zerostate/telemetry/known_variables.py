@@ -23,7 +23,7 @@ _BATCH: Final = (
     "SCHEDULE_DELAY",
 )
 
-READ_HERE: Final = frozenset(
+KNOWN_VARIABLES: Final = frozenset(
     [
         f"OTEL_EXPORTER_OTLP_{signal}{suffix}"
         for signal in ("", "TRACES_")
@@ -93,7 +93,7 @@ FOR_OTHER_SIGNALS: Final = frozenset(
         "OTEL_METRIC_EXPORT_TIMEOUT",
     ]
 )
-"""OpenTelemetry variables for metrics and logs whose names resemble those in `READ_HERE`.
+"""OpenTelemetry variables for metrics and logs whose names resemble those in `KNOWN_VARIABLES`.
 They are valid for other programs, so they cause no warning."""
 
 _AS_OTLP: Final = "sending spans as OTLP"
@@ -116,7 +116,7 @@ _MIN_SIMILARITY_RATIO: Final = 0.88
 a missing short word. The names that other SDKs use are less similar."""
 
 
-def strange_variables(environ: Mapping[str, str]) -> Iterator[VariableProblem]:
+def ineffective_variables(environ: Mapping[str, str]) -> Iterator[VariableProblem]:
     """Yield a problem for each variable that is unsupported or looks misspelt."""
     for name, value in environ.items():
         upper = name.upper()
@@ -132,7 +132,7 @@ def strange_variables(environ: Mapping[str, str]) -> Iterator[VariableProblem]:
         )
         if unsupported is not None:
             yield VariableProblem(name, *unsupported)
-        elif name not in READ_HERE and (suggestion := _closest_match(upper)):
+        elif name not in KNOWN_VARIABLES and (suggestion := _closest_match(upper)):
             yield VariableProblem(
                 name, "unknown variable", f"did you mean {suggestion}?"
             )
@@ -143,6 +143,6 @@ def _closest_match(name: str) -> str | None:
         return None
     from difflib import get_close_matches  # noqa: PLC0415  # rarely needed
 
-    known = READ_HERE | FOR_OTHER_SIGNALS
+    known = KNOWN_VARIABLES | FOR_OTHER_SIGNALS
     matches = get_close_matches(name, known, 1, _MIN_SIMILARITY_RATIO)
-    return matches[0] if matches and matches[0] in READ_HERE else None
+    return matches[0] if matches and matches[0] in KNOWN_VARIABLES else None

@@ -24,7 +24,7 @@ def record_error(span: Span, failure: BaseException) -> None:
     span.set_status(Status(StatusCode.ERROR, message_of(failure)))
 
 
-def record_ending(span: Span, exc: BaseException) -> None:
+def record_block_exit(span: Span, exc: BaseException) -> None:
     """Record on `span` that its block exited with `exc`.
 
     A failure sets the status to ERROR with ``error.type``. Cancellation and

@@ -205,7 +205,7 @@ def uninstall(provider: TracerProvider) -> None:
             _SWITCH.switch_off()
 
 
-def foreign_provider() -> str | None:
+def third_party_provider() -> str | None:
     """Return the class name of an installed third-party provider, or None."""
     installed = trace.get_tracer_provider()
     if installed is _SWITCH or isinstance(installed, trace.ProxyTracerProvider):

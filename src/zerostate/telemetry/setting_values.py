@@ -32,7 +32,7 @@ def quoted(text: str) -> str:
     return repr(text[:MAX_SHOWN_CHARS])
 
 
-def without_password(url: str) -> str:
+def mask_credentials(url: str) -> str:
     """Return `url` with user, password and query masked."""
     start, separator, rest = url.rpartition("://")
     host, slash, path = rest.partition("/")

@@ -12,7 +12,7 @@ from typing import Final, TypeVar, final
 from typing_extensions import override
 
 from zerostate.errors import ConfigError
-from zerostate.telemetry.setting_values import without_password
+from zerostate.telemetry.setting_values import mask_credentials
 
 _T = TypeVar("_T")
 
@@ -107,9 +107,9 @@ class Settings:
                 break
             except (ValueError, ConfigError) as exc:
                 unusable.append((variable, str(exc)))
-        shown = "***" if is_secret and value else without_password(str(value))
+        shown = "***" if is_secret and value else mask_credentials(str(value))
         for variable, reason in unusable:
-            used = "***" if is_secret and value else without_password(show(value))
+            used = "***" if is_secret and value else mask_credentials(show(value))
             self.ignore(variable, reason, f"using {used} instead")
         self.origins.append(Origin(name, shown, source))
         return value

@@ -18,8 +18,8 @@ from zerostate.evidence.channel_update import ChannelUpdate
 from zerostate.evidence.receipt import (
     MAX_RECEIPT_BYTES,
     Receipt,
+    decode_unverified_receipt,
     open_receipt,
-    read_unproven,
     receipt_sha256,
 )
 from zerostate.semconv import attributes as attr
@@ -32,7 +32,7 @@ Each takes about 0.5 ms. The limit exceeds what fits in a query API response, so
 hostile trace reaches it.
 """
 
-MAX_TOLD: Final = 20
+MAX_REPORTED: Final = 20
 """Maximum invalid items reported individually; the rest are only counted."""
 
 _MAX_BYTES: Final = max(MAX_RECEIPT_BYTES, MAX_STATE_BYTES)
@@ -91,7 +91,7 @@ def extract_evidence(trace: Trace) -> Evidence:
         QueryError: The trace has more than `MAX_ITEMS` distinct items.
     """
     forged = _Failures()
-    receipts = _Verifier(_receipt, read_unproven, forged)
+    receipts = _Verifier(_receipt, decode_unverified_receipt, forged)
     states = _Verifier(verify_cosigned, _read_update, forged)
     holders = []
     for span, event in _events(trace):
@@ -121,7 +121,7 @@ class _Failures:
         self._omitted = 0
 
     def add(self, problem: str) -> None:
-        if len(self._messages) < MAX_TOLD:
+        if len(self._messages) < MAX_REPORTED:
             self._messages.append(problem)
         else:
             self._omitted += 1

@@ -13,22 +13,23 @@ from zerostate.verification.verdict import TraceVerdict, judge
 
 
 @dataclass(frozen=True, slots=True)
-class StoredStory:
+class StoredTaskTraces:
     """A task's stored trace and the traces that settle its payment channel."""
 
     trace: Trace
     settlements: tuple[Trace, ...] = ()
 
 
-def judge_story(
-    traces: StoredStory,
-    ask_chain: Callable[[ChannelStateEvidence, Settlement], Settlement] | None = None,
+def verify_task_traces(
+    traces: StoredTaskTraces,
+    chain_lookup: Callable[[ChannelStateEvidence, Settlement], Settlement]
+    | None = None,
 ) -> TraceVerdict:
     """Verify a task's trace against the evidence that it carries.
 
     Args:
         traces: The traces. Verification results recorded in spans are treated as claims.
-        ask_chain: Callback that adds the channel's on-chain state to the settlement.
+        chain_lookup: Callback that adds the channel's on-chain state to the settlement.
 
     Raises:
         QueryError: The trace exceeds the evidence limit.
@@ -40,6 +41,6 @@ def judge_story(
     claimed = next(iter(claims.of("channel_id")), None)
     channel_id = payment.channel_id if payment else claimed
     settlement = settlement_of(channel_id, traces.settlements)
-    if ask_chain is not None and payment is not None:
-        settlement = ask_chain(payment, settlement)
+    if chain_lookup is not None and payment is not None:
+        settlement = chain_lookup(payment, settlement)
     return judge(trace.trace_id, claims, evidence, settlement)

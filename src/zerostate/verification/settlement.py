@@ -10,7 +10,7 @@ from zerostate.semconv import spans
 from zerostate.verification.traces import Trace, TraceSpan
 
 SETTLED: Final = "settled"
-"""The `ChainAnswer` status of a settled channel."""
+"""The `OnChainState` status of a settled channel."""
 
 UNKNOWN: Final = "unknown"
 """The status of a channel that does not exist in the contract."""
@@ -23,7 +23,7 @@ _MAX_DIGITS: Final = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChainAnswer:
+class OnChainState:
     """A channel's on-chain state at the latest block."""
 
     status: str
@@ -65,7 +65,7 @@ class Settlement:
     other_channels: tuple[str, ...] = ()
     """Other channels whose settlement traces link to the task's trace."""
 
-    answer: ChainAnswer | None = None
+    answer: OnChainState | None = None
     """The on-chain state; None if the chain was not queried."""
 
     @property
@@ -135,7 +135,7 @@ def contradictions(
 
 
 def _chain_mismatches(
-    settlement: Settlement, on_chain: ChainAnswer, payment: ChannelStateEvidence
+    settlement: Settlement, on_chain: OnChainState, payment: ChannelStateEvidence
 ) -> Iterator[str]:
     terms, update = payment.terms, payment.update
     if on_chain.status == UNKNOWN:
@@ -158,7 +158,7 @@ def _chain_mismatches(
 
 
 def _transaction_mismatches(
-    settlement: Settlement, on_chain: ChainAnswer
+    settlement: Settlement, on_chain: OnChainState
 ) -> Iterator[str]:
     claimed = ", ".join(settlement.tx_hashes)
     if on_chain.has_transaction is False:

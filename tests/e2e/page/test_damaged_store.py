@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from kit.processes.stack import StackProcess
-from kit.stack.stores import FOUR_A_SEGMENT, one, with_store, write
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, one, with_store, write
 from zerostate.cli.main import main
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
@@ -24,7 +24,7 @@ def test_damage_is_reported_by_health_metrics_cli_and_ui(page, tmp_path, capsys)
         await write(*range(1, 10))(store)
         await store.tidy()
 
-    in_thread(with_store, tmp_path, fill, FOUR_A_SEGMENT)
+    in_thread(with_store, tmp_path, fill, FOUR_SPAN_SEGMENTS)
     (tmp_path / "000000000001.parquet").unlink()
 
     with StackProcess(tmp_path, env={"ZEROSTATE_READ_ONLY": "1"}) as stack:

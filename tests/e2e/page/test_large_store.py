@@ -16,9 +16,9 @@ from kit.page.access import fits
 from kit.page.spans import sample_traces, send
 from kit.processes.requirements import require
 from kit.processes.stack import StackProcess
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from kit.stack.peers import compared, peer
-from kit.stack.stored_story import Story, record_story
+from kit.stack.recorded_task import Story, record_story
 
 pytestmark = [
     pytest.mark.slow,
@@ -69,7 +69,7 @@ def stack(
         alice = peer("alice", compared(2, "bob", ahead_ms=-1_000))
         send(stack, *sample_traces(), alice)
         post(stack, "traces", task.payload())
-        post(stack, "logs", log_request(said("sold out", time.time_ns())))
+        post(stack, "logs", log_request(text_record("sold out", time.time_ns())))
         yield stack
 
 

@@ -10,7 +10,7 @@ from playwright.sync_api import Page, expect
 from kit.page.access import accessible, fits
 from kit.page.spans import STEP, TASK_ID
 from kit.processes.stack import StackProcess
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from kit.stack.spans import span_id
 from zerostate.units import NS_PER_S
 
@@ -23,10 +23,10 @@ HOSTILE = "<img src=x onerror=alert(1)> \u202egnihton " + "x" * 9_000
 def _logged(stack: StackProcess) -> None:
     now_ns = time.time_ns()
     trace_id = bytes.fromhex(TASK_ID)
-    failure = said("out of fuel\nafter 5 ms", now_ns, trace_id=trace_id)
+    failure = text_record("out of fuel\nafter 5 ms", now_ns, trace_id=trace_id)
     failure.span_id, failure.severity_number = span_id(STEP), 17
     failure.attributes.add(key="task.id").value.string_value = "t-1"
-    other = said(HOSTILE, now_ns - NS_PER_S, severity_number=9)
+    other = text_record(HOSTILE, now_ns - NS_PER_S, severity_number=9)
     response = httpx.post(
         f"{stack.ready['otlp_http']}/v1/logs",
         content=log_request(failure, other, service="page-executor"),

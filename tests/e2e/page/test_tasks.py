@@ -10,8 +10,8 @@ from playwright.sync_api import Page, expect
 from kit.page.access import accessible
 from kit.page.spans import LONG_NAME, MARKUP_NAME, RIGHT_TO_LEFT, send
 from kit.processes.stack import StackProcess
+from kit.stack.recorded_task import Story, record_story
 from kit.stack.spans import of_service, span, trace_id
-from kit.stack.stored_story import Story, record_story
 from zerostate.semconv import attributes as attr
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]

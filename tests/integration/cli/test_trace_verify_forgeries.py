@@ -8,7 +8,7 @@ from zerostate.evidence.channel_update import OPENING, ChannelUpdate
 from zerostate.evidence.receipt import MAX_RECEIPT_BYTES
 from zerostate.semconv import attributes as attr
 from zerostate.units import Minor
-from zerostate.verification.evidence import MAX_TOLD
+from zerostate.verification.evidence import MAX_REPORTED
 
 RECEIPT, STATE = attr.EVENT_RECEIPT_ISSUED, attr.EVENT_PAYMENT_STATE
 
@@ -183,10 +183,10 @@ def test_non_bytes_evidence_is_forged(story):
 
 def test_number_of_reasons_is_limited(story):
     added = story
-    for number in range(3 * MAX_TOLD):
+    for number in range(3 * MAX_REPORTED):
         added = added.and_evidence(RECEIPT, bytes([number]))
 
     result = added.verify().result
 
     assert result.verdict == "forged"
-    assert len(result.reasons) <= MAX_TOLD + 2
+    assert len(result.reasons) <= MAX_REPORTED + 2

@@ -7,12 +7,12 @@ from dataclasses import dataclass, replace
 import pytest
 import trio
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.node.task_world import IDENTITIES
 from kit.payment.chain_backends import running_backend
 from kit.payment.chain_world import WINDOW_S, config
+from kit.stack.recorded_task import Story
 from kit.stack.spans import of_service
-from kit.stack.stored_story import Story
 from zerostate.errors import ChainUnreachableError, InvalidQueryError
 from zerostate.evidence.binding import make_binding
 from zerostate.evidence.channel import ChannelTerms, with_payee
@@ -288,16 +288,18 @@ def test_unreachable_chain_raises(make_channel):
     channel = make_channel("left open")
 
     with pytest.raises(ChainUnreachableError):
-        channel.story.verify(chain=f"http://{NOBODY}")
+        channel.story.verify(chain=f"http://{UNREACHABLE_ADDRESS}")
 
 
 def test_unreachable_chain_error_omits_credentials(make_channel):
     channel = make_channel("left open")
 
     with pytest.raises(ChainUnreachableError) as caught:
-        channel.story.verify(chain=f"http://ann:secret@{NOBODY}/secret?key=secret")
+        channel.story.verify(
+            chain=f"http://ann:secret@{UNREACHABLE_ADDRESS}/secret?key=secret"
+        )
 
-    assert str(caught.value).startswith(f"--chain: http://{NOBODY}: ")
+    assert str(caught.value).startswith(f"--chain: http://{UNREACHABLE_ADDRESS}: ")
     assert "secret" not in str(caught.value)
 
 
@@ -311,7 +313,7 @@ def test_channel_on_other_chain_is_rejected(make_channel):
 
 
 def test_trace_without_signed_state_skips_chain_query(story):
-    verified = story.without_events(STATE).verify(chain=f"http://{NOBODY}")
+    verified = story.without_events(STATE).verify(chain=f"http://{UNREACHABLE_ADDRESS}")
 
     assert (verified.result.verdict, verified.exit_code) == ("unpaid", 6)
     assert "Chain not queried" in [line for line, _ in verified.lines()][-1]

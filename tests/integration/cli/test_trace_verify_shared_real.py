@@ -9,7 +9,7 @@ from opentelemetry import trace as otel
 from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans
 
 from kit.payment.parties import PAYEE, open_pair, sealed_receipt
-from kit.stack.stored_story import Story
+from kit.stack.recorded_task import Story
 from zerostate.errors import PeerUnreachableError
 from zerostate.evidence.receipt import open_receipt, receipt_sha256, seal_receipt
 from zerostate.ids import TaskId, TraceIdHex, new_task_id

@@ -3,7 +3,7 @@
 import trio
 
 from kit.node.task_world import IDENTITIES, open_world
-from kit.stack.stored_story import story_of
+from kit.stack.recorded_task import story_of
 from zerostate.execution.examples import sha256_module
 from zerostate.node.storage.earnings import UnpaidSummary
 

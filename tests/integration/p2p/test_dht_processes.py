@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from integration.p2p.peer_process import main as peer_main
-from kit.processes.telling import telling
+from kit.processes.line_process import line_process
 from zerostate.clock import SystemClock
 from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
@@ -21,7 +21,7 @@ BOB, CAROL = (Identity(bytes([n]) * 32) for n in (22, 23))
 async def peer_process(identity, *addresses):
     """Run a peer; yields the process and the peer's address."""
     args = (identity.seed.hex(), identity.peer_id, *addresses)
-    async with telling(peer_main, *args) as (process, first):
+    async with line_process(peer_main, *args) as (process, first):
         yield process, json.loads(first)["address"]
 
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from integration.p2p.peer_process import main as peer_main
-from kit.processes.telling import telling
+from kit.processes.line_process import line_process
 from zerostate.clock import SystemClock
 from zerostate.errors import PeerLostError, PeerUnreachableError, PortInUseError
 from zerostate.evidence.identity import Identity
@@ -25,7 +25,7 @@ KNOWN = frozenset(identity.peer_id for identity in (ME, BOB, CAROL))
 async def peer_process(identity, *addresses):
     """Run a peer; yields it with its address."""
     args = (identity.seed.hex(), ",".join(KNOWN), *addresses)
-    async with telling(peer_main, *args) as (peer, first):
+    async with line_process(peer_main, *args) as (peer, first):
         yield peer, json.loads(first)["address"]
 
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from integration.p2p.relay_process import main as relay_main
-from kit.processes.telling import telling
+from kit.processes.line_process import line_process
 from zerostate.clock import SystemClock
 from zerostate.errors import PeerLostError
 from zerostate.evidence.identity import Identity
@@ -47,7 +47,7 @@ async def open_silent_peers(relay_address):
 
 async def test_two_unreachable_peers_communicate_until_the_relay_is_killed():
     async with (
-        telling(relay_main, RELAY.seed.hex()) as (process, relay_address),
+        line_process(relay_main, RELAY.seed.hex()) as (process, relay_address),
         open_silent_peers(relay_address) as [(alice, of_alice), (bob, of_bob)],
     ):
         assert [address.count("/p2p-circuit/") for address in bob.addresses] == [1]

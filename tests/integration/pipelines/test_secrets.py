@@ -15,8 +15,8 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
 )
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.receiver import Receiver
-from kit.nobody import NOBODY
 from kit.processes.held_ports import held_ports
 from kit.processes.stack import StackProcess
 from zerostate.stack.otlp import ValueMap
@@ -92,7 +92,7 @@ def configuration(
         "exporters": {
             "zerostate": None,
             "file": {"path": str(directory / "export.json")},
-            "otlp_http/down": {"endpoint": f"http://{NOBODY}"},
+            "otlp_http/down": {"endpoint": f"http://{UNREACHABLE_ADDRESS}"},
             "otlp_http/up": {"endpoint": sink, "sending_queue": {"enabled": False}},
         },
         "service": {

@@ -12,13 +12,13 @@ from google.protobuf.duration_pb2 import Duration
 from google.rpc.error_details_pb2 import RetryInfo
 from google.rpc.status_pb2 import Status
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.certificates import Certificates, make_certificates
 from kit.export.grpc_service import Service, serving
 from kit.export.receiver import Receiver, Reply, Reset, partial_success
-from kit.nobody import NOBODY
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.otlp import Span
 from zerostate.stack.otlp.json_decode import decode_json
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSettings
@@ -35,7 +35,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
 
 
 def settings(kind, config: dict):
-    source = YamlText(yaml.safe_dump(config), Path("c.yaml"))
+    source = YamlDocument(yaml.safe_dump(config), Path("c.yaml"))
     return SettingsReader(source).read(kind, source.root, "exporter")
 
 
@@ -151,7 +151,7 @@ def test_grpc_sender_uses_tls_by_default(files) -> None:
     with serving(service, server) as url:
         endpoint = url.removeprefix("https://")
         assert over_grpc({"endpoint": endpoint, "tls": tls}) == [0]
-    [error] = over_grpc({"endpoint": NOBODY, "tls": {"insecure": True}})
+    [error] = over_grpc({"endpoint": UNREACHABLE_ADDRESS, "tls": {"insecure": True}})
     assert isinstance(error, RetryableError)
 
 

@@ -10,7 +10,7 @@ import pytest
 from architecture.repository import ROOT
 from kit.export.receiver import Receiver
 from kit.node.task_world import TASKS
-from kit.processes.nodes import RUN, ask_until, ready_line, running, zerostate
+from kit.processes.nodes import RUN, poll_until_status, ready_line, running, zerostate
 from kit.processes.requirements import cannot_run
 from kit.public_surface import import_tool
 from kit.released import Released
@@ -70,7 +70,7 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
         )
         arguments = configure("bob", bootstrap=alice["addresses"])
         bob = ready_line(servers.enter_context(running(*arguments, cwd=tmp_path)))
-        ask_until(bob["ops"], "/readyz", 200)
+        poll_until_status(bob["ops"], "/readyz", 200)
 
         cli = {"alice": installation.zerostate, "bob": run_current}
         for payer, payee in (("alice", "bob"), ("bob", "alice")):

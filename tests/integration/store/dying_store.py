@@ -19,7 +19,7 @@ from types import FrameType
 
 from kit.processes.forks import fork
 from kit.stack.released_logs import write_log
-from kit.stack.stores import FOUR_A_SEGMENT, one
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, one
 from zerostate.stack.store import DurableStore
 from zerostate.testing import FakeClock
 
@@ -55,13 +55,13 @@ def run_workload(path: Path, last_step: int, report: Callable[[object], None]) -
     die_at(last_step)
     clock = FakeClock()
     with asyncio.Runner() as loop:
-        store = DurableStore.open(path, FOUR_A_SEGMENT, clock=clock)
+        store = DurableStore.open(path, FOUR_SPAN_SEGMENTS, clock=clock)
         for number in range(1, 11):
             loop.run(store.write(one(number)))
             report(number)
         loop.run(store.tidy())
         report("expiring")
-        clock.advance(FOUR_A_SEGMENT.keep_s + 1)
+        clock.advance(FOUR_SPAN_SEGMENTS.keep_s + 1)
         loop.run(store.tidy())
         loop.run(store.tidy())
         for number in range(11, 16):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kit.stack.stores import FOUR_A_SEGMENT, numbers, one, with_store
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, numbers, one, with_store
 from zerostate.stack.store import MetricsQuery
 
 HERE = Path(__file__).parent
@@ -54,7 +54,9 @@ def test_acknowledged_spans_survive_kill_at_any_crash_point(tmp_path, first, str
 
     assert runs[-1]["output"][-1] == "15"
     for result in runs:
-        stored, rows = with_store(Path(result["path"]), recovered_state, FOUR_A_SEGMENT)
+        stored, rows = with_store(
+            Path(result["path"]), recovered_state, FOUR_SPAN_SEGMENTS
+        )
         written, expired, later = " ".join(result["output"]).partition("expiring")
         required = set(map(int, later.split()))
         if not expired:
@@ -70,7 +72,7 @@ def test_acknowledged_spans_survive_kill_at_any_crash_point(tmp_path, first, str
 def test_acknowledged_spans_survive_kill_under_load(tmp_path, times):
     acknowledged = set(map(int, run("loaded_store.py", tmp_path, times)))
 
-    stored, rows = with_store(tmp_path, recovered_state, FOUR_A_SEGMENT)
+    stored, rows = with_store(tmp_path, recovered_state, FOUR_SPAN_SEGMENTS)
 
     assert len(acknowledged) > 30 * times
     assert acknowledged <= stored

@@ -8,8 +8,8 @@ import sys
 import threading
 from pathlib import Path
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.fakes import Limits
-from kit.nobody import NOBODY
 from zerostate.telemetry.export import (
     Compression,
     DestinationConfig,
@@ -49,8 +49,8 @@ def main() -> None:
     targets = {
         "gzip": HttpTarget(url=url, compression=Compression.GZIP),
         "zstd": HttpTarget(url=url, compression=Compression.ZSTD),
-        "gone": HttpTarget(url=f"http://{NOBODY}/"),
-        "grpc": GrpcTarget(url=f"http://{NOBODY}"),
+        "gone": HttpTarget(url=f"http://{UNREACHABLE_ADDRESS}/"),
+        "grpc": GrpcTarget(url=f"http://{UNREACHABLE_ADDRESS}"),
         "file": FileTarget(path=str(Path(directory, "spans.jsonl"))),
     }
     configs = [

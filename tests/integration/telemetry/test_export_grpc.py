@@ -14,10 +14,10 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.certificates import make_certificates
 from kit.export.fakes import LOGGER, Limits, destination, encode, put_all
 from kit.export.grpc_service import Service, serving
-from kit.nobody import NOBODY
 from zerostate import __version__
 from zerostate.telemetry.export import (
     Compression,
@@ -122,7 +122,7 @@ def test_status_codes_are_classified_per_otlp(code: str, metadata, outcome) -> N
 
 
 def test_connection_refused_is_retryable() -> None:
-    outcome = send_once(f"http://{NOBODY}")
+    outcome = send_once(f"http://{UNREACHABLE_ADDRESS}")
 
     assert isinstance(outcome, Retryable)
     assert outcome.error_type == "UNAVAILABLE"

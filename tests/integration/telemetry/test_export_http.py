@@ -6,6 +6,7 @@ from time import monotonic
 import pytest
 import zstandard
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.fakes import LOGGER, Limits, destination, encode, put_all
 from kit.export.receiver import (
     Drip,
@@ -16,7 +17,6 @@ from kit.export.receiver import (
     Reset,
     partial_success,
 )
-from kit.nobody import NOBODY
 from zerostate import __version__
 from zerostate.telemetry.export import (
     Compression,
@@ -132,7 +132,9 @@ def test_transient_status_is_retryable(status: int) -> None:
 
 @pytest.mark.parametrize("status", [301, 307, 400, 401, 403, 404, 413, 500, 501])
 def test_other_statuses_and_redirects_are_permanent_failures(status: int) -> None:
-    with Receiver(Reply(status, {"Location": f"http://{NOBODY}/"})) as receiver:
+    with Receiver(
+        Reply(status, {"Location": f"http://{UNREACHABLE_ADDRESS}/"})
+    ) as receiver:
         outcome = send_once(receiver)
 
         assert outcome == Refused(str(status), f"HTTP {status}")
@@ -285,7 +287,7 @@ def test_flush_and_shutdown_honour_timeouts_with_stalled_receiver(reply) -> None
 
 
 def test_shutdown_gives_up_early_on_unreachable_receiver() -> None:
-    target = HttpTarget(url=f"http://{NOBODY}/v1/traces")
+    target = HttpTarget(url=f"http://{UNREACHABLE_ADDRESS}/v1/traces")
     pipeline, ledger = pipeline_to(destination(target, retry=QUICK))
     put_all(pipeline, ledger, range(1000))
 

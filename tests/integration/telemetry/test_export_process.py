@@ -8,9 +8,9 @@ from time import monotonic
 
 import pytest
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.fakes import LOGGER, FakeTarget, Limits, decode, destination, encode
 from kit.export.receiver import Hang, Receiver
-from kit.nobody import NOBODY
 from zerostate.telemetry.export import (
     DestinationConfig,
     ExportPipeline,
@@ -95,7 +95,13 @@ def test_pipeline_threads_do_not_import_modules(
 
 def test_spooled_spans_survive_sigkill(tmp_path: Path) -> None:
     program = subprocess.Popen(
-        [sys.executable, str(PROGRAM), "spool", f"http://{NOBODY}/", str(tmp_path)],
+        [
+            sys.executable,
+            str(PROGRAM),
+            "spool",
+            f"http://{UNREACHABLE_ADDRESS}/",
+            str(tmp_path),
+        ],
         stdout=subprocess.PIPE,
         text=True,
         env=ENVIRONMENT,

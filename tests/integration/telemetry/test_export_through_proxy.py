@@ -6,11 +6,11 @@ from pathlib import Path
 import grpc
 import pytest
 
+from kit.closed_port import PORT
 from kit.export.certificates import Certificates, make_certificates
 from kit.export.grpc_service import Service, serving
 from kit.export.receiver import Receiver, Reply
 from kit.export.tunnel import Tunnel
-from kit.nobody import PORT
 from zerostate.telemetry.export import GrpcTarget, HttpTarget, TlsConfig
 from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
 

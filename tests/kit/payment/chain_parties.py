@@ -7,7 +7,7 @@ from pathlib import Path
 
 import trio
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.payment.memory_chain import Blocks, MemoryChain
 from kit.payment.parties import PAYEE, PAYER, Network, sealed_receipt
 from zerostate.errors import PeerUnreachableError
@@ -133,7 +133,7 @@ async def open_chain_pair(
                 data_dir=directory / name,
                 chain=ChainConfig(
                     data_dir=directory / name,
-                    url=f"http://{NOBODY}",
+                    url=f"http://{UNREACHABLE_ADDRESS}",
                     contract=chain.contract,
                     poll_s=0.01,
                     confirm_timeout_s=10,

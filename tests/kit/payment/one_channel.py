@@ -6,7 +6,7 @@ import trio
 
 from zerostate.errors import ChannelNotFoundError
 from zerostate.ids import PeerId, new_channel_id
-from zerostate.node.control.channels import LOOK_S
+from zerostate.node.control.channels import POLL_INTERVAL_S
 from zerostate.payment.chain.model import BlockHash, BlockRef, TxHash, TxReceipt
 from zerostate.payment.model import ChannelView, Settlement
 from zerostate.units import Minor
@@ -56,7 +56,7 @@ class OneChannel:
     is_slow: bool = False
     """If True, `close` returns before the channel is settled."""
 
-    step_s: float = 3 * LOOK_S
+    step_s: float = 3 * POLL_INTERVAL_S
     """Delay between the steps of a close."""
 
     receipt: TxReceipt | None = RECEIPT

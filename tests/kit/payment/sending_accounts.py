@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import trio
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.payment.fake_node import FakeNode
 from zerostate.evidence.ethereum import EthAddress, EthKey
 from zerostate.payment.chain import ChainConfig
@@ -28,7 +28,9 @@ def config(folder, **changes):
         "stuck_after_s": 3600,
         "reserve_gas": 0,
     }
-    return ChainConfig(data_dir=folder, url=f"http://{NOBODY}", **plain | changes)
+    return ChainConfig(
+        data_dir=folder, url=f"http://{UNREACHABLE_ADDRESS}", **plain | changes
+    )
 
 
 @dataclass

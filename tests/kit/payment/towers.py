@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.payment.memory_chain import CONTRACT
 from zerostate.payment.tracing import PaymentTracer
 from zerostate.payment.watchtower.config import WatchtowerConfig
@@ -22,7 +22,7 @@ class Tower:
         )
         config = WatchtowerConfig(
             data_dir="/nowhere",
-            chain={"url": f"http://{NOBODY}", "contract": CONTRACT},
+            chain={"url": f"http://{UNREACHABLE_ADDRESS}", "contract": CONTRACT},
             **limits,
         )
         self.intake = Intake(chain, store, config, self.watcher.schedule)

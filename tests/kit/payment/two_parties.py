@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.payment.failing_messages import Fault, Messages
 from kit.payment.memory_chain import CONTRACT, Blocks, JournalEntry, MemoryChain
 from kit.payment.parties import PAYEE, PAYER, sealed_receipt
@@ -193,7 +193,7 @@ class World:
             contract=CONTRACT,
             chain=ChainConfig(
                 data_dir=side.folder,
-                url=f"http://{NOBODY}",
+                url=f"http://{UNREACHABLE_ADDRESS}",
                 contract=CONTRACT,
                 confirmations=self.confirmations,
                 poll_s=0.01,

@@ -76,27 +76,27 @@ def _ssl_context():
     return ssl.create_default_context()
 
 
-def ask(url, path):
+def http_get(url, path):
     response = httpx.get(url + path, trust_env=False, timeout=10, verify=_ssl_context())
     return response.status_code, response
 
 
-def ask_until(url, path, status):
+def poll_until_status(url, path, status):
     """Poll until the response has `status`, and return it."""
     deadline = time.monotonic() + WAIT_S
     while time.monotonic() < deadline:
-        actual, response = ask(url, path)
+        actual, response = http_get(url, path)
         if actual == status:
             return response
         time.sleep(0.05)  # another process cannot use a fake clock
     return pytest.fail(f"{path} never returned {status}: {response.text}")
 
 
-def ask_peers_until(url, holds):
+def poll_peers_until(url, holds):
     """Poll /health until ``holds(peers)`` is true; return the peers."""
     deadline = time.monotonic() + WAIT_S
     while time.monotonic() < deadline:
-        peers = ask(url, "/health")[1].json()["peers"]
+        peers = http_get(url, "/health")[1].json()["peers"]
         if peers and holds(peers):
             return peers
         time.sleep(0.05)  # another process cannot use a fake clock

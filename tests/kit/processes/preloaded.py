@@ -5,7 +5,7 @@ from importlib import import_module
 
 gc.disable()
 
-from zerostate.cli.demo.network import LOADED_LATER  # noqa: E402  # it makes no garbage
+from zerostate.cli.demo.network import LAZY_IMPORTS  # noqa: E402  # it makes no garbage
 
 MODULES = (
     "zerostate.cli.main",
@@ -14,7 +14,7 @@ MODULES = (
     "pyarrow.dataset",
     "kit.processes.forked",
     "kit.processes.shared_fork_server",
-    *(module for modules in LOADED_LATER.values() for module in modules),
+    *(module for modules in LAZY_IMPORTS.values() for module in modules),
 )
 
 for module in MODULES:

@@ -6,7 +6,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 
 
-def said(text: str, time_ns: int = 1, **fields) -> LogRecord:
+def text_record(text: str, time_ns: int = 1, **fields) -> LogRecord:
     """Return a log record with a string body."""
     record = LogRecord(time_unix_nano=time_ns, **fields)
     record.body.string_value = text

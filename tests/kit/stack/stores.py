@@ -15,7 +15,7 @@ from zerostate.stack.store import DurableStore, TraceQuery
 
 _Result = TypeVar("_Result")
 
-FOUR_A_SEGMENT = StoreBounds(generation_spans=4)
+FOUR_SPAN_SEGMENTS = StoreBounds(generation_spans=4)
 
 
 def one(number: int) -> TraceBatch:
@@ -65,7 +65,7 @@ def write(*ids: int) -> Callable[[DurableStore], Awaitable[list[int]]]:
 
 
 @contextmanager
-def files_at_most(size_bytes: int) -> Iterator[None]:
+def file_size_limit(size_bytes: int) -> Iterator[None]:
     """Simulate a full disk by limiting the file size. Writes may be partial."""
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, hard))

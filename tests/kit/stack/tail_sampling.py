@@ -6,7 +6,7 @@ from pathlib import Path
 
 from kit.stack.pipelines import request
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.otlp import Resource, Span, decode_protobuf
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.processors.tail_sampling import (
@@ -32,7 +32,7 @@ def span(trace: int, **fields: object) -> Span:
 
 
 def read_settings(text: str) -> TailSamplingSettings:
-    source = YamlText(text, Path("c.yaml"))
+    source = YamlDocument(text, Path("c.yaml"))
     return SettingsReader(source).read(TailSamplingSettings, source.root, "tested")
 
 

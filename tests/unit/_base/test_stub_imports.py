@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from zerostate._base.stub_imports import standing_in
+from zerostate._base.stub_imports import stub_modules
 
 NAME = "zerostate_tests_no_such_module"
 
@@ -18,7 +18,7 @@ def run(code):
 
 
 def test_import_inside_block_gets_stub():
-    with standing_in({NAME: {"value": 42}}):
+    with stub_modules({NAME: {"value": 42}}):
         import zerostate_tests_no_such_module as imported
 
     assert imported.value == 42
@@ -27,7 +27,7 @@ def test_import_inside_block_gets_stub():
 
 
 def test_loaded_module_is_not_replaced():
-    with standing_in({"json": {"dumps": None}}):
+    with stub_modules({"json": {"dumps": None}}):
         import json
 
         assert json.dumps([1]) == "[1]"
@@ -35,7 +35,7 @@ def test_loaded_module_is_not_replaced():
 
 
 def test_stub_is_removed_after_exception():
-    with pytest.raises(RuntimeError, match="broken"), standing_in({NAME: {}}):
+    with pytest.raises(RuntimeError, match="broken"), stub_modules({NAME: {}}):
         raise RuntimeError("broken")
 
     assert NAME not in sys.modules

@@ -30,7 +30,7 @@ from zerostate.evidence.channel import (
 )
 from zerostate.evidence.channel_update import (
     MAX_AMOUNT,
-    MAX_SHARED,
+    MAX_BATCH_TASKS,
     ChannelUpdate,
     TaskPayment,
     check_update,
@@ -113,7 +113,7 @@ def updates(draw, min_tasks=1):
         st.lists(
             st.integers(0, 2**128 - 1),
             min_size=min_tasks,
-            max_size=MAX_SHARED,
+            max_size=MAX_BATCH_TASKS,
             unique=True,
         )
     )
@@ -121,7 +121,7 @@ def updates(draw, min_tasks=1):
         TaskPayment(
             task(number),
             draw(st.binary(min_size=32, max_size=32)).hex(),
-            Minor(draw(st.integers(1, MAX_AMOUNT // MAX_SHARED))),
+            Minor(draw(st.integers(1, MAX_AMOUNT // MAX_BATCH_TASKS))),
         )
         for number in ids
     ]
@@ -311,7 +311,7 @@ def changed_other(**changes):
 
 INVALID_UPDATES = {
     "17 tasks": (
-        update_of(make_payments(*[1] * (MAX_SHARED + 1))),
+        update_of(make_payments(*[1] * (MAX_BATCH_TASKS + 1))),
         "17 tasks; at most 16",
     ),
     "a task twice": (changed_other(task_id=task(2)), "twice for one task"),
@@ -374,11 +374,11 @@ def test_batched_payment_requires_valid_task_id():
 
 
 def test_batch_of_sixteen_tasks_is_accepted():
-    update = update_of(make_payments(*[1] * MAX_SHARED))
+    update = update_of(make_payments(*[1] * MAX_BATCH_TASKS))
 
     check_update(update)
 
-    assert MAX_SHARED == 16
+    assert MAX_BATCH_TASKS == 16
 
 
 def padded(identity, key):
@@ -401,14 +401,14 @@ def padded(identity, key):
 
 
 def test_largest_state_fits_in_span_event():
-    amount = MAX_AMOUNT // MAX_SHARED
+    amount = MAX_AMOUNT // MAX_BATCH_TASKS
     terms = make_terms(
         2**64 - 1, MAX_AMOUNT, padded(PAYER, PAYER_KEY), padded(PAYEE, PAYEE_KEY)
     )
     largest = update_of(
-        make_payments(*[amount] * MAX_SHARED),
+        make_payments(*[amount] * MAX_BATCH_TASKS),
         nonce=MAX_AMOUNT,
-        before=MAX_AMOUNT % MAX_SHARED,
+        before=MAX_AMOUNT % MAX_BATCH_TASKS,
     )
     single = replace(largest, others=())
 
@@ -417,4 +417,4 @@ def test_largest_state_fits_in_span_event():
     assert verify_cosigned(data).update == largest
     assert len(data) < MAX_STATE_BYTES
     # The per-task size documented on MAX_SHARED.
-    assert len(data) - len(cosigned(single, terms)) <= 85 * (MAX_SHARED - 1)
+    assert len(data) - len(cosigned(single, terms)) <= 85 * (MAX_BATCH_TASKS - 1)

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from zerostate.errors import InternalError
-from zerostate.p2p.background import RESTART_DELAY_S, Upkeep
+from zerostate.p2p.background import RESTART_DELAY_S, Supervisor
 
 
 @pytest.mark.parametrize(
@@ -22,7 +22,7 @@ async def test_failed_task_is_logged_counted_and_restarted(
         if errors:
             raise errors.pop()
 
-    upkeep = Upkeep()
+    upkeep = Supervisor()
     await upkeep.run("counting", work)
 
     assert [at_s - starts_s[0] for at_s in starts_s] == [
@@ -35,7 +35,7 @@ async def test_failed_task_is_logged_counted_and_restarted(
 
 
 async def test_cancellation_is_not_counted_as_failure(autojump_clock):
-    upkeep = Upkeep()
+    upkeep = Supervisor()
     with trio.move_on_after(3) as scope:
         await upkeep.run("waiting", trio.sleep_forever)
 

@@ -10,7 +10,7 @@ from zerostate.evidence import channel_pb2
 from zerostate.evidence.channel import decode_state, verify_cosigned
 from zerostate.evidence.channel_update import (
     MAX_AMOUNT,
-    MAX_SHARED,
+    MAX_BATCH_TASKS,
     payment_hash,
 )
 from zerostate.evidence.identity import Identity
@@ -102,7 +102,7 @@ def test_documented_limits_match_code():
         if field.name == "traceparents"
     ]
 
-    assert f"at most {MAX_SHARED}" in text
+    assert f"at most {MAX_BATCH_TASKS}" in text
     assert f"`traceparents` ({traceparents.number})" in text
     assert MAX_AMOUNT == 2**63 - 1
     assert "above 2^63 - 1" in section("Channel states")

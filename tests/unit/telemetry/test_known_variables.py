@@ -6,11 +6,13 @@ from pathlib import Path
 import pytest
 
 import zerostate
-from zerostate.telemetry.known_variables import READ_HERE, strange_variables
+from zerostate.telemetry.known_variables import KNOWN_VARIABLES, ineffective_variables
 
 
 def warnings_for(*names):
-    return [str(problem) for problem in strange_variables(dict.fromkeys(names, "x"))]
+    return [
+        str(problem) for problem in ineffective_variables(dict.fromkeys(names, "x"))
+    ]
 
 
 def test_every_variable_in_source_is_listed() -> None:
@@ -24,9 +26,9 @@ def test_every_variable_in_source_is_listed() -> None:
     # SDK variables, which are set or read on the SDK's behalf.
     sdk_variables = {name for name in named if name.startswith("OTEL_PYTHON_")}
     sdk_variables |= {"OTEL_METRICS_EXPORTER", "OTEL_LOGS_EXPORTER"}
-    assert named - sdk_variables <= READ_HERE
+    assert named - sdk_variables <= KNOWN_VARIABLES
     # Obsolete, but older programs may still set it.
-    assert READ_HERE - named == {"ZEROSTATE_PARENT_PID"}
+    assert KNOWN_VARIABLES - named == {"ZEROSTATE_PARENT_PID"}
 
 
 @pytest.mark.parametrize(
@@ -50,7 +52,7 @@ def test_misspelt_name_gets_suggestion(misspelt, meant) -> None:
 
 def test_variables_for_other_programs_cause_no_warning() -> None:
     assert not warnings_for(
-        *READ_HERE,
+        *KNOWN_VARIABLES,
         "OTEL_EXPORTER_OTLP_LOGS_ENDPOINT",
         "OTEL_EXPORTER_OTLP_METRICS_HEADERS",
         "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE",
@@ -85,4 +87,4 @@ def test_unsupported_variable_warns() -> None:
     assert file.endswith(
         "configuration files are not supported; using the other variables"
     )
-    assert list(strange_variables({"OTEL_ENTITIES": ""})) == []
+    assert list(ineffective_variables({"OTEL_ENTITIES": ""})) == []

@@ -12,7 +12,7 @@ from opentelemetry.propagators.b3 import B3MultiFormat
 from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, TraceState
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from zerostate.telemetry.propagation import PROPAGATOR
 from zerostate.telemetry.propagators import (
     configured_propagator,
@@ -117,7 +117,7 @@ def test_unknown_propagator_does_not_prevent_startup():
     # Importing opentelemetry.propagate directly would raise.
     code = f"""
 from zerostate import TelemetryConfig, init_tracer
-with init_tracer(TelemetryConfig(service_name="shop", otlp_endpoint="{NOBODY}")):
+with init_tracer(TelemetryConfig(service_name="shop", otlp_endpoint="{UNREACHABLE_ADDRESS}")):
     from opentelemetry import propagate
     print(*propagate.get_global_textmap().fields)
 """

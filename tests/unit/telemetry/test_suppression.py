@@ -9,7 +9,7 @@ from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.sdk.trace import TracerProvider as SdkTracerProvider
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from zerostate.semconv.spans import SpanSpec
 from zerostate.telemetry import TelemetryConfig, TraceCarrier, init_tracer
 from zerostate.telemetry.decorator import traced
@@ -143,7 +143,7 @@ def test_exit_in_different_context_is_safe():
 
 
 def test_is_tracing_enabled_follows_init_tracer():
-    config = TelemetryConfig(service_name="s", otlp_endpoint=NOBODY)
+    config = TelemetryConfig(service_name="s", otlp_endpoint=UNREACHABLE_ADDRESS)
     assert not is_tracing_enabled()
     with init_tracer(config):
         assert is_tracing_enabled()

@@ -14,7 +14,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from zerostate.telemetry import (
     BatchConfig,
     TelemetryConfig,
@@ -285,7 +285,7 @@ from zerostate import TelemetryConfig, init_tracer
 logging.basicConfig()
 theirs = TracerProvider()
 trace.set_tracer_provider(theirs)
-with init_tracer(TelemetryConfig(service_name="s", otlp_endpoint="{NOBODY}")) as t:
+with init_tracer(TelemetryConfig(service_name="s", otlp_endpoint="{UNREACHABLE_ADDRESS}")) as t:
     assert trace.get_tracer_provider() is theirs
     assert t.provider is not theirs
 """

@@ -41,7 +41,7 @@ from zerostate.cli.report import ProcessEntry
 from zerostate.errors import PortInUseError, ProcessError, StoreLockedError
 from zerostate.ids import PeerId
 
-LOADED_LATER: Final[Mapping[str, tuple[str, ...]]] = {
+LAZY_IMPORTS: Final[Mapping[str, tuple[str, ...]]] = {
     PEER_PROGRAM: (
         "zerostate.p2p._libp2p",
         "zerostate.payment.chain._web3",
@@ -126,7 +126,7 @@ def fork_servers(programs: Programs) -> Iterator[tuple[ForkServer, ForkServer]]:
     environ = child_environment(os.environ)
 
     def server_for(*names: str) -> AbstractContextManager[ForkServer]:
-        lazy = (module for name in names for module in LOADED_LATER.get(name, ()))
+        lazy = (module for name in names for module in LAZY_IMPORTS.get(name, ()))
         return run_fork_server(names, environ, lazy)
 
     with (

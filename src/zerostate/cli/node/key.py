@@ -16,7 +16,7 @@ from zerostate.errors import ConfigError
 from zerostate.node.storage.data_dir import IDENTITY_NAME, hold_data_dir
 
 if TYPE_CHECKING:
-    from zerostate.payment.keys.key_file import KeyFacts
+    from zerostate.payment.keys.key_file import KeyInfo
     from zerostate.payment.keys.keystore import Passphrase
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -56,9 +56,9 @@ def show_key(
     """Show the key's address and encryption status."""
 
     def work() -> Response:
-        from zerostate.payment.keys.key_file import look_at_key
+        from zerostate.payment.keys.key_file import read_key_info
 
-        return _key_json(look_at_key(node_paths(node).data_dir))
+        return _key_json(read_key_info(node_paths(node).data_dir))
 
     return _run(work, as_json=as_json)
 
@@ -212,7 +212,7 @@ def _passphrase(paths: NodePaths, file: Path | None) -> "Passphrase":
     return passphrase
 
 
-def _key_json(facts: "KeyFacts") -> Response:
+def _key_json(facts: "KeyInfo") -> Response:
     return {
         "address": facts.address,
         "path": str(facts.path),

@@ -144,11 +144,11 @@ def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
     parent_pid = os.getppid()
     with json_exit_event(as_json=as_json):
         require_linux()
-        from zerostate.node.process import ready_facts, run_until_signalled
+        from zerostate.node.process import ready_fields, run_until_signalled
 
         def report(config: "NodeConfig", ready: "Ready") -> None:
             if as_json:
-                print_json({"event": "ready", **ready_facts(config, ready)})
+                print_json({"event": "ready", **ready_fields(config, ready)})
             else:
                 print_text(_lines(config, ready))
 

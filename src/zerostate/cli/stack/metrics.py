@@ -222,10 +222,10 @@ def value_formatter(traceql: str) -> Callable[[float], str]:
         root = parse(traceql).root
     except QuerySyntaxError:
         return number  # A newer stack may support syntax that this parser does not.
-    while isinstance(root, syntax.Narrowed):
+    while isinstance(root, syntax.MetricsFilter):
         root = root.metrics
     measure = root.measure if isinstance(root, syntax.Series) else None
-    if not isinstance(measure, syntax.Measure) or measure.of is None:
+    if not isinstance(measure, syntax.MetricsFunction) or measure.of is None:
         return number
     # A histogram's values are counts, even if its buckets are durations.
     is_count = measure.function == "histogram_over_time"

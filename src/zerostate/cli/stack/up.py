@@ -32,7 +32,7 @@ from zerostate.stack.config.settings import (
     PORT_OPTIONS,
     StackConfig,
     default_data_dir,
-    given_retention,
+    explicit_retention,
 )
 from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
 from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
@@ -245,7 +245,7 @@ def up(
             "use --keep to set the retention period"
         )
     data_dir = (data or default_data_dir()).absolute()
-    retention = given_retention(
+    retention = explicit_retention(
         keep=keep, max_disk=max_disk, max_log_disk=max_log_disk, max_spans=max_spans
     )
     settings = StackConfig(
@@ -311,8 +311,8 @@ def _warn_of_misspelt_variables(environ: Mapping[str, str]) -> None:
         return
     import logging
 
-    from zerostate.telemetry.known_variables import strange_variables
+    from zerostate.telemetry.known_variables import ineffective_variables
 
     log = logging.getLogger(__name__)
-    for problem in strange_variables(variables):
+    for problem in ineffective_variables(variables):
         log.warning("%s", problem)

@@ -59,7 +59,7 @@ def try_module(options: TaskOptions, outputs: OutputTargets, *, as_json: bool) -
         UnsupportedPlatformError: The platform is not Linux.
     """
     from zerostate.execution.bundle import unpack
-    from zerostate.execution.captured_output import end_of
+    from zerostate.execution.captured_output import tail_bytes
     from zerostate.node.outputs import save_output
 
     with json_errors(as_json=as_json):
@@ -78,7 +78,7 @@ def try_module(options: TaskOptions, outputs: OutputTargets, *, as_json: bool) -
         print_json(_as_json(task.manifest, run, stream))
     else:
         if path is None:
-            print_bytes(stream if run.failure is None else end_of(stream))
+            print_bytes(stream if run.failure is None else tail_bytes(stream))
         print_notes(escape_bytes(run.stderr).splitlines())
         print_notes(_lines(task.manifest, run))
         if has_files and outputs.directory is None and unpack(output).files:
@@ -174,7 +174,7 @@ def _module_cache() -> "tuple[Path | None, Identity]":
 
 def _as_json(manifest: "Manifest", run: "TaskRun", stream: bytes) -> dict[str, object]:
     """Return the ``--json`` object, which uses the field names of a receipt."""
-    from zerostate.execution.captured_output import Printed
+    from zerostate.execution.captured_output import CapturedOutput
 
     usage = run.usage
     document: dict[str, object] = {
@@ -184,7 +184,7 @@ def _as_json(manifest: "Manifest", run: "TaskRun", stream: bytes) -> dict[str, o
         "output_bytes": len(run.output),
         "output_sha256": hashlib.sha256(run.output).hexdigest(),
         "output_preview": stream[:PREVIEW_BYTES].decode(errors="replace"),
-        **Printed(stderr=run.stderr, stdout=run.stdout).as_json(),
+        **CapturedOutput(stderr=run.stderr, stdout=run.stdout).as_json(),
         "fuel_used": usage.fuel_used,
         "memory_peak_bytes": usage.memory_peak_bytes,
         "cpu_time_ns": usage.cpu_time_ns,

@@ -27,9 +27,9 @@ from zerostate.evidence.channel import ChannelStateEvidence, ChannelTerms
 from zerostate.evidence.ethereum import ZERO_ADDRESS, EthKey
 from zerostate.ids import ChannelId
 from zerostate.semconv import spans
-from zerostate.verification.related_traces import StoredStory, judge_story
+from zerostate.verification.related_traces import StoredTaskTraces, verify_task_traces
 from zerostate.verification.rows import Row
-from zerostate.verification.settlement import ChainAnswer, Settlement
+from zerostate.verification.settlement import OnChainState, Settlement
 from zerostate.verification.traces import Trace
 from zerostate.verification.verdict import TraceVerdict, Verdict
 
@@ -145,28 +145,30 @@ def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> Verifi
     """
     prefix = trace_prefix(trace_id)
     traces = asyncio.run(_read(prefix, url))
-    return VerifiedTrace(verify_story(traces, chain=chain), chain)
+    return VerifiedTrace(verify_fetched_traces(traces, chain=chain), chain)
 
 
-def verify_story(traces: StoredStory, *, chain: str | None = None) -> TraceVerdict:
+def verify_fetched_traces(
+    traces: StoredTaskTraces, *, chain: str | None = None
+) -> TraceVerdict:
     """Verify traces that are already fetched; see `verify_trace`."""
-    return judge_story(
+    return verify_task_traces(
         traces, None if chain is None else partial(_with_chain_state, chain)
     )
 
 
-async def read_story(query: QueryClient, trace_id: str) -> StoredStory:
+async def fetch_task_traces(query: QueryClient, trace_id: str) -> StoredTaskTraces:
     """Fetch a trace and its linked settlement traces."""
     trace = await query.trace(trace_id)
     settlements = [
         settlement async for settlement in _settlements(query, trace.trace_id)
     ]
-    return StoredStory(trace, tuple(settlements))
+    return StoredTaskTraces(trace, tuple(settlements))
 
 
 def query_chain(
     url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]
-) -> ChainAnswer:
+) -> OnChainState:
     """Query the channel's state at the latest block.
 
     Only read calls are made, from a throwaway account.
@@ -188,7 +190,7 @@ def query_chain(
             "--chain: this channel is unfunded and not on any chain"
         )
 
-    async def query_state() -> ChainAnswer:
+    async def query_state() -> OnChainState:
         from zerostate.payment.chain import ChainConfig
         from zerostate.payment.chain.account import open_chain
 
@@ -221,9 +223,9 @@ async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace
                 continue
 
 
-async def _read(trace_id: str, url: str) -> StoredStory:
+async def _read(trace_id: str, url: str) -> StoredTaskTraces:
     async with open_query(url) as query:
-        return await read_story(query, trace_id)
+        return await fetch_task_traces(query, trace_id)
 
 
 def _with_chain_state(
@@ -233,7 +235,7 @@ def _with_chain_state(
     return replace(settlement, answer=state)
 
 
-def _unsettled(state: ChainAnswer, channel_id: ChannelId) -> Iterator[str]:
+def _unsettled(state: OnChainState, channel_id: ChannelId) -> Iterator[str]:
     """Describe a channel that is not yet settled on chain."""
     if state.status == "open":
         yield (
@@ -295,10 +297,10 @@ def _elide(value: str) -> str:
 
 async def _read_chain_state(
     chain: "Chain", channel_id: ChannelId, tx_hashes: tuple[str, ...]
-) -> ChainAnswer:
+) -> OnChainState:
     channel = await chain.channel(channel_id)
     receipt = await _receipt(chain, tx_hashes)
-    return ChainAnswer(
+    return OnChainState(
         status=channel.status.name.lower(),
         payer=channel.payer,
         payee=channel.payee,

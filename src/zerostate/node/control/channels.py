@@ -23,7 +23,7 @@ from zerostate.payment.chain import TxReceipt
 from zerostate.payment.model import ChannelView
 from zerostate.units import Minor
 
-LOOK_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 """Interval for polling a channel that is closing."""
 
 
@@ -117,7 +117,7 @@ class ChannelCommands:
             if current.tx_hash != previous.tx_hash and current.tx_hash:
                 await progress("channel.transaction", f"transaction {current.tx_hash}")
             previous = current
-            with trio.move_on_after(LOOK_S):
+            with trio.move_on_after(POLL_INTERVAL_S):
                 await ended.wait()
 
     def _as_json(self, view: ChannelView) -> Mapping[str, object]:

@@ -12,7 +12,7 @@ from typing import Final, final
 
 import trio
 
-from zerostate._base.files import write_new, write_over
+from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
 from zerostate.ids import TaskId, parse_task_id
 from zerostate.node.storage.disk import (
@@ -190,7 +190,7 @@ class TaskArchive:
         size = old_size - _size(task_dir / name) + len(data)
         self._evict_to_fit(size)
         try:
-            write_over(task_dir / name, data)
+            replace_atomically(task_dir / name, data)
         except OSError as exc:
             _logger.warning(
                 "failed to archive the %s file of %s: %s", name, task_id, exc

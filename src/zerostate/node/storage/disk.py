@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
-from zerostate._base.files import write_new, write_over
+from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 
 MODULE_NAME: Final = "module"
@@ -59,7 +59,7 @@ def replace_file(path: Path, data: bytes) -> None:
         StoreUnavailableError: The write failed; the file is unchanged.
     """
     try:
-        write_over(path, data)
+        replace_atomically(path, data)
     except OSError as exc:
         raise StoreUnavailableError(f"{path}: {exc.strerror}") from exc
 

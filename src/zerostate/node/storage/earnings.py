@@ -27,9 +27,9 @@ import trio
 
 from zerostate._base.sqlite import (
     Schema,
-    mapped_errors,
     open_database,
     transaction,
+    translate_errors,
 )
 from zerostate.clock import Clock
 from zerostate.errors import StoreError, StoreUnavailableError
@@ -335,7 +335,7 @@ class Earnings:
             del self._unpaid[earned.requester]
 
     def _write_paid(self, task_ids: Iterable[TaskId]) -> None:
-        with mapped_errors(SCHEMA.name), transaction(self._connection):
+        with translate_errors(SCHEMA.name), transaction(self._connection):
             self._connection.executemany(
                 "UPDATE earnings SET paid = 1 WHERE task_id = ?",
                 [(task_id,) for task_id in task_ids],
@@ -343,7 +343,7 @@ class Earnings:
 
     def _write_off(self, task_id: TaskId, earned: LedgerEntry) -> None:
         self._write(task_id, earned, ())
-        with mapped_errors(SCHEMA.name), transaction(self._connection):
+        with translate_errors(SCHEMA.name), transaction(self._connection):
             self._connection.execute(
                 "UPDATE earnings SET unwanted = 1 WHERE task_id = ?", (task_id,)
             )
@@ -351,7 +351,7 @@ class Earnings:
     def _write(
         self, task_id: TaskId, earned: LedgerEntry, evicted: Iterable[TaskId]
     ) -> None:
-        with mapped_errors(SCHEMA.name), transaction(self._connection):
+        with translate_errors(SCHEMA.name), transaction(self._connection):
             self._connection.execute(
                 # `run` and `record` may insert the same entry concurrently.
                 "INSERT INTO earnings "
@@ -395,7 +395,7 @@ async def open_earnings(
 def _open(path: Path, is_paid: IsPaid, clock: Clock) -> Earnings:
     connection = open_database(path, SCHEMA)
     try:
-        with mapped_errors(SCHEMA.name, path):
+        with translate_errors(SCHEMA.name, path):
             return Earnings(connection, is_paid=is_paid, clock=clock)
     except BaseException:
         connection.close()

@@ -13,7 +13,7 @@ from typing import Final, Self, final
 
 import trio
 
-from zerostate._base.files import write_new, write_over
+from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import (
     ConfigError,
     ManifestError,
@@ -211,7 +211,7 @@ class PendingTaskStore:
         if submitted is not None:
             self._submissions.save(task_id, *submitted)
         try:
-            write_over(self._directory / task_id, pending.as_bytes())
+            replace_atomically(self._directory / task_id, pending.as_bytes())
         except OSError as exc:
             if submitted is not None:
                 self._submissions.drop(task_id)

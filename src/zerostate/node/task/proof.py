@@ -16,7 +16,7 @@ from zerostate.errors import (
 from zerostate.evidence.identity import Identity
 from zerostate.evidence.receipt import OUTCOME_OK, Receipt, open_receipt, receipt_sha256
 from zerostate.evidence.witness import ReceiptWitness, open_witness, seal_witness
-from zerostate.execution.captured_output import Printed
+from zerostate.execution.captured_output import CapturedOutput
 from zerostate.execution.frames import MAX_STDERR_BYTES
 from zerostate.execution.manifest import Manifest
 from zerostate.execution.receipt_check import check_receipt as check_against_manifest
@@ -135,10 +135,10 @@ def verify_result(
     report.output = result.output
 
 
-def printed_in(result: pb.TaskResult, manifest: Manifest) -> Printed:
+def printed_in(result: pb.TaskResult, manifest: Manifest) -> CapturedOutput:
     """Return the stderr and stdout that the executor reported, truncated to their limits."""
     has_failed = result.outcome != OUTCOME_OK
-    return Printed(
+    return CapturedOutput(
         stderr=result.stderr[-MAX_STDERR_BYTES:],
         stdout=result.stdout[: manifest.limits.output_bytes] if has_failed else b"",
     )

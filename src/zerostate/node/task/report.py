@@ -21,7 +21,7 @@ from zerostate.errors import (
 )
 from zerostate.evidence.receipt import Receipt, open_receipt
 from zerostate.execution.bundle import unpack
-from zerostate.execution.captured_output import NOTHING_PRINTED, Printed
+from zerostate.execution.captured_output import NO_CAPTURED_OUTPUT, CapturedOutput
 from zerostate.execution.manifest import PriceTerms
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
@@ -115,7 +115,7 @@ class TaskReport:
     """The third-party peer that countersigned the receipt."""
     kept_in: Path | None = None
     """The task's directory in the archive; see `zerostate.node.storage.archive`."""
-    printed: Printed = NOTHING_PRINTED
+    printed: CapturedOutput = NO_CAPTURED_OUTPUT
     payment: PaymentReport | None = None
     is_outstanding: bool = False
     """Whether an executor has accepted the task and may still send its result."""

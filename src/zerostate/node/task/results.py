@@ -11,7 +11,7 @@ import trio
 from google.protobuf.message import DecodeError
 
 from zerostate._base.backoff import Backoff
-from zerostate._base.files import write_over
+from zerostate._base.files import replace_atomically
 from zerostate.clock import Clock
 from zerostate.errors import (
     ConfigError,
@@ -235,7 +235,7 @@ class ResultOutbox:
             await trio.Path(self._directory / task_id).unlink()
 
     def _write(self, task_id: TaskId, data: bytes) -> None:
-        write_over(self._directory / task_id, data)
+        replace_atomically(self._directory / task_id, data)
 
 
 def _scan(directory: Path) -> OrderedDict[TaskId, int]:

@@ -7,7 +7,7 @@ startup.
 
 from typing import Never
 
-from zerostate._base.stub_imports import Unused, standing_in
+from zerostate._base.stub_imports import Stub, stub_modules
 
 
 class _NullResolver:
@@ -33,10 +33,10 @@ _UNUSED = {
     "libp2p.transport.websocket.transport": ("WebsocketTransport",),
 }
 
-with standing_in(
+with stub_modules(
     {
         "multiaddr.resolvers": {"DNSResolver": _NullResolver},
-        **{module: dict.fromkeys(names, Unused) for module, names in _UNUSED.items()},
+        **{module: dict.fromkeys(names, Stub) for module, names in _UNUSED.items()},
     }
 ):
     import libp2p  # noqa: F401  # loaded for its submodules' importers

@@ -12,9 +12,9 @@ from typing import Final, final
 
 from zerostate._base.sqlite import (
     Schema,
-    mapped_errors,
     open_database,
     transaction,
+    translate_errors,
 )
 from zerostate.errors import StoreCorruptError
 from zerostate.evidence.ethereum import EthAddress
@@ -145,7 +145,7 @@ class Journal:
 
     def confirmed(self, tx: SentTx, block: BlockRef) -> None:
         """Mark `tx` as confirmed and the rest of its family as lost."""
-        with mapped_errors(SCHEMA.name), transaction(self._connection):
+        with translate_errors(SCHEMA.name), transaction(self._connection):
             self._connection.execute(
                 "UPDATE transactions SET status = 'lost' WHERE first_hash = ?",
                 (tx.first_hash,),
@@ -187,7 +187,7 @@ class Journal:
 
     def highest_nonce(self, request: TxRequest) -> int | None:
         """Return the highest nonce used for `request`, ignoring lost transactions."""
-        with mapped_errors(SCHEMA.name):
+        with translate_errors(SCHEMA.name):
             row = self._connection.execute(
                 "SELECT max(nonce) FROM transactions "
                 "WHERE chain = ? AND sender = ? AND status != 'lost' "
@@ -204,7 +204,7 @@ class Journal:
 
     def next_nonce(self) -> int:
         """Return the highest used nonce plus one, or 0 if the journal is empty."""
-        with mapped_errors(SCHEMA.name):
+        with translate_errors(SCHEMA.name):
             row = self._connection.execute(
                 "SELECT max(nonce) FROM transactions "
                 "WHERE chain = ? AND sender = ? AND status != 'lost'",
@@ -214,7 +214,7 @@ class Journal:
 
     def _execute(self, statement: str, *values: object) -> None:
         # Outside BEGIN, each statement autocommits.
-        with mapped_errors(SCHEMA.name):
+        with translate_errors(SCHEMA.name):
             self._connection.execute(statement, values)
 
     def _select(self, where: str, *values: object) -> tuple[SentTx, ...]:
@@ -222,7 +222,7 @@ class Journal:
             f"SELECT {_COLUMNS} FROM transactions "  # noqa: S608  # both are constants of this module
             f"WHERE chain = ? AND sender = ? AND {where}"
         )
-        with mapped_errors(SCHEMA.name):
+        with translate_errors(SCHEMA.name):
             rows = self._connection.execute(
                 statement, (*self._scope, *values)
             ).fetchall()

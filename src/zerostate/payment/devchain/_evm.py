@@ -11,7 +11,7 @@ pairings account for half of the import time.
 import sys
 from typing import NoReturn
 
-from zerostate._base.stub_imports import standing_in
+from zerostate._base.stub_imports import stub_modules
 
 _BLS12: tuple[str, ...] = (
     "bls12_g1_add",
@@ -29,7 +29,7 @@ def _unsupported(_computation: object) -> NoReturn:
     raise NotImplementedError("BLS12-381 requires Prague, but this chain runs Cancun")
 
 
-with standing_in({"eth.precompiles.bls12_381": dict.fromkeys(_BLS12, _unsupported)}):
+with stub_modules({"eth.precompiles.bls12_381": dict.fromkeys(_BLS12, _unsupported)}):
     import eth  # noqa: F401  # the limit must be read first
 
 sys.setrecursionlimit(_RECURSION_LIMIT)

@@ -15,9 +15,9 @@ from typing_extensions import override
 
 from zerostate._base.sqlite import (
     Schema,
-    mapped_errors,
     open_database,
     transaction,
+    translate_errors,
 )
 
 LOCK_WAIT_S: Final = 2.0
@@ -59,7 +59,7 @@ class KeyValueFile(BaseDB):
         Raises:
             StoreUnavailableError: The disk failed; nothing was written.
         """
-        with mapped_errors(SCHEMA.name), transaction(self._connection):
+        with translate_errors(SCHEMA.name), transaction(self._connection):
             yield
 
     def close(self) -> None:

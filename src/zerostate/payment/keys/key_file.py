@@ -6,7 +6,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate._base.files import create_private, read_any, read_own, remove_durably
+from zerostate._base.files import (
+    create_private,
+    read_private_nofollow,
+    read_public,
+    remove_durably,
+)
 from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import SECRET_BYTES, EthAddress, EthKey
 from zerostate.payment.config import KEY_FILE, KEYSTORE_FILE
@@ -25,7 +30,7 @@ _HOLDS: Final = "the payment key"
 
 
 @dataclass(frozen=True, slots=True)
-class KeyFacts:
+class KeyInfo:
     """Key metadata that is readable without the passphrase."""
 
     address: EthAddress
@@ -87,7 +92,7 @@ def load_plain(path: Path) -> EthKey:
         FileNotFoundError: It does not exist.
         ConfigError: As `load_or_create_key`.
     """
-    content = read_own(path, max_bytes=_MAX_FILE_BYTES, holds=_HOLDS)
+    content = read_private_nofollow(path, max_bytes=_MAX_FILE_BYTES, holds=_HOLDS)
     if _SECRET_HEX.fullmatch(content) is None:
         raise ConfigError(f"{path}: does not contain a key (64 lower-case hex digits)")
     try:
@@ -103,7 +108,7 @@ def load_sealed(path: Path, passphrase: Passphrase | None) -> EthKey:
         FileNotFoundError: It does not exist.
         ConfigError: As `key_of`.
     """
-    content = read_own(path, max_bytes=MAX_KEYSTORE_BYTES, holds=_HOLDS)
+    content = read_private_nofollow(path, max_bytes=MAX_KEYSTORE_BYTES, holds=_HOLDS)
     if passphrase is None:
         raise ConfigError(
             f"{path}: key is encrypted; set payment_passphrase_file or "
@@ -117,7 +122,7 @@ def plain_file(key: EthKey) -> bytes:
     return key.secret.hex().encode() + b"\n"
 
 
-def look_at_key(data_dir: Path) -> KeyFacts:
+def read_key_info(data_dir: Path) -> KeyInfo:
     """Read the metadata of a peer's key without decrypting it.
 
     Raises:
@@ -125,18 +130,20 @@ def look_at_key(data_dir: Path) -> KeyFacts:
     """
     sealed, plain = data_dir / KEYSTORE_FILE, data_dir / KEY_FILE
     with suppress(FileNotFoundError):
-        content = read_own(sealed, max_bytes=MAX_KEYSTORE_BYTES, holds=_HOLDS)
+        content = read_private_nofollow(
+            sealed, max_bytes=MAX_KEYSTORE_BYTES, holds=_HOLDS
+        )
         address = claimed_address(content, name=str(sealed))
-        return KeyFacts(address, sealed, is_encrypted=True)
+        return KeyInfo(address, sealed, is_encrypted=True)
     with suppress(FileNotFoundError):
-        return KeyFacts(load_plain(plain).address, plain, is_encrypted=False)
+        return KeyInfo(load_plain(plain).address, plain, is_encrypted=False)
     raise ConfigError(
         f"{data_dir}: has neither {KEY_FILE} nor {KEYSTORE_FILE}; a node creates its key "
         "when it first starts"
     )
 
 
-def encrypt_key(data_dir: Path, passphrase: Passphrase) -> KeyFacts:
+def encrypt_key(data_dir: Path, passphrase: Passphrase) -> KeyInfo:
     """Replace a peer's plain key with an encrypted one.
 
     The unencrypted file is deleted only after the keystore has been written and
@@ -152,7 +159,7 @@ def encrypt_key(data_dir: Path, passphrase: Passphrase) -> KeyFacts:
     try:
         key = load_plain(plain)
     except FileNotFoundError as exc:
-        info = look_at_key(data_dir)
+        info = read_key_info(data_dir)
         raise ConfigError(f"{info.path}: key is already encrypted") from exc
     try:
         if not _exists(sealed):
@@ -167,29 +174,29 @@ def encrypt_key(data_dir: Path, passphrase: Passphrase) -> KeyFacts:
         remove_durably(plain)
     except OSError as exc:
         raise ConfigError(f"{data_dir}: cannot be written: {exc.strerror}") from exc
-    return KeyFacts(key.address, sealed, is_encrypted=True)
+    return KeyInfo(key.address, sealed, is_encrypted=True)
 
 
-def back_up_key(data_dir: Path, target: Path, passphrase: Passphrase) -> KeyFacts:
+def back_up_key(data_dir: Path, target: Path, passphrase: Passphrase) -> KeyInfo:
     """Write an encrypted backup of a peer's key to `target`, and return its metadata.
 
     Raises:
         ConfigError: The key is missing, the passphrase is wrong or too short, or
             `target` exists or cannot be written.
     """
-    info = look_at_key(data_dir)
+    info = read_key_info(data_dir)
     if info.is_encrypted:
         key = load_sealed(info.path, passphrase)
         # Copy the keystore verbatim; it was just decrypted successfully.
-        content = read_any(info.path, max_bytes=MAX_KEYSTORE_BYTES)
+        content = read_public(info.path, max_bytes=MAX_KEYSTORE_BYTES)
     else:
         key = load_plain(info.path)
         content = seal_key(key, passphrase)
     _create(target, content)
-    return KeyFacts(key.address, target, is_encrypted=True)
+    return KeyInfo(key.address, target, is_encrypted=True)
 
 
-def restore_key(source: Path, data_dir: Path, passphrase: Passphrase) -> KeyFacts:
+def restore_key(source: Path, data_dir: Path, passphrase: Passphrase) -> KeyInfo:
     """Restore a peer's key from a keystore, after verifying `passphrase`.
 
     The key stays encrypted with that passphrase. Does nothing if the peer already has
@@ -201,7 +208,7 @@ def restore_key(source: Path, data_dir: Path, passphrase: Passphrase) -> KeyFact
             different key, or the write failed. Nothing was changed.
     """
     try:
-        content = read_any(source, max_bytes=MAX_KEYSTORE_BYTES)
+        content = read_public(source, max_bytes=MAX_KEYSTORE_BYTES)
     except FileNotFoundError as exc:
         raise ConfigError(f"{source}: no such file") from exc
     key = open_key(content, passphrase, name=str(source))
@@ -210,7 +217,7 @@ def restore_key(source: Path, data_dir: Path, passphrase: Passphrase) -> KeyFact
         path = data_dir / name
         if not _exists(path):
             continue
-        info = look_at_key(data_dir)
+        info = read_key_info(data_dir)
         if info.address == key.address:
             return info
         raise ConfigError(
@@ -218,7 +225,7 @@ def restore_key(source: Path, data_dir: Path, passphrase: Passphrase) -> KeyFact
             "would lose its funds; move it to a safe location or use another directory"
         )
     _create(target, content)
-    return KeyFacts(key.address, target, is_encrypted=True)
+    return KeyInfo(key.address, target, is_encrypted=True)
 
 
 def _exists(path: Path) -> bool:

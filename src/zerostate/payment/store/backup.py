@@ -14,8 +14,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from zerostate._base.files import draft_beside, publish
-from zerostate._base.sqlite import mapped_errors, open_database, transaction
+from zerostate._base.files import create_sibling_draft, publish
+from zerostate._base.sqlite import open_database, transaction, translate_errors
 from zerostate.errors import ConfigError, EvidenceError, StoreCorruptError
 from zerostate.evidence.channel import open_terms
 from zerostate.evidence.ethereum import EthAddress
@@ -48,9 +48,9 @@ def back_up_store(data_dir: Path, target: Path) -> int:
         raise ConfigError(f"{path}: channel store does not exist")
     try:
         with closing(open_database(path, SCHEMA, lock_wait_s=LOCK_WAIT_S)) as source:
-            draft = draft_beside(target)
+            draft = create_sibling_draft(target)
             try:
-                with mapped_errors(SCHEMA.name, path):
+                with translate_errors(SCHEMA.name, path):
                     _copy(source, draft)
                     count = _count(source)
                 publish(draft, target)
@@ -93,8 +93,8 @@ def restore_store(
     try:
         folder = Path(tempfile.mkdtemp(prefix=".restore-", dir=data_dir))
         try:
-            draft = draft_beside(folder / STORE_FILE)
-            with mapped_errors(SCHEMA.name, source):
+            draft = create_sibling_draft(folder / STORE_FILE)
+            with translate_errors(SCHEMA.name, source):
                 _copy_from(source, draft)
             count = _prepare(draft, source, address=address, peer_id=peer_id)
             publish(draft, path)
@@ -134,7 +134,7 @@ def _prepare(
 ) -> int:
     """Validate the copy, mark it as unsynced, and return its channel count."""
     with (
-        mapped_errors(SCHEMA.name, source),
+        translate_errors(SCHEMA.name, source),
         closing(sqlite3.connect(draft, isolation_level=None)) as copied,
     ):
         ((verdict,),) = copied.execute("PRAGMA quick_check(1)")
@@ -145,7 +145,7 @@ def _prepare(
         raise StoreCorruptError(f"{source}: not a channel store")
     with (
         closing(open_database(draft, SCHEMA)) as connection,
-        mapped_errors(SCHEMA.name, source),
+        translate_errors(SCHEMA.name, source),
     ):
         _check_owner(connection, source, address=address, peer_id=peer_id)
         with transaction(connection):

@@ -19,7 +19,7 @@ from typing import Final, Self, TypeVar, final
 import trio
 
 from zerostate._base.group_commit import Change, Committer
-from zerostate._base.sqlite import mapped_errors, open_database
+from zerostate._base.sqlite import open_database, translate_errors
 from zerostate.errors import ChannelFrozenError, InternalError
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.chain import BlockHash, BlockRef
@@ -291,7 +291,7 @@ class PaymentStore:
 
     async def _run(self, work: Callable[[sqlite3.Connection], T]) -> T:
         def locked() -> T:
-            with self._lock, mapped_errors(SCHEMA.name):
+            with self._lock, translate_errors(SCHEMA.name):
                 return work(self._connection)
 
         return await trio.to_thread.run_sync(locked)

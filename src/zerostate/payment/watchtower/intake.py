@@ -276,7 +276,7 @@ class _Handler(LoopbackHandler):
         self._reply_json(STATUS_OF[result.rejection], {"error": error})
 
     def do_GET(self) -> None:  # noqa: N802  # the name that http.server looks for
-        if not self.names_loopback():
+        if not self.has_loopback_host():
             self.reply(HTTPStatus.FORBIDDEN, ends=True)
         elif self.path != STATUS_PATH:
             self.reply(HTTPStatus.NOT_FOUND)

@@ -16,9 +16,9 @@ import trio
 
 from zerostate._base.sqlite import (
     Schema,
-    mapped_errors,
     open_database,
     transaction,
+    translate_errors,
 )
 from zerostate.errors import StoreCorruptError
 from zerostate.evidence.ethereum import EthAddress
@@ -188,7 +188,7 @@ class TowerStore:
 
     async def _run(self, work: Callable[[sqlite3.Connection], T]) -> T:
         def locked() -> T:
-            with self._lock, mapped_errors(SCHEMA.name):
+            with self._lock, translate_errors(SCHEMA.name):
                 return work(self._connection)
 
         return await trio.to_thread.run_sync(locked)

@@ -7,7 +7,7 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.stack.access.file_watcher import ChangedFiles
+from zerostate.stack.access.file_watcher import FileWatcher
 from zerostate.stack.access.tls_files import TlsFiles
 
 _VERSIONS: Final = {
@@ -29,8 +29,8 @@ class Certificates:
             ConfigError: A file is unreadable, or the key does not match the certificate.
         """
         self.files: Final = files
-        self._watcher = ChangedFiles(
-            *files.paths, every_s=files.look_every_s, clock=clock
+        self._watcher = FileWatcher(
+            *files.paths, every_s=files.reload_interval_s, clock=clock
         )
         self._context = _context(files)
         # gRPC calls `renew` from its own threads.

@@ -14,7 +14,7 @@ _Stamp = tuple[int, int, int] | None
 
 
 @final
-class ChangedFiles:
+class FileWatcher:
     """A file watcher that calls ``stat`` at most once per interval."""
 
     def __init__(

@@ -6,7 +6,7 @@ from typing import Final, Literal
 
 from zerostate.errors import ConfigError
 
-RENEWAL_LOOK_S: Final = 10.0
+RELOAD_INTERVAL_S: Final = 10.0
 """Default interval between checks for renewed certificates."""
 
 TlsVersion = Literal["1.2", "1.3"]
@@ -28,7 +28,7 @@ class TlsFiles:
     min_version: TlsVersion = "1.2"
     """The minimum accepted TLS version."""
 
-    look_every_s: float = RENEWAL_LOOK_S
+    reload_interval_s: float = RELOAD_INTERVAL_S
     """Interval between checks for renewed files."""
 
     @property

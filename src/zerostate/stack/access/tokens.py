@@ -12,7 +12,7 @@ from typing import Final, Literal, final, get_args
 from zerostate._base.settings_file import read_settings
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.stack.access.file_watcher import ChangedFiles
+from zerostate.stack.access.file_watcher import FileWatcher
 
 Permission = Literal["read", "write"]
 """``read`` grants access to the web UI and its APIs; ``write`` allows sending spans."""
@@ -66,7 +66,7 @@ def _digest_of_session(session: str) -> str:
     return hashlib.sha256(session.encode()).hexdigest()
 
 
-def token_for_everything(secret: str) -> Token:
+def full_access_token(secret: str) -> Token:
     """Return an in-memory token with all permissions."""
     return Token(
         name="(not stored)",
@@ -92,7 +92,7 @@ class Tokens:
         """
         self._path = path
         self._temporary = tuple(more)
-        self._watcher = ChangedFiles(*([path] if path else []), clock=clock)
+        self._watcher = FileWatcher(*([path] if path else []), clock=clock)
         self._by_digest = self._read()
 
     def find(self, secret: str) -> Token | None:
@@ -111,7 +111,7 @@ class Tokens:
     def add_temporary(self) -> str:
         """Add an in-memory token with all permissions, and return its secret."""
         secret = new_secret()
-        token = token_for_everything(secret)
+        token = full_access_token(secret)
         self._temporary += (token,)
         self._by_digest[token.digest] = token
         return secret

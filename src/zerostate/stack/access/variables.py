@@ -14,11 +14,11 @@ TOKEN_VARIABLE: Final = "ZEROSTATE_TOKEN"  # noqa: S105  # not a secret
 """The token that CLI commands send when they query a stack."""
 
 
-def path_of(environ: Mapping[str, str], name: str) -> Path | None:
+def env_path(environ: Mapping[str, str], name: str) -> Path | None:
     text = environ.get(name, "")
     return Path(text) if text else None
 
 
-def is_on(environ: Mapping[str, str], name: str) -> bool:
+def env_flag(environ: Mapping[str, str], name: str) -> bool:
     """Parse a boolean environment variable, accepting the same values as the CLI."""
     return environ.get(name, "").strip().lower() in {"1", "true", "t", "yes", "y", "on"}

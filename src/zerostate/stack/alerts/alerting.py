@@ -25,7 +25,7 @@ from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.alerts.webhook import Webhook
 from zerostate.stack.store import Reader, SeriesQuery
-from zerostate.stack.store.failure_log import Trouble
+from zerostate.stack.store.failure_log import FailureLog
 from zerostate.stack.store.records import Labels
 from zerostate.units import NS_PER_S
 
@@ -97,7 +97,7 @@ class Alerting:
         self._started_ns = self._clock.wall_ns()
         self._last_ns: dict[Group, int] = {}
         self._write_lock = asyncio.Lock()
-        self._failure_log = Trouble("writing alerts")
+        self._failure_log = FailureLog("writing alerts")
 
     async def run(self) -> None:
         """Evaluate rules and send notifications until cancelled."""
@@ -229,9 +229,9 @@ class Alerting:
             try:
                 await asyncio.to_thread(change)
             except StoreUnavailableError as error:
-                self._failure_log.met(error)
+                self._failure_log.failed(error)
             else:
-                self._failure_log.over()
+                self._failure_log.recovered()
 
 
 def _states(alerts: Alerts) -> dict[str, State]:

@@ -19,8 +19,8 @@ from zerostate.stack.alerts.rules import Group, Rule, parse_rules
 from zerostate.stack.alerts.search_link import search_query
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.alerts.webhook import format_time
-from zerostate.stack.api.params import first, parse_duration_ns
-from zerostate.stack.api.responses import answer, v3_errors
+from zerostate.stack.api.params import get_param, parse_duration_ns
+from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.store import Reader
 from zerostate.units import NS_PER_S
 
@@ -64,9 +64,11 @@ class AlertsApi:
 
     async def _list(self, _request: Request) -> Response:
         if self._alerting is None:
-            return answer({"file": None, "problem": None, "webhook": None, "rules": []})
+            return json_response(
+                {"file": None, "problem": None, "webhook": None, "rules": []}
+            )
         watched, sender = self._alerting.watched, self._alerting.sender
-        return answer(
+        return json_response(
             {
                 "file": str(watched.path),
                 "problem": watched.problem or None,
@@ -89,7 +91,7 @@ class AlertsApi:
         )
 
     async def _check(self, request: Request) -> Response:
-        since = first(request.query_params, "since")
+        since = get_param(request.query_params, "since")
         since_ns = parse_duration_ns(*since) if since else DEFAULT_SINCE_NS
         body = bytearray()
         async for part in request.stream():
@@ -109,12 +111,12 @@ class AlertsApi:
             | await self._backtest(group, rule, now_ns, since_ns)
             for group, rule in rules.rules()
         ]
-        return answer({"rules": checked})
+        return json_response({"rules": checked})
 
     async def _history(self, request: Request) -> Response:
         """Backtest one rule, and return its values over time and its firing periods."""
         params = request.query_params
-        since = first(params, "since")
+        since = get_param(params, "since")
         since_ns = parse_duration_ns(*since) if since else DEFAULT_SINCE_NS
         known = self._alerting.watched.rules.rules() if self._alerting else ()
         for group, rule in known:
@@ -123,7 +125,7 @@ class AlertsApi:
                 start_ns, end_ns = self._backtest_range(group, now_ns, since_ns)
                 points = await value_history(rule, self._reader, start_ns, end_ns)
                 fired = await self._backtest(group, rule, now_ns, since_ns)
-                return answer({"points": points, **fired})
+                return json_response({"points": points, **fired})
         raise InvalidQueryError("parameter 'rule' must be the id of an active rule")
 
     def _backtest_range(

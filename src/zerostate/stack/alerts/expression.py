@@ -23,7 +23,7 @@ from zerostate.stack.traceql.syntax import (
     Literal,
     Metrics,
     MetricsArithmetic,
-    Narrowed,
+    MetricsFilter,
     Series,
     Threshold,
 )
@@ -56,7 +56,7 @@ class Expression:
             QuerySyntaxError: `text` is invalid TraceQL or is not usable in an alert.
         """
         match parse(text).root:
-            case Narrowed(metrics=measured, to=Threshold() as threshold):
+            case MetricsFilter(metrics=measured, to=Threshold() as threshold):
                 expression = cls(text, measured, threshold)
             case _:
                 raise QuerySyntaxError(
@@ -136,7 +136,7 @@ class Expression:
             match stack.pop():
                 case Series() as series:
                     yield series
-                case Narrowed(metrics=inner):
+                case MetricsFilter(metrics=inner):
                     stack.append(inner)
                 case MetricsArithmetic(left=left, right=right):
                     stack += [right, left]

@@ -14,7 +14,7 @@ from zerostate._base.settings_file import MAX_SETTINGS_BYTES, read_text
 from zerostate.errors import ConfigError, QuerySyntaxError
 from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.templates import Template
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
 
@@ -98,7 +98,7 @@ def parse_rules(text: str, path: Path) -> RulesFile:
     Raises:
         ConfigError: The rules are invalid. The error lists each problem with its line.
     """
-    source = YamlText(text, path)
+    source = YamlDocument(text, path)
     if source.root is None:
         raise source.error(None, "is empty; expected groups:")
     reader = SettingsReader(source, parsers=_PARSERS)
@@ -214,7 +214,7 @@ class _RuleSettings:
     labels: Mapping[str, yaml.Node] = field(default_factory=dict)
     annotations: Mapping[str, yaml.Node] = field(default_factory=dict)
 
-    def to_rule(self, source: YamlText) -> Rule:
+    def to_rule(self, source: YamlDocument) -> Rule:
         def templates(
             key: str, nodes: Mapping[str, yaml.Node]
         ) -> Iterator[tuple[str, Template]]:

@@ -7,7 +7,7 @@ import numpy as np
 import numpy.typing as npt
 
 from zerostate.stack.store import Durations
-from zerostate.stack.store.span_metrics import bucket_begin_ns
+from zerostate.stack.store.span_metrics import bucket_lower_bound_ns
 
 Numbers: TypeAlias = npt.NDArray[Any]
 
@@ -55,6 +55,7 @@ class Windows:
         rank = np.maximum(self.counts * ratio, 1)
         buckets = (self._cumulative >= rank[:, np.newaxis]).argmax(axis=1) + self._first
         midpoints = [
-            bucket_begin_ns(bucket + 0.5) / _NS_PER_MS for bucket in buckets.tolist()
+            bucket_lower_bound_ns(bucket + 0.5) / _NS_PER_MS
+            for bucket in buckets.tolist()
         ]
         return np.array(midpoints)

@@ -161,7 +161,7 @@ def check_tags(conditions: Iterable[TagCondition]) -> tuple[TagCondition, ...]:
     return checked
 
 
-def first(params: Mapping[str, str], *names: str) -> tuple[str, str] | None:
+def get_param(params: Mapping[str, str], *names: str) -> tuple[str, str] | None:
     """Return the name and value of the first non-empty parameter in `names`, or None."""
     for name in names:
         if text := params.get(name):

@@ -8,7 +8,7 @@ from typing import Any, Final, final
 from starlette.datastructures import MutableHeaders
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from zerostate.stack.api.responses import answer
+from zerostate.stack.api.responses import json_response
 from zerostate.stack.api.tempo.traces import PROTOBUF
 from zerostate.stack.api.tempo.values import progress
 
@@ -86,7 +86,7 @@ def _mark(path: str, start: Message, original: bytearray, warning: str) -> bytes
     elif media_type == "application/json":
         content = json.loads(body)
         if isinstance(content, dict) and (fields := _fields(path, content, warning)):
-            body = bytes(answer(content | fields).body)
+            body = bytes(json_response(content | fields).body)
     headers["content-length"] = str(len(body))
     return body
 

@@ -17,7 +17,7 @@ from zerostate.errors import (
     StoreUnavailableError,
     TraceNotFoundError,
 )
-from zerostate.stack.server.cpu_limiter import LONG_WORK
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -39,7 +39,7 @@ HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosnif
 """Headers of every response: disable caching and MIME sniffing."""
 
 
-def answer(content: object, status: int = 200) -> Response:
+def json_response(content: object, status: int = 200) -> Response:
     return _encoded_response(_encode_chunked(content, _CHUNK_DEPTH), status)
 
 
@@ -91,7 +91,7 @@ def v1_response(
         errors: Errors, each with a ``msg``. They may accompany partial data.
     """
     envelope = {"data": data, "total": total, "limit": 0, "offset": 0}
-    return answer(envelope | {"errors": list(errors) or None}, status)
+    return json_response(envelope | {"errors": list(errors) or None}, status)
 
 
 def v1_error(status: int, message: str, **fields: object) -> Response:
@@ -107,7 +107,7 @@ async def build_in_thread(build: Callable[[], Response]) -> Response:
     """
 
     def work() -> Response:
-        with LONG_WORK:
+        with CPU_LIMITER:
             return build()
 
     return await asyncio.to_thread(work)
@@ -139,7 +139,7 @@ def v3_errors(endpoint: Endpoint) -> Endpoint:
                 "message": str(error),
                 **_error_fields(error),
             }
-            response = answer({"error": details}, status)
+            response = json_response({"error": details}, status)
         return await _apply_pretty_print(request, response)
 
     return wrapper

@@ -9,7 +9,7 @@ from starlette.datastructures import QueryParams
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
-    first,
+    get_param,
     parse_duration_ns,
     parse_int,
     parse_rfc3339_ns,
@@ -45,7 +45,7 @@ def bounds_ns(
 ) -> tuple[int, int]:
     """Return ``start`` and ``end``, which default to ``since`` before the end, and now."""
     start, end, since = (
-        first(params, name) for name in (start_name, end_name, "since")
+        get_param(params, name) for name in (start_name, end_name, "since")
     )
     end_ns = now_ns if end is None else parse_time(*end)
     since_ns = DEFAULT_SINCE_NS if since is None else parse_duration_ns(*since)

@@ -16,7 +16,7 @@ from zerostate.stack.collector import (
     OtherSignals,
     otlp_http_app,
 )
-from zerostate.stack.collector.http_body import BodyBounds
+from zerostate.stack.collector.http_body import BodyLimits
 from zerostate.stack.collector.otlp_grpc import MAX_MESSAGE_BYTES
 from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokens
@@ -63,7 +63,7 @@ class Receivers:
         Raises:
             ConfigError: A token file cannot be read.
         """
-        bounds = BodyBounds(port.max_bytes, port.max_bytes) if port.max_bytes else None
+        bounds = BodyLimits(port.max_bytes, port.max_bytes) if port.max_bytes else None
         return otlp_http_app(
             self._ingest_for(port),
             cors_origins=port.cors.allowed_origins,
@@ -72,7 +72,7 @@ class Receivers:
             others=self._other_signals(port),
             problem=self._problem,
             gate=self._gate(port),
-            bounds=bounds or BodyBounds(),
+            bounds=bounds or BodyLimits(),
         )
 
     async def start_grpc(

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from zerostate._base.files import write_over
+from zerostate._base.files import replace_atomically
 from zerostate.errors import StoreError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.retention import store_bounds
@@ -69,7 +69,7 @@ def save_retention(config: StackConfig) -> None:
         return
     document = {"options": options, "crc32": _checksum(options)}
     try:
-        write_over(path, f"{json.dumps(document)}\n".encode())
+        replace_atomically(path, f"{json.dumps(document)}\n".encode())
     except OSError as error:
         _log.warning(
             "cannot write %s: %s; repeat the retention options at the next start",

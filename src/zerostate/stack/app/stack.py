@@ -25,12 +25,12 @@ from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
 from zerostate.stack.api.native.logs import LogsApi
-from zerostate.stack.api.native.pipeline_stats import flow_routes
-from zerostate.stack.api.native.status import about_route
+from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
+from zerostate.stack.api.native.status import status_route
 from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.partial_results import PartialResults, damage_warnings
 from zerostate.stack.api.prometheus.exposition import unsuffixed
-from zerostate.stack.api.prometheus.self_metrics import FlowMetrics
+from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
@@ -182,11 +182,11 @@ class _Stack:
             directory=self._config.data_dir,
             page_url=urls.ui,
         )
-        metrics = FlowMetrics(ingest.ledger, pipelines)
+        metrics = SelfMetrics(ingest.ledger, pipelines)
         stack_routes = [
-            about_route(self._config, urls, problem),
+            status_route(self._config, urls, problem),
             ImportApi(ingest, None if is_read_only else self._config.data_dir).route(),
-            *flow_routes(ingest.ledger, pipelines, store),
+            *pipeline_stats_routes(ingest.ledger, pipelines, store),
             *PrometheusApi(
                 store.reader, own_lines=partial(_self_metric_lines, metrics, store)
             ).routes(),
@@ -295,7 +295,7 @@ def _free_bytes(config: StackConfig) -> int:
 
 
 def _self_metric_lines(
-    metrics: FlowMetrics, store: Store, *, is_open: bool
+    metrics: SelfMetrics, store: Store, *, is_open: bool
 ) -> Iterator[str]:
     yield from metrics.lines(is_open=is_open)
     yield from unsuffixed(

@@ -28,14 +28,14 @@ UNAVAILABLE: Final = 14
 
 
 @dataclass(frozen=True, slots=True)
-class BodyBounds:
+class BodyLimits:
     """Maximum body sizes in bytes, before and after decompression."""
 
     as_sent: int = MAX_BODY_BYTES
     decoded: int = MAX_DECODED_BYTES
 
 
-DEFAULT_BODY_LIMITS: Final = BodyBounds()
+DEFAULT_BODY_LIMITS: Final = BodyLimits()
 
 
 class RequestRejectedError(Exception):
@@ -58,7 +58,7 @@ async def read_body(
     ingest: Ingest,
     share: Reservation,
     timeout_s: float,
-    bounds: BodyBounds = DEFAULT_BODY_LIMITS,
+    bounds: BodyLimits = DEFAULT_BODY_LIMITS,
 ) -> bytes:
     """Read and decompress the request body, charging its size to `share`.
 

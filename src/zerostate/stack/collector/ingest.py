@@ -18,7 +18,7 @@ from zerostate.stack.collector.memory_budget import MemoryBudget, Reservation
 from zerostate.stack.collector.serial_executor import SerialExecutor
 from zerostate.stack.otlp import DecodedRequest, count_spans, decode_protobuf
 from zerostate.stack.store import Accepted, ProtobufWriter, Writer
-from zerostate.stack.store.request_dedup import KnownRequests
+from zerostate.stack.store.request_dedup import RequestCache
 
 _INLINE_DECODE_BYTES: Final = 64 * 1024
 """Maximum body size to decode on the event loop.
@@ -49,7 +49,7 @@ class Ingest:
         self._inline_decoding = LoopScheduler()
         self._writer = writer
         self._receiver = "otlp"
-        self._recent_requests = KnownRequests()
+        self._recent_requests = RequestCache()
         self._in_flight: dict[int, asyncio.Task[Accepted]] = {}
         """In-flight writes, keyed by the hash of the request body."""
 
@@ -59,7 +59,7 @@ class Ingest:
         other._receiver = receiver  # noqa: SLF001  # same class
         other._writer = writer  # noqa: SLF001  # same class
         # Deduplicate per receiver: a request sent to two receivers must reach both.
-        other._recent_requests = KnownRequests()  # noqa: SLF001  # same class
+        other._recent_requests = RequestCache()  # noqa: SLF001  # same class
         other._in_flight = {}  # noqa: SLF001  # same class
         return other
 

@@ -20,7 +20,7 @@ from zerostate.stack.collector.http_body import (
     MAX_BODY_BYTES,
     MAX_DECODED_BYTES,
     UNAVAILABLE,
-    BodyBounds,
+    BodyLimits,
     RequestRejectedError,
     read_body,
 )
@@ -90,7 +90,7 @@ def otlp_http_app(
     others: OtherSignals | None = None,
     problem: Callable[[], str] = str,
     gate: Gate | None = None,
-    bounds: BodyBounds = DEFAULT_BODY_LIMITS,
+    bounds: BodyLimits = DEFAULT_BODY_LIMITS,
 ) -> Starlette:
     """Return the receiver's ASGI application.
 
@@ -171,7 +171,7 @@ class _Receiver:
         others: OtherSignals,
         read_timeout_s: float,
         gate: Gate | None,
-        bounds: BodyBounds,
+        bounds: BodyLimits,
     ) -> None:
         self._ingest = ingest
         self._others = others

@@ -176,7 +176,7 @@ class StackUrls:
         return self.ui if self.token is None else f"{self.ui}/?token={self.token}"
 
 
-def given_retention(**options: str) -> dict[str, str]:
+def explicit_retention(**options: str) -> dict[str, str]:
     """Return `StackConfig.retention` for the options as typed.
 
     Empty ones are omitted, and ``default`` becomes empty, which resets the saved value.

@@ -31,7 +31,7 @@ _NULL: Final = "tag:yaml.org,2002:null"
 
 
 @final
-class YamlText:
+class YamlDocument:
     """The node tree of a YAML file, with accessors that raise located errors."""
 
     def __init__(self, text: str, path: Path) -> None:

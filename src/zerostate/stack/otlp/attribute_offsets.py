@@ -22,7 +22,7 @@ DOUBLE: Final = 0x21
 """Protobuf tags of the scalar ``AnyValue`` fields."""
 
 
-class Pairs:
+class AttributeOffsets:
     """Key and value offsets for an array of serialized ``KeyValue`` messages.
 
     Attributes:
@@ -74,7 +74,7 @@ class Pairs:
     @classmethod
     def distinct(
         cls, data: Numbers, starts: Numbers, ends: Numbers
-    ) -> tuple[Numbers, "Pairs"]:
+    ) -> tuple[Numbers, "AttributeOffsets"]:
         """Dictionary-encode the messages and return their indices and the distinct attributes."""
         encoded = byte_strings(data, starts, ends).dictionary_encode()
         _, offsets, strings = encoded.dictionary.buffers()

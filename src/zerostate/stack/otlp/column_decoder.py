@@ -12,7 +12,7 @@ import numpy as np
 from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.attribute_offsets import Pairs
+from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.columns import Columns, Events, Extents, Links, Spans
 from zerostate.stack.otlp.decode_cache import PredecodedRequest
 from zerostate.stack.otlp.fields import PADDING, FieldReader, Numbers
@@ -231,6 +231,6 @@ def _validate(columns: Columns) -> None:
         columns.link_attributes,
     ):
         if extents.size:
-            Pairs(columns.data, *extents).check()
+            AttributeOffsets(columns.data, *extents).check()
     for status in set(columns.raw(spans.status, spans.status_end)):
         trace_pb2.Status.FromString(status)

@@ -12,7 +12,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 from opentelemetry.proto.logs.v1 import logs_pb2
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.attribute_offsets import Pairs
+from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.fields import PADDING, FieldReader, Numbers
 from zerostate.stack.otlp.groups import (
     Counts,
@@ -94,7 +94,7 @@ def _decode_fast(bodies: Sequence[bytes]) -> tuple[LogColumns, list[int]]:
     columns = _columns(data, extents)
     # Validate the values that the fast path skipped.
     if columns.attributes.size:
-        Pairs(data, *columns.attributes).check()
+        AttributeOffsets(data, *columns.attributes).check()
     for row in columns.text_bodies()[2]:
         columns.body(row)
     return columns, counts

@@ -10,7 +10,7 @@ import yaml
 
 from zerostate._base.settings_file import MAX_SETTINGS_BYTES, did_you_mean, read_text
 from zerostate.errors import ConfigError
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.components import (
     BUILT_IN_PROCESSORS,
@@ -100,12 +100,12 @@ def parse_configuration(
         ConfigError: The configuration is invalid. Each problem is reported with its
             location.
     """
-    return _ConfigParser(YamlText(text, path), environ).read()
+    return _ConfigParser(YamlDocument(text, path), environ).read()
 
 
 @final
 class _ConfigParser:
-    def __init__(self, source: YamlText, environ: Mapping[str, str]) -> None:
+    def __init__(self, source: YamlDocument, environ: Mapping[str, str]) -> None:
         self._source = source
         self._references = References(environ)
         self._settings = SettingsReader(source, self._references.expand)

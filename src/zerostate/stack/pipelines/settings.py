@@ -28,7 +28,7 @@ import yaml
 from zerostate import units
 from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ConfigError
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 
 Duration = NewType("Duration", int)
 """A duration in nanoseconds, written in Go syntax such as ``1m30s``."""
@@ -68,7 +68,7 @@ class SettingsReader:
 
     def __init__(
         self,
-        source: YamlText,
+        source: YamlDocument,
         expand: Callable[[str], str] = lambda text: text,
         parsers: Mapping[object, Callable[[str], object]] | None = None,
     ) -> None:

@@ -9,7 +9,7 @@ import numpy as np
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import AnyValue, Resource, Scope
 from zerostate.stack.otlp.attribute_changes import AttributeEdit, edit_span
-from zerostate.stack.otlp.attribute_offsets import Pairs
+from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.decode_cache import PredecodedRequest
@@ -147,7 +147,7 @@ class SpanBatch:
         """Return each span's attribute `key`, or None if absent. The last duplicate wins."""
         starts, ends = self.columns.attributes
         candidates = self._candidates_for(key.encode())
-        numbers, pairs = Pairs.distinct(
+        numbers, pairs = AttributeOffsets.distinct(
             self.columns.data, starts[candidates], ends[candidates]
         )
         decoded = [pairs.pair(row) for row in range(len(pairs))]
@@ -191,9 +191,9 @@ class SpanBatch:
         )
 
     @cached_property
-    def _pairs(self) -> tuple[Numbers, Pairs]:
+    def _pairs(self) -> tuple[Numbers, AttributeOffsets]:
         """Each attribute's dictionary index, and the distinct attributes."""
-        return Pairs.distinct(self.columns.data, *self.columns.attributes)
+        return AttributeOffsets.distinct(self.columns.data, *self.columns.attributes)
 
     def _candidates_for(self, key: bytes) -> Numbers:
         """Return the indices of all attributes with `key`, plus rare false positives."""

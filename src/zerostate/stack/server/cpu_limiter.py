@@ -8,7 +8,7 @@ import sys
 from threading import Semaphore
 from typing import Final
 
-LONG_WORK: Final = Semaphore(2)
+CPU_LIMITER: Final = Semaphore(2)
 """Held during CPU-bound work. There are two slots, so that a small query need not wait for
 a large one. Never acquire it on an event loop."""
 

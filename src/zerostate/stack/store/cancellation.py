@@ -13,7 +13,7 @@ _thread_state: Final = local()
 
 
 @final
-class Asker:
+class CancelToken:
     """A token that signals to a worker thread that its result is no longer needed.
 
     Attributes:
@@ -22,16 +22,16 @@ class Asker:
     """
 
     def __init__(self) -> None:
-        self.has_left = False
-        self.on_leaving: Callable[[], None] = lambda: None
+        self.is_cancelled = False
+        self.on_cancel: Callable[[], None] = lambda: None
 
-    def leave(self) -> None:
+    def cancel(self) -> None:
         """Mark the token as cancelled and run its callback."""
-        self.has_left = True
-        self.on_leaving()
+        self.is_cancelled = True
+        self.on_cancel()
 
     @contextmanager
-    def waiting(self) -> Iterator[None]:
+    def activate(self) -> Iterator[None]:
         """Make this the current thread's token for the duration of the block."""
         _thread_state.token = self
         try:
@@ -40,24 +40,24 @@ class Asker:
             del _thread_state.token
 
 
-def present_asker() -> Asker:
+def current_token() -> CancelToken:
     """Return the current thread's token, or a new one that is never cancelled."""
-    return getattr(_thread_state, "token", None) or Asker()
+    return getattr(_thread_state, "token", None) or CancelToken()
 
 
-async def ask_aside(threads: Executor, function: Callable[[], _Result]) -> _Result:
+async def run_in_thread(threads: Executor, function: Callable[[], _Result]) -> _Result:
     """Run `function` in one of `threads` and return its result.
 
     Cancelling the awaiting task cancels the thread's token; see `TimeLimits`.
     """
-    token = Asker()
+    token = CancelToken()
 
     def work() -> _Result:
-        with token.waiting():
+        with token.activate():
             return function()
 
     try:
         return await asyncio.get_running_loop().run_in_executor(threads, work)
     except asyncio.CancelledError:
-        token.leave()
+        token.cancel()
         raise

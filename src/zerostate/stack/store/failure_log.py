@@ -9,7 +9,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
-class Trouble:
+class FailureLog:
     """The failure state of an operation that can fail repeatedly, as on a full disk."""
 
     def __init__(self, operation: str) -> None:
@@ -18,13 +18,13 @@ class Trouble:
 
         self._operation = operation
 
-    def met(self, error: StoreError) -> None:
+    def failed(self, error: StoreError) -> None:
         """Record a failure, and log it unless the previous attempt also failed."""
         if self.error is None:
             _log.warning("%s failed: %s; retrying", self._operation, error)
         self.error = error
 
-    def over(self) -> None:
+    def recovered(self) -> None:
         """Record a success, and log it if the previous attempt failed."""
         if self.error is not None:
             _log.warning("%s has recovered", self._operation)

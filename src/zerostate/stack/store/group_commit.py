@@ -9,11 +9,11 @@ from functools import partial
 from typing import Final, TypeAlias, TypeVar, final
 
 from zerostate.errors import OtlpDecodeError, StoreError, StoreUnavailableError
-from zerostate.stack.store.failure_log import Trouble
+from zerostate.stack.store.failure_log import FailureLog
 from zerostate.stack.store.records import Accepted
-from zerostate.stack.store.request_dedup import KnownRequests
+from zerostate.stack.store.request_dedup import RequestCache
 
-MAX_WAITING_BYTES: Final = 64 * 1024 * 1024
+MAX_QUEUED_BYTES: Final = 64 * 1024 * 1024
 """Maximum size of the write queue; further requests are rejected."""
 
 Outcome: TypeAlias = Accepted | OtlpDecodeError | StoreError
@@ -31,7 +31,7 @@ class _PendingWrite:
 
 
 @final
-class GroupedWrites:
+class GroupCommitQueue:
     """A write queue that batches the requests that arrive during the previous commit.
 
     Must be used from a single event loop.
@@ -42,9 +42,9 @@ class GroupedWrites:
         store: Callable[[list[bytes]], Sequence[Outcome]],
         *,
         group_bytes: int,
-        at_once: int,
-        known: KnownRequests | None = None,
-        gathering_s: float = 0.0,
+        concurrency: int,
+        known: RequestCache | None = None,
+        linger_s: float = 0.0,
     ) -> None:
         """Create an empty queue.
 
@@ -52,9 +52,9 @@ class GroupedWrites:
             store: Writes a group of request bodies and returns their outcomes. Runs in
                 a worker thread. If it raises `StoreError`, the whole group fails.
             group_bytes: Maximum size of a group, unless it consists of a single body.
-            at_once: Maximum number of concurrent commits.
+            concurrency: Maximum number of concurrent commits.
             known: Recently stored requests, for deduplication.
-            gathering_s: How long to wait for more requests under concurrent load.
+            linger_s: How long to wait for more requests under concurrent load.
                 Larger groups cost less per request.
         """
         self.failed = 0
@@ -65,12 +65,12 @@ class GroupedWrites:
 
         self._store = store
         self._group_bytes = group_bytes
-        self._linger_s = gathering_s
-        self._concurrency = at_once
+        self._linger_s = linger_s
+        self._concurrency = concurrency
         self._threads = ThreadPoolExecutor(
-            at_once, thread_name_prefix="zerostate-write"
+            concurrency, thread_name_prefix="zerostate-write"
         )
-        self._known = known or KnownRequests()
+        self._known = known or RequestCache()
         self._in_flight: dict[int, asyncio.Future[Accepted]] = {}
         """Futures of uncommitted requests, keyed by the hash of the body."""
 
@@ -78,7 +78,7 @@ class GroupedWrites:
         self._queued_bytes = 0
         self._flushing = 0
         self._flushers: set[asyncio.Task[None]] = set()
-        self._failures = Trouble("storing requests")
+        self._failures = FailureLog("storing requests")
         self._is_closed = False
 
     async def write(self, body: bytes) -> Accepted:
@@ -96,7 +96,7 @@ class GroupedWrites:
         if original := self._in_flight.get(hash(body)):
             self.repeated += 1
             return replace(await asyncio.shield(original), is_repeated=True)
-        if self._queued_bytes + len(body) > MAX_WAITING_BYTES:
+        if self._queued_bytes + len(body) > MAX_QUEUED_BYTES:
             raise StoreUnavailableError("the store's write queue is full; retry later")
         request = _PendingWrite(body, asyncio.get_running_loop().create_future())
         self._queue.append(request)
@@ -153,9 +153,9 @@ class GroupedWrites:
             _log.exception("unexpected error while storing requests")
             error = StoreUnavailableError(f"cannot store request: {bug!r}")
         else:
-            self._failures.over()
+            self._failures.recovered()
             return outcomes
-        self._failures.met(error)
+        self._failures.failed(error)
         self.failed += 1
         return [error] * len(bodies)
 

@@ -112,7 +112,7 @@ def longest_first(row: StoredSpan) -> tuple[int, bytes, bytes, int]:
     return -span.duration_ns, span.span_id, span.trace_id, -span.kind
 
 
-def collapse(rows: Iterable[StoredSpan]) -> list[StoredSpan]:
+def deduplicate_and_sort(rows: Iterable[StoredSpan]) -> list[StoredSpan]:
     """Deduplicate the spans of a trace and sort them by start time and span id.
 
     If a client and a server span share both, the client comes first.

@@ -22,7 +22,7 @@ from zerostate.stack.store.evaluation.links import TraceLinks, resolve_links
 from zerostate.stack.store.evaluation.values import first_label
 from zerostate.stack.store.index import GenerationIndex
 from zerostate.stack.store.matching import (
-    collapse,
+    deduplicate_and_sort,
     longest_first,
     matching_spans,
     newest_first,
@@ -121,7 +121,7 @@ class MemoryReader:
         return outline_table(separate_outlines(await self.outlines(trace_id)))
 
     async def spans(self, trace_id: bytes, span_id: bytes) -> tuple[StoredSpan, ...]:
-        rows = collapse(self._rows(trace_id))
+        rows = deduplicate_and_sort(self._rows(trace_id))
         return tuple(row for row in rows if row.span.span_id == span_id)
 
     async def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
@@ -196,7 +196,11 @@ class MemoryReader:
             for trace_id in generation.traces
         }
         return operation_metrics(
-            (row for trace_id in trace_ids for row in collapse(self._rows(trace_id))),
+            (
+                row
+                for trace_id in trace_ids
+                for row in deduplicate_and_sort(self._rows(trace_id))
+            ),
             query,
         )
 
@@ -207,7 +211,8 @@ class MemoryReader:
             for trace_id in generation.traces
         }
         return call_metrics(
-            (collapse(self._rows(trace_id)) for trace_id in trace_ids), query
+            (deduplicate_and_sort(self._rows(trace_id)) for trace_id in trace_ids),
+            query,
         )
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
@@ -231,7 +236,7 @@ class MemoryReader:
         for number, trace_id in enumerate(trace_ids):
             if number % _TRACES_PER_YIELD == _TRACES_PER_YIELD - 1:
                 await asyncio.sleep(0)
-            rows = separate_shared_ids(collapse(self._rows(trace_id)))
+            rows = separate_shared_ids(deduplicate_and_sort(self._rows(trace_id)))
             service_of = {row.span.span_id: row.origin.service_name for row in rows}
             for row in rows:
                 parent = service_of.get(row.span.parent_span_id)
@@ -271,7 +276,7 @@ class MemoryReader:
 
     def _trace(self, trace_id: bytes) -> Trace | None:
         rows = self._rows(trace_id)
-        return Trace(trace_id, tuple(collapse(rows))) if rows else None
+        return Trace(trace_id, tuple(deduplicate_and_sort(rows))) if rows else None
 
     def _candidates(self, query: TraceQuery) -> list[bytes]:
         """Return the ids of candidate traces by service and time range, newest first."""
@@ -293,7 +298,7 @@ class MemoryReader:
 
     def _start_ns(self, trace_id: bytes) -> int:
         # Deduplicate first: a discarded copy of a span may start earlier.
-        return collapse(self._rows(trace_id))[0].span.start_ns
+        return deduplicate_and_sort(self._rows(trace_id))[0].span.start_ns
 
 
 @final

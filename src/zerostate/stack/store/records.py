@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from zerostate.stack.otlp import Resource, Scope, Span
-from zerostate.stack.traceql.syntax import Metrics, Spans
+from zerostate.stack.traceql.syntax import Metrics, SpansetExpression
 from zerostate.stack.traceql.tags import TagCondition
 
 END_OF_TIME_NS: Final = 2**64 - 1
@@ -146,7 +146,7 @@ class TraceQuery:
         timeout_s: The timeout, after which a partial result is returned.
     """
 
-    traceql: Spans | None = None
+    traceql: SpansetExpression | None = None
     service: str | None = None
     operation: str | None = None
     tags: tuple[TagCondition, ...] = field(default=())

@@ -14,7 +14,7 @@ longer than exporters retry.
 
 
 @final
-class KnownRequests:
+class RequestCache:
     """A FIFO cache of recently stored requests, keyed by 64-bit hash. Not thread-safe.
 
     A client that receives no response resends the same bytes. The hash is Python's

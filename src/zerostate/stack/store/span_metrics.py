@@ -16,7 +16,7 @@ MINUTE_NS: Final = 60 * NS_PER_S
 OTHER_OPERATIONS: Final = "(other operations)"
 """The name under which rare operations are merged if there are thousands."""
 
-BUCKETS_AN_OCTAVE: Final = 64
+BUCKETS_PER_OCTAVE: Final = 64
 """Histogram buckets per power of two. Bucket midpoints have less than 1% error."""
 
 MAX_DURATION_NS: Final = 2**53 - 1
@@ -27,15 +27,15 @@ def bucket_of(duration_ns: int) -> int:
     """Return the histogram bucket index of a duration. Indices increase with duration."""
     duration_ns = max(duration_ns, 1)
     octave = duration_ns.bit_length() - 1
-    return (octave - 1) * BUCKETS_AN_OCTAVE + (
-        (duration_ns * BUCKETS_AN_OCTAVE) >> octave
+    return (octave - 1) * BUCKETS_PER_OCTAVE + (
+        (duration_ns * BUCKETS_PER_OCTAVE) >> octave
     )
 
 
-def bucket_begin_ns(bucket: float) -> float:
+def bucket_lower_bound_ns(bucket: float) -> float:
     """Return the lower bound of `bucket`. Pass ``bucket + 0.5`` for the midpoint."""
-    octave, offset = divmod(bucket, BUCKETS_AN_OCTAVE)
-    return float(2**octave * (1 + offset / BUCKETS_AN_OCTAVE))
+    octave, offset = divmod(bucket, BUCKETS_PER_OCTAVE)
+    return float(2**octave * (1 + offset / BUCKETS_PER_OCTAVE))
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,7 @@ class Durations:
         ranks = list(accumulate(self.counts))
         last = len(ranks) - 1
         indices = (bisect_left(ranks, ratio * ranks[-1], hi=last) for ratio in ratios)
-        return [bucket_begin_ns(self.buckets[index] + 0.5) for index in indices]
+        return [bucket_lower_bound_ns(self.buckets[index] + 0.5) for index in indices]
 
     def up_to(self, bounds_ns: Iterable[int]) -> list[int]:
         """Return the cumulative count for each upper bound, at bucket resolution."""

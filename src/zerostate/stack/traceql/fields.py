@@ -101,7 +101,7 @@ def parse_selected(cursor: Cursor) -> Attribute | Field:
     return Field(intrinsic)
 
 
-def plain_name(name: str) -> str:
+def unquote_name(name: str) -> str:
     """Remove the quotes and escapes from an attribute name."""
     return _QUOTED.sub(lambda quoted: _ESCAPED.sub(r"\1", quoted[1]), name)
 
@@ -249,7 +249,7 @@ def _attribute(cursor: Cursor, token: Token) -> Attribute:
     scope, _, name = token.text.partition(".")
     if scope == "parent":
         raise cursor.error(token, "“parent.” is not supported; use { … } > { … }")
-    return Attribute(Scope(scope), plain_name(name))
+    return Attribute(Scope(scope), unquote_name(name))
 
 
 def _word(cursor: Cursor, token: Token) -> Expression:

@@ -17,20 +17,18 @@ from zerostate.stack.traceql.syntax import (
     Aggregate,
     Arithmetic,
     Attribute,
-    Both,
     Coalesce,
     Compare,
-    Either,
     Expression,
     Field,
     Filter,
     GroupBy,
     Linked,
     Literal,
-    Measure,
     Metrics,
     MetricsArithmetic,
-    Narrowed,
+    MetricsFilter,
+    MetricsFunction,
     Pipeline,
     Query,
     Relation,
@@ -38,14 +36,16 @@ from zerostate.stack.traceql.syntax import (
     ScalarFilter,
     Select,
     Series,
-    Spans,
+    SpansetAnd,
+    SpansetExpression,
+    SpansetOr,
     Stage,
     Structural,
     StructuralMode,
     Threshold,
     Top,
     Type,
-    is_of_one_span,
+    is_span_level,
 )
 from zerostate.stack.traceql.tokens import Token
 
@@ -61,7 +61,7 @@ _AGGREGATING: Final = (
 _COMPARISONS: Final = ("=", "!=", "<", "<=", ">", ">=")
 _NUMERIC_TYPES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
 
-_Node: TypeAlias = Spans | Scalar | Metrics | ScalarFilter
+_Node: TypeAlias = SpansetExpression | Scalar | Metrics | ScalarFilter
 
 
 def parse(query: str) -> Query:
@@ -78,7 +78,9 @@ def parse(query: str) -> Query:
     root = _pipeline(cursor)
     if isinstance(root, ScalarFilter):
         root = Pipeline(Filter(None), (root,))
-    if not isinstance(root, Spans | Series | Narrowed | MetricsArithmetic):
+    if not isinstance(
+        root, SpansetExpression | Series | MetricsFilter | MetricsArithmetic
+    ):
         raise cursor.error(
             start, "a scalar is not a valid query; add a comparison such as > 1"
         )
@@ -90,23 +92,23 @@ def parse(query: str) -> Query:
 def _pipeline(cursor: Cursor) -> _Node:
     """Parse an expression and any pipeline stages that follow it."""
     first = _binary_expression(cursor)
-    stages: list[Stage | Spans] = []
+    stages: list[Stage | SpansetExpression] = []
     while cursor.token.text == "|":
         bar = cursor.take()
         if isinstance(first, ScalarFilter):
             stages, first = [first], Filter(None)
         if isinstance(first, Metrics):
-            first = _thresholds(cursor, Narrowed(first, _top_k(cursor)))
+            first = _thresholds(cursor, MetricsFilter(first, _top_k(cursor)))
             continue
-        if not isinstance(first, Spans):
+        if not isinstance(first, SpansetExpression):
             raise cursor.error(bar, "a scalar cannot be followed by a pipeline stage")
         stage = _stage(cursor)
-        if isinstance(stage, (Measure, Compare)):
+        if isinstance(stage, (MetricsFunction, Compare)):
             spans = Pipeline(first, tuple(stages)) if stages else first
             first, stages = _thresholds(cursor, Series(spans, stage)), []
         else:
             stages.append(stage)
-    if isinstance(first, Spans) and stages:
+    if isinstance(first, SpansetExpression) and stages:
         return Pipeline(first, tuple(stages))
     return first
 
@@ -176,7 +178,7 @@ def _numeric_expression(cursor: Cursor) -> Expression:
 
 
 def _build_binary(cursor: Cursor, operator: Token, left: _Node, right: _Node) -> _Node:
-    if isinstance(left, Spans) and isinstance(right, Spans):
+    if isinstance(left, SpansetExpression) and isinstance(right, SpansetExpression):
         return _spans(cursor, operator, left, right)
     if isinstance(left, Scalar) and isinstance(right, Scalar):
         return _scalar(cursor, operator, left, right)
@@ -185,12 +187,14 @@ def _build_binary(cursor: Cursor, operator: Token, left: _Node, right: _Node) ->
     raise cursor.error(operator, f"incompatible operand types for {operator}")
 
 
-def _spans(cursor: Cursor, operator: Token, left: Spans, right: Spans) -> Spans:
+def _spans(
+    cursor: Cursor, operator: Token, left: SpansetExpression, right: SpansetExpression
+) -> SpansetExpression:
     sign = operator.text
     if sign == "&&":
-        return Both(left, right)
+        return SpansetAnd(left, right)
     if sign == "||":
-        return Either(left, right)
+        return SpansetOr(left, right)
     if sign in ("->>", "<<-"):
         return Linked(sign == "->>", left, right)
     if sign not in STRUCTURAL | {"<", ">", "!~"}:
@@ -218,7 +222,7 @@ def _scalar(
 
 def _metrics(
     cursor: Cursor, operator: Token, left: Metrics, right: Metrics
-) -> Narrowed | MetricsArithmetic:
+) -> MetricsFilter | MetricsArithmetic:
     sign = operator.text
     if sign in ("+", "-", "*", "/"):
         return MetricsArithmetic(sign, left, right)
@@ -226,14 +230,14 @@ def _metrics(
         case Literal(value=int() | float() as value, type=kind) if sign in _COMPARISONS:
             # Series express durations in seconds.
             value = value / 1e9 if kind is Type.DURATION else value
-            return Narrowed(left, Threshold(sign, value))
+            return MetricsFilter(left, Threshold(sign, value))
     raise cursor.error(
         operator,
         f"invalid use of {operator}: metrics support + - * / and comparison with a number",
     )
 
 
-def _stage(cursor: Cursor) -> Stage | Spans | Measure | Compare:
+def _stage(cursor: Cursor) -> Stage | SpansetExpression | MetricsFunction | Compare:
     name = cursor.token
     if name.text in (*_COUNTING, *_AGGREGATING):
         return _measure(cursor, cursor.take())
@@ -255,14 +259,14 @@ def _stage(cursor: Cursor) -> Stage | Spans | Measure | Compare:
             name, f"{name} must follow a metrics function such as rate()"
         )
     stage = _binary_expression(cursor)
-    if isinstance(stage, ScalarFilter | Spans):
+    if isinstance(stage, ScalarFilter | SpansetExpression):
         return stage
     raise cursor.error(
         name, "expected a pipeline stage; a scalar needs a comparison such as > 1"
     )
 
 
-def _measure(cursor: Cursor, name: Token) -> Measure:
+def _measure(cursor: Cursor, name: Token) -> MetricsFunction:
     of, quantiles = None, []
     cursor.expect("(")
     if name.text in _AGGREGATING:
@@ -273,7 +277,7 @@ def _measure(cursor: Cursor, name: Token) -> Measure:
         raise cursor.unexpected("“,” and a quantile such as .95")
     cursor.expect(")")
     by = _fields(cursor, parse_field) if cursor.accept("by") else ()
-    return Measure(name.text, of, tuple(quantiles), by)
+    return MetricsFunction(name.text, of, tuple(quantiles), by)
 
 
 def _quantile(cursor: Cursor) -> float:
@@ -288,7 +292,7 @@ def _compare(cursor: Cursor) -> Compare:
     cursor.expect("(")
     start = cursor.token
     selection, numbers = _filter(cursor), []
-    if not is_of_one_span(selection.condition):
+    if not is_span_level(selection.condition):
         problem = "compare() does not support “trace:…” or childCount; filter on them before it"
         raise cursor.error(start, problem)
     start = cursor.token

@@ -161,7 +161,7 @@ class InSet:
 
 
 @dataclass(frozen=True, slots=True)
-class Mention:
+class TextSearch:
     """A case-insensitive search in a span's name, status message, attributes and events."""
 
     text: str
@@ -172,7 +172,7 @@ class Mention:
 
 
 Expression: TypeAlias = (
-    Literal | Attribute | Field | Unary | Binary | InSet | Mention | TagCondition
+    Literal | Attribute | Field | Unary | Binary | InSet | TextSearch | TagCondition
 )
 """A field expression, evaluated for each span."""
 
@@ -189,15 +189,15 @@ _TRACE_LEVEL = frozenset(
 )
 
 
-def is_of_one_span(expression: Expression | None) -> bool:
+def is_span_level(expression: Expression | None) -> bool:
     """Return whether `expression` depends only on the span, not on the rest of its trace."""
     match expression:
         case Field(intrinsic=intrinsic):
             return intrinsic not in _TRACE_LEVEL
         case Unary(operand=operand):
-            return is_of_one_span(operand)
+            return is_span_level(operand)
         case Binary(left=left, right=right):
-            return is_of_one_span(left) and is_of_one_span(right)
+            return is_span_level(left) and is_span_level(right)
     return True
 
 
@@ -259,24 +259,24 @@ class Structural:
 
     relation: Relation
     keep: StructuralMode
-    left: "Spans"
-    right: "Spans"
+    left: "SpansetExpression"
+    right: "SpansetExpression"
 
 
 @dataclass(frozen=True, slots=True)
-class Both:
+class SpansetAnd:
     """``&&``: the union of both spansets, in traces where both are non-empty."""
 
-    left: "Spans"
-    right: "Spans"
+    left: "SpansetExpression"
+    right: "SpansetExpression"
 
 
 @dataclass(frozen=True, slots=True)
-class Either:
+class SpansetOr:
     """``||``: the union of both spansets."""
 
-    left: "Spans"
-    right: "Spans"
+    left: "SpansetExpression"
+    right: "SpansetExpression"
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,8 +288,8 @@ class Linked:
     """
 
     is_forward: bool
-    left: "Spans"
-    right: "Spans"
+    left: "SpansetExpression"
+    right: "SpansetExpression"
 
 
 @dataclass(frozen=True, slots=True)
@@ -355,16 +355,18 @@ class Pipeline:
     A spanset expression can also be a stage, which filters the incoming spansets.
     """
 
-    first: "Spans"
-    then: "tuple[Stage | Spans, ...]"
+    first: "SpansetExpression"
+    then: "tuple[Stage | SpansetExpression, ...]"
 
 
-Spans: TypeAlias = Filter | Structural | Both | Either | Linked | Pipeline
+SpansetExpression: TypeAlias = (
+    Filter | Structural | SpansetAnd | SpansetOr | Linked | Pipeline
+)
 """A spanset expression."""
 
 
 @dataclass(frozen=True, slots=True)
-class Measure:
+class MetricsFunction:
     """A metrics function, such as ``rate()``, evaluated for each time step."""
 
     function: str
@@ -405,12 +407,12 @@ class Threshold:
 class Series:
     """A metrics function applied to a spanset expression."""
 
-    spans: Spans
-    measure: Measure | Compare
+    spans: SpansetExpression
+    measure: MetricsFunction | Compare
 
 
 @dataclass(frozen=True, slots=True)
-class Narrowed:
+class MetricsFilter:
     """A metrics expression filtered by top-k or a threshold."""
 
     metrics: "Metrics"
@@ -426,7 +428,7 @@ class MetricsArithmetic:
     right: "Metrics"
 
 
-Metrics: TypeAlias = Series | Narrowed | MetricsArithmetic | Literal
+Metrics: TypeAlias = Series | MetricsFilter | MetricsArithmetic | Literal
 """A metrics expression. A literal is a constant series."""
 
 
@@ -434,5 +436,5 @@ Metrics: TypeAlias = Series | Narrowed | MetricsArithmetic | Literal
 class Query:
     """A parsed query with its ``with(…)`` hints."""
 
-    root: Spans | Metrics
+    root: SpansetExpression | Metrics
     hints: tuple[tuple[str, str | bool | float], ...] = ()

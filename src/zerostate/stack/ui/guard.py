@@ -15,8 +15,8 @@ from zerostate.stack.access.tokens import (
     Permission,
     Token,
     Tokens,
+    full_access_token,
     session_of,
-    token_for_everything,
 )
 from zerostate.stack.ui.sign_in import accepts_html, is_form, read_token, sign_in_page
 
@@ -75,7 +75,7 @@ class AccessGuard:
                 prevents exposing an unauthenticated UI by accident.
         """
         if token and tokens is None:
-            tokens = Tokens(None, [token_for_everything(token)])
+            tokens = Tokens(None, [full_access_token(token)])
         if tokens is None and not is_loopback(host):
             raise ValueError(
                 f"host {host!r} is not a loopback address, so a token is required"

@@ -194,7 +194,7 @@ class _PresumedRandomness:
 _presumed: Final = _PresumedRandomness()
 
 
-def keeps_any_root(sampler: Sampler) -> bool:
+def samples_any_root(sampler: Sampler) -> bool:
     """Return whether any trace that starts in this process can be sampled."""
     decision = sampler.decide(
         parent=None,

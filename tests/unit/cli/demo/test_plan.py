@@ -8,7 +8,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from zerostate.cli.demo.network import LOADED_LATER
+from zerostate.cli.demo.network import LAZY_IMPORTS
 from zerostate.cli.demo.plan import (
     MAX_PEERS,
     DemoPorts,
@@ -71,7 +71,7 @@ def test_peer_config_is_valid_node_config(tmp_path):
 
 def test_preloaded_modules_exist():
     """The fork server ignores import errors, so a stale name would go unnoticed."""
-    names = [name for names in LOADED_LATER.values() for name in names]
+    names = [name for names in LAZY_IMPORTS.values() for name in names]
 
     assert [name for name in names if find_spec(name) is None] == []
 

@@ -7,7 +7,7 @@ from starlette.applications import Starlette
 
 import kit.stack.spans as kit
 from kit.stack.alerts import Stack
-from kit.stack.asked import asked
+from kit.stack.cli_client import asked
 from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span
 from zerostate.cli.main import main

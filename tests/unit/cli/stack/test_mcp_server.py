@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 import kit.stack.spans as kit
-from kit.stack.asked import stack_of
+from kit.stack.cli_client import stack_client
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.stack.mcp_server import (
     MAX_RESPONSE_CHARS,
@@ -63,7 +63,7 @@ _ID = trace_id(0xAB).hex()
 
 
 def _call_tool(tool, *batches, **arguments):
-    tools = TraceTools(partial(stack_of, *(batches or (_stored(),))))
+    tools = TraceTools(partial(stack_client, *(batches or (_stored(),))))
     return asyncio.run(getattr(tools, tool)(**arguments)).splitlines()
 
 

@@ -3,7 +3,7 @@
 import time
 
 import kit.stack.spans as kit
-from kit.stack.asked import asked
+from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span
 from zerostate.cli.stack.services import MAX_SHOWN, Operation, lines_of, operations
 from zerostate.stack.otlp import SpanKind

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from kit.stack.asked import asked
+from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.main import main
 from zerostate.cli.options import FileFormat

@@ -6,7 +6,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.main import main
 from zerostate.cli.progress import Progress
@@ -131,7 +131,7 @@ def test_spans_before_truncation_are_sent(tmp_path):
 
 def test_each_invalid_file_is_reported(tmp_path, capsys):
     files = [tmp_path, tmp_path / "missing", Path(__file__)]
-    arguments = ["trace", "import", *map(str, files), "--endpoint", NOBODY]
+    arguments = ["trace", "import", *map(str, files), "--endpoint", UNREACHABLE_ADDRESS]
 
     assert main(arguments) == 2
     captured = capsys.readouterr()
@@ -152,7 +152,7 @@ def test_json_output_includes_counts_and_error(tmp_path, capsys):
         str(path),
         "--json",
         "--endpoint",
-        f"http://{NOBODY}",
+        f"http://{UNREACHABLE_ADDRESS}",
     ]
 
     assert main(command) == 3

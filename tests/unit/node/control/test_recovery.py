@@ -9,7 +9,7 @@ from kit.node.pending_tasks import PENDING
 from zerostate.ids import new_task_id
 from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.storage.pending_tasks import PendingTaskStore
-from zerostate.p2p.background import Upkeep
+from zerostate.p2p.background import Supervisor
 from zerostate.testing import FakeClock
 
 
@@ -36,7 +36,7 @@ async def test_unassigned_tasks_are_requeued_in_submission_order(tmp_path):
         await pending.save(task_id, replace(PENDING, since_unix_ns=since_unix_ns))
 
     layers = SimpleNamespace(
-        pending=PendingTaskStore(tmp_path), clock=clock, upkeep=Upkeep()
+        pending=PendingTaskStore(tmp_path), clock=clock, upkeep=Supervisor()
     )
     recovery = TaskRecovery(layers, queue)
     await recovery.restore()

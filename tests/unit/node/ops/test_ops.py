@@ -8,7 +8,7 @@ import httpx
 import pytest
 import trio
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.requirements import require
 from zerostate.errors import ConfigError, PortInUseError
 from zerostate.evidence.identity import Identity
@@ -62,7 +62,7 @@ def snapshot(**fields):
 
 @pytest.fixture
 def telemetry():
-    config = TelemetryConfig(service_name="peer-1", otlp_endpoint=NOBODY)
+    config = TelemetryConfig(service_name="peer-1", otlp_endpoint=UNREACHABLE_ADDRESS)
     handle = init_tracer(config)
     handle.get_tracer("test").start_span("one").end()
     yield handle

@@ -33,7 +33,7 @@ async def test_failed_write_raises_and_preserves_previous_state(tmp_path, monkey
     def full(*_args, **_kwargs):
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(pending_tasks, "write_over", full)
+    monkeypatch.setattr(pending_tasks, "replace_atomically", full)
     with pytest.raises(StoreUnavailableError, match="No space left"):
         await tasks.save(task_id, assigned(task_id))
     assert tasks.get(task_id) == PendingTaskStore(tmp_path).get(task_id) == PENDING

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from zerostate.execution.captured_output import NOTHING_PRINTED
+from zerostate.execution.captured_output import NO_CAPTURED_OUTPUT
 from zerostate.execution.frames import MAX_STDERR_BYTES
 from zerostate.execution.manifest import Limits, Manifest, PriceTerms
 from zerostate.node import messages_pb2 as pb
@@ -44,5 +44,5 @@ def test_oversized_streams_are_truncated():
     ],
 )
 def test_no_printed_output_yields_no_files(result):
-    assert printed_in(result, MANIFEST) == NOTHING_PRINTED
+    assert printed_in(result, MANIFEST) == NO_CAPTURED_OUTPUT
     assert printed_in(result, MANIFEST).files() == {}

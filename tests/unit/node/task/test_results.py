@@ -152,14 +152,14 @@ async def test_result_is_retained_until_earnings_are_persisted(disk):
 
 async def test_save_retries_until_write_succeeds(disk, autojump_clock, monkeypatch):
     """A result sent before it is stored could be paid for, and then lost in a crash."""
-    done, write, errnos = result(), module.write_over, [0, 1]
+    done, write, errnos = result(), module.replace_atomically, [0, 1]
 
     def fail_twice(*args):
         if errnos:
             raise OSError(errnos.pop(), "full")
         write(*args)
 
-    monkeypatch.setattr(module, "write_over", fail_twice)
+    monkeypatch.setattr(module, "replace_atomically", fail_twice)
     async with disk.earnings() as earnings:
         await disk.results(earnings).save(done)
         assert trio.current_time() >= 2 * module.WRITE_DELAY_S

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from zerostate.errors import (
     ChainError,
     ConfigError,
@@ -19,7 +19,7 @@ KEY = EthKey(b"\x0b" * 32)
 
 
 def config(folder, **changes):
-    return ChainConfig(data_dir=folder, url=f"http://{NOBODY}", **changes)
+    return ChainConfig(data_dir=folder, url=f"http://{UNREACHABLE_ADDRESS}", **changes)
 
 
 def test_journal_is_locked_exclusively(tmp_path):

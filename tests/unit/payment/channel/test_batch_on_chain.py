@@ -9,7 +9,7 @@ from zerostate.errors import PeerUnreachableError, RemoteError
 from zerostate.evidence.channel import decode_state
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.payment import ExpectedPayment, wire
-from zerostate.payment.keys.key_file import look_at_key
+from zerostate.payment.keys.key_file import read_key_info
 from zerostate.payment.store.backup import back_up_store, restore_store
 from zerostate.units import Minor
 
@@ -141,7 +141,7 @@ async def test_sync_after_restore_marks_batched_tasks_paid(tmp_path):
     async with open_pair(tmp_path) as pair, queued_payments(pair, channel_id) as queued:
         prices = {await queued.join(price): price for price in (2, 3, 4)}
     (data_dir / "payments.db").unlink()
-    owner = look_at_key(data_dir).address
+    owner = read_key_info(data_dir).address
     restore_store(backup, data_dir, address=owner, peer_id=PAYER.peer_id)
     async with open_pair(tmp_path) as pair:
         assert await pair.payer._ledger.store.payment(next(iter(prices))) is None

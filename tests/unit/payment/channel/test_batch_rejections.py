@@ -23,7 +23,11 @@ from zerostate.evidence.channel import (
     state_digest,
     verify_cosigned,
 )
-from zerostate.evidence.channel_update import MAX_SHARED, ChannelUpdate, TaskPayment
+from zerostate.evidence.channel_update import (
+    MAX_BATCH_TASKS,
+    ChannelUpdate,
+    TaskPayment,
+)
 from zerostate.evidence.ethereum import EthKey
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.payment import ChannelManager, ExpectedPayment, PaymentTracer, wire
@@ -249,8 +253,10 @@ async def test_traceparents_are_ignored_unless_message_trace_is_continued(
 
 
 async def test_maximum_batch_with_traceparents_is_accepted(pair, channel_id, rogue):
-    payments = [issued(pair, 1) for _ in range(MAX_SHARED)]
-    traceparents = [TRACEPARENT.format(n + 1, n + 1) for n in range(MAX_SHARED - 1)]
+    payments = [issued(pair, 1) for _ in range(MAX_BATCH_TASKS)]
+    traceparents = [
+        TRACEPARENT.format(n + 1, n + 1) for n in range(MAX_BATCH_TASKS - 1)
+    ]
     body = rogue.body(update_of(*payments), (OWN, *traceparents))
     assert wire.traceparents_of(body) == (OWN, *traceparents)
     state = await rogue.propose(update_of(*payments), traceparents)

@@ -16,7 +16,7 @@ from zerostate.errors import (
     RemoteError,
 )
 from zerostate.evidence.channel import decode_state
-from zerostate.evidence.channel_update import MAX_SHARED
+from zerostate.evidence.channel_update import MAX_BATCH_TASKS
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.payment import wire
 from zerostate.payment.model import ExpectedStream
@@ -86,9 +86,9 @@ async def test_queued_payments_share_next_state_in_order(pair, channel_id):
 
 async def test_long_queue_is_split_into_several_batches(pair, channel_id):
     async with queued_payments(pair, channel_id) as queued:
-        prices = {await queued.join(1): 1 for _ in range(2 * MAX_SHARED + 3)}
+        prices = {await queued.join(1): 1 for _ in range(2 * MAX_BATCH_TASKS + 3)}
     sizes = [len(update.payments) for update in updates(pair)]
-    assert sizes == [1, MAX_SHARED, MAX_SHARED, 3]
+    assert sizes == [1, MAX_BATCH_TASKS, MAX_BATCH_TASKS, 3]
     assert [task for update in updates(pair)[1:] for task, _ in paid_by(update)] == (
         list(prices)
     )

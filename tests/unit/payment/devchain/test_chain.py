@@ -337,7 +337,7 @@ def test_non_database_file_is_left_unchanged(tmp_path):
     path = tmp_path / "chain.db"
     path.write_text("not a database" * 1000)
 
-    with pytest.raises(StoreCorruptError, match="move it away"):
+    with pytest.raises(StoreCorruptError, match="move the file away"):
         KeyValueFile.open(path)
 
     assert path.read_text().startswith("not a database")

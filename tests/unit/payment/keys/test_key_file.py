@@ -13,7 +13,7 @@ from zerostate.payment.keys.key_file import (
     encrypt_key,
     key_of,
     load_or_create_key,
-    look_at_key,
+    read_key_info,
     restore_key,
 )
 from zerostate.payment.keys.keystore import Passphrase, seal_key
@@ -98,7 +98,7 @@ def test_symlinked_key_file_is_rejected(data_dir, tmp_path, name):
     with pytest.raises(ConfigError, match="is a link"):
         key_of(data_dir, passphrase)
     with pytest.raises(ConfigError, match="is a link"):
-        look_at_key(data_dir)
+        read_key_info(data_dir)
 
 
 def test_dangling_symlink_is_not_written_through(data_dir, tmp_path):
@@ -122,13 +122,13 @@ def test_fifo_key_file_is_rejected(data_dir):
 
 def test_key_info_needs_no_passphrase(data_dir):
     with pytest.raises(ConfigError, match="has neither"):
-        look_at_key(data_dir)
+        read_key_info(data_dir)
     key = key_of(data_dir, None)
-    info = look_at_key(data_dir)
+    info = read_key_info(data_dir)
     assert (info.address, info.is_encrypted) == (key.address, False)
     (data_dir / KEY_FILE).unlink()
     put_sealed(data_dir, key)
-    info = look_at_key(data_dir)
+    info = read_key_info(data_dir)
     assert (info.address, info.is_encrypted) == (key.address, True)
 
 

@@ -17,7 +17,7 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.evidence.ethereum import EthKey
-from zerostate.payment.keys.key_file import look_at_key
+from zerostate.payment.keys.key_file import read_key_info
 from zerostate.payment.store.backup import back_up_store, restore_store
 from zerostate.payment.store.schema import SCHEMA
 from zerostate.units import Minor
@@ -43,7 +43,7 @@ async def backed_up(tmp_path):
 
 def restore(backed_up, **changes):
     backup, data_dir = backed_up
-    owner = {"address": look_at_key(data_dir).address, "peer_id": PAYER.peer_id}
+    owner = {"address": read_key_info(data_dir).address, "peer_id": PAYER.peer_id}
     return restore_store(backup, data_dir, **(owner | changes))
 
 
@@ -92,7 +92,7 @@ async def test_restored_payee_countersigns_nothing(tmp_path):
     data_dir, backup = tmp_path / "payee", tmp_path / "backup.db"
     back_up_store(data_dir, backup)
     (data_dir / STORE).unlink()
-    address = look_at_key(data_dir).address
+    address = read_key_info(data_dir).address
     restore_store(backup, data_dir, address=address, peer_id=PAYEE.peer_id)
 
     async with open_pair(tmp_path) as pair:
@@ -121,7 +121,7 @@ async def test_restored_party_adopts_latest_state_and_resumes(tmp_path, behind):
         assert await pay(pair, channel_id, 5) == 2
     (data_dir / STORE).unlink()
     identity = PAYER if behind == "payer" else PAYEE
-    address = look_at_key(data_dir).address
+    address = read_key_info(data_dir).address
     restore_store(backup, data_dir, address=address, peer_id=identity.peer_id)
 
     async with open_pair(tmp_path) as pair:

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from zerostate._base.group_commit import MAX_GATHERED, Committer
+from zerostate._base.group_commit import MAX_QUEUED_WRITES, Committer
 from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import InternalError, StoreUnavailableError, ZeroStateError
 from zerostate.payment.store.index import BloomFilter
@@ -171,10 +171,14 @@ async def test_write_queue_is_limited(disk):
         with disk.lock:
             nursery.start_soon(disk.put, 1)
             await trio.testing.wait_all_tasks_blocked()
-            for _ in range(MAX_GATHERED + 2):
+            for _ in range(MAX_QUEUED_WRITES + 2):
                 nursery.start_soon(write)
             await trio.testing.wait_all_tasks_blocked()
-    assert rejected == [f"{MAX_GATHERED} writes wait for the disk already"] * 2
+    assert (
+        rejected
+        == [f"write queue is full: {MAX_QUEUED_WRITES} writes are waiting for the disk"]
+        * 2
+    )
 
 
 async def test_closed_store_rejects_writes(disk):

@@ -124,7 +124,7 @@ def test_failed_backup_aborts_migration(path):
     make(path, OLD)
     # A directory at the temporary path makes the backup fail.
     path.with_name(".notes.db.v1.bak.part").mkdir()
-    with pytest.raises(StoreUnavailableError, match="nothing was changed"):
+    with pytest.raises(StoreUnavailableError, match="the database is unchanged"):
         open_database(path, NEW)
     assert rows(path) == [("kept",)]
 
@@ -156,7 +156,7 @@ def test_database_is_locked_exclusively(path):
 
 def test_non_database_file_is_rejected(path):
     path.write_bytes(b"not a database, but long enough to look at" * 30)
-    with pytest.raises(StoreCorruptError, match="not what was written"):
+    with pytest.raises(StoreCorruptError, match="database is corrupt"):
         open_database(path, OLD)
 
 

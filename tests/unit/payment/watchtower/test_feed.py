@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.payment.chain_parties import FUNDS, WINDOW_S, MemoryWorld
 from kit.payment.memory_chain import CONTRACT, MemoryChain
 from kit.processes.held_ports import held_ports
@@ -39,7 +39,7 @@ async def tower(world, port):
     (world.directory / "tower").mkdir(exist_ok=True)
     config = WatchtowerConfig(
         data_dir=world.directory / "tower",
-        chain={"url": f"http://{NOBODY}", "contract": CONTRACT},
+        chain={"url": f"http://{UNREACHABLE_ADDRESS}", "contract": CONTRACT},
         listen=f"127.0.0.1:{port}",
         poll_s=0.01,
     )
@@ -119,7 +119,7 @@ async def test_unpaid_and_settled_channels_are_not_submitted(world, port):
     ("urls", "problem"),
     [
         (["http://tower.example"], "use https"),
-        ([f"http://{NOBODY}"] * 2, "duplicate URL"),
+        ([f"http://{UNREACHABLE_ADDRESS}"] * 2, "duplicate URL"),
         ([f"http://127.0.0.1:{port}" for port in range(1, 10)], "at most 8"),
     ],
 )

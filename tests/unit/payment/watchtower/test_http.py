@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.payment.memory_chain import CONTRACT
 from kit.payment.tower_parties import SIGNERS, TowerWorld
 from zerostate.ids import ChannelId
@@ -30,7 +30,7 @@ STATE = {"Content-Type": "application/octet-stream"}
 async def tower(tower_world, folder, port=0):
     config = WatchtowerConfig(
         data_dir=folder,
-        chain={"url": f"http://{NOBODY}", "contract": CONTRACT},
+        chain={"url": f"http://{UNREACHABLE_ADDRESS}", "contract": CONTRACT},
         listen=f"127.0.0.1:{port}",
         poll_s=0.01,
     )
@@ -188,7 +188,7 @@ async def test_client_retries_unknown_channel(tmp_path, tower_world):
 
 
 async def test_client_queue_is_limited():
-    client = WatchtowerClient([f"http://{NOBODY}"])
+    client = WatchtowerClient([f"http://{UNREACHABLE_ADDRESS}"])
     for number in range(MAX_WAITING + 5):
         client.submit(ChannelId(f"0x{number:064x}"), b"state")
     client.submit(ChannelId(f"0x{0:064x}"), b"newer")

@@ -25,11 +25,11 @@ def test_certificate_is_reloaded_once_key_matches(bundle, tmp_path, caplog):
     shutil.copy(bundle.client, files.cert_file)
 
     assert not certificates.renew()
-    clock.advance(files.look_every_s)
+    clock.advance(files.reload_interval_s)
     assert not certificates.renew()
     assert "keeping the previous certificate" in caplog.records[-1].message
     shutil.copy(bundle.client_key, files.key_file)
-    clock.advance(files.look_every_s)
+    clock.advance(files.reload_interval_s)
     assert certificates.renew()
 
 

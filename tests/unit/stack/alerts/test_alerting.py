@@ -6,10 +6,10 @@ import os
 import pytest
 from starlette.applications import Starlette
 
-from kit.nobody import NOBODY
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.stack.alerts import RULES, Stack
 from kit.stack.client import AppClient
-from kit.stack.stores import files_at_most
+from kit.stack.stores import file_size_limit
 from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.alerts import AlertsApi
@@ -159,7 +159,7 @@ def test_deleted_file_keeps_previous_rules(stack):
 
 
 def test_alerting_continues_while_disk_writes_fail(stack):
-    with files_at_most(1):
+    with file_size_limit(1):
         for _ in range(4):
             _next_minute(stack, a=2.0)
         stack.deliver()
@@ -214,7 +214,7 @@ def test_retries_back_off_exponentially_while_webhook_is_down(stack):
         nonlocal started_s
         started_s = asyncio.get_running_loop().time()
         sender = Sender(stack.alerting.state_store, "", stack.loop.run, fail)
-        sender.url = f"http://{NOBODY}"
+        sender.url = f"http://{UNREACHABLE_ADDRESS}"
         sender.wake()
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(sender.run(), 200)

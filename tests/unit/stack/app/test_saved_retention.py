@@ -7,14 +7,14 @@ from zerostate.cli.main import main
 from zerostate.errors import ConfigError
 from zerostate.stack.app.saved_retention import save_retention, with_saved_retention
 from zerostate.stack.config.bounds import StoreBounds
-from zerostate.stack.config.settings import StackConfig, given_retention
+from zerostate.stack.config.settings import StackConfig, explicit_retention
 from zerostate.testing import FakeClock
 
 DAY_S = 86_400
 
 
 def start(path, **options):
-    config = StackConfig(data_dir=path, retention=given_retention(**options))
+    config = StackConfig(data_dir=path, retention=explicit_retention(**options))
     config = with_saved_retention(config)
     save_retention(config)
     return config.bounds

@@ -104,5 +104,5 @@ def test_origins_are_split_on_commas_and_whitespace():
     "origin", ["localhost:3000", "http://localhost:3000/", "http://", "*.example.com"]
 )
 def test_invalid_origin_is_rejected_at_startup(origin):
-    with pytest.raises(ConfigError, match=r"cors_origins: .+ is no origin"):
+    with pytest.raises(ConfigError, match=r"cors_origins: .+ is not a valid origin"):
         StackConfig(data_dir=Path("x"), cors_origins=(origin,))

@@ -13,7 +13,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 )
 
 from kit.stack.client import AppClient
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from kit.stack.stores import with_store
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import Ingest, Ledger, OtherSignals, otlp_http_app
@@ -151,7 +151,7 @@ def test_log_records_are_stored_and_counted_in_both_encodings(tmp_path):
     async def work(store):
         others = OtherSignals(Ingest(store, ledger), store.logs)
         in_json = json.dumps({"resourceLogs": [group]}).encode()
-        in_protobuf = log_request(said("héllo", 4))
+        in_protobuf = log_request(text_record("héllo", 4))
         # Truncated in the middle of a character, as by a client's length limit.
         broken = in_protobuf.replace("é".encode(), b"\xc3_")
         responses = [

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from zerostate.errors import ConfigError
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 
 PREAMBLE = "# no\u00a0break\na: 'x\u2028y'\nb:\n"
 
@@ -27,17 +27,17 @@ PREAMBLE = "# no\u00a0break\na: 'x\u2028y'\nb:\n"
 )
 def test_invisible_character_is_named_with_its_line(lines, name, newline):
     with pytest.raises(ConfigError) as caught:
-        YamlText((PREAMBLE + lines).replace("\n", newline), Path("c.yaml"))
+        YamlDocument((PREAMBLE + lines).replace("\n", newline), Path("c.yaml"))
 
     assert str(caught.value).startswith(f"c.yaml: line 4: invisible character {name}")
 
 
 def test_harmless_invisible_character_is_not_blamed_for_a_syntax_error():
     with pytest.raises(ConfigError, match="line 4: not YAML"):
-        YamlText(PREAMBLE + "  c: d: e", Path("c.yaml"))
+        YamlDocument(PREAMBLE + "  c: d: e", Path("c.yaml"))
 
 
 @pytest.mark.parametrize("value", ["above 5\u00a0%", "\U0001f469\u200d\U0001f4bb"])
 def test_prose_keeps_its_invisible_characters(value):
-    source = YamlText(f"a: {value}", Path("c.yaml"))
+    source = YamlDocument(f"a: {value}", Path("c.yaml"))
     assert source.entries(source.root, (), "file")["a"].value == value

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kit.stack.stores import files_at_most
+from kit.stack.stores import file_size_limit
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.pipelines.disk_space import RESERVE_BYTES
 from zerostate.stack.pipelines.exporters.queue_file import QueueFile
@@ -39,7 +39,7 @@ def test_removal_that_failed_on_full_disk_is_retried(
 ) -> None:
     queue = QueueFile(tmp_path / "queue.db")
     [sent, next_] = queue.add([(1, b"a"), (1, b"b")])
-    with files_at_most(0), pytest.raises(StoreUnavailableError):
+    with file_size_limit(0), pytest.raises(StoreUnavailableError):
         queue.remove([sent])
     if comes_another:
         queue.remove([next_])

@@ -7,8 +7,8 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.receiver import Receiver
-from kit.nobody import NOBODY
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError, OtlpDecodeError
 from zerostate.stack.otlp import Span, ValueMap, logs_from_json
@@ -199,7 +199,12 @@ def test_queued_log_records_are_delivered_after_a_restart(tmp_path) -> None:
         running.cancel()
         await asyncio.wait([running])
 
-    asyncio.run(run(f"http://{NOBODY}", lambda entry: entry.write_protobuf(logs("a"))))
+    asyncio.run(
+        run(
+            f"http://{UNREACHABLE_ADDRESS}",
+            lambda entry: entry.write_protobuf(logs("a")),
+        )
+    )
     with Receiver() as receiver:
         endpoint = f"http://127.0.0.1:{receiver.port}"
         asyncio.run(

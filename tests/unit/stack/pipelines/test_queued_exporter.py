@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 import pytest
 
 from kit.stack.pipelines import batch
-from kit.stack.stores import files_at_most
+from kit.stack.stores import file_size_limit
 from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.otlp import Span, decode_protobuf
@@ -113,7 +113,7 @@ def test_retry_skips_parts_already_queued(tmp_path) -> None:
         spans = batch(*(Span(b"\1" * 16, os.urandom(8), name=name) for name in "abc"))
         queued = []
         for limit_bytes in range(0, 1 << 20, 1 << 16):
-            with files_at_most(limit_bytes), suppress(StoreUnavailableError):
+            with file_size_limit(limit_bytes), suppress(StoreUnavailableError):
                 await exporter.exporter.consume(spans)
                 break
             queued.append(exporter.account.queued)

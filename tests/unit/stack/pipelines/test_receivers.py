@@ -6,7 +6,7 @@ import pytest
 
 from zerostate.errors import ConfigError
 from zerostate.stack.access.tls_files import TlsFiles
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.pipelines.extensions.bearer_token import (
     BearerTokens,
     BearerTokenSettings,
@@ -17,7 +17,7 @@ from zerostate.testing import FakeClock
 
 
 def read(text: str, kind: type = OtlpSettings):
-    source = YamlText(text, Path("c.yaml"))
+    source = YamlDocument(text, Path("c.yaml"))
     return SettingsReader(source).read(kind, source.root, "receivers.otlp")
 
 
@@ -59,7 +59,7 @@ def test_all_receiver_settings_are_parsed():
         key_file=Path("k"),
         client_ca_file=Path("a"),
         min_version="1.3",
-        look_every_s=60,
+        reload_interval_s=60,
     )
 
 
@@ -92,7 +92,10 @@ def test_connection_settings_are_ignored():
             "protocols: {grpc: {tls: {cert_file: c, key_file: k, min_version: '1.3'}}}",
             "gRPC supports only 1.2",
         ),
-        ("protocols: {http: {cors: {allowed_origins: [a]}}}", "'a' is no origin"),
+        (
+            "protocols: {http: {cors: {allowed_origins: [a]}}}",
+            "'a' is not a valid origin",
+        ),
         (
             "protocols: {grpc: {max_recv_msg_size_mib: 65}}",
             "must be at most 64, got 65",

@@ -5,7 +5,7 @@ from typing import Literal
 import pytest
 
 from zerostate.errors import ConfigError
-from zerostate.stack.config.yaml_reader import YamlText
+from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.pipelines.settings import (
     Duration,
     SettingsReader,
@@ -33,7 +33,7 @@ class Example:
 
 
 def read(text: str) -> Example:
-    source = YamlText(text, Path("c.yaml"))
+    source = YamlDocument(text, Path("c.yaml"))
     return SettingsReader(source).read(Example, source.root, "exporters.example")
 
 

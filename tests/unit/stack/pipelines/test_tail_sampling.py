@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from kit.stack.otlp_strategies import requests
 from kit.stack.pipelines import request, spans_of
-from kit.stack.stores import files_at_most
+from kit.stack.stores import file_size_limit
 from kit.stack.tail_sampling import ERRORS, Sampling, span, trace_id
 from zerostate.errors import StoreUnavailableError
 from zerostate.semconv import attributes as attr
@@ -138,7 +138,7 @@ def test_full_disk_delays_decisions_without_data_loss(sampling: Make) -> None:
     harness = sampling()
     to_one = (Link(trace_id(1), os.urandom(8)),)
     harness.send(span(1), span(2, links=to_one, status=ERROR), span(3))
-    with files_at_most(0):
+    with file_size_limit(0):
         with pytest.raises(StoreUnavailableError):
             harness.send(span(4))
         assert harness.decide() == set()
@@ -153,7 +153,7 @@ def test_failed_checkpoint_does_not_duplicate_spans(
     harness = sampling()
     harness.send(span(1, status=ERROR))
     with ExitStack() as disk:
-        harness.sink.then = lambda: disk.enter_context(files_at_most(0))
+        harness.sink.then = lambda: disk.enter_context(file_size_limit(0))
         assert harness.decide() == {1}
         harness.decide(0)
     harness.decide(0)

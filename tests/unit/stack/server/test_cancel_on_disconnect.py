@@ -7,8 +7,8 @@ import pytest
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.server.cancel_on_disconnect import CancelOnDisconnect
-from zerostate.stack.store.cancellation import ask_aside
-from zerostate.stack.store.segments.query_timeout import TimeLimits
+from zerostate.stack.store.cancellation import run_in_thread
+from zerostate.stack.store.segments.query_timeout import QueryWatchdog
 
 _SCOPE = {"type": "http", "method": "GET", "path": "/api/zs/compare"}
 
@@ -64,7 +64,7 @@ def test_handler_is_not_cancelled_after_complete_response():
 
 
 def test_cancelling_caller_interrupts_query_thread():
-    limits = TimeLimits()
+    limits = QueryWatchdog()
     started, interrupted, rejected = Event(), Event(), Event()
 
     def query():
@@ -78,7 +78,7 @@ def test_cancelling_caller_interrupts_query_thread():
             rejected.set()
 
     async def run(threads):
-        caller = asyncio.create_task(ask_aside(threads, query))
+        caller = asyncio.create_task(run_in_thread(threads, query))
         await asyncio.to_thread(started.wait)
         caller.cancel()
         with pytest.raises(asyncio.CancelledError):

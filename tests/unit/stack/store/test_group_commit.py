@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
-from zerostate.stack.store.group_commit import MAX_WAITING_BYTES, GroupedWrites
+from zerostate.stack.store.group_commit import MAX_QUEUED_BYTES, GroupCommitQueue
 from zerostate.stack.store.records import Accepted
-from zerostate.stack.store.request_dedup import KnownRequests
+from zerostate.stack.store.request_dedup import RequestCache
 
 STORED = Accepted(1)
 
@@ -29,10 +29,10 @@ class FakeStorage:
         ]
 
 
-def run(test, *, at_once=1):
+def run(test, *, concurrency=1):
     async def with_writes():
         groups = FakeStorage()
-        writes = GroupedWrites(groups, group_bytes=10, at_once=at_once)
+        writes = GroupCommitQueue(groups, group_bytes=10, concurrency=concurrency)
         try:
             await test(writes, groups)
         finally:
@@ -41,14 +41,14 @@ def run(test, *, at_once=1):
     asyncio.run(asyncio.wait_for(with_writes(), 10))
 
 
-@pytest.mark.parametrize("at_once", [1, 2])
-def test_client_can_write_again_immediately_after_acknowledgement(at_once):
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_client_can_write_again_immediately_after_acknowledgement(concurrency):
     async def test(writes, groups):
         for number in range(10):
             assert await writes.write(bytes([number])) == STORED
         assert groups.sizes == [1] * 10
 
-    run(test, at_once=at_once)
+    run(test, concurrency=concurrency)
 
 
 def test_each_request_in_group_gets_own_outcome():
@@ -82,8 +82,8 @@ def test_failed_group_does_not_affect_next_group(error):
 
 def test_write_is_rejected_when_overloaded_or_closed():
     async def test(writes, groups):
-        with pytest.raises(StoreUnavailableError, match="does not keep up"):
-            await writes.write(bytes(MAX_WAITING_BYTES + 1))
+        with pytest.raises(StoreUnavailableError, match="write queue is full"):
+            await writes.write(bytes(MAX_QUEUED_BYTES + 1))
         await writes.aclose()
         with pytest.raises(StoreUnavailableError, match="closed"):
             await writes.write(b"")
@@ -128,7 +128,7 @@ def test_duplicate_is_acknowledged_when_first_sender_is_cancelled():
 
 
 def test_request_cache_evicts_oldest_first():
-    cache = KnownRequests(max_size=2)
+    cache = RequestCache(max_size=2)
     for body in (b"1", b"2", b"3"):
         cache.add(body, STORED)
     cache.add(b"empty", Accepted(0))

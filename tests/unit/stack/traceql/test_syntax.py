@@ -13,24 +13,24 @@ from zerostate.stack.traceql.syntax import (
     Aggregate,
     Attribute,
     Binary,
-    Both,
     Coalesce,
     Compare,
-    Either,
     Field,
     Filter,
     GroupBy,
     Intrinsic,
     Literal,
-    Measure,
     MetricsArithmetic,
-    Narrowed,
+    MetricsFilter,
+    MetricsFunction,
     Pipeline,
     Relation,
     ScalarFilter,
     Scope,
     Select,
     Series,
+    SpansetAnd,
+    SpansetOr,
     Structural,
     StructuralMode,
     Threshold,
@@ -135,7 +135,7 @@ def test_structural_operators(keep, relation):
 
 
 def test_logical_spanset_operators():
-    assert parse("{ } && { } || { }").root == Either(Both(ALL, ALL), ALL)
+    assert parse("{ } && { } || { }").root == SpansetOr(SpansetAnd(ALL, ALL), ALL)
 
 
 def test_pipeline_stages():
@@ -166,7 +166,7 @@ def test_parenthesised_pipeline_as_operand():
     parsed = parse("({ } | count() > 1) && { span.a }").root
 
     many = ScalarFilter(">", Aggregate("count", None, Type.NUMBER), number(1))
-    assert parsed == Both(Pipeline(ALL, (many,)), Filter(is_true(A)))
+    assert parsed == SpansetAnd(Pipeline(ALL, (many,)), Filter(is_true(A)))
 
 
 def test_metrics_query_with_threshold_topk_and_hints():
@@ -175,18 +175,18 @@ def test_metrics_query_with_threshold_topk_and_hints():
         " > 1s | topk(3) with (exemplars=true, name=`x`)"
     )
 
-    measure = Measure("quantile_over_time", DURATION, (0.99, 0.5), (SERVICE,))
-    slow = Narrowed(Series(ALL, measure), Threshold(">", 1.0))
-    assert parsed.root == Narrowed(slow, Top(3, is_bottom=False))
+    measure = MetricsFunction("quantile_over_time", DURATION, (0.99, 0.5), (SERVICE,))
+    slow = MetricsFilter(Series(ALL, measure), Threshold(">", 1.0))
+    assert parsed.root == MetricsFilter(slow, Top(3, is_bottom=False))
     assert parsed.hints == (("exemplars", True), ("name", "x"))
 
 
 def test_metrics_arithmetic():
     parsed = parse("({ span.a } | rate()) / ({ } | rate()) * 100 > 10").root
 
-    rate = Measure("rate", None, (), ())
+    rate = MetricsFunction("rate", None, (), ())
     ratio = MetricsArithmetic("/", Series(Filter(is_true(A)), rate), Series(ALL, rate))
-    assert parsed == Narrowed(
+    assert parsed == MetricsFilter(
         MetricsArithmetic("*", ratio, number(100)), Threshold(">", 10)
     )
 

@@ -7,7 +7,7 @@ needs aiohttp only for asynchronous providers, and ours is synchronous.
 
 from typing import Literal, NoReturn
 
-from zerostate._base.stub_imports import Unused, standing_in
+from zerostate._base.stub_imports import Stub, stub_modules
 
 
 def _unsupported(*_arguments: object, **_options: object) -> NoReturn:
@@ -24,10 +24,10 @@ _KEYFILE = {
 
 _AIOHTTP = dict.fromkeys(
     ("ClientError", "ClientResponse", "ClientSession", "ClientTimeout", "TCPConnector"),
-    Unused,
+    Stub,
 )
 
-with standing_in(
+with stub_modules(
     {
         "aiohttp": _AIOHTTP,
         "eth_keyfile": _KEYFILE,

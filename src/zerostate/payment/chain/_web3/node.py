@@ -59,7 +59,7 @@ _T = TypeVar("_T")
 
 
 @contextmanager
-def mapped_errors(endpoint: str) -> Iterator[None]:
+def translate_errors(endpoint: str) -> Iterator[None]:
     """Translate web3 exceptions into `ChainError`; `endpoint` labels the messages."""
     try:
         yield
@@ -192,7 +192,7 @@ class Web3Node:
 
     async def _request_once(self, func: Callable[[], _T]) -> _T:
         def run() -> _T:
-            with mapped_errors(self._endpoint):
+            with translate_errors(self._endpoint):
                 return func()
 
         try:

@@ -8,7 +8,7 @@ from zerostate.stack.analysis.tasks.summary import summary_of
 from zerostate.stack.analysis.tasks.timeline import timeline_of
 from zerostate.stack.store import Trace
 from zerostate.verification.figures import figures_of
-from zerostate.verification.related_traces import StoredStory, judge_story
+from zerostate.verification.related_traces import StoredTaskTraces, verify_task_traces
 from zerostate.verification.settlement import Settlement
 from zerostate.verification.verdict import TraceVerdict
 
@@ -16,12 +16,14 @@ from zerostate.verification.verdict import TraceVerdict
 def task_summary(trace: Trace, now_ns: int) -> dict[str, object]:
     """Return a task list entry, without checking the settlement."""
     converted = read_trace(trace)
-    return summary_of(converted, judge_story(StoredStory(converted)), now_ns)
+    return summary_of(
+        converted, verify_task_traces(StoredTaskTraces(converted)), now_ns
+    )
 
 
 def channel_of(trace: Trace) -> str | None:
     """Return the task's payment channel id, preferring the verified id to the claimed one."""
-    verdict = judge_story(StoredStory(read_trace(trace)))
+    verdict = verify_task_traces(StoredTaskTraces(read_trace(trace)))
     if verdict.payment:
         return verdict.payment.channel_id
     claimed = (row.claimed for row in verdict.rows if row.name == "channel_id")
@@ -33,7 +35,9 @@ def task_details(
 ) -> dict[str, object]:
     """Return the summary, timeline and verification result of a task."""
     converted = read_trace(trace)
-    verdict = judge_story(StoredStory(converted, tuple(map(read_trace, settlements))))
+    verdict = verify_task_traces(
+        StoredTaskTraces(converted, tuple(map(read_trace, settlements)))
+    )
     return {
         **summary_of(converted, verdict, now_ns),
         "verdict": verdict.verdict,

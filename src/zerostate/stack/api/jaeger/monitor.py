@@ -19,14 +19,14 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.analysis.rolling_windows import Numbers, Windows
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
-    first,
+    get_param,
     parse_bool,
     parse_int,
     parse_kind,
 )
 from zerostate.stack.api.responses import (
-    answer,
     build_in_thread,
+    json_response,
     v1_errors,
     v1_response,
 )
@@ -78,12 +78,12 @@ class _MonitorQuery:
         """
 
         def number(name: str, default: int, minimum: int = 1) -> int:
-            param = first(params, name)
+            param = get_param(params, name)
             return default if param is None else parse_int(*param, minimum, _MAX_MS)
 
         if not (services := params.getlist("service")):
             raise InvalidQueryError("parameter 'service' is required")
-        grouped = first(params, "groupByOperation")
+        grouped = get_param(params, "groupByOperation")
         end_ms, step_ms = number("endTs", now_ms, 0), number("step", _STEP_MS)
         lookback_ms = number("lookback", _LOOKBACK_MS)
         if lookback_ms // step_ms >= MAX_POINTS:
@@ -122,7 +122,7 @@ class MonitorApi:
         ]
 
     async def _latencies(self, request: Request) -> Response:
-        param = first(request.query_params, "quantile")
+        param = get_param(request.query_params, "quantile")
         if param is None:
             raise InvalidQueryError("parameter 'quantile' is required")
         ratio = _ratio(*param)
@@ -261,7 +261,7 @@ def _family_response(
                 "metricPoints": list(points),
             }
         )
-    return answer(family | {"metrics": metrics})
+    return json_response(family | {"metrics": metrics})
 
 
 def _points(

@@ -17,7 +17,7 @@ from zerostate.stack.api.params import (
     MAX_TIME_NS,
     bounded,
     check_tags,
-    first,
+    get_param,
     parse_bool,
     parse_duration_ns,
     parse_int,
@@ -91,7 +91,7 @@ class V1Api:
         service = params.get("service")
         if not service:
             raise InvalidQueryError("parameter 'service' is required")
-        kind = first(params, "spanKind")
+        kind = get_param(params, "spanKind")
         operations = await self._reader.operations(
             service, None if kind is None else parse_kind(*kind)
         )
@@ -136,7 +136,10 @@ class V1Api:
             tags += parse_tag_map("tags", bounded("tags", text))
         shortest, longest = (
             None if param is None else parse_duration_ns(*param)
-            for param in (first(params, "minDuration"), first(params, "maxDuration"))
+            for param in (
+                get_param(params, "minDuration"),
+                get_param(params, "maxDuration"),
+            )
         )
         if shortest is not None and longest is not None and shortest > longest:
             raise InvalidQueryError(
@@ -150,7 +153,7 @@ class V1Api:
             start_max_ns=_time_ns(params, "end", NS_PER_US, MAX_TIME_NS),
             duration_min_ns=shortest,
             duration_max_ns=longest,
-            limit=search_limit(first(params, "limit")),
+            limit=search_limit(get_param(params, "limit")),
         )
 
     async def _trace(self, request: Request) -> Response:
@@ -186,7 +189,7 @@ class V1Api:
 
 
 def _is_raw(params: QueryParams) -> bool:
-    raw = first(params, "raw")
+    raw = get_param(params, "raw")
     return raw is not None and parse_bool(*raw)
 
 
@@ -210,7 +213,7 @@ def _traces_response(
 
 
 def _time_ns(params: QueryParams, name: str, unit_ns: int, default_ns: int) -> int:
-    param = first(params, name)
+    param = get_param(params, name)
     if param is None:
         return default_ns
     return parse_int(*param, 0, MAX_TIME_NS // unit_ns) * unit_ns

@@ -18,18 +18,18 @@ from zerostate.stack.api.jaeger.v1 import kind_name, search_limit
 from zerostate.stack.api.paging import page_fields, parse_page_token
 from zerostate.stack.api.params import (
     check_tags,
-    first,
+    get_param,
     parse_bool,
     parse_duration_ns,
     parse_kind,
     parse_rfc3339_ns,
     parse_tag_map,
 )
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.traceql import parse
-from zerostate.stack.traceql.syntax import Spans
+from zerostate.stack.traceql.syntax import SpansetExpression
 
 
 @final
@@ -50,14 +50,14 @@ class V3Api:
         return [Route(path, v3_errors(handler)) for path, handler in endpoints.items()]
 
     async def _services(self, _request: Request) -> Response:
-        return answer({"services": await self._reader.services()})
+        return json_response({"services": await self._reader.services()})
 
     async def _operations(self, request: Request) -> Response:
         params = request.query_params
         service = params.get("service")
         if not service:
             raise InvalidQueryError("parameter 'service' is required")
-        kind = first(params, "spanKind", "span_kind")
+        kind = get_param(params, "spanKind", "span_kind")
         operations = await self._reader.operations(
             service, None if kind is None else parse_kind(*kind)
         )
@@ -65,7 +65,7 @@ class V3Api:
         pairs = dict.fromkeys(
             (operation.name, kind_name(operation.kind)) for operation in operations
         )
-        return answer(
+        return json_response(
             {"operations": [{"name": n, "spanKind": kind} for n, kind in pairs]}
         )
 
@@ -76,7 +76,7 @@ class V3Api:
         trace = await self._reader.trace(trace_id)
         if trace is None:
             raise TraceNotFoundError("No traces found")
-        raw = first(request.query_params, "rawTraces", "raw_traces")
+        raw = get_param(request.query_params, "rawTraces", "raw_traces")
         return await build_in_thread(partial(_traces_response, [trace], raw))
 
     async def _search(self, request: Request) -> Response:
@@ -103,7 +103,7 @@ class V3Api:
                 summarise(trace, with_root_duration=with_root_duration)
                 for trace in page.traces
             ]
-            return answer(
+            return json_response(
                 {"summaries": items, **page_fields(after, is_partial=page.is_partial)}
             )
 
@@ -113,7 +113,7 @@ class V3Api:
 def _traces_response(traces: Iterable[Trace], raw: tuple[str, str] | None) -> Response:
     """Return `traces` as OTLP/JSON, adjusted unless the parameter `raw` is true."""
     is_raw = raw is not None and parse_bool(*raw)
-    return answer(traces_to_otlp(traces if is_raw else map(adjusted, traces)))
+    return json_response(traces_to_otlp(traces if is_raw else map(adjusted, traces)))
 
 
 def parse_query(
@@ -147,9 +147,9 @@ def parse_query(
     )
 
 
-def _spans(query: str) -> Spans:
+def _spans(query: str) -> SpansetExpression:
     root = parse(query).root
-    if isinstance(root, Spans):
+    if isinstance(root, SpansetExpression):
         return root
     raise InvalidQueryError(
         "expected a TraceQL query that selects spans, got a metrics query"
@@ -157,7 +157,7 @@ def _spans(query: str) -> Spans:
 
 
 def _query_param(params: QueryParams, *names: str) -> tuple[str, str] | None:
-    return first(params, *(f"query.{name}" for name in names))
+    return get_param(params, *(f"query.{name}" for name in names))
 
 
 def _is_longest_first(params: QueryParams) -> bool:

@@ -12,10 +12,10 @@ from zerostate.stack.traceql.syntax import (
     Attribute,
     Field,
     Intrinsic,
-    Measure,
+    MetricsFunction,
     Scope,
     Series,
-    Spans,
+    SpansetExpression,
 )
 from zerostate.units import NS_PER_S
 
@@ -30,10 +30,10 @@ _OPERATION: Final = (
     Field(Intrinsic.NAME),
     Field(Intrinsic.KIND),
 )
-_COUNTS: Final = Measure(
+_COUNTS: Final = MetricsFunction(
     "count_over_time", None, (), (*_OPERATION, Field(Intrinsic.STATUS))
 )
-_P95: Final = Measure(
+_P95: Final = MetricsFunction(
     "quantile_over_time", Field(Intrinsic.DURATION), (0.95,), _OPERATION
 )
 
@@ -58,7 +58,7 @@ class Calls:
 
 
 async def calls_of(
-    reader: Reader, spans: Spans, times: tuple[int, int]
+    reader: Reader, spans: SpansetExpression, times: tuple[int, int]
 ) -> Mapping[Operation, Calls]:
     """Return per-operation metrics of the spans that started in the range `times`.
 
@@ -66,7 +66,7 @@ async def calls_of(
         QueryDeadlineError: The query timed out.
     """
 
-    async def fetch(measure: Measure) -> SeriesPage:
+    async def fetch(measure: MetricsFunction) -> SeriesPage:
         start_ns, end_ns = times
         query = SeriesQuery(
             metrics=Series(spans, measure),

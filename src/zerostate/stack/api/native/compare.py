@@ -17,8 +17,8 @@ from zerostate.stack.analysis.attribute_comparison import (
     differences,
 )
 from zerostate.stack.api.native.changes import calls_of, changes
-from zerostate.stack.api.params import first
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.params import get_param
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.evaluation.series import BASELINE, SELECTION, TOTAL
@@ -31,9 +31,9 @@ from zerostate.stack.traceql.syntax import (
     Field,
     Filter,
     Series,
-    Spans,
+    SpansetExpression,
     Unary,
-    is_of_one_span,
+    is_span_level,
 )
 from zerostate.units import NS_PER_S
 
@@ -67,14 +67,14 @@ class CompareApi:
                 "parameter 'selection' must be a single span filter, such as "
                 "{ status = error }"
             )
-        if selection is not None and not is_of_one_span(selection.condition):
+        if selection is not None and not is_span_level(selection.condition):
             raise InvalidQueryError(
                 "parameter 'selection' is evaluated per span and cannot use childCount "
                 "or trace-level intrinsics"
             )
         times = range_ns(params, now_ns)
         operations: dict[str, object] = {}
-        if first(params, "baselineStart") or first(params, "baselineEnd"):
+        if get_param(params, "baselineStart") or get_param(params, "baselineEnd"):
             if selection is not None:
                 raise InvalidQueryError(
                     "parameter 'selection' cannot be combined with 'baselineStart'; add "
@@ -94,7 +94,7 @@ class CompareApi:
             )
         else:
             within = None
-            if first(params, "selectionStart") or first(params, "selectionEnd"):
+            if get_param(params, "selectionStart") or get_param(params, "selectionEnd"):
                 within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
             selected, others = await self._count(base_query, selection, times, within)
         selection_fields = set(_fields(selection.condition)) if selection else set()
@@ -103,7 +103,7 @@ class CompareApi:
             ranked = differences(
                 selected, others, lambda name: _restates(name, selection_fields)
             )
-            return answer(
+            return json_response(
                 {
                     "selection": {"spans": selected.spans},
                     "baseline": {"spans": others.spans},
@@ -119,7 +119,7 @@ class CompareApi:
 
     async def _count(
         self,
-        base_query: Spans,
+        base_query: SpansetExpression,
         selection: Filter,
         times: tuple[int, int],
         within: tuple[int, int] | None = None,
@@ -139,13 +139,13 @@ class CompareApi:
         return _counts(page, SELECTION), _counts(page, BASELINE)
 
 
-def _spans(params: QueryParams, name: str) -> Spans | None:
+def _spans(params: QueryParams, name: str) -> SpansetExpression | None:
     # Not length-checked here: queries contain span names, which can be long.
     query = params.get(name)
     if not query:
         return None
     root = parse(query).root
-    if not isinstance(root, Spans):
+    if not isinstance(root, SpansetExpression):
         raise InvalidQueryError(
             f"parameter '{name}' must select spans, not compute metrics"
         )

@@ -9,9 +9,9 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.responses import (
-    answer,
     build_in_thread,
     columnar_response,
+    json_response,
     v3_errors,
 )
 from zerostate.stack.api.trace_ids import find_trace_id
@@ -82,6 +82,6 @@ def _columns(
 
 
 _FORMS: Final = {
-    "segments": (answer, _segments),
+    "segments": (json_response, _segments),
     "columns": (columnar_response, _columns),
 }

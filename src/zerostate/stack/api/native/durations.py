@@ -18,21 +18,21 @@ from zerostate.stack.api.native.operations import (
     slowest_of,
     time_fields,
 )
-from zerostate.stack.api.params import first, parse_kind
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.params import get_param, parse_kind
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.call_metrics import RECEIVERS
 from zerostate.stack.store.span_metrics import (
-    BUCKETS_AN_OCTAVE,
+    BUCKETS_PER_OCTAVE,
     MINUTE_NS,
-    bucket_begin_ns,
+    bucket_lower_bound_ns,
 )
 from zerostate.units import NS_PER_US
 
 ROWS_PER_OCTAVE: Final = 4
 """Heat map rows per doubling of the duration."""
 
-_BUCKETS_PER_ROW: Final = BUCKETS_AN_OCTAVE // ROWS_PER_OCTAVE
+_BUCKETS_PER_ROW: Final = BUCKETS_PER_OCTAVE // ROWS_PER_OCTAVE
 
 
 @final
@@ -68,7 +68,7 @@ def inbound_calls(metrics: Iterable[OperationMetrics]) -> list[OperationMetrics]
 def _select(
     metrics: Iterable[OperationMetrics], params: QueryParams
 ) -> list[OperationMetrics]:
-    operation, kind = params.get("operation"), first(params, "kind")
+    operation, kind = params.get("operation"), get_param(params, "kind")
     if operation is None and kind is None:
         return inbound_calls(metrics)
     number = None if kind is None else parse_kind(*kind)
@@ -89,14 +89,14 @@ def _durations_response(
     rows = {minute: _rows(group) for minute, group in sorted(points.items())}
     numbers = {row for counts in rows.values() for row in counts}
     row_range = range(min(numbers), max(numbers) + 1) if numbers else range(0)
-    return answer(
+    return json_response(
         {
             **time_fields(query),
             **aggregate_red_fields(metrics, minutes),
             "receivesCalls": any(item.kind in RECEIVERS for item in metrics),
             "slowest": slowest_of(metrics) if metrics else None,
             "bounds": [
-                bucket_begin_ns(row * _BUCKETS_PER_ROW) / NS_PER_US
+                bucket_lower_bound_ns(row * _BUCKETS_PER_ROW) / NS_PER_US
                 for row in (*row_range, row_range.stop)
                 if numbers
             ],

@@ -6,7 +6,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
-from zerostate.stack.api.responses import answer, v3_errors
+from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, root_of
 
@@ -37,7 +37,7 @@ class LinksApi:
         for link in links:
             end = link.direction, link.trace_id, link.span_id
             ends.setdefault(end, []).append(link.own_span_id.hex())
-        return answer(
+        return json_response(
             {
                 "links": [
                     {

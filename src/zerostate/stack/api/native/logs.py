@@ -14,13 +14,13 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import (
     check_tags,
-    first,
+    get_param,
     parse_int,
     parse_span_id,
     parse_tag_map,
     parse_trace,
 )
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import attributes_to_json, log_record_to_json
@@ -81,7 +81,7 @@ class LogsApi:
             replace(query, end_ns=query.end_ns - 1), step_ns
         )
         steps = -((query.start_ns - query.end_ns) // step_ns)
-        return answer(
+        return json_response(
             {
                 "startTimeUnixNano": str(query.start_ns),
                 "stepNanos": step_ns,
@@ -97,13 +97,13 @@ class LogsApi:
 
     async def _query(self, params: QueryParams) -> LogQuery:
         query = log_query(params, self._clock.wall_ns())
-        if param := first(params, "traceId"):
+        if param := get_param(params, "traceId"):
             trace_id = await find_trace_id(self._reader, *param)
             return replace(query, trace_id=trace_id)
         return query
 
     async def _services(self, _request: Request) -> Response:
-        return answer({"services": await self._logs.services()})
+        return json_response({"services": await self._logs.services()})
 
 
 def log_query(params: QueryParams, now_ns: int) -> LogQuery:
@@ -112,18 +112,18 @@ def log_query(params: QueryParams, now_ns: int) -> LogQuery:
     A search by trace id covers all time unless a time range is specified.
     """
     trace, span, severity, tags, limit = (
-        first(params, name)
+        get_param(params, name)
         for name in ("traceId", "spanId", "severity", "attributes", "limit")
     )
     query = LogQuery(
         service=params.get("service") or None,
         severity_min=_severity(*severity) if severity else 0,
-        words=_words(first(params, "words")),
+        words=_words(get_param(params, "words")),
         tags=check_tags(parse_tag_map(*tags) if tags else ()),
         trace_id=parse_trace(*trace) if trace else b"",
         span_id=parse_span_id(*span) if span else b"",
         limit=parse_int(*limit, 1, MAX_LOGS) if limit else _DEFAULT_LOGS,
-        after=_page_token(first(params, "pageToken")),
+        after=_page_token(get_param(params, "pageToken")),
         oldest_first=_is_oldest_first(params),
     )
     if trace and not any(map(params.get, _TIMES)):
@@ -186,7 +186,7 @@ def _page_response(page: LogPage) -> Response:
         content["nextPageToken"] = f"{time_ns}-{count}"
     if page.is_partial:
         content["partial"] = True
-    return answer(content)
+    return json_response(content)
 
 
 def _log(stored: StoredLog) -> dict[str, object]:

@@ -29,7 +29,7 @@ from zerostate.stack.analysis.network.spread import (
     arrivals_of,
     reached_after_ns,
 )
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.traceql.tags import TagCondition
@@ -124,7 +124,7 @@ def _network_response(stored_spans: Iterable[StoredSpan]) -> Response:
     peers |= dict.fromkeys(
         connection.relay for connection in connections if connection.relay
     )
-    return answer(
+    return json_response(
         {
             "peers": [_peer(peer, names) for peer in sorted(peers)],
             "connections": [_connection(connection) for connection in connections],
@@ -164,7 +164,7 @@ def _messages_response(
     sent = list(sent)
     names = peer_names(sent)
     reached = Counter(_message_id(stored) for stored in delivered)
-    return answer(
+    return json_response(
         {
             "messages": [
                 _message(stored, names, reached[_message_id(stored)]) for stored in sent
@@ -204,7 +204,7 @@ def _spread_response(
     )
     arrivals = arrivals_of(author or "", delivered, clocks.offsets(author or ""))
     known = {author, *(arrival.peer for arrival in arrivals), *peer_names(checks)}
-    return answer(
+    return json_response(
         {
             **_message(first, names, len(arrivals)),
             "author": _peer(author, names),

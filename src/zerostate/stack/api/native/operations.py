@@ -13,8 +13,8 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.jaeger.v1 import kind_name
-from zerostate.stack.api.params import first, parse_duration_ns
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.params import get_param, parse_duration_ns
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
@@ -69,7 +69,7 @@ def parse_metrics_query(params: QueryParams, now_ns: int) -> MetricsQuery:
 
 
 def _step_minutes(params: QueryParams) -> int | None:
-    param = first(params, "step")
+    param = get_param(params, "step")
     if param is None:
         return None
     step, rest = divmod(parse_duration_ns(*param), MINUTE_NS)
@@ -140,7 +140,7 @@ def _operations_response(
         if query.step_minutes:
             fields["points"] = points_of(group, query.step_minutes)
         results.append(fields)
-    return answer({**time_fields(query), "operations": results})
+    return json_response({**time_fields(query), "operations": results})
 
 
 def slowest_of(rows: Iterable[OperationMetrics]) -> dict[str, object]:

@@ -12,14 +12,14 @@ from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
 from zerostate.stack.api.native.outline_columns import outline_columns
 from zerostate.stack.api.params import bounded, parse_span_id
 from zerostate.stack.api.responses import (
-    answer,
     build_in_thread,
     columnar_response,
+    json_response,
     v3_errors,
 )
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, SpanOutline, Trace, separate_outlines
-from zerostate.stack.traceql.syntax import Attribute, Mention, Scope
+from zerostate.stack.traceql.syntax import Attribute, Scope, TextSearch
 
 
 @final
@@ -60,14 +60,14 @@ class OutlinesApi:
         spans = await self._reader.spans(trace_id, span_id)
         if not spans:
             raise TraceNotFoundError("span not found")
-        return answer(traces_to_otlp([Trace(trace_id, spans)]))
+        return json_response(traces_to_otlp([Trace(trace_id, spans)]))
 
     async def _mentions(self, request: Request) -> Response:
         text = _required(request, "text")
         trace_id = await self._trace_id(request)
-        spans = await self._reader.outlines(trace_id, Mention(text))
+        spans = await self._reader.outlines(trace_id, TextSearch(text))
         matches = [span for span in separate_outlines(spans) if span.value == "true"]
-        return answer({"spanIds": _span_ids_hex(matches)})
+        return json_response({"spanIds": _span_ids_hex(matches)})
 
     async def _values(self, request: Request) -> Response:
         field = _attribute(_required(request, "of"))

@@ -4,13 +4,15 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from zerostate.stack.api.responses import answer
+from zerostate.stack.api.responses import json_response
 from zerostate.stack.collector import Ledger
 from zerostate.stack.pipelines import PipelineAccount, Pipelines
 from zerostate.stack.store import Store
 
 
-def flow_routes(ledger: Ledger, pipelines: Pipelines, store: Store) -> list[Route]:
+def pipeline_stats_routes(
+    ledger: Ledger, pipelines: Pipelines, store: Store
+) -> list[Route]:
     """Return ``GET /api/zs/ledger`` and ``GET /api/zs/dropped-spans``."""
 
     async def ledger_stats(_request: Request) -> Response:
@@ -29,7 +31,7 @@ def flow_routes(ledger: Ledger, pipelines: Pipelines, store: Store) -> list[Rout
             "exporters": exporters,
             "store": store.counters.to_json(),
         }
-        return answer(ledger.to_json() | details)
+        return json_response(ledger.to_json() | details)
 
     async def dropped_spans(_request: Request) -> Response:
         spans = [
@@ -44,7 +46,7 @@ def flow_routes(ledger: Ledger, pipelines: Pipelines, store: Store) -> list[Rout
             }
             for span in pipelines.dropped_spans.latest()
         ]
-        return answer({"spans": spans})
+        return json_response({"spans": spans})
 
     return [
         Route("/api/zs/ledger", ledger_stats),

@@ -19,7 +19,7 @@ from zerostate.stack.api.native.operations import (
     red_fields,
     time_fields,
 )
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.store import CallMetrics, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.call_metrics import RECEIVERS
 
@@ -43,13 +43,13 @@ class ServiceGraphApi:
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         spans = await self._reader.operation_metrics(query)
         return await build_in_thread(
-            lambda: answer(_services(query, spans) | _calls(query, calls))
+            lambda: json_response(_services(query, spans) | _calls(query, calls))
         )
 
     async def _services(self, request: Request) -> Response:
         query = parse_metrics_query(request.query_params, self._clock.wall_ns())
         spans = await self._reader.operation_metrics(query)
-        return await build_in_thread(lambda: answer(_services(query, spans)))
+        return await build_in_thread(lambda: json_response(_services(query, spans)))
 
 
 def _services(

@@ -12,14 +12,14 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from zerostate.stack.api.responses import answer
+from zerostate.stack.api.responses import json_response
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.settings import PORT_OPTIONS, StackConfig, StackUrls
 
 _NO_LIMIT: Final = StoreBounds().max_spans
 
 
-def about_route(
+def status_route(
     config: StackConfig, urls: StackUrls, problem: Callable[[], str]
 ) -> Route:
     """Return the route ``GET /api/zs/about``, whose response contains no secrets.
@@ -30,7 +30,7 @@ def about_route(
 
     async def about(_request: Request) -> Response:
         directory = None if config.store else config.data_dir
-        return answer(
+        return json_response(
             {
                 "version": version("zerostate"),
                 "startedNs": started_ns,

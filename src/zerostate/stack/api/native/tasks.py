@@ -13,8 +13,8 @@ from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.api.paging import page_fields, parse_page_token
-from zerostate.stack.api.params import first, parse_int
-from zerostate.stack.api.responses import answer, build_in_thread, v3_errors
+from zerostate.stack.api.params import get_param, parse_int
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, TraceQuery
@@ -58,14 +58,14 @@ class TasksApi:
         params = request.query_params
         now_ns = self._clock.wall_ns()
         start_ns, end_ns = range_ns(params, now_ns)
-        param = first(params, "limit")
+        param = get_param(params, "limit")
         limit = DEFAULT_TASKS if param is None else parse_int(*param, 1, MAX_TASKS)
         query = TraceQuery(
             operation=spans.TASK_RUN.name,
             start_min_ns=start_ns,
             start_max_ns=end_ns,
             limit=limit,
-            after=parse_page_token(first(params, "pageToken")),
+            after=parse_page_token(get_param(params, "pageToken")),
         )
         page = await self._reader.find_page(query)
         after = None
@@ -83,7 +83,7 @@ class TasksApi:
             )
 
             tasks.sort(key=lambda task: -task.spans[0].span.start_ns)
-            return answer(
+            return json_response(
                 {
                     "tasks": [task_summary(task, now_ns) for task in tasks],
                     **page_fields(after, is_partial=page.is_partial),
@@ -149,7 +149,7 @@ class TasksApi:
             settlements = page.traces
         now_ns = self._clock.wall_ns()
         return await build_in_thread(
-            lambda: answer(task_details(trace, settlements, now_ns))
+            lambda: json_response(task_details(trace, settlements, now_ns))
         )
 
 

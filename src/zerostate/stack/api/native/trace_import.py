@@ -15,7 +15,7 @@ from starlette.routing import Route
 from zstandard import ZstdError
 
 from zerostate.errors import InvalidQueryError, OtlpDecodeError, TraceFileError
-from zerostate.stack.api.responses import answer, v3_errors
+from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.collector import Ingest
 from zerostate.stack.otlp import TraceBatch, decode_protobuf
 from zerostate.stack.trace_files import read_trace_file, requests_of, unpacked
@@ -80,7 +80,7 @@ class ImportApi:
             async with self._import_slot:
                 result = await self._store(upload, file)
         listed_ids = list(result.trace_ids)[:MAX_TRACE_IDS]
-        return answer(
+        return json_response(
             {
                 "format": result.format,
                 "spanCount": result.span_count,

@@ -23,7 +23,7 @@ _Metric = tuple[str, str, str, list[tuple[Labels, float]]]
 
 
 @final
-class FlowMetrics:
+class SelfMetrics:
     """Formats metrics like the Collector's default: without ``_total`` or unit suffixes."""
 
     def __init__(self, ledger: Ledger, pipelines: Pipelines) -> None:

@@ -10,8 +10,8 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.api.params import MAX_TIME_NS, bounded, first, parse_int
-from zerostate.stack.api.responses import answer
+from zerostate.stack.api.params import MAX_TIME_NS, bounded, get_param, parse_int
+from zerostate.stack.api.responses import json_response
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.tempo.filters import parse_incomplete
 from zerostate.stack.api.tempo.legacy_search import LEGACY_FIELDS
@@ -19,7 +19,7 @@ from zerostate.stack.api.tempo.params import search_range_ns
 from zerostate.stack.api.tempo.values import progress, typed
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
-from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS, plain_name
+from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS, unquote_name
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -27,13 +27,13 @@ from zerostate.stack.traceql.syntax import (
     Field,
     Filter,
     Intrinsic,
-    Measure,
     Metrics,
-    Narrowed,
+    MetricsFilter,
+    MetricsFunction,
     Pipeline,
     Scope,
     Series,
-    Spans,
+    SpansetExpression,
     Top,
     Type,
     Value,
@@ -86,12 +86,12 @@ class AttributesApi:
             if scope != INTRINSIC or requested
             for name in scope_names
         }
-        return answer({"tagNames": sorted(names), "metrics": {}})
+        return json_response({"tagNames": sorted(names), "metrics": {}})
 
     async def _names_v2(self, request: Request) -> Response:
         scopes = await self._names_by_scope(request.query_params)
         items = [{"name": scope, "tags": names} for scope, names in scopes.items()]
-        return answer({"scopes": items, "metrics": {}})
+        return json_response({"scopes": items, "metrics": {}})
 
     async def _names_by_scope(self, params: QueryParams) -> dict[str, list[str]]:
         """Return the field names by scope, for the requested scope or for all scopes."""
@@ -131,7 +131,7 @@ class AttributesApi:
         field = LEGACY_FIELDS.get(tag, plain)
         values, is_partial = await self._field_values(request.query_params, field)
         strings = sorted({_text(value) for value in values})
-        return answer({"tagValues": strings, "metrics": progress(is_partial)})
+        return json_response({"tagValues": strings, "metrics": progress(is_partial)})
 
     async def _values_v2(self, request: Request) -> Response:
         field = _field(_tag(request))
@@ -144,7 +144,7 @@ class AttributesApi:
             }
             for value in raw_values
         ]
-        return answer({"tagValues": values, "metrics": progress(is_partial)})
+        return json_response({"tagValues": values, "metrics": progress(is_partial)})
 
     async def _field_values(
         self, params: QueryParams, field: Attribute | Field
@@ -156,11 +156,11 @@ class AttributesApi:
             field.type is not Type.STRING or field.intrinsic in _UNLISTED
         ):
             return [], False
-        measure = Measure("count_over_time", None, (), (field,))
+        measure = MetricsFunction("count_over_time", None, (), (field,))
         spans = _having(field, parse_incomplete(params.get("q", "")))
         most_frequent = Top(_limit(params), is_bottom=False)
         page = await self._series(
-            params, Narrowed(Series(spans, measure), most_frequent)
+            params, MetricsFilter(Series(spans, measure), most_frequent)
         )
         label_values = (typed(series.labels[0][1]) for series in page.series)
         values = [value for value in label_values if value not in (None, "")]
@@ -182,7 +182,7 @@ class AttributesApi:
         )
 
 
-def _having(field: Attribute | Field, spans: Spans) -> Spans:
+def _having(field: Attribute | Field, spans: SpansetExpression) -> SpansetExpression:
     """Restrict `spans` to those that have `field`."""
     has = Binary("!=", field, CONSTANTS["nil"], Type.BOOLEAN)
     if not isinstance(spans, Filter):
@@ -198,7 +198,7 @@ def _tag(request: Request) -> str:
 
 
 def _limit(params: QueryParams) -> int:
-    param = first(params, "limit")
+    param = get_param(params, "limit")
     # 0 means no limit.
     requested = 0 if param is None else parse_int(*param, 0, MAX_TIME_NS)
     return min(requested or MAX_VALUES, MAX_VALUES)
@@ -214,7 +214,7 @@ def _field(name: str) -> Attribute | Field:
             f"invalid field {name[:80]!r}; expected a name such as span.http.route, "
             "resource.service.name or .service.name"
         )
-    return Attribute(Scope(scope), plain_name(rest))
+    return Attribute(Scope(scope), unquote_name(rest))
 
 
 def _text(value: Value) -> str:

@@ -17,7 +17,12 @@ from zerostate.stack.store import (
     TraceQuery,
 )
 from zerostate.stack.store.evaluation import measured_series
-from zerostate.stack.traceql.syntax import Measure, Metrics, Narrowed, Series
+from zerostate.stack.traceql.syntax import (
+    Metrics,
+    MetricsFilter,
+    MetricsFunction,
+    Series,
+)
 from zerostate.units import NS_PER_MS
 
 MAX_EXEMPLARS: Final = 15
@@ -114,16 +119,19 @@ def _candidate_points(
 def _is_counted(metrics: Metrics) -> bool:
     """Return whether the metric counts spans, so that an exemplar takes the point's value."""
     match metrics:
-        case Series(measure=Measure(of=None) | Measure(function="histogram_over_time")):
+        case Series(
+            measure=MetricsFunction(of=None)
+            | MetricsFunction(function="histogram_over_time")
+        ):
             return True
     return False
 
 
 def _base_series(metrics: Metrics) -> Series | None:
     """Return the underlying aggregation of `metrics`, or None for derived series."""
-    while isinstance(metrics, Narrowed):
+    while isinstance(metrics, MetricsFilter):
         metrics = metrics.metrics
     match metrics:
-        case Series(measure=Measure()):
+        case Series(measure=MetricsFunction()):
             return metrics
     return None

@@ -4,11 +4,11 @@ from itertools import pairwise
 
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.traceql import parse
-from zerostate.stack.traceql.syntax import Filter, Spans
+from zerostate.stack.traceql.syntax import Filter, SpansetExpression
 from zerostate.stack.traceql.tokens import tokens
 
 
-def parse_incomplete(query: str) -> Spans:
+def parse_incomplete(query: str) -> SpansetExpression:
     """Return the span selector formed by the valid conditions of `query`.
 
     For ``{ span.a = 1 && span.b = }`` this is the first condition. If nothing parses,
@@ -25,12 +25,12 @@ def parse_incomplete(query: str) -> Spans:
     return _parsed(f"{{{'&&'.join(valid)}}}") or Filter(None)
 
 
-def _parsed(query: str) -> Spans | None:
+def _parsed(query: str) -> SpansetExpression | None:
     try:
         root = parse(query).root
     except QuerySyntaxError:
         return None
-    return root if isinstance(root, Spans) else None
+    return root if isinstance(root, SpansetExpression) else None
 
 
 def _conditions(query: str) -> list[str]:

@@ -7,21 +7,21 @@ from typing import Final
 from starlette.datastructures import QueryParams
 
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.api.params import MAX_TAGS, first, parse_duration_ns
+from zerostate.stack.api.params import MAX_TAGS, get_param, parse_duration_ns
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.evaluation import NUMBER
 from zerostate.stack.traceql.fields import CONSTANTS
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
-    Both,
     Expression,
     Field,
     Filter,
     Intrinsic,
     Literal,
     Scope,
-    Spans,
+    SpansetAnd,
+    SpansetExpression,
     Type,
 )
 from zerostate.stack.traceql.tokens import surrogate_error
@@ -39,21 +39,21 @@ _DURATION: Final = Field(Intrinsic.TRACE_DURATION)
 _BOOLEAN: Final = Type.BOOLEAN
 
 
-def parse_tags(params: QueryParams) -> Spans:
+def parse_tags(params: QueryParams) -> SpansetExpression:
     """Parse the parameters ``tags``, ``minDuration`` and ``maxDuration``.
 
     Each condition may match a different span of the trace.
     """
     conditions: list[Expression] = []
     for name, operator in (("minDuration", ">="), ("maxDuration", "<=")):
-        if param := first(params, name):
+        if param := get_param(params, name):
             limit = Literal(parse_duration_ns(*param), Type.DURATION)
             conditions.append(Binary(operator, _DURATION, limit, _BOOLEAN))
-    if tags := first(params, "tags"):
+    if tags := get_param(params, "tags"):
         conditions += [_condition(*pair) for pair in _pairs(tags[1]).items()]
-    spans: Spans = Filter(conditions[0] if conditions else None)
+    spans: SpansetExpression = Filter(conditions[0] if conditions else None)
     for condition in conditions[1:]:
-        spans = Both(spans, Filter(condition))
+        spans = SpansetAnd(spans, Filter(condition))
     return spans
 
 

@@ -10,15 +10,20 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
-from zerostate.stack.api.params import MAX_TIME_NS, first, parse_int
-from zerostate.stack.api.responses import answer, build_in_thread
+from zerostate.stack.api.params import MAX_TIME_NS, get_param, parse_int
+from zerostate.stack.api.responses import build_in_thread, json_response
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.tempo.exemplars import exemplars, find_exemplar_traces
 from zerostate.stack.api.tempo.params import parse_metrics, step_ns
 from zerostate.stack.api.tempo.values import JsonDict, label
 from zerostate.stack.api.time_range import parse_tempo_time_ns, range_ns
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery, Trace
-from zerostate.stack.traceql.syntax import Measure, Metrics, Narrowed, Series
+from zerostate.stack.traceql.syntax import (
+    Metrics,
+    MetricsFilter,
+    MetricsFunction,
+    Series,
+)
 from zerostate.units import NS_PER_MS
 
 MAX_POINTS: Final = 1_000_000
@@ -86,7 +91,7 @@ class MetricsApi:
         """Return the series, truncated to the limit, and a warning for any missing data."""
         page = await self._reader.series(query)
         max_series = max(1, MAX_POINTS // query.step_count)
-        if param := first(params, "maxSeries"):
+        if param := get_param(params, "maxSeries"):
             max_series = min(
                 parse_int(*param, 0, MAX_TIME_NS) or max_series, max_series
             )
@@ -100,7 +105,7 @@ class MetricsApi:
 
 def _series_response(series: Iterable[JsonDict], warnings: list[str]) -> Response:
     status = {"status": "PARTIAL", "message": "; ".join(warnings)} if warnings else {}
-    return answer({"series": list(series), "metrics": {}, **status})
+    return json_response({"series": list(series), "metrics": {}, **status})
 
 
 def _with_value(query: SeriesQuery, page: SeriesPage) -> Iterator[JsonDict]:
@@ -137,9 +142,9 @@ def _labels(labels: Labels, metrics: Metrics) -> list[JsonDict]:
     """Return the labels of a series; an unlabelled series is named after its function."""
     if labels:
         return [label(*pair) for pair in labels]
-    while isinstance(metrics, Narrowed):
+    while isinstance(metrics, MetricsFilter):
         metrics = metrics.metrics
     match metrics:
-        case Series(measure=Measure(function=name)):
+        case Series(measure=MetricsFunction(function=name)):
             return [label("__name__", name)]
     return []

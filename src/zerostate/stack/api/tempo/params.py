@@ -5,10 +5,15 @@ from typing import Final
 from starlette.datastructures import QueryParams
 
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.api.params import MAX_TIME_NS, first, parse_duration_ns, parse_int
+from zerostate.stack.api.params import (
+    MAX_TIME_NS,
+    get_param,
+    parse_duration_ns,
+    parse_int,
+)
 from zerostate.stack.api.time_range import decimal_ns, invalid_range
 from zerostate.stack.traceql import parse
-from zerostate.stack.traceql.syntax import Metrics, Spans
+from zerostate.stack.traceql.syntax import Metrics, SpansetExpression
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 MAX_STEPS: Final = 11_000
@@ -23,14 +28,14 @@ _ROUND_NS: Final = tuple(
 """The default step is rounded down to a multiple of the largest of these that fits."""
 
 
-def parse_spans(query: str) -> Spans:
+def parse_spans(query: str) -> SpansetExpression:
     """Parse a TraceQL search query.
 
     Raises:
         InvalidQueryError: The query is invalid or is a metrics query.
     """
     root = parse(query).root
-    if isinstance(root, Spans):
+    if isinstance(root, SpansetExpression):
         return root
     raise InvalidQueryError(
         "cannot search with a metrics query; use /api/metrics/query_range or /api/metrics/query"
@@ -47,7 +52,7 @@ def parse_metrics(params: QueryParams) -> Metrics:
     if not query:
         raise InvalidQueryError("parameter 'q' is required")
     root = parse(query).root
-    if isinstance(root, Spans):
+    if isinstance(root, SpansetExpression):
         raise InvalidQueryError(
             "not a metrics query; add a function such as '| rate()', or use /api/search"
         )
@@ -59,7 +64,7 @@ def search_range_ns(params: QueryParams) -> tuple[int, int]:
 
     A missing parameter leaves that side unbounded.
     """
-    bounds = (first(params, name) for name in ("start", "end"))
+    bounds = (get_param(params, name) for name in ("start", "end"))
     start_s, end_s = (
         None if bound is None else parse_int(*bound, 0, MAX_TIME_NS // NS_PER_S - 1)
         for bound in bounds
@@ -73,7 +78,7 @@ def search_range_ns(params: QueryParams) -> tuple[int, int]:
 
 def step_ns(params: QueryParams, length_ns: int) -> int:
     """Parse ``step``, or choose a default for a range of `length_ns`."""
-    param = first(params, "step")
+    param = get_param(params, "step")
     if param is None:
         target_ns = length_ns // _TARGET_STEPS
         unit_ns = next((unit for unit in _ROUND_NS if unit <= target_ns), _ROUND_NS[-1])

@@ -7,7 +7,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Mount, Route
 
 from zerostate.clock import Clock, SystemClock
-from zerostate.stack.api.responses import NOT_FOUND, answer
+from zerostate.stack.api.responses import NOT_FOUND, json_response
 from zerostate.stack.api.tempo.attributes import AttributesApi
 from zerostate.stack.api.tempo.errors import text_response
 from zerostate.stack.api.tempo.metrics import MetricsApi
@@ -46,7 +46,7 @@ async def _echo(_request: Request) -> Response:
 
 
 async def _build_info(_request: Request) -> Response:
-    return answer({"version": _TEMPO_VERSION, "branch": "zerostate"})
+    return json_response({"version": _TEMPO_VERSION, "branch": "zerostate"})
 
 
 async def _unknown(request: Request) -> Response:

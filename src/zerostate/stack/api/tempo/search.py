@@ -10,8 +10,8 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.jaeger.v1 import MAX_SEARCH_TRACES
-from zerostate.stack.api.params import MAX_TIME_NS, first, parse_int
-from zerostate.stack.api.responses import answer, build_in_thread
+from zerostate.stack.api.params import MAX_TIME_NS, get_param, parse_int
+from zerostate.stack.api.responses import build_in_thread, json_response
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.tempo.legacy_search import parse_tags
 from zerostate.stack.api.tempo.params import parse_spans, search_range_ns
@@ -62,11 +62,13 @@ class SearchApi:
 
         def build() -> Response:
             traces = [summarise(trace) for trace in page.traces]
-            return answer({"traces": traces, "metrics": progress(page.is_partial)})
+            return json_response(
+                {"traces": traces, "metrics": progress(page.is_partial)}
+            )
 
         return await build_in_thread(build)
 
 
 def _number(params: QueryParams, name: str, lowest: int) -> int | None:
-    param = first(params, name)
+    param = get_param(params, name)
     return None if param is None else parse_int(*param, lowest, MAX_TIME_NS)

@@ -17,7 +17,7 @@ from zerostate.stack.traceql.syntax import (
     GroupBy,
     Intrinsic,
     Pipeline,
-    Spans,
+    SpansetExpression,
 )
 from zerostate.units import NS_PER_MS
 
@@ -29,7 +29,9 @@ def summary(trace: Trace) -> JsonDict:
     return _summary(trace, TraceTree(trace))
 
 
-def summary_with_spans(query: Spans, max_spans: int, trace: Trace) -> JsonDict:
+def summary_with_spans(
+    query: SpansetExpression, max_spans: int, trace: Trace
+) -> JsonDict:
     """Return a trace summary with the matching span sets, of at most `max_spans` spans each.
 
     Each span includes the fields that the query references or selects, and each span
@@ -112,7 +114,7 @@ def _fields(node: object) -> Iterator[Attribute | Field]:
             yield from _fields(getattr(node, member.name))
 
 
-def _group_keys(query: Spans) -> tuple[Expression, ...]:
+def _group_keys(query: SpansetExpression) -> tuple[Expression, ...]:
     """Return the expressions whose values `SpanSet.by` holds."""
     if not isinstance(query, Pipeline):
         return ()

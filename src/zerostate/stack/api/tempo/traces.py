@@ -10,7 +10,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import TraceNotFoundError
 from zerostate.stack.api.jaeger.otlp_json import regrouped
-from zerostate.stack.api.responses import HEADERS, answer, build_in_thread
+from zerostate.stack.api.responses import HEADERS, build_in_thread, json_response
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import encode_protobuf, protobuf_json
@@ -51,8 +51,8 @@ class TracesApi:
 def _json(trace: Trace, *, is_wrapped: bool) -> Response:
     content = protobuf_json(regrouped(_with_unique_ids(trace)))
     if is_wrapped:
-        return answer({"trace": content})
-    return answer({"batches": content["resourceSpans"]})
+        return json_response({"trace": content})
+    return json_response({"batches": content["resourceSpans"]})
 
 
 def _protobuf(trace: Trace, *, is_wrapped: bool) -> Response:

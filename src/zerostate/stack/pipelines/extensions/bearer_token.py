@@ -10,7 +10,7 @@ from typing import Final, final
 from zerostate._base.settings_file import read_text
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
-from zerostate.stack.access.file_watcher import ChangedFiles
+from zerostate.stack.access.file_watcher import FileWatcher
 from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Denial
 from zerostate.stack.access.tokens import MAX_SECRET_CHARS
 
@@ -54,7 +54,7 @@ class BearerTokens:
         self._settings = settings
         self._header = settings.header.lower()
         self._path = Path(settings.filename) if settings.filename else None
-        self._files = ChangedFiles(*filter(None, [self._path]), clock=clock)
+        self._files = FileWatcher(*filter(None, [self._path]), clock=clock)
         self._expected = self._read()
         if not self._expected:
             raise ConfigError(f"{self._path}: contains no token")

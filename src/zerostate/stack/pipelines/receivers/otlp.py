@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, Literal
 
-from zerostate.stack.access.tls_files import RENEWAL_LOOK_S, TlsFiles, TlsVersion
+from zerostate.stack.access.tls_files import RELOAD_INTERVAL_S, TlsFiles, TlsVersion
 from zerostate.stack.pipelines.settings import Duration, Ignored, NoEffect
 from zerostate.stack.server.cors import origin_problems
 from zerostate.units import NS_PER_S
@@ -40,10 +40,10 @@ class TlsSettings:
             key_file=Path(self.key_file),
             client_ca_file=Path(self.client_ca_file) if self.client_ca_file else None,
             min_version=self.min_version,
-            look_every_s=(
+            reload_interval_s=(
                 self.reload_interval / NS_PER_S
                 if self.reload_interval
-                else RENEWAL_LOOK_S
+                else RELOAD_INTERVAL_S
             ),
         )
 

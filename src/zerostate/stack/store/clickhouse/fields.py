@@ -73,7 +73,7 @@ _SEARCHABLE_STRINGS: Final = (
     "arrayFlatten(arrayMap(each -> arrayConcat(mapKeys(each), mapValues(each)), "
     "Events.Attributes)))"
 )
-"""An array of all strings that `Mention` searches."""
+"""An array of all strings that `TextSearch` searches."""
 
 _SIMPLE_PATTERN: Final = re.compile(r"(?:[\w /:,=@.*+-]|\\\.)*", re.ASCII)
 r"""Patterns that may use ClickHouse's substring prefilter, which is many times faster.
@@ -114,12 +114,12 @@ class ClickHouseFields:
                 this=_null_as_false(test(_ITEM)), expressions=[_ITEM.this.copy()]
             )
             return _call("arrayExists", predicate, values)
-        return _null_as_false(test(self.single(field, kind)))
+        return _null_as_false(test(self.first_value(field, kind)))
 
     def has(self, field: Attribute | Field) -> exp.Expr:
         return self.any(field, _kind(field), not_null)
 
-    def single(self, field: Attribute | Field, kind: Type) -> exp.Expr:
+    def first_value(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         if kind is not _kind(field):
             return exp.null()
         if (values := self._list(field)) is not None:
@@ -129,7 +129,7 @@ class ClickHouseFields:
             return self._intrinsic(field.intrinsic)
         if field.scope is Scope.ANY:
             span_value, resource_value = (
-                self.single(scoped, kind) for scoped in _scoped(field)
+                self.first_value(scoped, kind) for scoped in _scoped(field)
             )
             return exp.func("coalesce", span_value, resource_value)
         if field == SERVICE_NAME:

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import Attributes, service_name
-from zerostate.stack.otlp.attribute_offsets import Pairs
+from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.columns import Columns, Events, Links, Requests, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.groups import Counts
@@ -173,7 +173,7 @@ def _take(
 
 
 def _attributes(columns: Requests, extents: Numbers, counts: Numbers) -> pa.Array:
-    indices, distinct = Pairs.distinct(columns.data, *extents)
+    indices, distinct = AttributeOffsets.distinct(columns.data, *extents)
     pairs = [distinct.pair(index) for index in range(len(distinct))]
     return pa.MapArray.from_arrays(
         _offsets(counts),

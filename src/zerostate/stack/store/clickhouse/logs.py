@@ -22,7 +22,7 @@ from zerostate.stack.store.clickhouse.conditions import map_matches, started_bet
 from zerostate.stack.store.clickhouse.insert import log_rows, outcomes_of, too_late
 from zerostate.stack.store.clickhouse.schema import LOGS, Schema, create_logs_table
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
-from zerostate.stack.store.group_commit import GroupedWrites, Outcome
+from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume, StoredLog
 from zerostate.stack.store.records import Accepted, SpanOrigin
 
@@ -57,8 +57,8 @@ class LogsTable:
         self._database = schema.database
         self._keep_s = keep_s
         self._present: frozenset[str] = frozenset()
-        self._writes = GroupedWrites(
-            self._insert, group_bytes=_GROUP_BYTES, at_once=_MAX_CONCURRENT_INSERTS
+        self._writes = GroupCommitQueue(
+            self._insert, group_bytes=_GROUP_BYTES, concurrency=_MAX_CONCURRENT_INSERTS
         )
 
     async def write_protobuf(self, body: bytes) -> Accepted:

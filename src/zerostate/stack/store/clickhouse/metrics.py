@@ -8,7 +8,7 @@ from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.matching import span_condition
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.store.span_metrics import (
-    BUCKETS_AN_OCTAVE,
+    BUCKETS_PER_OCTAVE,
     MAX_DURATION_NS,
     MINUTE_NS,
     Durations,
@@ -63,8 +63,8 @@ def bucket_sql(length: str) -> str:
     positive = f"toFloat64(greatest({length}, 1))"
     octave = f"floor(log2({positive}))"
     return (
-        f"toInt64(({octave} - 1) * {BUCKETS_AN_OCTAVE}"
-        f" + floor({positive} / exp2({octave}) * {BUCKETS_AN_OCTAVE}))"
+        f"toInt64(({octave} - 1) * {BUCKETS_PER_OCTAVE}"
+        f" + floor({positive} / exp2({octave}) * {BUCKETS_PER_OCTAVE}))"
     )
 
 

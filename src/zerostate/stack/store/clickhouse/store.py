@@ -18,8 +18,8 @@ from zerostate.stack.store.clickhouse.insert import (
 from zerostate.stack.store.clickhouse.logs import LogsTable
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema, prepare
 from zerostate.stack.store.clickhouse.table import ClickHouseBackend
-from zerostate.stack.store.group_commit import GroupedWrites, Outcome
-from zerostate.stack.store.queries.reader import StoredReader
+from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
+from zerostate.stack.store.queries.reader import SqlReader
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.write.counters import StoreCounters
 
@@ -48,11 +48,11 @@ class ClickHouseStore:
     def __init__(self, client: Client, schema: Schema, keep_s: float = inf) -> None:
         self._client = client
         self._schema = schema
-        self.reader = StoredReader(ClickHouseBackend(client, schema))
+        self.reader = SqlReader(ClickHouseBackend(client, schema))
         self.logs = LogsTable(client, schema, keep_s)
         self.log_writer = self.logs
-        self._writes = GroupedWrites(
-            self._insert, group_bytes=_GROUP_BYTES, at_once=_MAX_CONCURRENT_INSERTS
+        self._writes = GroupCommitQueue(
+            self._insert, group_bytes=_GROUP_BYTES, concurrency=_MAX_CONCURRENT_INSERTS
         )
 
     @classmethod

@@ -31,23 +31,23 @@ from zerostate.stack.store.clickhouse.rows import span_columns, stored_span
 from zerostate.stack.store.clickhouse.schema import TRACE_TIMES, TRACES, Schema
 from zerostate.stack.store.clickhouse.service_graph import calls_sql, parse_calls
 from zerostate.stack.store.clickhouse.stringify import KINDS, stringified_conditions
-from zerostate.stack.store.matching import collapse
+from zerostate.stack.store.matching import deduplicate_and_sort
 from zerostate.stack.store.queries.backend import (
-    CALLER_WITHIN_NS,
     CLIENTS,
-    LINKING,
     MATCHED,
-    MOST_OF_TRACES,
-    NONE,
+    MAX_LOADED_SPANS,
+    MAX_PARENT_GAP_NS,
+    NO_COLUMNS,
     SPANS,
+    STRUCTURE_COLUMNS,
     Columns,
     Summarise,
-    ask_clients,
     check_size,
-    sql_over,
-    used,
+    referenced_columns,
+    references_clients,
+    with_ctes,
 )
-from zerostate.stack.store.queries.expressions import computed
+from zerostate.stack.store.queries.expressions import compile_column
 from zerostate.stack.store.records import (
     END_OF_TIME_NS,
     Operation,
@@ -104,20 +104,22 @@ class ClickHouseSelection:
     last_start_ns: int = END_OF_TIME_NS
 
     def rows(
-        self, statement: exp.Query, columns: Columns = NONE
+        self, statement: exp.Query, columns: Columns = NO_COLUMNS
     ) -> list[tuple[Any, ...]]:
-        columns = used(columns, statement)
+        columns = referenced_columns(columns, statement)
         tables = self._clients(columns)
         tables[SPANS] = self._spans(columns, self.condition)
         return self.client.rows(
-            sql_over(tables, to_clickhouse_sql(statement)), self.deadline_s
+            with_ctes(tables, to_clickhouse_sql(statement)), self.deadline_s
         )
 
-    def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
+    def present_attributes(
+        self, attributes: Iterable[Attribute]
+    ) -> Iterable[Attribute]:
         """Return `attributes` unfiltered, because every map lookup costs the same."""
         return attributes
 
-    def narrowed(self, _attribute: Attribute, /) -> Self:
+    def with_attribute(self, _attribute: Attribute, /) -> Self:
         return self
 
     def table(
@@ -125,28 +127,28 @@ class ClickHouseSelection:
     ) -> pa.Table:
         tables = {SPANS: self._spans(columns, self.condition)}
         return self.client.table(
-            sql_over(tables, to_clickhouse_sql(statement)), self.deadline_s
+            with_ctes(tables, to_clickhouse_sql(statement)), self.deadline_s
         ).cast(schema)
 
-    def whole_traces(self, columns: Columns) -> pa.Table:
+    def complete_traces(self, columns: Columns) -> pa.Table:
         condition = to_clickhouse_sql(self.condition)
         table = self.schema.table(TRACES)
         trace_ids = f"SELECT TraceId FROM {table} WHERE {condition}"  # noqa: S608  # our names
         spans = self._spans(columns, self._trace_window, f", {condition} AS {MATCHED}")
-        statement = f"{spans} AND TraceId IN ({trace_ids}) LIMIT {MOST_OF_TRACES + 1}"
+        statement = f"{spans} AND TraceId IN ({trace_ids}) LIMIT {MAX_LOADED_SPANS + 1}"
         result = check_size(
             self.client.table(
-                sql_over(self._clients(columns), statement), self.deadline_s
+                with_ctes(self._clients(columns), statement), self.deadline_s
             )
         )
         types = {
             name: _ARROW_TYPES.get(column.type) for name, column in columns.items()
         }
         types[MATCHED] = pa.bool_()
-        return result.select([*LINKING, *types]).cast(
+        return result.select([*STRUCTURE_COLUMNS, *types]).cast(
             pa.schema(
                 [
-                    *((name, result.field(name).type) for name in LINKING),
+                    *((name, result.field(name).type) for name in STRUCTURE_COLUMNS),
                     *((name, type_ or pa.float64()) for name, type_ in types.items()),
                 ]
             )
@@ -156,13 +158,13 @@ class ClickHouseSelection:
     def _trace_window(self) -> exp.Expr:
         """The condition for the time range that may contain the rest of these traces."""
         return started_between(
-            max(0, self.first_start_ns - CALLER_WITHIN_NS),
-            self.last_start_ns + CALLER_WITHIN_NS,
+            max(0, self.first_start_ns - MAX_PARENT_GAP_NS),
+            self.last_start_ns + MAX_PARENT_GAP_NS,
         )
 
     def _clients(self, columns: Columns) -> dict[str, str]:
         """Return the `CLIENTS` table definition if the condition or a column needs it."""
-        if not ask_clients([self.condition, *self._computed(columns).values()]):
+        if not references_clients([self.condition, *self._computed(columns).values()]):
             return {}
         where = f"{KIND} = {int(SpanKind.CLIENT)} AND {to_clickhouse_sql(self._trace_window)}"
         table = self.schema.table(TRACES)
@@ -170,7 +172,9 @@ class ClickHouseSelection:
 
     def _computed(self, columns: Columns) -> dict[str, exp.Expr]:
         fields = ClickHouseFields(self.schema.columns)
-        return {name: computed(column, fields) for name, column in columns.items()}
+        return {
+            name: compile_column(column, fields) for name, column in columns.items()
+        }
 
     def _spans(self, columns: Columns, condition: exp.Expr, extra: str = "") -> str:
         for name, value in self._computed(columns).items():
@@ -184,16 +188,16 @@ _ARROW_TYPES: Final = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
 
 @dataclass(frozen=True, slots=True)
 class ClickHouseBackend:
-    """The span table, which serves as both `Stored` and `Respondent`."""
+    """The span table, which serves as both `BackendSnapshot` and `QueryRunner`."""
 
     client: Client
     schema: Schema
     deadline_s: float = math.inf
 
-    def until(self, deadline_s: float) -> Self:
+    def with_deadline(self, deadline_s: float) -> Self:
         return replace(self, deadline_s=deadline_s)
 
-    def answer(self, query: Callable[[Self], _Result]) -> _Result:
+    def run(self, query: Callable[[Self], _Result]) -> _Result:
         return query(self)
 
     def operations(self) -> frozenset[tuple[str, Operation]]:
@@ -234,7 +238,10 @@ class ClickHouseBackend:
         for values in result:
             row = stored_span(dict(zip(columns, values, strict=True)))
             rows.setdefault(row.span.trace_id, []).append(row)
-        return {key: Trace(key, tuple(collapse(spans))) for key, spans in rows.items()}
+        return {
+            key: Trace(key, tuple(deduplicate_and_sort(spans)))
+            for key, spans in rows.items()
+        }
 
     def summaries(
         self, trace_ids: Sequence[bytes], summarise: Summarise
@@ -255,7 +262,7 @@ class ClickHouseBackend:
         )
         return tuple(bytes.fromhex(hex_id) for (hex_id,) in rows)
 
-    def adapted(self, query: TraceQuery) -> TraceQuery:
+    def adapt_query(self, query: TraceQuery) -> TraceQuery:
         return replace(query, tags=stringified_conditions(query.tags))
 
     def attributes(self) -> frozenset[Attribute]:
@@ -304,7 +311,7 @@ class ClickHouseBackend:
             if not in_memory or window_ns * _GROWTH <= _IN_MEMORY_NS:
                 window_ns *= _GROWTH
 
-    def started(
+    def select_range(
         self, first_ns: int, last_ns: int, condition: Expression | None
     ) -> ClickHouseSelection:
         [where] = conditions(first_ns, last_ns, condition, self.schema.columns)
@@ -337,10 +344,10 @@ class ClickHouseBackend:
             )
         return self._spans(condition)
 
-    def started_between(self, first_ns: int, last_ns: int) -> ClickHouseSelection:
+    def select_with_parents(self, first_ns: int, last_ns: int) -> ClickHouseSelection:
         return self._spans(
             started_between(
-                max(0, first_ns - CALLER_WITHIN_NS), last_ns + CALLER_WITHIN_NS
+                max(0, first_ns - MAX_PARENT_GAP_NS), last_ns + MAX_PARENT_GAP_NS
             )
         )
 

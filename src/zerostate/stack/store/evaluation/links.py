@@ -8,8 +8,6 @@ from zerostate.stack.store.evaluation.sets import selected
 from zerostate.stack.store.records import Trace
 from zerostate.stack.traceql.syntax import (
     Binary,
-    Both,
-    Either,
     Field,
     Filter,
     InSet,
@@ -17,7 +15,9 @@ from zerostate.stack.traceql.syntax import (
     Linked,
     Literal,
     Pipeline,
-    Spans,
+    SpansetAnd,
+    SpansetExpression,
+    SpansetOr,
     Structural,
     Type,
 )
@@ -34,10 +34,10 @@ HAS_LINKS: Final = Filter(
 class Links(Protocol):
     """Cross-trace lookups needed to resolve link operators."""
 
-    def linked_from(self, spans: Spans) -> frozenset[str]:
+    def linked_from(self, spans: SpansetExpression) -> frozenset[str]:
         """Return up to `MAX_LINKED_TRACES` ids of the traces that the matching spans link to."""
 
-    def traces_of(self, spans: Spans) -> frozenset[str]:
+    def traces_of(self, spans: SpansetExpression) -> frozenset[str]:
         """Return up to `MAX_LINKED_TRACES` ids of the traces that contain a matching span."""
 
 
@@ -48,7 +48,7 @@ class TraceLinks:
     def __init__(self, traces: Iterable[Trace]) -> None:
         self._traces = list(traces)
 
-    def linked_from(self, spans: Spans) -> frozenset[str]:
+    def linked_from(self, spans: SpansetExpression) -> frozenset[str]:
         return frozenset(
             link.trace_id.hex()
             for trace in self._traces
@@ -57,30 +57,31 @@ class TraceLinks:
             if link.trace_id != trace.trace_id
         )
 
-    def traces_of(self, spans: Spans) -> frozenset[str]:
+    def traces_of(self, spans: SpansetExpression) -> frozenset[str]:
         return frozenset(
             trace.trace_id.hex() for trace in self._traces if selected(spans, trace)
         )
 
 
-def resolve_links(query: Spans, links: Links) -> Spans:
+def resolve_links(query: SpansetExpression, links: Links) -> SpansetExpression:
     """Rewrite the link operators in `query` as filters on trace ids."""
 
-    def resolve(spans: Spans) -> Spans:
+    def resolve(spans: SpansetExpression) -> SpansetExpression:
         return resolve_links(spans, links)
 
     match query:
         case Linked(is_forward=is_forward, left=left, right=right):
-            find: Callable[[Spans], frozenset[str]]
+            find: Callable[[SpansetExpression], frozenset[str]]
             find = links.linked_from if is_forward else links.traces_of
             field = Field(Intrinsic.TRACE_ID) if is_forward else _LINKS_TO
             id_filter = Filter(InSet(field, find(resolve(left))))
             return Pipeline(resolve(right), (id_filter,))
-        case Structural() | Both() | Either():
+        case Structural() | SpansetAnd() | SpansetOr():
             return replace(query, left=resolve(query.left), right=resolve(query.right))
         case Pipeline(first=first, then=then):
             stages = (
-                resolve(stage) if isinstance(stage, Spans) else stage for stage in then
+                resolve(stage) if isinstance(stage, SpansetExpression) else stage
+                for stage in then
             )
             return Pipeline(resolve(first), tuple(stages))
     return query

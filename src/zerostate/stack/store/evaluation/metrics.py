@@ -10,7 +10,7 @@ from zerostate.stack.traceql.syntax import (
     Literal,
     Metrics,
     MetricsArithmetic,
-    Narrowed,
+    MetricsFilter,
     Series,
     Threshold,
     Top,
@@ -48,7 +48,7 @@ def evaluate_metrics(
         case Literal(value=value):
             number = float(value) if isinstance(value, (int, float)) else None
             return {(): (number,) * query.step_count}
-        case Narrowed(metrics=inner, to=selector):
+        case MetricsFilter(metrics=inner, to=selector):
             series = evaluate_metrics(inner, query, measure)
             return (
                 _top(series, selector)

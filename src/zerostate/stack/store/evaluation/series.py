@@ -27,7 +27,7 @@ from zerostate.stack.traceql.syntax import (
     Compare,
     Field,
     Intrinsic,
-    Measure,
+    MetricsFunction,
     Scope,
     Series,
     Type,
@@ -80,7 +80,7 @@ def _evaluate_series(
 
 
 def _aggregate_steps(
-    query: SeriesQuery, measure: Measure, steps: Sequence[Sequence[Row]]
+    query: SeriesQuery, measure: MetricsFunction, steps: Sequence[Sequence[Row]]
 ) -> SeriesByLabels:
     groups: defaultdict[Labels, list[list[float]]] = defaultdict(
         lambda: [[] for _ in steps]
@@ -105,7 +105,7 @@ def _aggregate_steps(
     return dict(_reduce_groups(query, measure, groups.items()))
 
 
-def to_series_unit(measure: Measure, value: float) -> float:
+def to_series_unit(measure: MetricsFunction, value: float) -> float:
     """Convert nanoseconds to seconds if `measure` is applied to a duration."""
     is_duration = measure.of is not None and measure.of.type is Type.DURATION
     return value / NS_PER_S if is_duration else value
@@ -118,7 +118,7 @@ def bucket(value: float) -> float:
 
 def _reduce_groups(
     query: SeriesQuery,
-    measure: Measure,
+    measure: MetricsFunction,
     groups: Iterable[tuple[Labels, list[list[float]]]],
 ) -> Iterator[tuple[Labels, Points]]:
     for labels, steps in groups:

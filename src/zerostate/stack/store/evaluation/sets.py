@@ -18,9 +18,7 @@ from zerostate.stack.store.records import Label, StoredSpan, Trace
 from zerostate.stack.traceql.syntax import (
     Aggregate,
     Arithmetic,
-    Both,
     Coalesce,
-    Either,
     Expression,
     Filter,
     GroupBy,
@@ -30,7 +28,9 @@ from zerostate.stack.traceql.syntax import (
     Scalar,
     ScalarFilter,
     Select,
-    Spans,
+    SpansetAnd,
+    SpansetExpression,
+    SpansetOr,
     Stage,
     Structural,
     StructuralMode,
@@ -57,13 +57,13 @@ class SpanSet:
     by: tuple[Label, ...] = ()
 
 
-def span_sets(query: Spans, trace: Trace) -> tuple[SpanSet, ...]:
+def span_sets(query: SpansetExpression, trace: Trace) -> tuple[SpanSet, ...]:
     """Evaluate `query` on a non-empty trace and return the resulting spansets."""
     tree = TraceTree(trace)
     return _evaluate(query, tree, SpanSet(tree.spans))
 
 
-def selected(query: Spans, trace: Trace) -> tuple[StoredSpan, ...]:
+def selected(query: SpansetExpression, trace: Trace) -> tuple[StoredSpan, ...]:
     """Return the spans that `query` selects, with their original span ids."""
     tree = TraceTree(trace)
     sets = _evaluate(query, tree, SpanSet(tree.spans))
@@ -77,7 +77,9 @@ def selected(query: Spans, trace: Trace) -> tuple[StoredSpan, ...]:
     )
 
 
-def _evaluate(query: Spans, tree: TraceTree, input_set: SpanSet) -> tuple[SpanSet, ...]:
+def _evaluate(
+    query: SpansetExpression, tree: TraceTree, input_set: SpanSet
+) -> tuple[SpanSet, ...]:
     if isinstance(query, Pipeline):
         sets = _evaluate(query.first, tree, input_set)
         for stage in query.then:
@@ -91,7 +93,9 @@ def _evaluate(query: Spans, tree: TraceTree, input_set: SpanSet) -> tuple[SpanSe
 
 
 def _select(
-    query: Filter | Structural | Both | Either, tree: TraceTree, input_set: SpanSet
+    query: Filter | Structural | SpansetAnd | SpansetOr,
+    tree: TraceTree,
+    input_set: SpanSet,
 ) -> tuple[StoredSpan, ...]:
     if isinstance(query, Filter):
         return tuple(
@@ -106,7 +110,7 @@ def _select(
         for side in (query.left, query.right)
     )
     match query:
-        case Both() if not left or not right:
+        case SpansetAnd() if not left or not right:
             return ()
         case Structural(relation=relation, keep=keep):
             related = {
@@ -129,7 +133,7 @@ def _select(
 
 
 def _apply_stage(
-    stage: Stage | Spans, tree: TraceTree, sets: tuple[SpanSet, ...]
+    stage: Stage | SpansetExpression, tree: TraceTree, sets: tuple[SpanSet, ...]
 ) -> tuple[SpanSet, ...]:
     match stage:
         case ScalarFilter():

@@ -27,8 +27,8 @@ from zerostate.stack.traceql.syntax import (
     InSet,
     Intrinsic,
     Literal,
-    Mention,
     Scope,
+    TextSearch,
     Unary,
     Value,
 )
@@ -88,7 +88,7 @@ def values(  # noqa: C901, PLR0911  # a table
             return tuple(_intrinsic(intrinsic, row, tree))
         case InSet(field=field, strings=strings):
             return (any(value in strings for value in values(field, row, tree)),)
-        case Mention(text=text):
+        case TextSearch(text=text):
             return (
                 any(text.lower() in part.lower() for part in _searchable_strings(row)),
             )
@@ -115,7 +115,7 @@ def values(  # noqa: C901, PLR0911  # a table
 
 
 def _searchable_strings(row: StoredSpan) -> Iterator[str]:
-    """Yield the strings of a span that `Mention` searches."""
+    """Yield the strings of a span that `TextSearch` searches."""
     span = row.span
     yield span.name
     yield span.status.message

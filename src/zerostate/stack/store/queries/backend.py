@@ -14,7 +14,7 @@ from zerostate.stack.store.records import Operation, Trace, TraceQuery
 from zerostate.stack.store.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.traceql.syntax import Attribute, Expression, Type
 
-CALLER_WITHIN_NS: Final = 3600 * 10**9
+MAX_PARENT_GAP_NS: Final = 3600 * 10**9
 """Maximum gap between the start times of a parent and its child that are joined.
 
 It applies in both directions, because of clock skew.
@@ -46,11 +46,18 @@ ID_COLUMNS: Final = (
 """Columns that hold binary ids, in `SPANS` and in query results."""
 
 
-LINKING: Final = ("trace_id", "span_id", "parent_id", "start_ns", "duration_ns", "kind")
+STRUCTURE_COLUMNS: Final = (
+    "trace_id",
+    "span_id",
+    "parent_id",
+    "start_ns",
+    "duration_ns",
+    "kind",
+)
 """The columns needed to reconstruct the structure of a trace."""
 
 MATCHED: Final = "matched"
-"""The column of `SelectionOfStored.whole_traces` that flags the selected spans."""
+"""The column of `BackendSelection.complete_traces` that flags the selected spans."""
 
 Columns: TypeAlias = Mapping[str, Column]
 """Computed columns by name."""
@@ -58,10 +65,10 @@ Columns: TypeAlias = Mapping[str, Column]
 Summarise: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, Trace]]
 """A function that returns summary-only traces for those ids that are stored."""
 
-MOST_OF_TRACES: Final = 4_000_000
+MAX_LOADED_SPANS: Final = 4_000_000
 """Maximum number of spans loaded for trace-level evaluation: about 300 MB."""
 
-NONE: Final[Columns] = MappingProxyType({})
+NO_COLUMNS: Final[Columns] = MappingProxyType({})
 
 
 class TooManySpansError(StoreUnavailableError):
@@ -72,10 +79,10 @@ _IDS: Final = pa.array([], pa.binary())
 _TYPES: Final = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
 
 
-def no_spans(columns: Columns) -> pa.Table:
-    """Return an empty table with the schema of `SelectionOfStored.whole_traces`."""
-    linking = dict.fromkeys(LINKING, pa.array([], pa.int64()))
-    linking |= dict.fromkeys(LINKING[:3], _IDS)
+def empty_spans_table(columns: Columns) -> pa.Table:
+    """Return an empty table with the schema of `BackendSelection.complete_traces`."""
+    linking = dict.fromkeys(STRUCTURE_COLUMNS, pa.array([], pa.int64()))
+    linking |= dict.fromkeys(STRUCTURE_COLUMNS[:3], _IDS)
     values = {
         name: pa.array([], _TYPES.get(column.type, pa.float64()))
         for name, column in columns.items()
@@ -87,17 +94,17 @@ def check_size(spans: pa.Table) -> pa.Table:
     """Return `spans` if the table is small enough to evaluate in memory.
 
     Raises:
-        TooManySpansError: It has more than `MOST_OF_TRACES` rows.
+        TooManySpansError: It has more than `MAX_LOADED_SPANS` rows.
     """
-    if len(spans) > MOST_OF_TRACES:
+    if len(spans) > MAX_LOADED_SPANS:
         raise TooManySpansError(
-            f"query matches traces with more than {MOST_OF_TRACES:,} spans; "
+            f"query matches traces with more than {MAX_LOADED_SPANS:,} spans; "
             "narrow the time range or add filters"
         )
     return spans
 
 
-def used(columns: Columns, statement: exp.Query) -> Columns:
+def referenced_columns(columns: Columns, statement: exp.Query) -> Columns:
     """Return the subset of `columns` that `statement` references."""
     names = {column.name for column in statement.find_all(exp.Column)}
     return {name: column for name, column in columns.items() if name in names}
@@ -111,18 +118,20 @@ class Selection(Protocol):
         """An upper bound on the start times of the selected spans."""
 
     def rows(
-        self, statement: exp.Query, columns: Columns = NONE
+        self, statement: exp.Query, columns: Columns = NO_COLUMNS
     ) -> list[tuple[Any, ...]]:
         """Run `statement` with `SPANS` bound to this selection plus `columns`."""
 
-    def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
+    def present_attributes(
+        self, attributes: Iterable[Attribute]
+    ) -> Iterable[Attribute]:
         """Filter `attributes` to those that the selected spans may have."""
 
-    def narrowed(self, attribute: Attribute, /) -> "Selection":
+    def with_attribute(self, attribute: Attribute, /) -> "Selection":
         """Return a subset that still contains every selected span with `attribute`."""
 
 
-class SelectionOfStored(Selection, Protocol):
+class BackendSelection(Selection, Protocol):
     """A selection that the backend evaluates and can expand to complete traces."""
 
     def table(
@@ -133,23 +142,23 @@ class SelectionOfStored(Selection, Protocol):
         `columns` must not reference `CLIENTS`.
         """
 
-    def whole_traces(self, columns: Columns) -> pa.Table:
+    def complete_traces(self, columns: Columns) -> pa.Table:
         """Return all spans of the traces that have a selected span.
 
-        Spans that started more than `CALLER_WITHIN_NS` earlier or later may be missing,
+        Spans that started more than `MAX_PARENT_GAP_NS` earlier or later may be missing,
         and traces without a selected span may be included. The table has the columns
-        `LINKING`, `MATCHED` and `columns`.
+        `STRUCTURE_COLUMNS`, `MATCHED` and `columns`.
         """
 
 
-class Stored(Protocol):
+class BackendSnapshot(Protocol):
     """A point-in-time view of a backend's spans.
 
     Its methods and those of its selections block. They raise `QueryDeadlineError` on
     timeout and `StoreUnavailableError` if the engine fails.
     """
 
-    def until(self, deadline_s: float) -> Self:
+    def with_deadline(self, deadline_s: float) -> Self:
         """Return this snapshot with a query deadline on the monotonic clock."""
 
     def operations(self) -> frozenset[tuple[str, Operation]]:
@@ -184,7 +193,7 @@ class Stored(Protocol):
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         """Return the lowest `limit` trace ids that start with the hex digits `prefix`."""
 
-    def adapted(self, query: TraceQuery) -> TraceQuery:
+    def adapt_query(self, query: TraceQuery) -> TraceQuery:
         """Rewrite `query` for the backend's representation of attribute values."""
 
     def matching(
@@ -193,27 +202,27 @@ class Stored(Protocol):
         condition: Expression | None = None,
         *,
         in_memory: bool = False,
-    ) -> Iterator[SelectionOfStored]:
+    ) -> Iterator[BackendSelection]:
         """Yield the matching spans in chunks of increasing size, newest first.
 
-        With `in_memory`, chunks stay small enough for `whole_traces`.
+        With `in_memory`, chunks stay small enough for `complete_traces`.
 
         Only the time range of `query` applies; `condition` holds everything else. The
         result is exact unless `condition` contains a `TagCondition`.
         """
 
-    def started(
+    def select_range(
         self, first_ns: int, last_ns: int, condition: Expression | None
-    ) -> SelectionOfStored:
+    ) -> BackendSelection:
         """Select exactly the spans that started in the range and match `condition`."""
 
-    def of_traces(self, trace_ids: Iterable[bytes]) -> SelectionOfStored:
+    def of_traces(self, trace_ids: Iterable[bytes]) -> BackendSelection:
         """Select all spans of the given traces."""
 
     def linking_to(self, trace_id: bytes) -> Selection:
         """Select the spans that link to a trace. May include false positives."""
 
-    def started_between(self, first_ns: int, last_ns: int) -> Selection:
+    def select_with_parents(self, first_ns: int, last_ns: int) -> Selection:
         """Select the spans that started in the range, and their potential parents.
 
         Raises:
@@ -221,13 +230,13 @@ class Stored(Protocol):
         """
 
 
-def ask_clients(parts: Iterable[exp.Expr]) -> bool:
+def references_clients(parts: Iterable[exp.Expr]) -> bool:
     """Return whether any of `parts` references the `CLIENTS` table."""
     tables = (table for part in parts for table in part.find_all(exp.Table))
     return any(table.name == CLIENTS for table in tables)
 
 
-def sql_over(tables: Mapping[str, str], text: str) -> str:
+def with_ctes(tables: Mapping[str, str], text: str) -> str:
     """Prepend `tables`, SQL queries keyed by name, to `text` as common table expressions."""
     ctes = ", ".join(f"{name} AS ({rows})" for name, rows in tables.items())
     # Merge with the statement's own WITH clause, if any.

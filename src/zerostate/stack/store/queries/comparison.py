@@ -41,7 +41,9 @@ def compare_points(
         columns |= group
     for field, names in zip(fields, field_columns, strict=True):
         statement = _statement(compare, query, list(map(exp.column, names)))
-        candidates = spans.narrowed(field) if isinstance(field, Attribute) else spans
+        candidates = (
+            spans.with_attribute(field) if isinstance(field, Attribute) else spans
+        )
         for start_ns, is_selected, total, count, *values in candidates.rows(
             statement, columns
         ):

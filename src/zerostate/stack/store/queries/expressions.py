@@ -17,7 +17,7 @@ from zerostate.stack.traceql.syntax import (
     Field,
     InSet,
     Literal,
-    Mention,
+    TextSearch,
     Type,
     Unary,
 )
@@ -80,11 +80,11 @@ class Fields(Protocol):
     def has(self, field: Attribute | Field) -> exp.Expr:
         """Return a non-null condition: the field has a value."""
 
-    def single(self, field: Attribute | Field, kind: Type) -> exp.Expr:
+    def first_value(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         """Return the field's first value if it has type `kind`, otherwise null."""
 
     def mentions(self, text: str) -> exp.Expr:
-        """Return a non-null condition that implements `Mention`."""
+        """Return a non-null condition that implements `TextSearch`."""
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
         """Return a non-null condition for `tag`, which may have false positives."""
@@ -93,7 +93,7 @@ class Fields(Protocol):
         """Return the condition that `text` matches; see `patterns.anchored`."""
 
 
-def computed(column: Column, fields: Fields) -> exp.Expr:
+def compile_column(column: Column, fields: Fields) -> exp.Expr:
     """Compile `column` to a SQL expression."""
     expression = column.expression
     if expression is None or column.type is Type.BOOLEAN:
@@ -105,8 +105,8 @@ def computed(column: Column, fields: Fields) -> exp.Expr:
 
 
 def _label(field: Attribute | Field, kind: Type, fields: Fields) -> exp.Expr:
-    value = fields.single(field, kind)
-    boolean = fields.single(field, Type.BOOLEAN)
+    value = fields.first_value(field, kind)
+    boolean = fields.first_value(field, Type.BOOLEAN)
     if kind is not Type.STRING or boolean == exp.null():
         return value
     # Much cheaper than a cast.
@@ -130,7 +130,7 @@ def condition(  # noqa: C901, PLR0911  # a table
             return fields.any(
                 field, Type.STRING, lambda text: text.isin(*sorted(strings))
             )
-        case Mention(text=text):
+        case TextSearch(text=text):
             return fields.mentions(text)
         case TagCondition() as tag:
             return fields.has_tag(tag)
@@ -218,10 +218,10 @@ def _first_value(expression: Expression, kind: Type, fields: Fields) -> exp.Expr
 
 def _field(field: Attribute | Field, kind: Type, fields: Fields) -> exp.Expr:
     """Compile the first value of `field` as type `kind`, coercing strings if possible."""
-    value = fields.single(field, kind)
+    value = fields.first_value(field, kind)
     if kind not in _COERCIBLE:
         return value
-    text = fields.single(field, Type.STRING)
+    text = fields.first_value(field, Type.STRING)
     candidates = [
         value,
         exp.null() if text == exp.null() else _coerce(text, kind, fields),

@@ -10,10 +10,10 @@ from zerostate.stack.store.evaluation.links import (
     MAX_LINKED_TRACES,
     resolve_links,
 )
-from zerostate.stack.store.queries.backend import SPANS, Stored
+from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.records import TraceQuery
-from zerostate.stack.traceql.syntax import Pipeline, Spans
+from zerostate.stack.traceql.syntax import Pipeline, SpansetExpression
 
 LINKS: Final = parse_one(
     f"""
@@ -32,10 +32,10 @@ LINKS: Final = parse_one(
 class SqlLinks:
     """An `evaluation.links.Links` implementation backed by SQL."""
 
-    def __init__(self, snapshot: Stored) -> None:
+    def __init__(self, snapshot: BackendSnapshot) -> None:
         self._snapshot = snapshot
 
-    def linked_from(self, spans: Spans) -> frozenset[str]:
+    def linked_from(self, spans: SpansetExpression) -> frozenset[str]:
         sources = self._newest(Pipeline(spans, (HAS_LINKS,)), "trace_id", "span_id")
         traces = {trace_id for trace_id, _ in sources}
         if not traces:
@@ -44,12 +44,14 @@ class SqlLinks:
         linked = (other for trace, own, other, _ in rows if (trace, own) in sources)
         return frozenset(linked_id.hex() for linked_id in linked)
 
-    def traces_of(self, spans: Spans) -> frozenset[str]:
+    def traces_of(self, spans: SpansetExpression) -> frozenset[str]:
         return frozenset(
             trace_id.hex() for (trace_id,) in self._newest(spans, "trace_id")
         )
 
-    def _newest(self, spans: Spans, *columns: str) -> set[tuple[bytes, ...]]:
+    def _newest(
+        self, spans: SpansetExpression, *columns: str
+    ) -> set[tuple[bytes, ...]]:
         latest = exp.alias_(exp.Max(this=exp.column("start_ns")), "latest")
         statement = (
             select(*columns, latest)
@@ -66,7 +68,7 @@ class SqlLinks:
         return keys
 
 
-def resolve_query_links(snapshot: Stored, query: TraceQuery) -> TraceQuery:
+def resolve_query_links(snapshot: BackendSnapshot, query: TraceQuery) -> TraceQuery:
     """Return `query` with its link operators resolved to trace ids."""
     if query.traceql is None:
         return query

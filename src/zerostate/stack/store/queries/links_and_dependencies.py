@@ -7,7 +7,11 @@ from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.call_metrics import Connection
-from zerostate.stack.store.queries.backend import SPANS, Stored, TooManySpansError
+from zerostate.stack.store.queries.backend import (
+    SPANS,
+    BackendSnapshot,
+    TooManySpansError,
+)
 from zerostate.stack.store.queries.links import LINKS
 from zerostate.stack.store.records import MAX_LINKS, Dependency, TraceLink
 from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery
@@ -47,7 +51,7 @@ in `dedup.deduplicate`.
 """
 
 
-def links(snapshot: Stored, trace_id: bytes) -> tuple[TraceLink, ...]:
+def links(snapshot: BackendSnapshot, trace_id: bytes) -> tuple[TraceLink, ...]:
     """Return up to `MAX_LINKS` links between a trace and other traces."""
     id_text = exp.func("unhex", exp.convert(trace_id.hex()), dialect="duckdb")
     outgoing = LINKS.limit(MAX_LINKS)
@@ -68,12 +72,12 @@ def links(snapshot: Stored, trace_id: bytes) -> tuple[TraceLink, ...]:
 
 
 def dependencies(
-    snapshot: Stored, start_min_ns: int, start_max_ns: int
+    snapshot: BackendSnapshot, start_min_ns: int, start_max_ns: int
 ) -> tuple[Dependency, ...]:
     """Count the calls between services for the spans that started in the range."""
     within = exp.column("start_ns", "span").between(start_min_ns, start_max_ns)
     try:
-        spans = snapshot.started_between(start_min_ns, start_max_ns)
+        spans = snapshot.select_with_parents(start_min_ns, start_max_ns)
     except TooManySpansError:
         return _from_call_metrics(snapshot, start_min_ns, start_max_ns)
     calls = spans.rows(_CALLS.where(within))
@@ -81,7 +85,7 @@ def dependencies(
 
 
 def _from_call_metrics(
-    snapshot: Stored, start_min_ns: int, start_max_ns: int
+    snapshot: BackendSnapshot, start_min_ns: int, start_max_ns: int
 ) -> tuple[Dependency, ...]:
     """Count only paired client and server spans, from the per-minute call metrics."""
     query = MetricsQuery(

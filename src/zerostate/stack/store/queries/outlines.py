@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from sqlglot import exp, parse_one
 
-from zerostate.stack.server.cpu_limiter import LONG_WORK
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.outlines import (
     OUTLINE_COLUMNS,
     SpanOutline,
@@ -16,7 +16,11 @@ from zerostate.stack.store.outlines import (
     outlines_in,
     separate_outlines,
 )
-from zerostate.stack.store.queries.backend import SPANS, Stored, TooManySpansError
+from zerostate.stack.store.queries.backend import (
+    SPANS,
+    BackendSnapshot,
+    TooManySpansError,
+)
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.points import label_columns, pop_label
 from zerostate.stack.store.records import Label
@@ -53,7 +57,7 @@ _OUTLINE: Final = parse_one(
 """Selects the fields of `SpanOutline`, in order."""
 
 
-def find_outline_table(snapshot: Stored, trace_id: bytes) -> pa.Table:
+def find_outline_table(snapshot: BackendSnapshot, trace_id: bytes) -> pa.Table:
     """Implement `Reader.outline_table`.
 
     Raises:
@@ -64,12 +68,12 @@ def find_outline_table(snapshot: Stored, trace_id: bytes) -> pa.Table:
     _check_size(table)
     if pc.count_distinct(table["span_id"]).as_py() == len(table):
         return table
-    with LONG_WORK:
+    with CPU_LIMITER:
         return outline_table(separate_outlines(collapse_outlines(outlines_in(table))))
 
 
 def find_outlines(
-    snapshot: Stored, trace_id: bytes, of: Expression | None
+    snapshot: BackendSnapshot, trace_id: bytes, of: Expression | None
 ) -> tuple[SpanOutline, ...]:
     """Implement `Reader.outlines`.
 
@@ -91,7 +95,7 @@ def find_outlines(
             return pop_label(of, values)
         return str(bool(values[0])).lower()
 
-    with LONG_WORK:
+    with CPU_LIMITER:
         if extra:
             length = -len(extra)
             rows = [(*row[:length], value(list(row[length:]))) for row in rows]

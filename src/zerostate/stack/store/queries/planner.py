@@ -9,14 +9,14 @@ from sqlglot import exp
 
 from zerostate.stack.store.matching import all_of, matching_spans, span_condition
 from zerostate.stack.store.queries.backend import (
-    LINKING,
     MATCHED,
-    NONE,
+    NO_COLUMNS,
+    STRUCTURE_COLUMNS,
+    BackendSelection,
+    BackendSnapshot,
     Columns,
     Selection,
-    SelectionOfStored,
-    Stored,
-    no_spans,
+    empty_spans_table,
 )
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.forest import Forest
@@ -28,21 +28,23 @@ from zerostate.stack.store.records import Trace, TraceQuery
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
-    Both,
-    Either,
     Expression,
     Filter,
     Pipeline,
     Select,
-    Spans,
+    SpansetAnd,
+    SpansetExpression,
+    SpansetOr,
     Structural,
     StructuralMode,
     Type,
-    is_of_one_span,
+    is_span_level,
 )
 
 
-def plan_selections(snapshot: Stored, query: TraceQuery) -> Iterator[Selection]:
+def plan_selections(
+    snapshot: BackendSnapshot, query: TraceQuery
+) -> Iterator[Selection]:
     """Yield the spans that match `query` in chunks of increasing size, newest first.
 
     Only tags can cause false positives.
@@ -58,7 +60,7 @@ def plan_selections(snapshot: Stored, query: TraceQuery) -> Iterator[Selection]:
 
 
 def load_matching_traces(
-    snapshot: Stored, query: TraceQuery, trace_ids: Sequence[bytes]
+    snapshot: BackendSnapshot, query: TraceQuery, trace_ids: Sequence[bytes]
 ) -> dict[bytes, Trace]:
     """Load the candidate traces from `plan_selections` and drop false positives."""
     is_exact = not query.tags
@@ -74,35 +76,40 @@ def load_matching_traces(
 
 
 def select_in_range(
-    snapshot: Stored, spans: Spans, first_ns: int, last_ns: int, *, of_traces: bool
+    snapshot: BackendSnapshot,
+    spans: SpansetExpression,
+    first_ns: int,
+    last_ns: int,
+    *,
+    of_traces: bool,
 ) -> Selection:
     """Select the spans that match `spans` and started in the range.
 
     Set `of_traces` if trace-level columns will be requested from the result.
     """
-    candidates = snapshot.started(first_ns, last_ns, necessary_condition(spans))
+    candidates = snapshot.select_range(first_ns, last_ns, necessary_condition(spans))
     if is_span_level_query(spans) and not of_traces:
         return candidates
     return TraceLevelSelection(candidates, spans)
 
 
-def is_span_level_query(query: Spans) -> bool:
+def is_span_level_query(query: SpansetExpression) -> bool:
     """Return whether `query` can be evaluated on each span independently."""
     match query:
         case Filter(condition=condition):
-            return is_of_one_span(condition)
-        case Either(left=left, right=right):
+            return is_span_level(condition)
+        case SpansetOr(left=left, right=right):
             return is_span_level_query(left) and is_span_level_query(right)
         case Pipeline(first=first, then=then):
             return is_span_level_query(first) and all(
                 isinstance(stage, Select)
-                or (isinstance(stage, Spans) and is_span_level_query(stage))
+                or (isinstance(stage, SpansetExpression) and is_span_level_query(stage))
                 for stage in then
             )
     return False
 
 
-def necessary_condition(query: Spans) -> Expression | None:
+def necessary_condition(query: SpansetExpression) -> Expression | None:
     """Return a span-level condition that every match satisfies, or None if there is none.
 
     For span-level queries, the condition is also sufficient.
@@ -113,7 +120,7 @@ def necessary_condition(query: Spans) -> Expression | None:
         case Pipeline(first=first, then=then):
             required = necessary_condition(first)
             for stage in then:
-                if isinstance(stage, Spans):
+                if isinstance(stage, SpansetExpression):
                     required = all_of(required, necessary_condition(stage))
             return required
         case Structural(
@@ -121,7 +128,9 @@ def necessary_condition(query: Spans) -> Expression | None:
         ):
             return necessary_condition(right)
         case (
-            Structural(left=left, right=right) | Both(left, right) | Either(left, right)
+            Structural(left=left, right=right)
+            | SpansetAnd(left, right)
+            | SpansetOr(left, right)
         ):
             left_condition, right_condition = (
                 necessary_condition(left),
@@ -134,7 +143,7 @@ def necessary_condition(query: Spans) -> Expression | None:
 
 def _span_level_part(condition: Expression | None) -> Expression | None:
     """Return the conjuncts of `condition` that depend only on the span itself."""
-    if is_of_one_span(condition):
+    if is_span_level(condition):
         return condition
     match condition:
         case Binary(operator="&&", left=left, right=right):
@@ -146,8 +155,8 @@ def _span_level_part(condition: Expression | None) -> Expression | None:
 class TraceLevelSelection:
     """A selection that applies a trace-level query, in memory, to candidate spans."""
 
-    candidates: SelectionOfStored
-    query: Spans
+    candidates: BackendSelection
+    query: SpansetExpression
     _cache: dict[tuple[tuple[str, Column], ...], pa.Table] = field(default_factory=dict)
 
     @property
@@ -155,17 +164,19 @@ class TraceLevelSelection:
         return self.candidates.last_start_ns
 
     def rows(
-        self, statement: exp.Query, columns: Columns = NONE
+        self, statement: exp.Query, columns: Columns = NO_COLUMNS
     ) -> list[tuple[Any, ...]]:
         key = tuple(columns.items())
         if key not in self._cache:
             self._cache[key] = self._select(columns)
         return table_rows(self._cache[key], statement)
 
-    def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
-        return self.candidates.having(attributes)
+    def present_attributes(
+        self, attributes: Iterable[Attribute]
+    ) -> Iterable[Attribute]:
+        return self.candidates.present_attributes(attributes)
 
-    def narrowed(self, _attribute: Attribute, /) -> Self:
+    def with_attribute(self, _attribute: Attribute, /) -> Self:
         """Return `self`, so that all statements share the cached result."""
         return self
 
@@ -174,12 +185,12 @@ class TraceLevelSelection:
 
         def plan(column: Column) -> pa.Array:
             needed.setdefault(column, f"needed{len(needed)}")
-            return no_spans({"value": column})["value"].combine_chunks()
+            return empty_spans_table({"value": column})["value"].combine_chunks()
 
         # A dry run on an empty table collects the required columns.
-        self._evaluate(VectorEvaluator(Forest(no_spans({})), plan), columns)
+        self._evaluate(VectorEvaluator(Forest(empty_spans_table({})), plan), columns)
         named = {name: column for column, name in needed.items()}
-        forest = Forest(self.candidates.whole_traces(named))
+        forest = Forest(self.candidates.complete_traces(named))
         table = forest.table
 
         def column_of(column: Column) -> pa.Array:
@@ -187,7 +198,7 @@ class TraceLevelSelection:
 
         mask, values = self._evaluate(VectorEvaluator(forest, column_of), columns)
         mask &= table[MATCHED].to_numpy()
-        table = table.select(LINKING)
+        table = table.select(STRUCTURE_COLUMNS)
         for name, value in values.items():
             table = table.append_column(name, value)
         return table.filter(pa.array(mask))

@@ -8,10 +8,10 @@ import pyarrow as pa
 
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.call_metrics import CallMetrics
-from zerostate.stack.store.cancellation import ask_aside
+from zerostate.stack.store.cancellation import run_in_thread
 from zerostate.stack.store.outlines import SpanOutline
 from zerostate.stack.store.queries import links_and_dependencies
-from zerostate.stack.store.queries.backend import Stored
+from zerostate.stack.store.queries.backend import BackendSnapshot
 from zerostate.stack.store.queries.outlines import find_outline_table, find_outlines
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.queries.series import find_series
@@ -37,18 +37,18 @@ _QUERY_THREADS: Final = 4
 _Result = TypeVar("_Result")
 
 
-class Respondent(Protocol):
+class QueryRunner(Protocol):
     """Runs queries against a snapshot of a backend."""
 
-    def answer(self, query: Callable[[Stored], _Result]) -> _Result:
+    def run(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
         """Call `query` with the current snapshot and return its result. Blocks."""
 
 
 @final
-class StoredReader:
+class SqlReader:
     """A `Reader` that delegates to a SQL backend."""
 
-    def __init__(self, runner: Respondent) -> None:
+    def __init__(self, runner: QueryRunner) -> None:
         self._runner = runner
         self._is_closed = False
         self._threads = ThreadPoolExecutor(
@@ -143,7 +143,7 @@ class StoredReader:
         self._is_closed = True
         self._threads.shutdown()
 
-    async def _run(self, query: Callable[[Stored], _Result]) -> _Result:
+    async def _run(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
         if self._is_closed:
             raise StoreUnavailableError("the store is closed")
-        return await ask_aside(self._threads, lambda: self._runner.answer(query))
+        return await run_in_thread(self._threads, lambda: self._runner.run(query))

@@ -8,7 +8,7 @@ from typing import Final, final
 from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.store.queries.backend import SPANS, Selection, Stored
+from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot, Selection
 from zerostate.stack.store.queries.links import resolve_query_links
 from zerostate.stack.store.queries.planner import load_matching_traces, plan_selections
 from zerostate.stack.store.records import END_OF_TIME_NS, Trace, TracePage, TraceQuery
@@ -50,9 +50,9 @@ class Search:
     A result is final once no remaining trace can start later.
     """
 
-    def __init__(self, snapshot: Stored, query: TraceQuery) -> None:
-        self._snapshot = snapshot.until(monotonic() + query.timeout_s)
-        self._query = snapshot.adapted(query)
+    def __init__(self, snapshot: BackendSnapshot, query: TraceQuery) -> None:
+        self._snapshot = snapshot.with_deadline(monotonic() + query.timeout_s)
+        self._query = snapshot.adapt_query(query)
         self._heap: list[_Candidate] = []
         self._seen: set[bytes] = set()
         self._matches: list[tuple[int, bytes, Trace]] = []
@@ -88,9 +88,9 @@ class Search:
         last_ns = min(first_ns + NS_PER_US - 1, END_OF_TIME_NS)
         if -last[0] > last_ns:
             return True
-        [(earliest, latest)] = self._snapshot.started(first_ns, last_ns, None).rows(
-            _STARTS
-        )
+        [(earliest, latest)] = self._snapshot.select_range(
+            first_ns, last_ns, None
+        ).rows(_STARTS)
         return bool(earliest == latest)
 
     def _expand(self, candidate: _Candidate) -> None:

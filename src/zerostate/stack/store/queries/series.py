@@ -19,7 +19,7 @@ from zerostate.stack.store.evaluation.series import (
     to_series_unit,
 )
 from zerostate.stack.store.evaluation.values import normalise_number
-from zerostate.stack.store.queries.backend import SPANS, Selection, Stored
+from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot, Selection
 from zerostate.stack.store.queries.comparison import compare_points
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.links import SqlLinks
@@ -36,11 +36,11 @@ from zerostate.stack.traceql.syntax import (
     Attribute,
     Compare,
     Field,
-    Measure,
+    MetricsFunction,
     Scope,
     Series,
     Type,
-    is_of_one_span,
+    is_span_level,
 )
 
 _GROWTH: Final = 4
@@ -61,9 +61,11 @@ _AGGREGATES: Final[dict[str, type[exp.AggFunc]]] = {
 _VALUE: Final = exp.column("value")
 
 
-def find_series(snapshot: Stored, query: SeriesQuery) -> SeriesPage:
+def find_series(snapshot: BackendSnapshot, query: SeriesQuery) -> SeriesPage:
     """Implement `Reader.series`."""
-    evaluator = _SeriesEvaluator(snapshot.until(monotonic() + query.timeout_s), query)
+    evaluator = _SeriesEvaluator(
+        snapshot.with_deadline(monotonic() + query.timeout_s), query
+    )
     series = evaluate_metrics(query.metrics, query, evaluator.evaluate)
     return SeriesPage(sorted_series(series), evaluator.is_partial)
 
@@ -72,7 +74,7 @@ def find_series(snapshot: Stored, query: SeriesQuery) -> SeriesPage:
 class _SeriesEvaluator:
     """Evaluates the metrics functions of one query."""
 
-    def __init__(self, snapshot: Stored, query: SeriesQuery) -> None:
+    def __init__(self, snapshot: BackendSnapshot, query: SeriesQuery) -> None:
         self._snapshot = snapshot
         self._query = query
         self.is_partial = False
@@ -113,7 +115,7 @@ class _SeriesEvaluator:
         end_ns = min(query.end_ns, query.start_ns + end * query.step_ns)
         measure = series.measure
         expressions = () if isinstance(measure, Compare) else (measure.of, *measure.by)
-        of_traces = not all(map(is_of_one_span, expressions))
+        of_traces = not all(map(is_span_level, expressions))
         spans = select_in_range(
             self._snapshot, series.spans, first_ns, end_ns - 1, of_traces=of_traces
         )
@@ -126,14 +128,16 @@ class _SeriesEvaluator:
 
     def _comparable_attributes(self, spans: Selection) -> Iterable[Attribute]:
         known = self._snapshot.attributes()
-        return spans.having(
+        return spans.present_attributes(
             attribute
             for attribute in known
             if attribute.scope in (Scope.RESOURCE, Scope.SPAN)
         )
 
 
-def _windows(steps: int, measure: Measure | Compare) -> Iterator[tuple[int, int]]:
+def _windows(
+    steps: int, measure: MetricsFunction | Compare
+) -> Iterator[tuple[int, int]]:
     """Yield step ranges, newest first. ``compare()`` needs a single range."""
     size = steps if isinstance(measure, Compare) else max(1, steps // _GROWTH**2)
     while steps:
@@ -142,7 +146,7 @@ def _windows(steps: int, measure: Measure | Compare) -> Iterator[tuple[int, int]
 
 
 def _function_points(
-    spans: Selection, measure: Measure, query: SeriesQuery
+    spans: Selection, measure: MetricsFunction, query: SeriesQuery
 ) -> Iterator[Point]:
     """Evaluate a metrics function in SQL and yield its samples."""
     columns: dict[str, Column] = {}
@@ -163,7 +167,7 @@ def _function_points(
             yield step, labels + extra_labels, value
 
 
-def _aggregates(measure: Measure) -> list[exp.Expr]:
+def _aggregates(measure: MetricsFunction) -> list[exp.Expr]:
     if measure.function == "quantile_over_time":
         return [
             exp.PercentileCont(this=_VALUE, expression=exp.convert(quantile))
@@ -175,7 +179,7 @@ def _aggregates(measure: Measure) -> list[exp.Expr]:
 
 
 def _values(
-    measure: Measure, values: list[Any], step_width_s: float
+    measure: MetricsFunction, values: list[Any], step_width_s: float
 ) -> Iterator[tuple[Labels, float]]:
     """Yield the values of one step, each with the labels that the function adds."""
     match measure.function:

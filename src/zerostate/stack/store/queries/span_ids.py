@@ -112,7 +112,7 @@ class SharedIds:
     def of(cls, rows: Numbers, trace: Numbers, ids: Ids, table: pa.Table) -> Self:
         """Resolve the shared ids among the candidate `rows`."""
         starts, kinds = _starts_and_kinds(table, rows)
-        # Within a trace, use the same order as `matching.collapse`.
+        # Within a trace, use the same order as `matching.deduplicate_and_sort`.
         order = np.lexsort((-kinds, starts, ids[rows], trace[rows]))
         rows, kinds = rows[order], kinds[order]
         is_first = np.ones(len(rows), np.bool_)

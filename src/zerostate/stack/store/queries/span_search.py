@@ -9,7 +9,7 @@ from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.matching import longest_first, matching_spans, newest_first
-from zerostate.stack.store.queries.backend import SPANS, Columns, Stored
+from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot, Columns
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.links import resolve_query_links
 from zerostate.stack.store.queries.planner import load_matching_traces, plan_selections
@@ -59,10 +59,10 @@ _LONGEST: Final = _Order(
 )
 
 
-def find_spans(snapshot: Stored, query: TraceQuery) -> SpanPage:
+def find_spans(snapshot: BackendSnapshot, query: TraceQuery) -> SpanPage:
     """Implement `Reader.find_spans`."""
-    timed = snapshot.until(monotonic() + query.timeout_s)
-    query = snapshot.adapted(query)
+    timed = snapshot.with_deadline(monotonic() + query.timeout_s)
+    query = snapshot.adapt_query(query)
     try:
         query = resolve_query_links(timed, query)
     except QueryDeadlineError:
@@ -78,10 +78,10 @@ def find_spans(snapshot: Stored, query: TraceQuery) -> SpanPage:
         limit *= _GROWTH
 
 
-def find_longest(snapshot: Stored, query: TraceQuery) -> TracePage:
+def find_longest(snapshot: BackendSnapshot, query: TraceQuery) -> TracePage:
     """Return the traces with the longest spans that match `query`."""
-    timed = snapshot.until(monotonic() + query.timeout_s)
-    query = snapshot.adapted(query)
+    timed = snapshot.with_deadline(monotonic() + query.timeout_s)
+    query = snapshot.adapt_query(query)
     try:
         query = resolve_query_links(timed, query)
     except QueryDeadlineError:
@@ -102,7 +102,7 @@ def find_longest(snapshot: Stored, query: TraceQuery) -> TracePage:
 
 
 def _top_keys(
-    snapshot: Stored, query: TraceQuery, limit: int, order: _Order
+    snapshot: BackendSnapshot, query: TraceQuery, limit: int, order: _Order
 ) -> tuple[list[_Key], bool, bool]:
     """Return the top keys, whether they are exhaustive, and whether the query timed out."""
     is_exhaustive = True
@@ -137,7 +137,7 @@ def _top_keys(
 
 
 def _load(
-    snapshot: Stored, query: TraceQuery, keys: list[_Key], order: _Order
+    snapshot: BackendSnapshot, query: TraceQuery, keys: list[_Key], order: _Order
 ) -> list[StoredSpan]:
     wanted = set(keys)
     traces = snapshot.traces(list({trace_id for _, _, trace_id in keys}))

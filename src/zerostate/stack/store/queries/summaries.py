@@ -8,7 +8,7 @@ from typing import Any, Final
 from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.store.queries.backend import SPANS, Stored
+from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot
 from zerostate.stack.store.records import ServiceSpans, Trace, TraceSummary
 from zerostate.stack.store.summaries import summary_of
 
@@ -44,13 +44,15 @@ _BY_SERVICE: Final = parse_one(
 )
 
 
-def load_summaries(snapshot: Stored, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+def load_summaries(
+    snapshot: BackendSnapshot, trace_ids: Sequence[bytes]
+) -> dict[bytes, Trace]:
     """Return summary-only traces for the stored traces among `trace_ids`."""
     return snapshot.summaries(trace_ids, partial(_query_summaries, snapshot))
 
 
 def _query_summaries(
-    snapshot: Stored, trace_ids: Sequence[bytes]
+    snapshot: BackendSnapshot, trace_ids: Sequence[bytes]
 ) -> dict[bytes, Trace]:
     if not trace_ids:
         return {}

@@ -18,9 +18,7 @@ from zerostate.stack.traceql.syntax import (
     Arithmetic,
     Attribute,
     Binary,
-    Both,
     Coalesce,
-    Either,
     Expression,
     Field,
     Filter,
@@ -33,13 +31,15 @@ from zerostate.stack.traceql.syntax import (
     ScalarFilter,
     Scope,
     Select,
-    Spans,
+    SpansetAnd,
+    SpansetExpression,
+    SpansetOr,
     Stage,
     Structural,
     StructuralMode,
     Type,
     Unary,
-    is_of_one_span,
+    is_span_level,
 )
 
 Floats = npt.NDArray[np.float64]
@@ -79,13 +79,13 @@ class VectorEvaluator:
         self._forest = forest
         self._column = column
 
-    def selected(self, query: Spans) -> Mask:
+    def selected(self, query: SpansetExpression) -> Mask:
         """Return a mask of the spans that `query` selects."""
         return _mask(self._sets(query, self._forest.trace) != NONE)
 
     def values(self, column: Column) -> pa.Array:
         """Evaluate a span-level or trace-level column."""
-        if column.expression is None or is_of_one_span(column.expression):
+        if column.expression is None or is_span_level(column.expression):
             return self._column(column)
         if column.type is Type.STRING:
             return self._strings(column.expression)
@@ -94,7 +94,7 @@ class VectorEvaluator:
 
     # -- Spansets
 
-    def _sets(self, query: Spans, input_sets: Numbers) -> Numbers:
+    def _sets(self, query: SpansetExpression, input_sets: Numbers) -> Numbers:
         """Evaluate `query` within each of the input spansets."""
         if isinstance(query, Pipeline):
             sets = self._sets(query.first, input_sets)
@@ -106,7 +106,7 @@ class VectorEvaluator:
         return np.where(self._spans(query, input_sets), input_sets, NONE)
 
     def _spans(
-        self, query: Filter | Structural | Both | Either, input_sets: Numbers
+        self, query: Filter | Structural | SpansetAnd | SpansetOr, input_sets: Numbers
     ) -> Mask:
         if isinstance(query, Filter):
             return _mask(input_sets != NONE) & self.condition(query.condition)
@@ -117,7 +117,7 @@ class VectorEvaluator:
         if isinstance(query, Structural):
             return self._related(query, left, right, input_sets)
         mask = left | right
-        if isinstance(query, Both):
+        if isinstance(query, SpansetAnd):
             has_both = np.ones(input_sets.max(initial=0) + 1, np.bool_)
             for side in (left, right):
                 has_both &= np.bincount(input_sets[side], minlength=len(has_both)) > 0
@@ -136,7 +136,7 @@ class VectorEvaluator:
             mask = mask | (left & reverse)
         return mask
 
-    def _apply_stage(self, stage: Stage | Spans, sets: Numbers) -> Numbers:
+    def _apply_stage(self, stage: Stage | SpansetExpression, sets: Numbers) -> Numbers:
         match stage:
             case ScalarFilter(operator=sign, left=left, right=right):
                 a, b = self._scalar(left, sets), self._scalar(right, sets)
@@ -154,7 +154,7 @@ class VectorEvaluator:
                 return self._sets(stage, sets)
 
     def _groups(self, key: Expression) -> Numbers:
-        if not is_of_one_span(key):
+        if not is_span_level(key):
             if key.type is Type.STRING:
                 return encode_values(self._strings(key))
             return encode_values(pa.array(self._numbers(key)))
@@ -190,7 +190,7 @@ class VectorEvaluator:
 
     def condition(self, expression: Expression | None) -> Mask:
         """Return a mask of the spans for which `expression` is true."""
-        if is_of_one_span(expression):
+        if is_span_level(expression):
             mask = self._column(Column(expression, Type.BOOLEAN))
             return _mask(mask.to_numpy(zero_copy_only=False))
         match expression:
@@ -246,7 +246,7 @@ class VectorEvaluator:
 
     def _numbers(self, expression: Expression) -> Floats:
         forest = self._forest
-        if is_of_one_span(expression):
+        if is_span_level(expression):
             values = self._column(Column(expression, Type.NUMBER))
             return np.asarray(values.to_numpy(zero_copy_only=False), np.float64)
         match expression:

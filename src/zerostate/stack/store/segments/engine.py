@@ -19,19 +19,19 @@ from zerostate.errors import (
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.queries.backend import (
     CLIENTS,
-    LINKING,
     MATCHED,
-    MOST_OF_TRACES,
+    MAX_LOADED_SPANS,
     SPANS,
-    ask_clients,
+    STRUCTURE_COLUMNS,
     check_size,
-    sql_over,
+    references_clients,
+    with_ctes,
 )
 from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, SPAN_SCHEMA
 from zerostate.stack.store.segments.format.parquet import read_columns
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.query_timeout import TimeLimits
+from zerostate.stack.store.segments.query_timeout import QueryWatchdog
 
 _TYPES: Final = {
     "s": "VARCHAR",
@@ -111,7 +111,7 @@ class Engine:
             f"SET allowed_directories=[{_literal(str(files.directory))}]"
         )
         self._database.execute("SET enable_external_access=false")
-        self._watchdog = TimeLimits()
+        self._watchdog = QueryWatchdog()
 
     def rows(
         self,
@@ -180,9 +180,9 @@ class Engine:
                 cursor, (*segments, *others), [condition, *computed.values()]
             )
             tables[SPANS] = spans
-            yield cursor, sql_over(tables, query.sql("duckdb"))
+            yield cursor, with_ctes(tables, query.sql("duckdb"))
 
-    def whole_traces(
+    def complete_traces(
         self,
         segments: Sequence[Segment],
         others: Sequence[Segment],
@@ -190,7 +190,7 @@ class Engine:
         deadline_s: float,
         computed: Mapping[str, exp.Expr],
     ) -> pa.Table:
-        """Return the `LINKING` and `computed` columns of all spans of matching traces.
+        """Return the `STRUCTURE_COLUMNS` and `computed` columns of all spans of matching traces.
 
         The result may also include traces without a matching span. Raises the same
         exceptions as `rows`.
@@ -202,9 +202,11 @@ class Engine:
             deadline_s: The deadline, on the monotonic clock.
         """
         referenced = _columns_of(condition).union(*map(_columns_of, computed.values()))
-        columns = sorted(referenced.union(LINKING))
+        columns = sorted(referenced.union(STRUCTURE_COLUMNS))
         all_segments = (*segments, *others)
-        is_large = sum(segment.span_count for segment in all_segments) > MOST_OF_TRACES
+        is_large = (
+            sum(segment.span_count for segment in all_segments) > MAX_LOADED_SPANS
+        )
         results = []
         with self._cursor(all_segments, deadline_s) as cursor:
             relation = self._relation(cursor, segments, columns)
@@ -236,13 +238,13 @@ class Engine:
                 )
             if parts:
                 spans = (
-                    f"SELECT {','.join(LINKING)}, {MATCHED}{_select_list(computed)} "
+                    f"SELECT {','.join(STRUCTURE_COLUMNS)}, {MATCHED}{_select_list(computed)} "
                     f"FROM ({' UNION ALL '.join(parts)})"
                 )
                 if is_large:
                     # Only when necessary: LIMIT makes DuckDB scan on a single thread.
-                    spans += f" LIMIT {MOST_OF_TRACES + 1}"
-                rest = cursor.sql(sql_over(tables, spans)).to_arrow_table()
+                    spans += f" LIMIT {MAX_LOADED_SPANS + 1}"
+                rest = cursor.sql(with_ctes(tables, spans)).to_arrow_table()
                 results.append(rest.cast(results[0].schema) if results else rest)
         return check_size(pa.concat_tables(results))
 
@@ -254,7 +256,7 @@ class Engine:
         matched: str,
         computed: Mapping[str, exp.Expr],
     ) -> pa.Table:
-        """Return all spans of `segments`, with the same columns as `whole_traces`.
+        """Return all spans of `segments`, with the same columns as `complete_traces`.
 
         Ids are read with Arrow, which is much faster. The two halves line up because
         DuckDB preserves row order.
@@ -265,9 +267,9 @@ class Engine:
         ).to_arrow_table()
         try:
             linking = pa.concat_tables(
-                read_columns(self._files.path(segment.number), LINKING)
+                read_columns(self._files.path(segment.number), STRUCTURE_COLUMNS)
                 if segment.table is None
-                else segment.table.select(LINKING)
+                else segment.table.select(STRUCTURE_COLUMNS)
                 for segment in _in_scan_order(segments)
             )
         except (OSError, pa.ArrowException) as error:
@@ -365,7 +367,7 @@ class Engine:
         segments: Sequence[Segment],
         parts: Iterable[exp.Expr | None],
     ) -> dict[str, str]:
-        if not ask_clients(filter(None, parts)):
+        if not references_clients(filter(None, parts)):
             return {}
         spans = self._relation(cursor, segments, ["kind", "span_id", "trace_id"])
         is_client = f"kind = {int(SpanKind.CLIENT)}"

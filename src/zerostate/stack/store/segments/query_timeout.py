@@ -8,19 +8,19 @@ from time import monotonic
 from typing import Final, final
 
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
-from zerostate.stack.store.cancellation import Asker, present_asker
+from zerostate.stack.store.cancellation import CancelToken, current_token
 
 _INTERRUPT_INTERVAL_S: Final = 0.05
 """Interval between interrupts. The first is lost if the query has not started yet."""
 
 
 @final
-class TimeLimits:
+class QueryWatchdog:
     """A watchdog that interrupts queries on timeout, cancellation or shutdown."""
 
     def __init__(self) -> None:
         self._deadlines_s: dict[Callable[[], None], float] = {}
-        self._cancel_tokens: dict[Callable[[], None], Asker] = {}
+        self._cancel_tokens: dict[Callable[[], None], CancelToken] = {}
         self._changed = Condition()
         self.is_closed = False
         self._thread = Thread(target=self._watch, name="zerostate-limits", daemon=True)
@@ -34,12 +34,12 @@ class TimeLimits:
             QueryDeadlineError: The deadline has passed, or the query was cancelled.
             StoreUnavailableError: `end` has been called.
         """
-        token = present_asker()
-        token.on_leaving = self._wake
+        token = current_token()
+        token.on_cancel = self._wake
         with self._changed:
             if self.is_closed:
                 raise StoreUnavailableError("the store is closed")
-            if token.has_left or deadline_s <= monotonic():
+            if token.is_cancelled or deadline_s <= monotonic():
                 raise QueryDeadlineError("query timed out")
             self._deadlines_s[interrupt] = deadline_s
             self._cancel_tokens[interrupt] = token
@@ -70,7 +70,7 @@ class TimeLimits:
                     for interrupt, deadline_s in self._deadlines_s.items()
                     if self.is_closed
                     or deadline_s <= now_s
-                    or self._cancel_tokens[interrupt].has_left
+                    or self._cancel_tokens[interrupt].is_cancelled
                 ]
                 for interrupt in overdue:
                     interrupt()

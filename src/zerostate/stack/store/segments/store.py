@@ -13,7 +13,7 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store.directory import DataDirectory
-from zerostate.stack.store.queries.reader import StoredReader
+from zerostate.stack.store.queries.reader import SqlReader
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.legacy.migration import import_v1_wal
@@ -68,7 +68,7 @@ class DurableStore:
         self._spans.start()
         segment_set = self._spans.segment_set
         self._rollups = Rollups(log, self._spans.files)
-        self.reader = StoredReader(
+        self.reader = SqlReader(
             SegmentQueryRunner(
                 segment_set,
                 self._spans.files,

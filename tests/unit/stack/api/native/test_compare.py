@@ -5,7 +5,7 @@ import time
 import pytest
 
 import kit.stack.spans as kit
-from kit.stack.asked import asked
+from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span
 from zerostate.cli.main import main
 from zerostate.cli.stack.comparison import compare, table

@@ -6,7 +6,7 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from kit.stack.spans import batch, of_service, span
 from kit.stack.temp_store import open_store
 from zerostate.stack.api.native.logs import LogsApi
@@ -21,11 +21,11 @@ TRACE = "0a" * 16
 def client():
     store = open_store(batch(of_service("shop", span(int(TRACE, 16), 1))))
     records = [
-        said(f"card {n} declined", NOW_NS - n * NS_PER_S, severity_number=9 + n)
+        text_record(f"card {n} declined", NOW_NS - n * NS_PER_S, severity_number=9 + n)
         for n in range(1, 9)
     ]
     records[0].trace_id = bytes.fromhex(TRACE)
-    old = said("long ago", 5, trace_id=bytes.fromhex(TRACE))
+    old = text_record("long ago", 5, trace_id=bytes.fromhex(TRACE))
     asyncio.run(store.logs.write_protobuf(log_request(old, *records)))
     routes = LogsApi(store.logs, store.reader, FakeClock(wall_ns=NOW_NS)).routes()
     return AppClient(Starlette(routes=routes))

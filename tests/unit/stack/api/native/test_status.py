@@ -4,7 +4,7 @@ from starlette.applications import Starlette
 
 import zerostate
 from kit.stack.client import AppClient
-from zerostate.stack.api.native.status import about_route
+from zerostate.stack.api.native.status import status_route
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.server.port_info import Port
@@ -28,7 +28,7 @@ URLS = StackUrls(
 
 
 def _get(config: StackConfig, problem: str = "") -> tuple[dict, str]:
-    route = about_route(config, URLS, lambda: problem)
+    route = status_route(config, URLS, lambda: problem)
     response = AppClient(Starlette(routes=[route])).get("/api/zs/about")
     return response.json(), response.text
 

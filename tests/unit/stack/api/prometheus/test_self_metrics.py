@@ -9,7 +9,7 @@ import pytest
 from kit.stack.pipelines import request
 from kit.stack.temp_store import open_store
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.api.prometheus.self_metrics import FlowMetrics
+from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
 from zerostate.stack.collector import Ingest, Ledger
 from zerostate.stack.otlp import Span, decode_protobuf
 from zerostate.stack.pipelines import DEFAULT, Pipelines, parse_configuration
@@ -46,7 +46,7 @@ def metrics(store, pipelines, *, is_open=False) -> dict[str, str]:
     except StoreUnavailableError:
         assert isinstance(store, FullStore)
     ingest.ledger.store_logs(3)
-    text = "\n".join(FlowMetrics(ingest.ledger, flow).lines(is_open=is_open))
+    text = "\n".join(SelfMetrics(ingest.ledger, flow).lines(is_open=is_open))
     return dict(re.findall(r"^otelcol_([^#\n]*) (\S+)$", text, re.MULTILINE))
 
 

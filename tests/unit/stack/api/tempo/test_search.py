@@ -9,7 +9,7 @@ T0_S = T0_NS // 10**9
 FULL_RANGE = {"start": T0_S - 10, "end": T0_S + 100}
 
 
-def trace_numbers(body):
+def trace_fingerprints(body):
     """Return the trace ids of a search response as integers."""
     return [int(item["traceID"], 16) for item in body["traces"]]
 
@@ -113,7 +113,7 @@ def test_go_style_query_encoding_is_accepted(tempo_get):
     query = "q=%7B+name+%3D+%22charge%22+%26%26+status+%3D+error+%7D"
     response = tempo_get.client.get(f"/tempo/api/search?limit=20&{query}&spss=3")
 
-    assert trace_numbers(response.json()) == [1]
+    assert trace_fingerprints(response.json()) == [1]
 
 
 def test_spss_limits_spans_per_span_set(tempo_get):
@@ -128,15 +128,15 @@ def test_spss_limits_spans_per_span_set(tempo_get):
 
 
 def test_search_honours_time_range_and_limit(tempo_get):
-    assert trace_numbers(tempo_get("/api/search", q="{}")) == [2, 1]
-    assert trace_numbers(tempo_get("/api/search", q="{}", limit=1)) == [2]
-    assert trace_numbers(
+    assert trace_fingerprints(tempo_get("/api/search", q="{}")) == [2, 1]
+    assert trace_fingerprints(tempo_get("/api/search", q="{}", limit=1)) == [2]
+    assert trace_fingerprints(
         tempo_get("/api/search", q="{}", limit=MAX_SEARCH_TRACES + 1)
     ) == [2, 1]
-    assert trace_numbers(
+    assert trace_fingerprints(
         tempo_get("/api/search", q="{}", start=T0_S - 9, end=T0_S)
     ) == [1]
-    assert trace_numbers(
+    assert trace_fingerprints(
         tempo_get("/api/search", q="{}", start=T0_S + 1, end=T0_S + 60)
     ) == [2]
 
@@ -159,13 +159,13 @@ def test_search_honours_time_range_and_limit(tempo_get):
 def test_legacy_search_by_tags(tempo_get, tags, traces):
     body = tempo_get("/api/search", tags=tags)
 
-    assert trace_numbers(body) == traces
+    assert trace_fingerprints(body) == traces
     assert all("spanSets" not in item for item in body["traces"])
 
 
 def test_legacy_search_by_duration(tempo_get):
-    assert trace_numbers(tempo_get("/api/search", minDuration="200ms")) == [2]
-    assert trace_numbers(
+    assert trace_fingerprints(tempo_get("/api/search", minDuration="200ms")) == [2]
+    assert trace_fingerprints(
         tempo_get("/api/search", minDuration="50ms", maxDuration="0.2s")
     ) == [1]
 

@@ -7,8 +7,8 @@ import pytest
 
 from kit.stack.spans import batch, of_service, span, trace_id
 from kit.stack.stores import (
-    FOUR_A_SEGMENT,
-    files_at_most,
+    FOUR_SPAN_SEGMENTS,
+    file_size_limit,
     numbers,
     one,
     with_store,
@@ -22,7 +22,7 @@ from zerostate.errors import (
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import DurableStore
-from zerostate.stack.store.group_commit import MAX_WAITING_BYTES
+from zerostate.stack.store.group_commit import MAX_QUEUED_BYTES
 
 
 def test_acknowledged_spans_survive_reopen(tmp_path):
@@ -40,7 +40,7 @@ def test_lower_limits_retain_newest_segment(tmp_path):
         await store.tidy()
         return await numbers(store)
 
-    with_store(tmp_path, fill, FOUR_A_SEGMENT)
+    with_store(tmp_path, fill, FOUR_SPAN_SEGMENTS)
     narrow = StoreBounds(generation_spans=1, max_spans=2)
     assert with_store(tmp_path, tidy, narrow) == [9, 10, 11, 12]
 
@@ -60,14 +60,14 @@ def test_full_memtables_are_sealed_and_removed_from_wal(tmp_path):
         await store.tidy()
         return store.counters
 
-    counters = with_store(tmp_path, work, FOUR_A_SEGMENT)
+    counters = with_store(tmp_path, work, FOUR_SPAN_SEGMENTS)
     assert (counters.segments, counters.spans) == (2, 10)
 
     async def again(store):
         assert store.counters.replayed_spans == 2
         return await numbers(store)
 
-    assert with_store(tmp_path, again, FOUR_A_SEGMENT) == list(range(1, 11))
+    assert with_store(tmp_path, again, FOUR_SPAN_SEGMENTS) == list(range(1, 11))
 
 
 def test_retried_request_is_deduplicated_across_restarts(tmp_path):
@@ -89,7 +89,7 @@ def test_trace_spanning_segments_and_memtable_is_complete(tmp_path):
         await store.tidy()
         return await store.reader.trace(trace_id(1))
 
-    assert len(with_store(tmp_path, work, FOUR_A_SEGMENT).spans) == 6
+    assert len(with_store(tmp_path, work, FOUR_SPAN_SEGMENTS).spans) == 6
 
 
 def test_locked_directory_error_reports_pid_and_remedy(tmp_path):
@@ -133,7 +133,7 @@ def test_close_waits_for_in_flight_writes(tmp_path):
 def test_writes_fail_on_full_disk_and_then_recover(tmp_path):
     async def work(store):
         await store.write(one(1))
-        with files_at_most(1):
+        with file_size_limit(1):
             for _ in range(2):
                 with pytest.raises(StoreUnavailableError, match="cannot write to"):
                     await store.write(one(2))
@@ -146,7 +146,7 @@ def test_writes_fail_on_full_disk_and_then_recover(tmp_path):
 
 
 def test_new_store_opens_empty_on_a_full_disk(tmp_path):
-    with files_at_most(0):
+    with file_size_limit(0):
         assert with_store(tmp_path, numbers) == []
     assert with_store(tmp_path, write(1)) == [1]
 
@@ -164,14 +164,14 @@ def test_open_fails_until_missing_catalog_is_restored(tmp_path):
         await write(*range(1, 6))(store)
         await store.tidy()
 
-    with_store(data, work, FOUR_A_SEGMENT)
+    with_store(data, work, FOUR_SPAN_SEGMENTS)
     catalog.rename(tmp_path / "elsewhere")
     for _ in range(3):
         with pytest.raises(StoreCorruptError, match="restore it"):
             DurableStore.open(data)
     (tmp_path / "elsewhere").replace(catalog)
 
-    assert with_store(data, numbers, FOUR_A_SEGMENT) == [1, 2, 3, 4, 5]
+    assert with_store(data, numbers, FOUR_SPAN_SEGMENTS) == [1, 2, 3, 4, 5]
 
 
 def test_removal_of_data_directory_is_logged(tmp_path, caplog):
@@ -191,12 +191,12 @@ def test_size_eviction_warning_reports_limits(tmp_path, caplog):
         await store.tidy()
         await store.tidy()
 
-    with_store(tmp_path, work, replace(FOUR_A_SEGMENT, max_spans=8))
+    with_store(tmp_path, work, replace(FOUR_SPAN_SEGMENTS, max_spans=8))
     assert "limit: 8 spans and 20,000 MB" in caplog.text
 
 
 def test_write_is_rejected_when_queue_is_full(tmp_path):
-    big = TraceBatch((), bytes(MAX_WAITING_BYTES // 2 + 1), 1)
+    big = TraceBatch((), bytes(MAX_QUEUED_BYTES // 2 + 1), 1)
 
     async def work(store):
         first = asyncio.create_task(store.write(big))
@@ -230,7 +230,7 @@ def test_data_files_are_private(tmp_path):
         await store.tidy()
         return {path: path.stat().st_mode for path in (data, *data.rglob("*"))}
 
-    modes = with_store(data, work, FOUR_A_SEGMENT)
+    modes = with_store(data, work, FOUR_SPAN_SEGMENTS)
 
     assert {".db", ".db-wal", ".parquet"} <= {path.suffix for path in modes}
     for mode in modes.values():
@@ -246,5 +246,5 @@ def test_directory_name_may_contain_sql_and_glob_characters(tmp_path):
         assert trace.spans[0].span == one(1).resource_spans[0].scope_spans[0].spans[0]
         return await numbers(store)
 
-    stored = with_store(tmp_path / "a=b [1]*'?", work, FOUR_A_SEGMENT)
+    stored = with_store(tmp_path / "a=b [1]*'?", work, FOUR_SPAN_SEGMENTS)
     assert stored == [1, 2, 3, 4, 5]

@@ -5,11 +5,11 @@ from kit.stack.stores import one
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 
 
 def test_out_of_memory_query_suggests_narrower_time_range(tmp_path):
-    memtable, body = Recent(), one(1).payload
+    memtable, body = Memtable(), one(1).payload
     memtable.decode([body])
     memtable.publish([body], range(1, 2))
     large = parse_one(

@@ -27,9 +27,9 @@ from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool
 from zerostate.stack.pipelines.processors.tail_sampling.tasks import failing_traces
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.store import Accepted
-from zerostate.stack.store.failure_log import Trouble
-from zerostate.stack.store.group_commit import GroupedWrites
-from zerostate.stack.store.request_dedup import KnownRequests
+from zerostate.stack.store.failure_log import FailureLog
+from zerostate.stack.store.group_commit import GroupCommitQueue
+from zerostate.stack.store.request_dedup import RequestCache
 
 ROUND_S: Final = 1.0
 """Interval between decision rounds, as in the Collector."""
@@ -70,7 +70,7 @@ class TailSampling:
         self._accounting = books
         self._spool = Spool(path)
         self._sampler = Sampler(settings, self._spool, clock or SystemClock())
-        known = KnownRequests()
+        known = RequestCache()
         held, self._unfinished = self._sampler.restore(known)
         if unfinished := self._unfinished:
             unfinished = replace(
@@ -82,14 +82,14 @@ class TailSampling:
             )
             self._unfinished = unfinished
         books.restore(held)
-        self._writes = GroupedWrites(
+        self._writes = GroupCommitQueue(
             self._sampler.take,
             group_bytes=_GROUP_BYTES,
-            at_once=1,
+            concurrency=1,
             known=known,
-            gathering_s=_GROUP_COMMIT_DELAY_S,
+            linger_s=_GROUP_COMMIT_DELAY_S,
         )
-        self._failures = Trouble("sampling traces")
+        self._failures = FailureLog("sampling traces")
         self._overflow = asyncio.Event()
         self._max_traces = settings.num_traces
         self._has_warned = False
@@ -146,9 +146,9 @@ class TailSampling:
                 self._unfinished = None
         except StoreError as error:
             # No data is lost: the next round resumes from here.
-            self._failures.met(error)
+            self._failures.failed(error)
         else:
-            self._failures.over()
+            self._failures.recovered()
 
     async def _record_dropped(self, decided: DecisionResult) -> None:
         if count := decided.dropped_spans:

@@ -39,7 +39,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.spool import (
 )
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.store import Accepted
-from zerostate.stack.store.request_dedup import KnownRequests
+from zerostate.stack.store.request_dedup import RequestCache
 
 MAX_OVERFLOW_TRACES: Final = 50_000
 """Number of traces allowed above `num_traces` until the next decision round: about 15 MB."""
@@ -103,7 +103,7 @@ class Sampler:
         """Whether more than ``num_traces`` traces are pending."""
         return len(self._pending) > self._settings.num_traces
 
-    def restore(self, known: KnownRequests) -> tuple[int, DecisionResult | None]:
+    def restore(self, known: RequestCache) -> tuple[int, DecisionResult | None]:
         """Recover the pending traces from the spool and restart their ``decision_wait``.
 
         Args:
@@ -292,7 +292,7 @@ class Sampler:
         self._decision_ids = count(decision.id + 1)
         return decided
 
-    def _replay(self, after: int, last: int, known: KnownRequests) -> int:
+    def _replay(self, after: int, last: int, known: RequestCache) -> int:
         """Reload the spooled requests in (`after`, `last`] and return the last request id."""
         while requests := self._spool.requests(after, last, _REPLAY_BATCH_SIZE):
             request_ids, bodies = zip(

@@ -33,12 +33,12 @@ def _fails(trace: Trace) -> bool:
     from zerostate.stack.analysis.tasks.convert import read_trace  # noqa: PLC0415 - above
     from zerostate.verification.figures import judgement_of  # noqa: PLC0415 - above
     from zerostate.verification.related_traces import (  # noqa: PLC0415 - above
-        StoredStory,
-        judge_story,
+        StoredTaskTraces,
+        verify_task_traces,
     )
 
     try:
-        report = judge_story(StoredStory(read_trace(trace)))
+        report = verify_task_traces(StoredTaskTraces(read_trace(trace)))
     except QueryError:
         # The trace has too much evidence to verify.
         return True

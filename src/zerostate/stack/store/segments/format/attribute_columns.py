@@ -5,7 +5,13 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
-from zerostate.stack.otlp.attribute_offsets import BOOL, DOUBLE, INT, TEXT, Pairs
+from zerostate.stack.otlp.attribute_offsets import (
+    BOOL,
+    DOUBLE,
+    INT,
+    TEXT,
+    AttributeOffsets,
+)
 from zerostate.stack.otlp.columns import byte_strings, valid_texts
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.segments.format.columns import (
@@ -36,7 +42,7 @@ def attribute_columns(
     """
     size = len(counts)
     rows = np.repeat(np.arange(size), counts)
-    pair_ids, pairs = Pairs.distinct(data, *extents)
+    pair_ids, pairs = AttributeOffsets.distinct(data, *extents)
 
     # Assign each distinct key-value pair to a column.
     key_of, keys = pairs.keys()
@@ -86,7 +92,7 @@ def attribute_columns(
     )
 
 
-def _values(pairs: Pairs, rows: Numbers, suffix: str) -> pa.Array:
+def _values(pairs: AttributeOffsets, rows: Numbers, suffix: str) -> pa.Array:
     """Return the values of the pairs at `rows`, which all have the same type."""
     if suffix == "j" or not pairs.kinds[rows].all():
         values = [pairs.pair(index)[1] for index in rows.tolist()]
@@ -118,7 +124,7 @@ def _column(
 
 
 def _overflow_column(
-    pairs: Pairs, size: int, rows: Numbers, pair_ids: Numbers
+    pairs: AttributeOffsets, size: int, rows: Numbers, pair_ids: Numbers
 ) -> pa.Array:
     strings: list[str | None] = [None] * size
     if not len(rows):

@@ -22,7 +22,7 @@ from zerostate.stack.store.segments.format.json_text import (
     scope_text,
     value_text,
 )
-from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
+from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import (
     Listing,
     SegmentLabels,
@@ -85,8 +85,8 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
         span_count=len(table),
         first_start_ns=times["min"],
         last_start_ns=times["max"],
-        traces=trace_numbers(pc.unique(table["trace_id"].drop_null()).to_pylist()),
-        linked=trace_numbers([]),
+        traces=trace_fingerprints(pc.unique(table["trace_id"].drop_null()).to_pylist()),
+        linked=trace_fingerprints([]),
         labels=SegmentLabels(
             columns=Listing(frozenset(table.column_names) - set(LOG_SCHEMA.names)),
             rest_keys=string_listing(rest_keys),

@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 from zerostate.stack.store.segments.format.columns import OVERFLOW
 from zerostate.stack.store.segments.format.log_table import log_segment_of
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.table import Part
+from zerostate.stack.store.segments.format.table import SpanTable
 
 
 def reindex_spans(table: pa.Table) -> Segment:
@@ -16,7 +16,7 @@ def reindex_spans(table: pa.Table) -> Segment:
         _keys(pc.struct_field(pc.list_flatten(table[name]), "attributes"))
         for name in ("events", "links")
     )
-    return Segment.of(Part(table, _keys(table[OVERFLOW]), event_keys, link_keys))
+    return Segment.of(SpanTable(table, _keys(table[OVERFLOW]), event_keys, link_keys))
 
 
 def reindex_logs(table: pa.Table) -> Segment:

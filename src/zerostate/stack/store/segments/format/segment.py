@@ -18,9 +18,9 @@ from zerostate.stack.store.segments.format.segment_metadata import (
     operations_listing,
     string_listing,
 )
-from zerostate.stack.store.segments.format.table import Part
+from zerostate.stack.store.segments.format.table import SpanTable
 
-TraceNumbers = npt.NDArray[np.uint32]
+TraceFingerprints = npt.NDArray[np.uint32]
 """Sorted trace fingerprints: the last four bytes of each id, which are random. A collision
 only costs an unnecessary scan."""
 
@@ -32,7 +32,7 @@ class Segment:
     Attributes:
         number: The file number; 0 for an in-memory segment.
         table: The rows of an in-memory segment; None for an on-disk one.
-        stored_ns: The `StoreTime` at which it was written.
+        stored_ns: The `RetentionClock` at which it was written.
         checksum: The CRC-32 of the file.
         request_bytes: The total size of the export requests that it was built from.
         first_start_ns: The earliest span start time.
@@ -46,8 +46,8 @@ class Segment:
     span_count: int
     first_start_ns: int
     last_start_ns: int
-    traces: TraceNumbers
-    linked: TraceNumbers
+    traces: TraceFingerprints
+    linked: TraceFingerprints
     labels: SegmentLabels
     values: BloomFilter = ANY_VALUE
     request_bytes: int = 0
@@ -58,7 +58,7 @@ class Segment:
     table: pa.Table | None = None
 
     @classmethod
-    def of(cls, part: Part, request_bytes: int = 0) -> "Segment":
+    def of(cls, part: SpanTable, request_bytes: int = 0) -> "Segment":
         """Build an in-memory segment from a span table."""
         table = part.table
         starts = pc.min_max(table["start_ns"]).as_py()
@@ -68,8 +68,8 @@ class Segment:
             span_count=table.num_rows,
             first_start_ns=starts["min"],
             last_start_ns=starts["max"],
-            traces=trace_numbers(table["trace_id"]),
-            linked=trace_numbers(_linked(table)),
+            traces=trace_fingerprints(table["trace_id"]),
+            linked=trace_fingerprints(_linked(table)),
             labels=SegmentLabels(
                 columns=Listing(
                     frozenset(table.column_names) - frozenset(SPAN_SCHEMA.names)
@@ -119,20 +119,20 @@ class Segment:
             table=None,
         )
 
-    def may_contain_traces(self, numbers: TraceNumbers) -> npt.NDArray[np.bool_]:
+    def may_contain_traces(self, numbers: TraceFingerprints) -> npt.NDArray[np.bool_]:
         """Return a mask of the traces that may have spans in this segment."""
         return _isin_sorted(numbers, self.traces)
 
-    def may_share_traces(self, numbers: TraceNumbers) -> bool:
+    def may_share_traces(self, numbers: TraceFingerprints) -> bool:
         few, many = sorted((numbers, self.traces), key=len)
         return bool(_isin_sorted(few, many).any())
 
-    def links_to(self, numbers: TraceNumbers) -> npt.NDArray[np.bool_]:
+    def links_to(self, numbers: TraceFingerprints) -> npt.NDArray[np.bool_]:
         """Return a mask of the traces that spans in this segment may link to."""
         return _isin_sorted(numbers, self.linked)
 
 
-def trace_numbers(ids: pa.ChunkedArray | Iterable[bytes]) -> TraceNumbers:
+def trace_fingerprints(ids: pa.ChunkedArray | Iterable[bytes]) -> TraceFingerprints:
     """Return the sorted, distinct fingerprints of trace ids."""
     if isinstance(ids, pa.ChunkedArray):
         data = b"".join(
@@ -145,7 +145,7 @@ def trace_numbers(ids: pa.ChunkedArray | Iterable[bytes]) -> TraceNumbers:
 
 
 def _isin_sorted(
-    numbers: TraceNumbers, haystack: TraceNumbers
+    numbers: TraceFingerprints, haystack: TraceFingerprints
 ) -> npt.NDArray[np.bool_]:
     if not len(haystack):
         return np.zeros(len(numbers), bool)

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from zerostate.stack.otlp import service_name
-from zerostate.stack.otlp.attribute_offsets import Pairs
+from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.columns import Columns, Events, Links, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.segments.format.arrays import (
@@ -28,7 +28,7 @@ from zerostate.stack.store.segments.format.json_text import (
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class SpanTable:
     """A table of spans, and the attribute keys that have no dedicated column.
 
     Attributes:
@@ -44,7 +44,7 @@ class Part:
     link_keys: frozenset[str]
 
 
-def part_of(columns: Columns) -> Part:
+def span_table(columns: Columns) -> SpanTable:
     spans = Spans(*columns.spans)
     starts = columns.starts()
     parents = columns.values(spans.parent_id, "<u8") != 0
@@ -85,7 +85,7 @@ def part_of(columns: Columns) -> Part:
         "links": links,
         OVERFLOW: rest,
     }
-    return Part(
+    return SpanTable(
         table_of(SPAN_SCHEMA, fixed, attributes),
         rest_keys,
         event_attributes.keys,
@@ -136,7 +136,7 @@ class _EncodedAttributes:
 def _encode_attributes(
     columns: Columns, extents: Numbers, counts: Numbers
 ) -> _EncodedAttributes:
-    pair_ids, pairs = Pairs.distinct(columns.data, *extents)
+    pair_ids, pairs = AttributeOffsets.distinct(columns.data, *extents)
     distinct = [pairs.pair(index) for index in range(len(pairs))]
     members = [member_text(*pair) for pair in distinct]
     parts = [members[index] for index in pair_ids.tolist()]

@@ -10,7 +10,7 @@ from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.store.segments.legacy.wal_v1 import read_log
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction import Compactor
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 
 _LOGS: Final = "wal"
 _BACKUP: Final = "wal-backup"
@@ -66,7 +66,7 @@ def _import(path: Path, catalog: Catalog, compactor: Compactor) -> None:
             wal.corrupt_regions,
             wal.corrupt_bytes,
         )
-    memtable = Recent()
+    memtable = Memtable()
     outcomes = memtable.decode(wal.payloads)
     for body, outcome in zip(wal.payloads, outcomes, strict=True):
         if isinstance(outcome, OtlpDecodeError):

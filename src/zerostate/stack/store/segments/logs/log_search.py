@@ -13,7 +13,7 @@ from zerostate.stack.patterns import escape
 from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
-from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
+from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
 
@@ -47,7 +47,7 @@ class LogConditions:
     def __init__(self, query: LogQuery) -> None:
         self._query = query
         self._tags = list(map(TagFilter, query.tags))
-        self._trace = trace_numbers([query.trace_id] if query.trace_id else [])
+        self._trace = trace_fingerprints([query.trace_id] if query.trace_id else [])
 
     def may_match(self, segment: Segment) -> bool:
         """Return False if the metadata of `segment` rules out a match."""

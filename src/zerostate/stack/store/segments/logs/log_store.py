@@ -11,7 +11,7 @@ from typing import Final, TypeVar, final
 from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
-from zerostate.stack.store.cancellation import ask_aside
+from zerostate.stack.store.cancellation import run_in_thread
 from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.logs.log_search import LogSearch, LogSnapshot
@@ -142,7 +142,7 @@ class LogStore:
             store.closing,
             partial(LogSnapshot, store.engine),
         )
-        return await ask_aside(self._threads, lambda: runner.answer(query))
+        return await run_in_thread(self._threads, lambda: runner.run(query))
 
 
 def _services(snapshot: LogSnapshot) -> tuple[str, ...]:

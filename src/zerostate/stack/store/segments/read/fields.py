@@ -125,7 +125,7 @@ class SegmentFields:
             return self.any(field, _kind(field), not_null)
         return exp.or_(*(self.any(field, kind, not_null) for kind in _SUFFIXES))
 
-    def single(self, field: Attribute | Field, kind: Type) -> exp.Expr:
+    def first_value(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         if isinstance(field, Field):
             if kind is not _kind(field):
                 return exp.null()
@@ -135,8 +135,8 @@ class SegmentFields:
             own, shared = _scoped(field)
             return (
                 exp.case()
-                .when(self.has(own), self.single(own, kind))
-                .else_(self.single(shared, kind))
+                .when(self.has(own), self.first_value(own, kind))
+                .else_(self.first_value(shared, kind))
             )
         firsts = (_first(_scalars(values)) for values in self._json(field))
         candidates = [

@@ -34,7 +34,7 @@ class SegmentQueryRunner(Generic[_Snapshot]):
         self._closing = closing
         self._make_snapshot = make_snapshot
 
-    def answer(self, query: Callable[[_Snapshot], _Result]) -> _Result:
+    def run(self, query: Callable[[_Snapshot], _Result]) -> _Result:
         if self._closing.is_set():
             raise StoreUnavailableError("the store is closed")
         while True:

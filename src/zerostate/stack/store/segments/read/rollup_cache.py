@@ -14,7 +14,7 @@ from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.rollups.rollup import Rollup
 from zerostate.stack.store.segments.rollups.rollup_codec import (
-    KeptSums,
+    EncodedRollups,
     decode_rollup,
     decode_service_graph,
 )
@@ -100,7 +100,7 @@ class Rollups:
             if self._catalog.has_rollups(segment.number):
                 return None
             table = from_parquet(self._files.read(segment))
-            self._catalog.add_rollups(segment.number, KeptSums.of_spans(table))
+            self._catalog.add_rollups(segment.number, EncodedRollups.of_spans(table))
             return table
 
     def _compute_missing(

@@ -9,25 +9,25 @@ import numpy as np
 import pyarrow as pa
 from sqlglot import exp, select
 
-from zerostate.stack.server.cpu_limiter import LONG_WORK
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.call_metrics import CallMetrics
-from zerostate.stack.store.matching import collapse
+from zerostate.stack.store.matching import deduplicate_and_sort
 from zerostate.stack.store.queries.backend import (
-    CALLER_WITHIN_NS,
-    NONE,
+    MAX_PARENT_GAP_NS,
+    NO_COLUMNS,
     SPANS,
     Columns,
     Summarise,
     TooManySpansError,
-    ask_clients,
-    no_spans,
-    used,
+    empty_spans_table,
+    referenced_columns,
+    references_clients,
 )
-from zerostate.stack.store.queries.expressions import computed
+from zerostate.stack.store.queries.expressions import compile_column
 from zerostate.stack.store.records import Operation, StoredSpan, Trace, TraceQuery
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
-from zerostate.stack.store.segments.format.segment import Segment, trace_numbers
+from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.store.segments.read.rollup_cache import Rollups
@@ -78,22 +78,30 @@ class SegmentSpans:
     def last_start_ns(self) -> int:
         return max(segment.last_start_ns for segment in self.segments)
 
-    def rows(self, query: exp.Query, columns: Columns = NONE) -> list[tuple[Any, ...]]:
+    def rows(
+        self, query: exp.Query, columns: Columns = NO_COLUMNS
+    ) -> list[tuple[Any, ...]]:
         if not self.segments:
             return []
-        computed = _computed(used(columns, query), self.segments)
-        parts = filter(None, [self.condition, *computed.values()])
-        others = self.stored.sharing_traces(self.segments) if ask_clients(parts) else ()
+        compile_column = _computed(referenced_columns(columns, query), self.segments)
+        parts = filter(None, [self.condition, *compile_column.values()])
+        others = (
+            self.stored.sharing_traces(self.segments)
+            if references_clients(parts)
+            else ()
+        )
         return self.stored.engine.rows(
             self.segments,
             self.condition,
             query,
             self.stored.deadline_s,
-            computed,
+            compile_column,
             others=others,
         )
 
-    def having(self, attributes: Iterable[Attribute]) -> Iterable[Attribute]:
+    def present_attributes(
+        self, attributes: Iterable[Attribute]
+    ) -> Iterable[Attribute]:
         """Drop span attributes that no selected span has, using one scan for all of them."""
         candidates = list(attributes)
         if len(candidates) <= _FEW_ATTRIBUTES or not self.segments:
@@ -125,7 +133,7 @@ class SegmentSpans:
             if attribute.scope is not Scope.SPAN or attribute.name in present
         ]
 
-    def narrowed(self, attribute: Attribute) -> Self:
+    def with_attribute(self, attribute: Attribute) -> Self:
         having = (
             segment for segment in self.segments if segment.labels.may_have(attribute)
         )
@@ -141,16 +149,16 @@ class SegmentSpans:
     def table(self, query: exp.Query, columns: Columns, schema: pa.Schema) -> pa.Table:
         if not self.segments:
             return schema.empty_table()
-        computed = _computed(columns, self.segments)
+        compile_column = _computed(columns, self.segments)
         return self.stored.engine.table(
-            self.segments, self.condition, query, self.stored.deadline_s, computed
+            self.segments, self.condition, query, self.stored.deadline_s, compile_column
         ).cast(schema)
 
-    def whole_traces(self, columns: Columns) -> pa.Table:
+    def complete_traces(self, columns: Columns) -> pa.Table:
         if not self.segments:
-            return no_spans(columns)
+            return empty_spans_table(columns)
         others = self.stored.sharing_traces(self.segments)
-        return self.stored.engine.whole_traces(
+        return self.stored.engine.complete_traces(
             self.segments,
             others,
             self.condition or exp.true(),
@@ -161,7 +169,7 @@ class SegmentSpans:
 
 def _computed(columns: Columns, segments: tuple[Segment, ...]) -> dict[str, exp.Expr]:
     fields = SegmentFields(segments)
-    return {name: computed(column, fields) for name, column in columns.items()}
+    return {name: compile_column(column, fields) for name, column in columns.items()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +182,7 @@ class Snapshot:
     deadline_s: float = math.inf
     summary_cache: SummaryCache = field(default_factory=SummaryCache)
 
-    def until(self, deadline_s: float) -> Self:
+    def with_deadline(self, deadline_s: float) -> Self:
         return replace(self, deadline_s=deadline_s)
 
     def operations(self) -> frozenset[tuple[str, Operation]]:
@@ -222,7 +230,7 @@ class Snapshot:
         for segments, columns, rows in parts:
             try:
                 for offset in range(0, len(rows), _DECODE_BATCH_ROWS):
-                    with LONG_WORK:
+                    with CPU_LIMITER:
                         batch = stored_spans(
                             columns, rows[offset : offset + _DECODE_BATCH_ROWS]
                         )
@@ -233,7 +241,7 @@ class Snapshot:
                     f"invalid value in segment: {error}", segments
                 ) from error
         return {
-            key: Trace(key, tuple(collapse(rows)))
+            key: Trace(key, tuple(deduplicate_and_sort(rows)))
             for key, rows in spans_by_trace.items()
         }
 
@@ -253,7 +261,7 @@ class Snapshot:
         rows = self._spans(self.segments, in_range).rows(query)
         return tuple(trace_id for (trace_id,) in rows)
 
-    def adapted(self, query: TraceQuery) -> TraceQuery:
+    def adapt_query(self, query: TraceQuery) -> TraceQuery:
         return query
 
     def matching(
@@ -275,7 +283,7 @@ class Snapshot:
             if not in_memory or size * _GROWTH <= _MAX_IN_MEMORY_SEGMENTS:
                 size *= _GROWTH
 
-    def started(
+    def select_range(
         self, first_ns: int, last_ns: int, condition: Expression | None
     ) -> SegmentSpans:
         query = TraceQuery(start_min_ns=first_ns, start_max_ns=last_ns)
@@ -287,9 +295,9 @@ class Snapshot:
         """Return other segments, close in time, that may share traces with `segments`."""
         traces = np.unique(np.concatenate([segment.traces for segment in segments]))
         first_ns = (
-            min(segment.first_start_ns for segment in segments) - CALLER_WITHIN_NS
+            min(segment.first_start_ns for segment in segments) - MAX_PARENT_GAP_NS
         )
-        last_ns = max(segment.last_start_ns for segment in segments) + CALLER_WITHIN_NS
+        last_ns = max(segment.last_start_ns for segment in segments) + MAX_PARENT_GAP_NS
         return tuple(
             segment
             for segment in self.segments
@@ -304,18 +312,18 @@ class Snapshot:
         return self._spans(self._segments_containing(ids), _trace_id_in(ids))
 
     def linking_to(self, trace_id: bytes) -> SegmentSpans:
-        number = trace_numbers([trace_id])
+        number = trace_fingerprints([trace_id])
         linking = tuple(
             segment for segment in self.segments if segment.links_to(number)[0]
         )
         return self._spans(linking)
 
-    def started_between(self, first_ns: int, last_ns: int) -> SegmentSpans:
+    def select_with_parents(self, first_ns: int, last_ns: int) -> SegmentSpans:
         overlapping = tuple(
             segment
             for segment in self.segments
-            if segment.first_start_ns <= last_ns + CALLER_WITHIN_NS
-            and segment.last_start_ns >= first_ns - CALLER_WITHIN_NS
+            if segment.first_start_ns <= last_ns + MAX_PARENT_GAP_NS
+            and segment.last_start_ns >= first_ns - MAX_PARENT_GAP_NS
         )
         if sum(segment.span_count for segment in overlapping) > _MAX_JOINED_SPANS:
             raise TooManySpansError(f"more than {_MAX_JOINED_SPANS:,} spans")
@@ -336,7 +344,7 @@ class Snapshot:
         return SegmentSpans(self, segments, condition)
 
     def _segments_containing(self, trace_ids: Iterable[bytes]) -> tuple[Segment, ...]:
-        numbers = trace_numbers(trace_ids)
+        numbers = trace_fingerprints(trace_ids)
         return tuple(
             segment
             for segment in self.segments

@@ -10,7 +10,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from zerostate.stack.store.span_metrics import (
-    BUCKETS_AN_OCTAVE,
+    BUCKETS_PER_OCTAVE,
     MAX_DURATION_NS,
     MINUTE_NS,
     OTHER_OPERATIONS,
@@ -27,7 +27,7 @@ Series: TypeAlias = tuple[str, str, int, int]
 
 _MANTISSA_BITS: Final = 52
 _EXPONENT_OF_ONE: Final = 1023
-_SUB_BUCKET_BITS: Final = BUCKETS_AN_OCTAVE.bit_length() - 1
+_SUB_BUCKET_BITS: Final = BUCKETS_PER_OCTAVE.bit_length() - 1
 SLOWEST: Final = "V24"
 """The dtype of `Rollup.slowest`: a trace id followed by a span id."""
 
@@ -246,7 +246,7 @@ def _buckets_of(durations_ns: Numbers) -> Numbers:
     """Vectorised `span_metrics.bucket_of`, computed from the floats' bit patterns."""
     floats = np.maximum(durations_ns, 1).astype(np.float64)
     high_bits = floats.view(np.int64) >> (_MANTISSA_BITS - _SUB_BUCKET_BITS)
-    return high_bits - _EXPONENT_OF_ONE * BUCKETS_AN_OCTAVE
+    return high_bits - _EXPONENT_OF_ONE * BUCKETS_PER_OCTAVE
 
 
 def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:

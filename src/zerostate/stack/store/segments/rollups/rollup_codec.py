@@ -34,7 +34,7 @@ EncodedServiceGraph: TypeAlias = tuple[bytes, bytes, bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class KeptSums:
+class EncodedRollups:
     """The encoded rollups of one segment.
 
     Attributes:
@@ -46,7 +46,9 @@ class KeptSums:
     calls: EncodedServiceGraph
 
     @classmethod
-    def of_spans(cls, table: pa.Table, calls: ServiceGraph | None = None) -> "KeptSums":
+    def of_spans(
+        cls, table: pa.Table, calls: ServiceGraph | None = None
+    ) -> "EncodedRollups":
         """Compute and encode the rollups of `table`, reusing `calls` if it is given."""
         spans = Rollup.of_spans(table)
         first = int(spans.minutes.min())

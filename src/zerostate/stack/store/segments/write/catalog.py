@@ -18,8 +18,8 @@ from zerostate.errors import StoreCorruptError, StoreError, StoreUnavailableErro
 from zerostate.stack.store.directory import DISK_FULL
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.rollups.rollup_codec import (
+    EncodedRollups,
     EncodedServiceGraph,
-    KeptSums,
 )
 from zerostate.stack.store.segments.write import catalog_file
 from zerostate.stack.store.segments.write.catalog_rows import from_row, to_row
@@ -192,7 +192,7 @@ class Catalog:
             query = "select 1 from calls where segment=?"
             return self._read_db.execute(query, (segment,)).fetchone() is not None
 
-    def add_rollups(self, segment: int, sums: KeptSums) -> None:
+    def add_rollups(self, segment: int, sums: EncodedRollups) -> None:
         """Store the rollups of a segment, unless it was deleted or already has them.
 
         Raises:
@@ -225,7 +225,7 @@ class Catalog:
         new: Segment | None = None,
         old: Iterable[int] = (),
         *,
-        sums: KeptSums | None = None,
+        sums: EncodedRollups | None = None,
         logged: range = range(0),
         imported: bytes | None = None,
     ) -> None:
@@ -369,7 +369,7 @@ class Catalog:
         )
 
 
-def _insert_rollups(db: sqlite3.Connection, segment: int, sums: KeptSums) -> None:
+def _insert_rollups(db: sqlite3.Connection, segment: int, sums: EncodedRollups) -> None:
     rows = [(segment, *service_rollups) for service_rollups in sums.services]
     db.executemany("insert into rollup values(?,?,?,?)", rows)
     db.execute("insert into calls values(?,?,?,?)", (segment, *sums.calls))

@@ -11,21 +11,21 @@ import pyarrow as pa
 
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
-from zerostate.stack.store.failure_log import Trouble
+from zerostate.stack.store.failure_log import FailureLog
 from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.rollups.rollup_codec import (
-    KeptSums,
+    EncodedRollups,
     decode_service_graph,
 )
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_calls
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction_policy import expired, mergeable
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.quarantine import Quarantine
-from zerostate.stack.store.segments.write.retention_clock import StoreTime
+from zerostate.stack.store.segments.write.retention_clock import RetentionClock
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.stack.store.segments.write.service_graph_finalise import (
     ServiceGraphFinaliser,
@@ -61,12 +61,12 @@ class Compactor:
         files: SegmentFiles,
         segment_set: SegmentSet,
         bounds: StoreBounds,
-        time: StoreTime,
+        time: RetentionClock,
         closing: Event,
         signal: Signal,
     ) -> None:
         """Setting `closing` aborts the retries of failed writes."""
-        self.failures: Final = Trouble("writing segments")
+        self.failures: Final = FailureLog("writing segments")
         self.retired_spans = 0
         """Number of spans deleted by retention."""
 
@@ -95,13 +95,13 @@ class Compactor:
         self._evicted_spans = 0
         self._warned_ns = 0
 
-    def seal(self, memtable: Recent) -> None:
+    def seal(self, memtable: Memtable) -> None:
         """Flush `memtable` to a segment, retrying failed writes indefinitely.
 
         Raises:
             StoreUnavailableError: The store is closing; the spans remain in the WAL.
         """
-        segment = memtable.whole()
+        segment = memtable.to_segment()
         contents = to_parquet(segment.table)
 
         def write() -> Segment:
@@ -116,13 +116,13 @@ class Compactor:
         new = self._retry(write)
         self._commit(new, [memtable], sums, logged=memtable.logged)
 
-    def adopt(self, memtable: Recent, digest: bytes) -> None:
+    def adopt(self, memtable: Memtable, digest: bytes) -> None:
         """Write a segment for the imported format 1 file with this `digest`.
 
         Raises:
             StoreUnavailableError: The write failed.
         """
-        segment = memtable.whole()
+        segment = memtable.to_segment()
         new = self._write(segment, to_parquet(segment.table))
         sums = self._rollups(segment.table)
         self._catalog.replace(self._time.now(), new, sums=sums, imported=digest)
@@ -152,9 +152,9 @@ class Compactor:
             self._finaliser.finalise(self._time.now().store_ns)
             self._erase_expired()
         except StoreUnavailableError as error:
-            self.failures.met(error)
+            self.failures.failed(error)
         else:
-            self.failures.over()
+            self.failures.recovered()
 
     def _expire(self) -> None:
         self.delete_obsolete_files()
@@ -229,7 +229,7 @@ class Compactor:
 
     def _rollups(
         self, table: pa.Table, merged: Mapping[int, pa.Table] = _NO_TABLES
-    ) -> KeptSums | None:
+    ) -> EncodedRollups | None:
         """Compute the rollups of `table`. `merged` holds its source tables after compaction."""
         if self._signal.sums is None:
             return None
@@ -260,8 +260,8 @@ class Compactor:
     def _commit(
         self,
         new: Segment,
-        old: Sequence[Segment | Recent],
-        sums: KeptSums | None,
+        old: Sequence[Segment | Memtable],
+        sums: EncodedRollups | None,
         *,
         logged: range = range(0),
     ) -> None:
@@ -284,7 +284,7 @@ class Compactor:
         self._publish(new, old)
         self._obsolete += numbers
 
-    def _publish(self, new: Segment, old: Sequence[Segment | Recent]) -> None:
+    def _publish(self, new: Segment, old: Sequence[Segment | Memtable]) -> None:
         self._segment_set.replace(old, new)
         self._is_manifest_stale = True
         self.write_manifest()
@@ -295,11 +295,11 @@ class Compactor:
             try:
                 result = work()
             except StoreUnavailableError as error:
-                self.failures.met(error)
+                self.failures.failed(error)
                 if self._closing.wait(_RETRY_S):
                     raise
             else:
-                self.failures.over()
+                self.failures.recovered()
                 return result
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zerostate._base.files import PRIVATE_MODE, write_over
+from zerostate._base.files import PRIVATE_MODE, replace_atomically
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.catalog_file import FORMAT
@@ -91,7 +91,7 @@ class Manifest:
         header = _HEADER.pack(_MAGIC, *self.position, moment.store_ns, moment.wall_ns)
         data = header + b"".join(_ENTRY.pack(*entry) for entry in self.entries)
         try:
-            write_over(directory / MANIFEST, data + _crc(data))
+            replace_atomically(directory / MANIFEST, data + _crc(data))
         except OSError as error:
             raise StoreUnavailableError(
                 f"cannot write {directory / MANIFEST}: {error.strerror}"

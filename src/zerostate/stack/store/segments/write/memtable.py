@@ -20,7 +20,7 @@ class _Converted:
 
 
 @final
-class Recent:
+class Memtable:
     """A columnar buffer of spans or log records, with one writer and many readers."""
 
     def __init__(self, signal: Signal = SPANS) -> None:
@@ -71,7 +71,7 @@ class Recent:
             or self.body_bytes >= bounds.generation_bytes
         )
 
-    def whole(self) -> Segment:
+    def to_segment(self) -> Segment:
         """Return all published spans as a single in-memory segment."""
         segment = self._signal.segment(self._published)
         return replace(segment, request_bytes=self.body_bytes)

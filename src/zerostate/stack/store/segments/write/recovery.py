@@ -12,20 +12,20 @@ from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.records import Accepted
-from zerostate.stack.store.request_dedup import KnownRequests
+from zerostate.stack.store.request_dedup import RequestCache
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.catalog_file import CATALOG, repair_command
 from zerostate.stack.store.segments.write.counters import StoreCounters
 from zerostate.stack.store.segments.write.manifest import Manifest, read_acknowledged
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.quarantine import Quarantine
 from zerostate.stack.store.segments.write.repair import (
     REPAIRED,
     install_repaired,
     repair_store,
 )
-from zerostate.stack.store.segments.write.retention_clock import MachineClock
+from zerostate.stack.store.segments.write.retention_clock import BootTimeClock
 from zerostate.stack.store.segments.write.segment_set import (
     SegmentSet,
     SegmentSetVersion,
@@ -62,7 +62,7 @@ def open_catalog(
             )
         _log.warning("%s is older than the other files; rebuilding it", path)
         report = repair_store(
-            directory, signal, clock or MachineClock(), partial(_log.error, "%s")
+            directory, signal, clock or BootTimeClock(), partial(_log.error, "%s")
         )
         _log.warning("%s: adopted %d segments", path, report.adopted_segments)
     return Catalog(path, read_only=read_only)
@@ -90,7 +90,7 @@ def recover(
     files: SegmentFiles,
     bounds: StoreBounds,
     counters: StoreCounters,
-    known: KnownRequests,
+    known: RequestCache,
     *,
     signal: Signal,
 ) -> SegmentSet:
@@ -160,13 +160,13 @@ def _replay_wal(
     catalog: Catalog,
     bounds: StoreBounds,
     counters: StoreCounters,
-    known: KnownRequests,
+    known: RequestCache,
     signal: Signal,
-) -> list[Recent]:
-    memtables = [Recent(signal)]
+) -> list[Memtable]:
+    memtables = [Memtable(signal)]
     for batch in _batches(catalog.logged()):
         if memtables[-1].is_full(bounds):
-            memtables.append(Recent(signal))
+            memtables.append(Memtable(signal))
         numbers, bodies = zip(*batch, strict=True)
         for body, outcome in zip(bodies, memtables[-1].decode(bodies), strict=True):
             if isinstance(outcome, Accepted):

@@ -34,11 +34,11 @@ from zerostate.stack.store.segments.write.manifest import (
     read_acknowledged,
     write_acknowledged,
 )
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.quarantine import Quarantine
 from zerostate.stack.store.segments.write.retention_clock import (
+    BootTimeClock,
     ClockReading,
-    MachineClock,
 )
 from zerostate.stack.store.segments.write.salvage import salvage
 from zerostate.stack.store.segments.write.signal import LOG_RECORDS, SPANS, Signal
@@ -98,7 +98,7 @@ def repair(
     ensure_temporary_directory(path)
     with closing(DataDirectory(path)):
         return [
-            repair_store(*store, clock or MachineClock(), on_loss) for store in stores
+            repair_store(*store, clock or BootTimeClock(), on_loss) for store in stores
         ]
 
 
@@ -217,7 +217,7 @@ class _Repair:
         old, sealed_id = self._old, self._newest.position.sealed_id
         ids = sorted(log_id for log_id in old.bodies if log_id > sealed_id)
         bodies = [old.bodies[log_id] for log_id in ids]
-        memtable = Recent(self._signal)
+        memtable = Memtable(self._signal)
         valid = [
             body for body in bodies if isinstance(memtable.decode([body])[0], Accepted)
         ]

@@ -18,7 +18,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
-class MachineClock:
+class BootTimeClock:
     """The system clocks. The monotonic clock keeps running during suspend."""
 
     def wall_ns(self) -> int:
@@ -40,7 +40,7 @@ class ClockReading:
 
 
 @final
-class StoreTime:
+class RetentionClock:
     """A persistent monotonic clock, so that wall clock jumps do not age stored data.
 
     Downtime can only be measured by the wall clock. It is capped at one day, so that a

@@ -9,7 +9,7 @@ from typing import Final, final
 
 from zerostate.errors import StoreCorruptError
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 
 _log: Final = logging.getLogger(__name__)
 
@@ -25,11 +25,11 @@ class SegmentSetVersion:
     """
 
     segments: tuple[Segment, ...]
-    memtables: tuple[Recent, ...]
+    memtables: tuple[Memtable, ...]
     damaged: tuple[Segment, ...] = ()
 
     @property
-    def readable(self) -> tuple[Segment | Recent, ...]:
+    def readable(self) -> tuple[Segment | Memtable, ...]:
         """All readable segments and memtables."""
         return (*self.segments, *self.memtables)
 
@@ -64,14 +64,14 @@ class SegmentSet:
                 for segment in version.segments
             }
 
-    def add_memtable(self, memtable: Recent) -> None:
+    def add_memtable(self, memtable: Memtable) -> None:
         with self._changed:
             self.current = replace(
                 self.current, memtables=(*self.current.memtables, memtable)
             )
 
     def replace(
-        self, old: Sequence[Segment | Recent], new: Segment | None = None
+        self, old: Sequence[Segment | Memtable], new: Segment | None = None
     ) -> None:
         """Atomically remove `old` and add `new`."""
         removed = frozenset(old)

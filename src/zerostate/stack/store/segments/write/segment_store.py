@@ -13,18 +13,21 @@ from typing import Final, final
 from zerostate.clock import Clock
 from zerostate.errors import StoreError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
-from zerostate.stack.store.group_commit import GroupedWrites, Outcome
+from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.store.records import Accepted
-from zerostate.stack.store.request_dedup import KnownRequests
+from zerostate.stack.store.request_dedup import RequestCache
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction import Compactor
 from zerostate.stack.store.segments.write.counters import StoreCounters
 from zerostate.stack.store.segments.write.manifest import write_acknowledged
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.recovery import clear_unlisted, recover
-from zerostate.stack.store.segments.write.retention_clock import MachineClock, StoreTime
+from zerostate.stack.store.segments.write.retention_clock import (
+    BootTimeClock,
+    RetentionClock,
+)
 from zerostate.stack.store.segments.write.scrub import scrub
 from zerostate.stack.store.segments.write.signal import Signal
 from zerostate.units import NS_PER_S
@@ -76,16 +79,16 @@ class SegmentStore:
             StoreCorruptError: The catalog is damaged.
             StoreUnavailableError: The directory is inaccessible.
         """
-        clock = clock or MachineClock()
+        clock = clock or BootTimeClock()
         self.catalog: Final = catalog
         self.files: Final = SegmentFiles(directory.resolve(), clock.monotonic_ns)
         self._counters = StoreCounters()
-        known = KnownRequests()
+        known = RequestCache()
         self.segment_set: Final = recover(
             catalog, self.files, bounds, self._counters, known, signal=signal
         )
         self.closing: Final = Event()
-        self._time = StoreTime(clock, catalog.moment())
+        self._time = RetentionClock(clock, catalog.moment())
         self._unlisted = clear_unlisted(
             catalog, self.files, self.segment_set.current, self._time.now().store_ns
         )
@@ -105,8 +108,8 @@ class SegmentStore:
         if not catalog.read_only:
             self._record_start()
         self.engine: Final = Engine(self.files, spill=not catalog.read_only)
-        self._writes = GroupedWrites(
-            self._commit, group_bytes=_MAX_GROUP_BYTES, at_once=1, known=known
+        self._writes = GroupCommitQueue(
+            self._commit, group_bytes=_MAX_GROUP_BYTES, concurrency=1, known=known
         )
         self._sealing = ThreadPoolExecutor(1, thread_name_prefix="zerostate-seal")
 
@@ -115,7 +118,7 @@ class SegmentStore:
             self.catalog.replace(self._time.now())
         except StoreUnavailableError as error:
             # Queries work on a full disk, and expiry may free it.
-            self.compactor.failures.met(error)
+            self.compactor.failures.failed(error)
         self.compactor.write_manifest()
         write_acknowledged(self.files.directory, self.catalog.last_log_id())
 
@@ -228,7 +231,7 @@ class SegmentStore:
             raise
         return outcomes
 
-    def _active_memtable(self) -> Recent:
+    def _active_memtable(self) -> Memtable:
         """Return the active memtable, rotating it first if it is full."""
         memtable = self.segment_set.current.memtables[-1]
         if memtable.is_full(self._bounds):
@@ -241,8 +244,8 @@ class SegmentStore:
             return self._rotate()
         return memtable
 
-    def _rotate(self) -> Recent:
-        full, new = self.segment_set.current.memtables[-1], Recent(self._signal)
+    def _rotate(self) -> Memtable:
+        full, new = self.segment_set.current.memtables[-1], Memtable(self._signal)
         self.segment_set.add_memtable(new)
         self._sealing.submit(self._seal, full)
         return new
@@ -260,7 +263,7 @@ class SegmentStore:
 
     # -- Sealing thread
 
-    def _seal(self, memtable: Recent) -> None:
+    def _seal(self, memtable: Memtable) -> None:
         if self.closing.is_set():
             return
         try:

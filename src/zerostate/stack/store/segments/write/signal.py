@@ -16,8 +16,8 @@ from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, OVERFLOW
 from zerostate.stack.store.segments.format.log_table import log_segment
 from zerostate.stack.store.segments.format.reindex import reindex_logs, reindex_spans
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.format.table import part_of
-from zerostate.stack.store.segments.rollups.rollup_codec import KeptSums
+from zerostate.stack.store.segments.format.table import span_table
+from zerostate.stack.store.segments.rollups.rollup_codec import EncodedRollups
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 
 
@@ -42,11 +42,11 @@ class Signal:
     reindex: Callable[[pa.Table], Segment]
     identity: tuple[str, ...]
     unit: str
-    sums: Callable[[pa.Table, ServiceGraph | None], KeptSums] | None = None
+    sums: Callable[[pa.Table, ServiceGraph | None], EncodedRollups] | None = None
 
 
 def _span_segment(parts: Sequence[Columns]) -> Segment:
-    return Segment.of(part_of(Columns.join(parts)))
+    return Segment.of(span_table(Columns.join(parts)))
 
 
 def _log_segment(parts: Sequence[LogColumns]) -> Segment:
@@ -59,7 +59,7 @@ SPANS: Final = Signal(
     reindex_spans,
     ("trace_id", "span_id", "kind", "start_ns"),
     "spans",
-    KeptSums.of_spans,
+    EncodedRollups.of_spans,
 )
 LOG_RECORDS: Final = Signal(
     decode_logs,

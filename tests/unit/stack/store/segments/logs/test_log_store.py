@@ -2,8 +2,8 @@ from functools import partial
 
 import pytest
 
-from kit.stack.logs import log_request, said
-from kit.stack.stores import FOUR_A_SEGMENT, with_store
+from kit.stack.logs import log_request, text_record
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, with_store
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store import LogQuery, TagCondition
 
@@ -31,7 +31,9 @@ def test_pagination_is_complete_and_ordered_in_both_directions(tmp_path):
         # Three records per timestamp, spread over segments and the memtable.
         for number in range(18):
             if number not in written:
-                await write(store, log_request(said(f"{number}", 5 + number % 6)))
+                await write(
+                    store, log_request(text_record(f"{number}", 5 + number % 6))
+                )
                 written.add(number)
         await store.tidy()
         newest = await log_bodies(store, limit=limit)
@@ -41,7 +43,7 @@ def test_pagination_is_complete_and_ordered_in_both_directions(tmp_path):
     written = set()
     for limit in (4, 18):
         newest, oldest = with_store(
-            tmp_path, partial(work, limit=limit), FOUR_A_SEGMENT
+            tmp_path, partial(work, limit=limit), FOUR_SPAN_SEGMENTS
         )
         assert sorted(newest, key=int) == sorted(oldest, key=int)
         assert len(set(newest)) == 18
@@ -52,10 +54,14 @@ def test_pagination_is_complete_and_ordered_in_both_directions(tmp_path):
 
 def test_filters_match_in_segments_and_memtable(tmp_path):
     records = [
-        said("Paid 5.00 (EUR)", 1, severity_number=9, trace_id=TRACE, span_id=SPAN),
-        said("cannot pay", 2, severity_number=17, trace_id=TRACE, span_id=b"o" * 8),
-        said("Grüße", 3, severity_number=13, severity_text="warn"),
-        said("nothing", 4),
+        text_record(
+            "Paid 5.00 (EUR)", 1, severity_number=9, trace_id=TRACE, span_id=SPAN
+        ),
+        text_record(
+            "cannot pay", 2, severity_number=17, trace_id=TRACE, span_id=b"o" * 8
+        ),
+        text_record("Grüße", 3, severity_number=13, severity_text="warn"),
+        text_record("nothing", 4),
     ]
     records[2].attributes.add(key="http.route").value.string_value = "/pay"
     records[2].attributes.add(key="n").value.int_value = 7
@@ -63,7 +69,7 @@ def test_filters_match_in_segments_and_memtable(tmp_path):
     async def work(store):
         if not await log_bodies(store):
             await write(store, *(log_request(record) for record in records))
-            await write(store, log_request(said("elsewhere", 9), service="bank"))
+            await write(store, log_request(text_record("elsewhere", 9), service="bank"))
         await store.tidy()
         return [
             await log_bodies(store, **query)
@@ -101,14 +107,14 @@ def test_filters_match_in_segments_and_memtable(tmp_path):
         [],
         ["Grüße", "cannot pay"],
     ]
-    assert with_store(tmp_path, work, FOUR_A_SEGMENT) == expected
+    assert with_store(tmp_path, work, FOUR_SPAN_SEGMENTS) == expected
     # Again, after recovery from disk.
-    assert with_store(tmp_path, work, FOUR_A_SEGMENT) == expected
+    assert with_store(tmp_path, work, FOUR_SPAN_SEGMENTS) == expected
 
 
 def test_attribute_false_positives_do_not_fill_page(tmp_path):
     # In the overflow column's JSON, a nested member looks like a top-level attribute.
-    records = [said(f"{number}", number + 1) for number in range(6)]
+    records = [text_record(f"{number}", number + 1) for number in range(6)]
     for number, record in enumerate(records):
         for key in range(33):
             record.attributes.add(key=f"k{key}").value.int_value = 1
@@ -129,11 +135,11 @@ def test_attribute_false_positives_do_not_fill_page(tmp_path):
 def test_log_records_are_sealed_and_evicted(tmp_path):
     async def work(store):
         for number in range(1, 13):
-            await write(store, log_request(said(f"{number}", number)))
+            await write(store, log_request(text_record(f"{number}", number)))
         await store.tidy()
         return store.logs.counters
 
-    counters = with_store(tmp_path, work, FOUR_A_SEGMENT)
+    counters = with_store(tmp_path, work, FOUR_SPAN_SEGMENTS)
     assert (counters.segments, counters.spans) == (2, 12)
 
     async def narrow(store):
@@ -152,6 +158,6 @@ def test_closed_log_store_rejects_queries_and_writes(tmp_path):
         with pytest.raises(StoreUnavailableError):
             await store.logs.find(LogQuery())
         with pytest.raises(StoreUnavailableError):
-            await write(store, log_request(said("late")))
+            await write(store, log_request(text_record("late")))
 
     with_store(tmp_path, work)

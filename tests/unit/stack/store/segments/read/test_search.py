@@ -1,7 +1,7 @@
 """Trace search across many segments, and the summary cache."""
 
 from kit.stack.spans import batch, of_service, span
-from kit.stack.stores import FOUR_A_SEGMENT, with_store
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, with_store
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.store.segments.read.summary_cache import LARGE_SPANS
 from zerostate.stack.traceql import parse
@@ -26,7 +26,7 @@ def test_search_returns_newest_matches_up_to_limit(tmp_path):
         return results
 
     matching = [number for number in reversed(TRACES) if number % 3 == 0]
-    for limit, results in with_store(tmp_path, pages, FOUR_A_SEGMENT).items():
+    for limit, results in with_store(tmp_path, pages, FOUR_SPAN_SEGMENTS).items():
         assert results == matching[:limit]
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
-from kit.stack.stores import FOUR_A_SEGMENT, with_store, write
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, with_store, write
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store import SeriesQuery
 from zerostate.stack.store.queries import backend
@@ -40,7 +40,7 @@ def test_timed_out_query_is_partial_and_store_stays_usable(tmp_path, query):
 
 
 def test_query_over_span_limit_is_rejected(tmp_path, monkeypatch):
-    monkeypatch.setattr(backend, "MOST_OF_TRACES", 2)
+    monkeypatch.setattr(backend, "MAX_LOADED_SPANS", 2)
 
     async def work(store):
         await write(1, 2, 3)(store)
@@ -77,7 +77,7 @@ def test_structural_query_spans_segments_and_memtable(tmp_path):
             if number > 1 and (trace, number) != (1, 3)
         }
 
-    with_store(tmp_path, work, FOUR_A_SEGMENT)
+    with_store(tmp_path, work, FOUR_SPAN_SEGMENTS)
 
 
 def test_compare_includes_all_attributes_of_selected_spans(
@@ -126,4 +126,7 @@ def test_compare_counts_sparse_attribute_in_every_segment(tmp_path, others):
             if ("span.Rare.key", "x") in series.labels
         }
 
-    assert with_store(tmp_path, work, FOUR_A_SEGMENT) == {"baseline": 2, "selection": 1}
+    assert with_store(tmp_path, work, FOUR_SPAN_SEGMENTS) == {
+        "baseline": 2,
+        "selection": 1,
+    }

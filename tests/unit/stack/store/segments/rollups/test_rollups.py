@@ -5,15 +5,15 @@ import sqlite3
 import pytest
 
 from kit.stack.spans import batch, of_service, span
-from kit.stack.stores import FOUR_A_SEGMENT, with_store, write
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, with_store, write
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import SpanKind, encode_protobuf
 from zerostate.stack.store import MetricsQuery
 from zerostate.stack.store.segments.rollups.rollup import Rollup
-from zerostate.stack.store.segments.write.memtable import Recent
+from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.span_metrics import (
     OTHER_OPERATIONS,
-    bucket_begin_ns,
+    bucket_lower_bound_ns,
     bucket_of,
 )
 from zerostate.testing import FakeClock
@@ -37,7 +37,7 @@ def test_rollups_are_merged_and_expire_with_their_segments(tmp_path):
         await store.tidy()
         return await span_total(store)
 
-    assert with_store(tmp_path, work, FOUR_A_SEGMENT) == 9
+    assert with_store(tmp_path, work, FOUR_SPAN_SEGMENTS) == 9
     assert len(segments_with_rollup(tmp_path)) == 2
 
     async def merge(store):
@@ -58,7 +58,7 @@ def test_rollups_are_merged_and_expire_with_their_segments(tmp_path):
 
 
 def test_rollups_are_backfilled_for_format_2_segments(tmp_path):
-    with_store(tmp_path, write(*range(1, 10)), FOUR_A_SEGMENT)
+    with_store(tmp_path, write(*range(1, 10)), FOUR_SPAN_SEGMENTS)
     before = segments_with_rollup(tmp_path)
     with sqlite3.connect(tmp_path / "catalog.db") as catalog:
         catalog.executescript(
@@ -70,13 +70,13 @@ def test_rollups_are_backfilled_for_format_2_segments(tmp_path):
 
 
 def test_rare_operations_are_collapsed_above_cardinality_limit():
-    memtable = Recent()
+    memtable = Memtable()
     names = [f"order {number}" for number in range(1100)] + ["order"] * 20
     spans = [span(1, number, name) for number, name in enumerate(names, start=1)]
     memtable.decode([encode_protobuf([of_service("a", *spans)])])
     memtable.publish([b""], range(1))
 
-    rows = Rollup.of_spans(memtable.whole().table).metrics()
+    rows = Rollup.of_spans(memtable.to_segment().table).metrics()
 
     assert {row.operation: row.durations.span_count for row in rows} == {
         "order": 20,
@@ -94,7 +94,7 @@ def test_rare_operations_are_collapsed_above_cardinality_limit():
     ],
 )
 def test_cardinality_limit_affects_only_largest_services(names, collapsed):
-    memtable = Recent()
+    memtable = Memtable()
     services = [
         of_service(service, *(span(trace, n, f"name {n}") for n in range(1, count + 1)))
         for trace, (service, count) in enumerate(names.items(), start=1)
@@ -102,7 +102,7 @@ def test_cardinality_limit_affects_only_largest_services(names, collapsed):
     memtable.decode([encode_protobuf(services)])
     memtable.publish([b""], range(1))
 
-    rows = list(Rollup.of_spans(memtable.whole().table).metrics())
+    rows = list(Rollup.of_spans(memtable.to_segment().table).metrics())
 
     others = [row for row in rows if row.operation == OTHER_OPERATIONS]
     assert {row.service for row in others} == collapsed
@@ -113,8 +113,10 @@ def test_cardinality_limit_affects_only_largest_services(names, collapsed):
 def test_bucket_midpoint_is_within_1_percent(duration_ns):
     bucket = bucket_of(duration_ns)
 
-    assert bucket_begin_ns(bucket) <= duration_ns < bucket_begin_ns(bucket + 1)
-    assert bucket_begin_ns(bucket + 0.5) == pytest.approx(duration_ns, rel=0.01)
+    assert (
+        bucket_lower_bound_ns(bucket) <= duration_ns < bucket_lower_bound_ns(bucket + 1)
+    )
+    assert bucket_lower_bound_ns(bucket + 0.5) == pytest.approx(duration_ns, rel=0.01)
 
 
 def test_cross_segment_call_ends_are_finalised_and_deleted(tmp_path):
@@ -143,7 +145,7 @@ def test_cross_segment_call_ends_are_finalised_and_deleted(tmp_path):
             await store.tidy()
             assert await calls(store) == [("bank", 1), ("shop", 4)]
 
-    with_store(tmp_path, work, FOUR_A_SEGMENT, clock)
+    with_store(tmp_path, work, FOUR_SPAN_SEGMENTS, clock)
 
     with sqlite3.connect(tmp_path / "catalog.db") as catalog:
         assert catalog.execute("select sum(length(ends)) from calls").fetchone() == (0,)

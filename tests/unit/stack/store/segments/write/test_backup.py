@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from kit.stack.logs import log_request, said
-from kit.stack.stores import FOUR_A_SEGMENT, numbers, one, with_store, write
+from kit.stack.logs import log_request, text_record
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, numbers, one, with_store, write
 from zerostate.cli.main import main
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.logs import LogQuery
@@ -26,7 +26,7 @@ def test_backup_of_open_store_includes_segments_and_wal(tmp_path, capsys):
         assert main(["backup", str(copy), "--data", str(data), "--json"]) == 0
         return await write(11)(store)
 
-    assert with_store(data, copy_while_open, FOUR_A_SEGMENT) == list(range(1, 12))
+    assert with_store(data, copy_while_open, FOUR_SPAN_SEGMENTS) == list(range(1, 12))
     output = json.loads(capsys.readouterr().out)
     assert output["damaged"] == []
     assert output["bytes"] == sum(
@@ -36,7 +36,7 @@ def test_backup_of_open_store_includes_segments_and_wal(tmp_path, capsys):
     assert (copy / "tokens.json").read_text() == "{}"
     assert copy.stat().st_mode & 0o777 == 0o700
     assert [path.name for path in copy.parent.iterdir()] == ["monday"]
-    assert with_store(copy, numbers, FOUR_A_SEGMENT) == list(range(1, 11))
+    assert with_store(copy, numbers, FOUR_SPAN_SEGMENTS) == list(range(1, 11))
 
 
 def test_backup_is_consistent_under_concurrent_expiry_and_writes(tmp_path):
@@ -48,7 +48,7 @@ def test_backup_is_consistent_under_concurrent_expiry_and_writes(tmp_path):
         loop, changes = asyncio.get_running_loop(), iter([True])
 
         async def expire():
-            clock.advance(FOUR_A_SEGMENT.keep_s + 1)
+            clock.advance(FOUR_SPAN_SEGMENTS.keep_s + 1)
             await store.tidy()
             await store.tidy()
             await store.write(one(13))
@@ -61,10 +61,10 @@ def test_backup_is_consistent_under_concurrent_expiry_and_writes(tmp_path):
         assert backup.damaged == ()
         return await numbers(store)
 
-    remaining = with_store(data, work, FOUR_A_SEGMENT, clock)
+    remaining = with_store(data, work, FOUR_SPAN_SEGMENTS, clock)
     assert remaining[-1] == 13
     assert remaining[0] > 1
-    assert with_store(copy, numbers, FOUR_A_SEGMENT, clock) == remaining
+    assert with_store(copy, numbers, FOUR_SPAN_SEGMENTS, clock) == remaining
 
 
 def test_backup_copies_logs_and_reports_damaged_segments(tmp_path, capsys):
@@ -72,13 +72,13 @@ def test_backup_copies_logs_and_reports_damaged_segments(tmp_path, capsys):
 
     async def write_logs(store):
         await write(*range(1, 9))(store)
-        await store.logs.write_protobuf(log_request(said("hello", 1)))
+        await store.logs.write_protobuf(log_request(text_record("hello", 1)))
 
     async def log_bodies(store):
         page = await store.logs.find(LogQuery())
         return [log.record.body for log in page.logs]
 
-    with_store(data, write_logs, FOUR_A_SEGMENT)
+    with_store(data, write_logs, FOUR_SPAN_SEGMENTS)
     damaged = next(data.glob(SEGMENTS))
     damaged.write_bytes(b"?" * damaged.stat().st_size)
 

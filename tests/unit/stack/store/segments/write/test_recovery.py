@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from kit.stack.spans import trace_id
-from kit.stack.stores import FOUR_A_SEGMENT, numbers, one, with_store, write
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, numbers, one, with_store, write
 from zerostate.errors import StoreCorruptError, StoreLockedError, StoreUnavailableError
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.segments.write.backup import back_up
@@ -24,7 +24,7 @@ def fill(path, *ids):
         await write(*ids)(store)
         await store.tidy()
 
-    with_store(path, work, FOUR_A_SEGMENT)
+    with_store(path, work, FOUR_SPAN_SEGMENTS)
 
 
 async def state(store):
@@ -98,7 +98,7 @@ def test_flipped_bit_is_detected_on_first_read_and_restored_file_is_reinstated(d
         await store.tidy()
         return await state(store)
 
-    assert with_store(data, work, FOUR_A_SEGMENT) == (ALL, 0)
+    assert with_store(data, work, FOUR_SPAN_SEGMENTS) == (ALL, 0)
 
 
 def test_scrub_detects_later_damage_without_a_query(data):
@@ -115,7 +115,7 @@ def test_scrub_detects_later_damage_without_a_query(data):
         await store.tidy()
         assert store.counters.damaged_files == 2
 
-    with_store(data, work, FOUR_A_SEGMENT, clock)
+    with_store(data, work, FOUR_SPAN_SEGMENTS, clock)
 
 
 def test_segment_numbers_are_not_reused_and_quarantine_expires(data):
@@ -124,11 +124,11 @@ def test_segment_numbers_are_not_reused_and_quarantine_expires(data):
 
     async def expire(store):
         for _ in range(2):
-            clock.advance(FOUR_A_SEGMENT.keep_s + 1)
+            clock.advance(FOUR_SPAN_SEGMENTS.keep_s + 1)
             await store.tidy()
         return await state(store)
 
-    assert with_store(data, expire, FOUR_A_SEGMENT, clock) == ([], 0)
+    assert with_store(data, expire, FOUR_SPAN_SEGMENTS, clock) == ([], 0)
     fill(data, *ALL[:5])
 
     assert [path.name for path in data.rglob("*.parquet")] == ["000000000005.parquet"]

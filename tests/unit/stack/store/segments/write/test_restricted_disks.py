@@ -6,9 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from kit.stack.logs import log_request, said
+from kit.stack.logs import log_request, text_record
 from kit.stack.spans import batch, of_service, span
-from kit.stack.stores import FOUR_A_SEGMENT, files_at_most, numbers, with_store, write
+from kit.stack.stores import (
+    FOUR_SPAN_SEGMENTS,
+    file_size_limit,
+    numbers,
+    with_store,
+    write,
+)
 from zerostate.errors import StoreLockedError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
@@ -20,7 +26,7 @@ NINE = list(range(1, 10))
 
 async def fill(store):
     await write(*NINE)(store)
-    await store.logs.write_protobuf(log_request(said("hello")))
+    await store.logs.write_protobuf(log_request(text_record("hello")))
     await store.tidy()
 
 
@@ -37,21 +43,21 @@ def test_read_only_store_serves_queries_and_changes_no_file(tmp_path, name):
         shutil.copytree(tmp_path / "stopped", tmp_path / "killed", ignore=ignore)
 
     async def work(store):
-        clock.advance(2 * FOUR_A_SEGMENT.keep_s)
+        clock.advance(2 * FOUR_SPAN_SEGMENTS.keep_s)
         await store.tidy()
         with pytest.raises(StoreUnavailableError, match="--read-only"):
             await write(11)(store)
         with pytest.raises(StoreUnavailableError, match="--read-only"):
-            await store.logs.write_protobuf(log_request(said("late")))
+            await store.logs.write_protobuf(log_request(text_record("late")))
         with pytest.raises(StoreLockedError):
             DurableStore.open(data)
         return await numbers(store), len((await store.logs.find(LogQuery())).logs)
 
     clock, data = FakeClock(), tmp_path / name
-    with_store(tmp_path / "stopped", fill_and_copy, FOUR_A_SEGMENT, clock)
+    with_store(tmp_path / "stopped", fill_and_copy, FOUR_SPAN_SEGMENTS, clock)
     before = files(data)
 
-    assert with_store(data, work, FOUR_A_SEGMENT, clock, read_only=True) == (
+    assert with_store(data, work, FOUR_SPAN_SEGMENTS, clock, read_only=True) == (
         [*NINE, 10],
         1,
     )
@@ -59,7 +65,7 @@ def test_read_only_store_serves_queries_and_changes_no_file(tmp_path, name):
 
 
 def test_store_opens_on_a_full_disk_frees_space_and_resumes(tmp_path):
-    with_store(tmp_path, fill, FOUR_A_SEGMENT)
+    with_store(tmp_path, fill, FOUR_SPAN_SEGMENTS)
     shutil.rmtree(tmp_path / "logs")
     (tmp_path / "logs").mkdir()
 
@@ -70,13 +76,13 @@ def test_store_opens_on_a_full_disk_frees_space_and_resumes(tmp_path):
         with pytest.raises(StoreUnavailableError):
             await write(10)(store)
         full_disk.close()
-        await store.logs.write_protobuf(log_request(said("hello")))
+        await store.logs.write_protobuf(log_request(text_record("hello")))
         await store.tidy()
         return await write(11)(store)
 
     with ExitStack() as full_disk:
-        full_disk.enter_context(files_at_most(0))
-        narrow = replace(FOUR_A_SEGMENT, generation_spans=2, max_spans=4)
+        full_disk.enter_context(file_size_limit(0))
+        narrow = replace(FOUR_SPAN_SEGMENTS, generation_spans=2, max_spans=4)
         assert with_store(tmp_path, work, narrow) == [*NINE[4:], 11]
 
     async def damaged(store):
@@ -91,7 +97,7 @@ def test_expired_data_is_in_no_file_while_newer_data_remains(tmp_path, padding):
 
     async def send(store, number, text):
         await store.write(batch(of_service(text[:14], span(number, number))))
-        await store.logs.write_protobuf(log_request(said(text, number)))
+        await store.logs.write_protobuf(log_request(text_record(text, number)))
 
     async def work(store):
         for cycle in (0, 10):

@@ -11,10 +11,14 @@ from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans
 from starlette.applications import Starlette
 
 from kit.node.task_world import IDENTITIES, World, open_world
-from kit.stack.asked import stack_of
+from kit.stack.cli_client import stack_client
 from kit.stack.client import AppClient
 from kit.stack.temp_store import temporary_store
-from zerostate.cli.trace.verification import VerifiedTrace, read_story, verify_story
+from zerostate.cli.trace.verification import (
+    VerifiedTrace,
+    fetch_task_traces,
+    verify_fetched_traces,
+)
 from zerostate.evidence.channel import (
     ChannelTerms,
     SignedState,
@@ -200,10 +204,12 @@ class Story:
         batch = TraceBatch(groups, encode_protobuf(groups), count)
 
         async def read():
-            async with stack_of(batch) as client:
-                return await read_story(client, self.trace_id)
+            async with stack_client(batch) as client:
+                return await fetch_task_traces(client, self.trace_id)
 
-        return VerifiedTrace(verify_story(asyncio.run(read()), chain=chain), chain)
+        return VerifiedTrace(
+            verify_fetched_traces(asyncio.run(read()), chain=chain), chain
+        )
 
 
 async def record_story(

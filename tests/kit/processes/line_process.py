@@ -31,7 +31,9 @@ class LineProcess:
 
 
 @asynccontextmanager
-async def telling(main: Main, *words: str) -> AsyncIterator[tuple[LineProcess, str]]:
+async def line_process(
+    main: Main, *words: str
+) -> AsyncIterator[tuple[LineProcess, str]]:
     """Run `main` in a subprocess; yield the process and its first line."""
     # Use a thread: the first fork blocks until the fork server has loaded.
     started = await trio.to_thread.run_sync(partial(ForkedProcess, main, *words))

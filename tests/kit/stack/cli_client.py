@@ -19,7 +19,7 @@ _Result = TypeVar("_Result")
 
 
 @asynccontextmanager
-async def stack_of(*batches: TraceBatch) -> AsyncIterator[QueryClient]:
+async def stack_client(*batches: TraceBatch) -> AsyncIterator[QueryClient]:
     """Yield a client of a stack that contains `batches`."""
     async with async_temporary_store(*batches) as store:
         routes = [
@@ -39,7 +39,7 @@ def asked(
     """Run `query` against a stack that contains `batches`, and return its result."""
 
     async def run() -> _Result:
-        async with stack_of(*batches) as client:
+        async with stack_client(*batches) as client:
             return await query(client)
 
     return asyncio.run(run())

@@ -9,5 +9,5 @@ _socket.bind(("127.0.0.1", 0))
 atexit.register(_socket.close)
 
 PORT = _socket.getsockname()[1]
-NOBODY = f"127.0.0.1:{PORT}"
+UNREACHABLE_ADDRESS = f"127.0.0.1:{PORT}"
 """Differs between processes, so it must not be used as a test parameter."""
