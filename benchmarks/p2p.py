@@ -62,8 +62,8 @@ END_TIMEOUT_S = 10.0
 MODES = ("bare", "off", "on")
 TITLES = {
     "bare": "bare py-libp2p",
-    "off": "ours, tracing off",
-    "on": "ours, tracing on",
+    "off": "ZeroState, tracing off",
+    "on": "ZeroState, tracing on",
 }
 
 
@@ -252,12 +252,12 @@ def requests(rounds: int, endpoint: str) -> None:
         _print_requests(size, pairs)
     print("\nhandshake (dial, secure, multiplex), p50")
     for pair in pairs.values():
-        print(f"  {TITLES[pair.mode]:20s} {pair.handshake_ms:10.1f} ms")
+        print(f"  {TITLES[pair.mode]:24s} {pair.handshake_ms:10.1f} ms")
 
 
 def _print_requests(size: int, pairs: dict[str, Pair]) -> None:
     print(
-        f"\n{f'request and reply, {size} B':22s} {'p50 us':>8s} {'p99 us':>8s}"
+        f"\n{f'request and reply, {size} B':26s} {'p50 us':>8s} {'p99 us':>8s}"
         f" {f'/s, {IN_FLIGHT} in flight':>16s} {'CPU us':>8s}"
     )
     for mode, pair in pairs.items():
@@ -265,7 +265,7 @@ def _print_requests(size: int, pairs: dict[str, Pair]) -> None:
         p50, each, cpu = (statistics.median(series[size]) for series in figures)
         p99 = statistics.quantiles(pair.all_us[size], n=100)[-1]
         print(
-            f"  {TITLES[mode]:20s} {p50:8.0f} {p99:8.0f} {1e6 / each:16,.0f} {cpu:8.0f}"
+            f"  {TITLES[mode]:24s} {p50:8.0f} {p99:8.0f} {1e6 / each:16,.0f} {cpu:8.0f}"
         )
     for numerator, denominator, target in (
         ("on", "off", MAX_ON_OFF),
@@ -280,7 +280,7 @@ def _print_requests(size: int, pairs: dict[str, Pair]) -> None:
         )
         verdict = "" if max(latency, each) <= target else "  MISSED"
         print(
-            f"  {f'{numerator} / {denominator}':20s} {latency:8.2f} {'':8s} {each:16.2f}"
+            f"  {f'{numerator} / {denominator}':24s} {latency:8.2f} {'':8s} {each:16.2f}"
             f" {cpu:8.2f}  at most {target}{verdict}"
         )
 

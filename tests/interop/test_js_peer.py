@@ -23,7 +23,7 @@ from zerostate.testing import SpanRecorder
 # The first test may have to install the packages.
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
-OURS, THEIRS = Identity(b"o" * 32), Identity(b"j" * 32)
+LOCAL_IDENTITY, JS_IDENTITY = Identity(b"o" * 32), Identity(b"j" * 32)
 TOPIC = "zerostate/guilds/1"
 DELIVERY_TIMEOUT_S = 10
 
@@ -36,17 +36,17 @@ def node_program():
 
 @pytest.fixture
 async def js(node_program):
-    async with js_peer(THEIRS, node_program) as peer:
+    async with js_peer(JS_IDENTITY, node_program) as peer:
         yield peer
 
 
 def our_peer(recorder, *, knows_js=True):
     """Return a context manager that runs a real ZeroState peer in this process."""
     quiet_libp2p_logs()
-    known = frozenset({THEIRS.peer_id}) if knows_js else frozenset()
+    known = frozenset({JS_IDENTITY.peer_id}) if knows_js else frozenset()
     return open_peer_node(
         P2PConfig(known=known),
-        OURS,
+        LOCAL_IDENTITY,
         tracer=P2PTracer(recorder.provider),
         clock=SystemClock(),
     )
@@ -75,13 +75,13 @@ async def test_js_handles_request_and_continues_our_trace(js):
     recorder = SpanRecorder()
     body = bytes(range(256)) * 4096
     async with our_peer(recorder) as node:
-        assert await node.connect(js.address) == THEIRS.peer_id == js.peer_id
+        assert await node.connect(js.address) == JS_IDENTITY.peer_id == js.peer_id
 
         reply = await node.request(js.peer_id, "task_request", body)
         handled = await js.event("request")
 
     assert reply == hashlib.sha256(body).digest()
-    assert handled["message"]["from"] == OURS.peer_id
+    assert handled["message"]["from"] == LOCAL_IDENTITY.peer_id
     client = recorder.named("p2p.message.task_request")
     assert client.kind is SpanKind.CLIENT
     trace_id, span_id = ids(client)
@@ -102,13 +102,13 @@ async def test_peer_handles_js_request_and_continues_its_trace(js):
             "request", peer=node.peer_id, type="task_accept", body="010203"
         )
 
-    assert connection["peer_id"] == OURS.peer_id
+    assert connection["peer_id"] == LOCAL_IDENTITY.peer_id
     assert (connection["encryption"], connection["multiplexer"]) == (
         "/noise",
         "/yamux/1.0.0",
     )
     assert result["reply"]["body"] == "030201"
-    assert result["reply"]["from"] == OURS.peer_id
+    assert result["reply"]["from"] == LOCAL_IDENTITY.peer_id
     server = span_of(recorder, "p2p.message.task_accept", SpanKind.SERVER)
     assert parent_ids(server) == js_span_ids(result)
 
@@ -131,7 +131,7 @@ async def test_span_of_untrusted_js_peer_becomes_a_link(js):
     assert server.parent is None
     assert ids(link) == js_span_ids(result)
     assert ids(server)[0] != result["span"]["trace_id"]
-    assert link.attributes[attr.LINK_AUTHOR] == THEIRS.peer_id
+    assert link.attributes[attr.LINK_AUTHOR] == JS_IDENTITY.peer_id
 
 
 async def test_malformed_trace_header_is_dropped_but_message_is_handled(js):
@@ -252,12 +252,12 @@ async def test_gossip_is_delivered_in_both_directions(js):
             message = await received.receive()
 
     assert bytes.fromhex(gossip["message"]["body"]) == b"from us"
-    assert gossip["message"]["from"] == OURS.peer_id
+    assert gossip["message"]["from"] == LOCAL_IDENTITY.peer_id
     assert gossip["message"]["sequence"] == "1"
     publish = recorder.named("p2p.gossip.publish")
     assert (gossip["span"]["trace_id"], gossip["span"]["parent_id"]) == ids(publish)
-    assert published["recipients"] == [OURS.peer_id]
-    assert (message.body, message.author) == (b"from js", THEIRS.peer_id)
+    assert published["recipients"] == [LOCAL_IDENTITY.peer_id]
+    assert (message.body, message.author) == (b"from js", JS_IDENTITY.peer_id)
     assert message.id.hex() == published["id"]
     assert parent_ids(recorder.named("p2p.gossip.deliver")) == js_span_ids(published)
 
@@ -340,18 +340,18 @@ async def test_js_reproduces_and_opens_documented_vectors(js):
         "vectors", **{kind: document[kind] for kind in ("vectors", "records", "clock")}
     )
 
-    for ours, theirs in zip(document["vectors"], computed["vectors"], strict=True):
-        assert theirs.pop("opened") == {
-            "type": ours["fields"]["type"],
-            "from": ours["peer_id"],
+    for vector, actual in zip(document["vectors"], computed["vectors"], strict=True):
+        assert actual.pop("opened") == {
+            "type": vector["fields"]["type"],
+            "from": vector["peer_id"],
         }
-        assert theirs.items() <= ours.items(), ours["name"]
-    for ours, theirs in zip(document["records"], computed["records"], strict=True):
-        assert theirs.pop("opened") == {
-            "key": ours["key"],
+        assert actual.items() <= vector.items(), vector["name"]
+    for vector, actual in zip(document["records"], computed["records"], strict=True):
+        assert actual.pop("opened") == {
+            "key": vector["key"],
             "payload_type": "/zerostate/dht-record/1",
         }
-        assert theirs.items() <= ours.items(), ours["name"]
+        assert actual.items() <= vector.items(), vector["name"]
     expected = [{"answer": exchange["answer"]} for exchange in document["clock"]]
     assert computed["clock"] == expected
 
@@ -369,17 +369,17 @@ async def test_js_reproduces_documented_channel_states(js):
         updates=[vector["fields"]["body"] for vector in updates],
     )
 
-    for ours, theirs in zip(document["states"], computed["states"], strict=True):
-        assert theirs.keys() == {
+    for vector, actual in zip(document["states"], computed["states"], strict=True):
+        assert actual.keys() == {
             "channel_id",
             "payment_hash",
             "digest",
             "proposal",
             "state",
         }
-        assert theirs.items() <= ours.items(), ours["name"]
-    for ours, theirs in zip(updates, computed["updates"], strict=True):
-        assert theirs["body"] == ours["fields"]["body"]
+        assert actual.items() <= vector.items(), vector["name"]
+    for vector, actual in zip(updates, computed["updates"], strict=True):
+        assert actual["body"] == vector["fields"]["body"]
     *_, batched = document["states"]
     assert computed["updates"][-1]["proposal"] == batched["proposal"]
     assert len(computed["updates"][-1]["traceparents"]) == 3
