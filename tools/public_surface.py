@@ -133,6 +133,8 @@ def documented_names(root: Path) -> Iterator[str]:
 
 def own_names(root: Path, module: str) -> set[str]:
     """Return the public names that a module defines or re-exports as `X as X`."""
+    if not _file(root, module).exists():  # an alias from `zerostate._compat`
+        return set(import_module(module).__all__)
     names: set[str] = set()
     pending = list(ast.parse(_file(root, module).read_text()).body)
     while pending:
