@@ -23,11 +23,11 @@ SeriesByLabels: TypeAlias = Mapping[Labels, Points]
 """Series keyed by label set."""
 
 
-def sorted_series(results: SeriesByLabels) -> tuple[MetricSeries, ...]:
+def sorted_series(found: SeriesByLabels) -> tuple[MetricSeries, ...]:
     """Return the series sorted by label, omitting those without samples."""
     series = (
         MetricSeries(labels, points)
-        for labels, points in results.items()
+        for labels, points in found.items()
         if any(point is not None for point in points)
     )
     return tuple(sorted(series, key=lambda item: label_sort_key(item.labels)))

@@ -73,44 +73,44 @@ def span_matches(
 
 
 def values(  # noqa: C901, PLR0911  # a table
-    expression: Expression, row: StoredSpan, tree: TraceTree
+    expression: Expression, one: StoredSpan, tree: TraceTree
 ) -> Values:
     """Evaluate `expression` for a span. The result is empty if a field is missing."""
     match expression:
         case Literal(value=value):
             return () if value is None else (value,)
         case Attribute(scope=Scope.ANY, name=name):
-            span_values = tuple(_attribute(Scope.SPAN, name, row))
-            return span_values or tuple(_attribute(Scope.RESOURCE, name, row))
+            span_values = tuple(_attribute(Scope.SPAN, name, one))
+            return span_values or tuple(_attribute(Scope.RESOURCE, name, one))
         case Attribute(scope=scope, name=name):
-            return tuple(_attribute(scope, name, row))
+            return tuple(_attribute(scope, name, one))
         case Field(intrinsic=intrinsic):
-            return tuple(_intrinsic(intrinsic, row, tree))
+            return tuple(_intrinsic(intrinsic, one, tree))
         case InSet(field=field, strings=strings):
-            return (any(value in strings for value in values(field, row, tree)),)
+            return (any(value in strings for value in values(field, one, tree)),)
         case TextSearch(text=text):
             return (
-                any(text.lower() in part.lower() for part in _searchable_strings(row)),
+                any(text.lower() in part.lower() for part in _searchable_strings(one)),
             )
         case TagCondition() as tag:
             attribute_lists = (
                 attributes
                 for scope in Scope
-                for attributes in _attribute_lists(scope, row)
+                for attributes in _attribute_lists(scope, one)
             )
             return (any(map(tag.accepts_any, attribute_lists)),)
         case Unary(operator="!", operand=operand):
-            return (not span_matches(operand, row, tree),)
+            return (not span_matches(operand, one, tree),)
         case Unary(operand=operand):
-            operands = _of_kind(float, values(operand, row, tree)[:1])
+            operands = _of_kind(float, values(operand, one, tree)[:1])
             return tuple(-float(value) for value in operands)
         case Binary(operator="&&", left=left, right=right):
-            return (span_matches(left, row, tree) and span_matches(right, row, tree),)
+            return (span_matches(left, one, tree) and span_matches(right, one, tree),)
         case Binary(operator="||", left=left, right=right):
-            return (span_matches(left, row, tree) or span_matches(right, row, tree),)
+            return (span_matches(left, one, tree) or span_matches(right, one, tree),)
         case Binary(operator=sign, left=left, right=right):
             return _apply_binary(
-                sign, values(left, row, tree), values(right, row, tree), (left, right)
+                sign, values(left, one, tree), values(right, one, tree), (left, right)
             )
 
 
