@@ -1,4 +1,4 @@
-"""Compute the test vectors of docs/protocol.md from the inputs listed there.
+"""Compute the test vectors of docs/reference/protocol.md from the inputs listed there.
 
     python tools/generate_protocol_vectors.py            update the document
     python tools/generate_protocol_vectors.py --check    exit 1 if it is stale
@@ -47,7 +47,7 @@ from zerostate.telemetry import TraceCarrier
 from zerostate.units import Minor
 
 ROOT = Path(__file__).resolve().parent.parent
-DOCUMENT = ROOT / "docs" / "protocol.md"
+DOCUMENT = ROOT / "docs" / "reference" / "protocol.md"
 BODIES = (_guild, _node, _payment)
 """Imported to register their messages in the protobuf descriptor pool."""
 
@@ -71,7 +71,7 @@ def main() -> int:
     if updated == text:
         return 0
     print(
-        "docs/protocol.md: the test vectors do not match their inputs; if the protocol "
+        "docs/reference/protocol.md: the test vectors do not match their inputs; if the protocol "
         "change is intentional, run python tools/generate_protocol_vectors.py",
         file=sys.stderr,
     )

@@ -35,7 +35,7 @@ Parameter = Any
 def render() -> dict[Path, str]:
     """Return the contents of each generated file."""
     pages = {
-        DOCS / "config.md": ("Configuration reference", config_page()),
+        DOCS / "reference" / "config.md": ("Configuration reference", config_page()),
         DOCS / "reference" / "cli.md": ("Command-line reference", cli_page()),
         DOCS / "reference" / "environment.md": ("Environment variables", env_page()),
         DOCS / "reference" / "api.md": ("Python API", api_page()),

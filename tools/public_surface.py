@@ -38,7 +38,7 @@ DOCUMENTS: Final = (
     "examples/**/*.md",
     "examples/**/*.py",
 )
-"""Files that define public names. docs/adr is excluded: it also mentions internals."""
+"""Files that define public names. docs/internals/adr is excluded: it also mentions internals."""
 
 _LITERALS: Final = (bool, int, float, str, bytes, type(None))
 _VARIABLE: Final = re.compile(r"(?:OTEL|ZEROSTATE|XDG)_[A-Z_]+[A-Z]")

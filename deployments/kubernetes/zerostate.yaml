@@ -20,7 +20,7 @@ metadata:
   name: zerostate
 spec:
   serviceName: zerostate
-  replicas: 1 # more replicas require ClickHouse: docs/scaling.md
+  replicas: 1 # more replicas require ClickHouse: docs/guides/scaling.md
   selector:
     matchLabels: { app: zerostate }
   template:

@@ -28,14 +28,14 @@ from zerostate.semconv.spans import REGISTERED
 
 EXECUTED_DOCUMENTS = [
     ROOT / "README.md",
-    ROOT / "docs" / "tracing.md",
-    ROOT / "docs" / "network.md",
-    ROOT / "docs" / "telemetry.md",
-    ROOT / "docs" / "export.md",
-    ROOT / "docs" / "sampling.md",
-    ROOT / "docs" / "payment.md",
-    ROOT / "docs" / "channels.md",
-    ROOT / "docs" / "from-the-go-guide.md",
+    ROOT / "docs" / "guides" / "tracing.md",
+    ROOT / "docs" / "guides" / "network.md",
+    ROOT / "docs" / "guides" / "telemetry.md",
+    ROOT / "docs" / "guides" / "export.md",
+    ROOT / "docs" / "guides" / "sampling.md",
+    ROOT / "docs" / "guides" / "payment.md",
+    ROOT / "docs" / "internals" / "channels.md",
+    ROOT / "docs" / "guides" / "from-the-go-guide.md",
 ]
 """Documents whose Python blocks are each executed in a separate process."""
 
@@ -171,7 +171,7 @@ def test_runtime_lock_is_subset_of_full_lock() -> None:
 
 
 def test_decision_records_are_numbered_consecutively_and_indexed() -> None:
-    directory = ROOT / "docs" / "adr"
+    directory = ROOT / "docs" / "internals" / "adr"
     numbered = sorted(directory.glob("[0-9]*.md"))
     index = (directory / "README.md").read_text()
 
@@ -182,7 +182,7 @@ def test_decision_records_are_numbered_consecutively_and_indexed() -> None:
 
 
 def test_network_guide_lists_exactly_the_registered_spans() -> None:
-    guide = (ROOT / "docs" / "network.md").read_text()
+    guide = (ROOT / "docs" / "guides" / "network.md").read_text()
     section = guide.partition("## Spans of a task")[2].partition("\n## ")[0]
     listed = set(
         re.findall(r"`((?:task|p2p|guild|execution|payment)\.[\w.<>]+)`", section)

@@ -15,7 +15,7 @@ from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
 from zerostate.stack.traceql.syntax import Scope
 from zerostate.stack.traceql.tokens import MAX_QUERY_CHARS
 
-GUIDE = ROOT / "docs" / "query.md"
+GUIDE = ROOT / "docs" / "guides" / "query.md"
 TEXT = GUIDE.read_text()
 QUERIES = [
     line

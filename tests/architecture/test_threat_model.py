@@ -1,4 +1,4 @@
-"""Consistency of docs/threat-model.md with the tests and the routes."""
+"""Consistency of docs/internals/threat-model.md with the tests and the routes."""
 
 import re
 
@@ -7,7 +7,7 @@ from zerostate.stack.ui.guard import WRITING_PATHS
 
 
 def test_every_threat_cites_existing_tests() -> None:
-    text = (ROOT / "docs/threat-model.md").read_text()
+    text = (ROOT / "docs/internals/threat-model.md").read_text()
     threats = text.partition("## Threats")[2].partition("\n## ")[0]
     tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
     defined = set(re.findall(r"def (test_\w+)\(", tests))

@@ -1,4 +1,4 @@
-"""``zerostate task`` against running nodes, following docs/network.md, "Tasks"."""
+"""``zerostate task`` against running nodes, following docs/guides/network.md, "Tasks"."""
 
 import hashlib
 import json
@@ -31,7 +31,7 @@ def documented_commands():
     """Return the argument lists of the documented commands, in order."""
     text = "".join(
         block.text + "\n"
-        for block in blocks(ROOT / "docs" / "network.md")
+        for block in blocks(ROOT / "docs" / "guides" / "network.md")
         if block.language == "sh" and "zerostate task" in block.text
     )
     lines = text.replace("\\\n", " ").splitlines()

@@ -1,4 +1,4 @@
-"""Parser for the test vectors and tables of docs/protocol.md."""
+"""Parser for the test vectors and tables of docs/reference/protocol.md."""
 
 import json
 import re
@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from architecture.markdown import blocks
 
-DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "protocol.md"
+DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "reference" / "protocol.md"
 
 
 def machine_readable() -> dict[str, Any]:

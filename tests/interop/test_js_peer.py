@@ -1,4 +1,4 @@
-"""Interoperability with a js-libp2p peer that was written from docs/protocol.md alone.
+"""Interoperability with a js-libp2p peer that was written from docs/reference/protocol.md alone.
 
 Each side verifies the other's signatures and continues the other's traces.
 """

@@ -101,7 +101,7 @@ _HINTS: Final = {
     "has lost their receipts; use another executor, or contact the operator (the "
     "executor's /health lists debtors under payments.unpaid)",
     "peer_unreachable": "check that the peer is running at that address and not blocked "
-    "by a firewall; a peer that cannot listen needs a relay (docs/network.md: Relays)",
+    "by a firewall; a peer that cannot listen needs a relay (docs/guides/network.md: Relays)",
     "relay_refused": "the relay is full or the peer's reservation has expired; a peer "
     "can list several relays in its settings",
     "peer_denied": "check allow and deny in the node's settings; 'zerostate node peers' "

@@ -34,7 +34,7 @@ def run(
             metavar="FILE",
             # Errors are reported when the path is opened.
             readable=False,
-            help="Settings file (JSON or TOML); see WatchtowerConfig in docs/config.md.",
+            help="Settings file (JSON or TOML); see WatchtowerConfig in docs/reference/config.md.",
         ),
     ],
     as_json: JsonLines = False,

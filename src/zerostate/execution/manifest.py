@@ -242,7 +242,7 @@ class Manifest(_Strict):
     """SHA-256 of the module, in hex."""
 
     entry_point: _EntryPoint = COMMAND
-    """The function to call: a WASI command's ``_start``, or an exported byte function (docs/tasks.md).
+    """The function to call: a WASI command's ``_start``, or an exported byte function (docs/guides/tasks.md).
     """
 
     args: tuple[_Argument, ...] = Field(default=(), max_length=64)
@@ -255,7 +255,7 @@ class Manifest(_Strict):
     """Whether the module has a file system.
 
     Input and output are then bundles of files plus standard input or output
-    (docs/tasks.md).
+    (docs/guides/tasks.md).
     """
 
     limits: Limits = Limits()

@@ -1,4 +1,4 @@
-"""The programs in docs/tasks.md build and run as documented."""
+"""The programs in docs/guides/tasks.md build and run as documented."""
 
 import subprocess
 
@@ -9,7 +9,10 @@ from kit.processes.requirements import cannot_run, require
 from kit.programs import ROOT, load_tool
 
 tool = load_tool("build_programs")
-SNIPPETS = {block.language: block.text for block in blocks(ROOT / "docs" / "tasks.md")}
+SNIPPETS = {
+    block.language: block.text
+    for block in blocks(ROOT / "docs" / "guides" / "tasks.md")
+}
 ASSEMBLYSCRIPT = "assemblyscript@0.28.20"
 
 CPP = """

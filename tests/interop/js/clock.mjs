@@ -1,4 +1,4 @@
-// Client and server of /zerostate/clock/1 (docs/protocol.md).
+// Client and server of /zerostate/clock/1 (docs/reference/protocol.md).
 import { randomBytes } from 'node:crypto'
 import { peerIdFromString } from '@libp2p/peer-id'
 import { nowNs, send } from './wire.mjs'

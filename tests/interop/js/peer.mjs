@@ -1,4 +1,4 @@
-// A js-libp2p peer that implements docs/protocol.md. Takes its key seed (hex) as an argument, reads
+// A js-libp2p peer that implements docs/reference/protocol.md. Takes its key seed (hex) as an argument, reads
 // JSON commands from standard input, and writes results and events to standard output.
 import { createInterface } from 'node:readline'
 import { createHash } from 'node:crypto'

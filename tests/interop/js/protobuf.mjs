@@ -1,4 +1,4 @@
-// The protobuf messages of docs/protocol.md, each field as [number, kind, name]. Fields are encoded
+// The protobuf messages of docs/reference/protocol.md, each field as [number, kind, name]. Fields are encoded
 // in numeric order, and default values are omitted.
 import { reader, writer } from 'protons-runtime'
 

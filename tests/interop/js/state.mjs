@@ -1,4 +1,4 @@
-// "Channel states" of docs/protocol.md, implemented independently of the Python code and with
+// "Channel states" of docs/reference/protocol.md, implemented independently of the Python code and with
 // different cryptographic libraries.
 import { createHash } from 'node:crypto'
 import { keccak_256 as keccak } from '@noble/hashes/sha3.js'

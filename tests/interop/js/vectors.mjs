@@ -1,4 +1,4 @@
-// Recomputes each test vector of docs/protocol.md from its inputs, and opens its envelope.
+// Recomputes each test vector of docs/reference/protocol.md from its inputs, and opens its envelope.
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { RecordEnvelope } from '@libp2p/peer-record'
 import { clockResponse } from './clock.mjs'

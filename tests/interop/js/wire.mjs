@@ -1,4 +1,4 @@
-// Messages and frames of docs/protocol.md ("Peers and envelopes", "Direct messages" and "Gossip"),
+// Messages and frames of docs/reference/protocol.md ("Peers and envelopes", "Direct messages" and "Gossip"),
 // implemented independently of the Python code.
 import { RecordEnvelope } from '@libp2p/peer-record'
 import { peerIdFromPublicKey } from '@libp2p/peer-id'

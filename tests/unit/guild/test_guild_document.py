@@ -1,4 +1,4 @@
-"""Independent verification of the "Guild" test vectors in docs/protocol.md.
+"""Independent verification of the "Guild" test vectors in docs/reference/protocol.md.
 
 `computed` uses only the protobuf wire format, RFC 0002 and `cryptography` primitives.
 Its output must match the document, and ZeroState must produce or decode the same bytes.
@@ -27,7 +27,7 @@ from zerostate.guild.membership import JoinRequest, sign_join, sign_leave
 from zerostate.guild.messaging import Opened, open_body
 from zerostate.guild.transitions import create_transition, sign_transition
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "protocol.md"
+DOCUMENT = Path(__file__).parents[3] / "docs" / "reference" / "protocol.md"
 GUILD = "guild-" + "0f" * 16
 CREATED_NS = 1_800_000_000_000_000_000
 EXPIRES_NS = CREATED_NS + 3600 * 10**9

@@ -1,4 +1,4 @@
-"""The vectors, tables and limits in docs/protocol.md match the code."""
+"""The vectors, tables and limits in docs/reference/protocol.md match the code."""
 
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""The "Channel states" section of docs/protocol.md, checked against the code."""
+"""The "Channel states" section of docs/reference/protocol.md, checked against the code."""
 
 import re
 

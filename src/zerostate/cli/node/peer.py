@@ -50,7 +50,7 @@ def run(
             metavar="FILE",
             # Errors are reported when the path is opened.
             readable=False,
-            help="Settings file (JSON or TOML); see NodeConfig in docs/config.md.",
+            help="Settings file (JSON or TOML); see NodeConfig in docs/reference/config.md.",
         ),
     ],
     as_json: JsonLines = False,

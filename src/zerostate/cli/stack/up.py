@@ -188,7 +188,7 @@ def up(
             # Errors are reported when the path is opened.
             readable=False,
             callback=expand_home,
-            help="Alerting rules file (docs/alerts.md). Default: no alerts.",
+            help="Alerting rules file (docs/guides/alerts.md). Default: no alerts.",
         ),
     ] = None,
     config: Annotated[
@@ -200,7 +200,7 @@ def up(
             readable=False,
             callback=expand_home,
             help="Pipeline configuration in OpenTelemetry Collector format"
-            " (docs/pipelines.md). Default: store all spans.",
+            " (docs/guides/pipelines.md). Default: store all spans.",
         ),
     ] = None,
     tls_cert: TlsCert = None,

@@ -25,7 +25,7 @@ MAX_SERVICES: Final = 10_000
 
 _REMEDIES: Final = {
     "logs": "; to store them, add a logs pipeline with the zerostate exporter to the "
-    "--config file (see docs/logs.md for ClickHouse)"
+    "--config file (see docs/guides/logs.md for ClickHouse)"
 }
 """Remedies for the signals that the stack can store."""
 

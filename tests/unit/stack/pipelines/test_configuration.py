@@ -135,7 +135,9 @@ def test_otlp_exporter_named_zerostate_stores_locally(kind) -> None:
 
 
 def test_documented_configurations_parse_without_warnings() -> None:
-    manual = (Path(__file__).parents[4] / "docs" / "pipelines.md").read_text()
+    manual = (
+        Path(__file__).parents[4] / "docs" / "guides" / "pipelines.md"
+    ).read_text()
     files = [
         text
         for text in re.findall(r"^```yaml\n(.*?)^```", manual, re.MULTILINE | re.DOTALL)
