@@ -1,11 +1,11 @@
-"""Single-process SQLite databases, which are locked and migrated when opened.
+"""Opening and migration of SQLite databases.
 
 ``PRAGMA user_version`` holds the schema version.
 """
 
 import os
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -46,6 +46,63 @@ class Schema:
         return len(self.migrations)
 
 
+@contextmanager
+def opening(
+    target: Path | str, *statements: str, lock_wait_s: float = 5.0
+) -> Iterator[sqlite3.Connection]:
+    """Connect to a path, or a URI given as a string, and execute `statements`.
+
+    The connection is in autocommit mode, and stays open unless the block raises.
+    """
+    connection = sqlite3.connect(
+        target,
+        timeout=lock_wait_s,
+        isolation_level=None,
+        check_same_thread=False,
+        uri=isinstance(target, str),
+    )
+    try:
+        connection.executescript(";".join(statements))
+        yield connection
+    except BaseException:
+        connection.close()
+        raise
+
+
+def open_store(
+    path: Path,
+    version: int,
+    upgrade: Callable[[sqlite3.Connection, int], str],
+    *,
+    first: Sequence[str] = (),
+    pragmas: Sequence[str] = (),
+    lock_wait_s: float = 5.0,
+    remedy: str = "upgrade zerostate",
+) -> sqlite3.Connection:
+    """Open or create a database of the stack, and upgrade it without a backup.
+
+    `first` runs before the stored version is read; `pragmas` run only if it is supported.
+    `upgrade` receives that version (0 for a new file) and returns the SQL that is missing.
+    Callers translate `sqlite3.Error`, because the remedy depends on the file.
+    """
+    with opening(path, *first, lock_wait_s=lock_wait_s) as db:
+        ((stored,),) = db.execute("PRAGMA user_version")
+        require_supported(path, stored, version, remedy)
+        db.executescript(";".join(pragmas))
+        if script := upgrade(db, stored):
+            db.executescript(f"BEGIN;{script};PRAGMA user_version = {version};COMMIT")
+    return db
+
+
+def require_supported(path: Path, stored: int, supported: int, remedy: str) -> None:
+    """Raise `StoreCorruptError` if the format of the database at `path` is too new."""
+    if stored > supported:
+        raise StoreCorruptError(
+            f"{path} was written by a newer version of zerostate (format {stored}, "
+            f"supported: up to {supported}); {remedy}"
+        )
+
+
 def open_database(
     path: Path, schema: Schema, *, lock_wait_s: float = 0.0
 ) -> sqlite3.Connection:
@@ -69,21 +126,19 @@ def open_database(
         StoreUnavailableError: An I/O error occurred.
     """
     ensure_private(path, "-wal", "-shm")
-    with translate_errors(schema.name, path):
-        connection = sqlite3.connect(
-            path, timeout=lock_wait_s, isolation_level=None, check_same_thread=False
-        )
-        try:
-            # Set before the first read, so that WAL mode needs no shared memory.
-            connection.execute("PRAGMA locking_mode = EXCLUSIVE")
-            connection.execute("PRAGMA journal_mode = WAL")
-            connection.execute("PRAGMA synchronous = FULL")
-            connection.execute("PRAGMA foreign_keys = ON")
-            connection.execute(f"PRAGMA wal_autocheckpoint = {LOG_PAGES}")
-            _migrate(connection, path, schema)
-        except BaseException:
-            connection.close()
-            raise
+    pragmas = (
+        # Set before the first read, so that WAL mode needs no shared memory.
+        "PRAGMA locking_mode = EXCLUSIVE",
+        "PRAGMA journal_mode = WAL",
+        "PRAGMA synchronous = FULL",
+        "PRAGMA foreign_keys = ON",
+        f"PRAGMA wal_autocheckpoint = {LOG_PAGES}",
+    )
+    with (
+        translate_errors(schema.name, path),
+        opening(path, *pragmas, lock_wait_s=lock_wait_s) as connection,
+    ):
+        _migrate(connection, path, schema)
     return connection
 
 

@@ -8,13 +8,14 @@ least once, and an acknowledged notification is not repeated after a crash.
 import json
 import logging
 import sqlite3
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Iterable
+from contextlib import ExitStack
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final, final
 
 from zerostate._base.files import touch_private
+from zerostate._base.sqlite import open_store, transaction
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.alerts.evaluation import Alerts, Notification
 from zerostate.stack.alerts.states import Alert, State
@@ -60,43 +61,33 @@ class AlertStateStore:
         try:
             directory.mkdir(mode=_PRIVATE_DIRECTORY, parents=True, exist_ok=True)
             touch_private(self._path)
-            self._db = sqlite3.connect(
-                self._path, isolation_level=None, check_same_thread=False, timeout=0
+            self._db = open_store(
+                self._path,
+                FORMAT,
+                lambda _, stored: "" if stored else _SCHEMA,
+                # In this mode the lock outlives the transaction.
+                first=["pragma locking_mode=exclusive", "begin exclusive", "commit"],
+                lock_wait_s=0,
             )
-        except (OSError, sqlite3.Error) as error:
-            raise StoreUnavailableError(f"{self._path}: {error}") from error
-        try:
-            self._prepare()
-            self.alerts: Final = self._read_alerts()
-            self.notifications: Final = {
-                number: Notification(**json.loads(body))
-                for number, body in self._db.execute(
-                    "select number, body from notice order by number"
-                )
-            }
-        except sqlite3.OperationalError as error:
-            self._db.close()
+            with ExitStack() as undo:
+                undo.callback(self._db.close)
+                self.alerts: Final = self._read_alerts()
+                self.notifications: Final = {
+                    number: Notification(**json.loads(body))
+                    for number, body in self._db.execute(
+                        "select number, body from notice order by number"
+                    )
+                }
+                undo.pop_all()
+        except (OSError, sqlite3.OperationalError) as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
         except (sqlite3.Error, ValueError, TypeError, LookupError) as error:
-            self._db.close()
             raise StoreCorruptError(
                 f"{self._path} is corrupt ({error}); delete it to reset the alert state"
             ) from error
         self._last_number = max(self.notifications, default=0)
         self._dirty_rules: set[str] = set()
         self._dirty_notifications: dict[int, Notification | None] = {}
-
-    def _prepare(self) -> None:
-        self._db.execute("pragma locking_mode=exclusive")
-        self._db.execute("begin exclusive")
-        version = self._db.execute("pragma user_version").fetchone()[0]
-        if version > FORMAT:
-            raise ValueError(f"unsupported format version {version}, expected {FORMAT}")
-        if not version:
-            for statement in _SCHEMA.split(";"):
-                self._db.execute(statement)
-            self._db.execute(f"pragma user_version={FORMAT}")
-        self._db.execute("commit")
 
     def _read_alerts(self) -> dict[str, Alerts]:
         alerts: dict[str, dict[str, Alert]] = {}
@@ -160,37 +151,25 @@ class AlertStateStore:
         self._db.close()
 
     def _write(self) -> None:
-        def write() -> None:
-            for rule in self._dirty_rules:
-                self._db.execute("delete from alert where rule=?", (rule,))
-                self._db.executemany(
-                    "insert into alert values(?,?,?)",
-                    [
-                        (rule, series, json.dumps(asdict(alert)))
-                        for series, alert in self.alerts.get(rule, {}).items()
-                    ],
-                )
-            for number, notification in self._dirty_notifications.items():
-                self._db.execute("delete from notice where number=?", (number,))
-                if notification:
-                    self._db.execute(
-                        "insert into notice values(?,?)",
-                        (number, json.dumps(asdict(notification))),
-                    )
-
-        self._transact(write)
-        self._dirty_rules.clear()
-        self._dirty_notifications.clear()
-
-    def _transact(self, work: Callable[[], None]) -> None:
         try:
-            self._db.execute("begin immediate")
-            try:
-                work()
-                self._db.execute("commit")
-            except BaseException:
-                with suppress(sqlite3.Error):
-                    self._db.execute("rollback")
-                raise
+            with transaction(self._db):
+                for rule in self._dirty_rules:
+                    self._db.execute("delete from alert where rule=?", (rule,))
+                    self._db.executemany(
+                        "insert into alert values(?,?,?)",
+                        [
+                            (rule, series, json.dumps(asdict(alert)))
+                            for series, alert in self.alerts.get(rule, {}).items()
+                        ],
+                    )
+                for number, notification in self._dirty_notifications.items():
+                    self._db.execute("delete from notice where number=?", (number,))
+                    if notification:
+                        self._db.execute(
+                            "insert into notice values(?,?)",
+                            (number, json.dumps(asdict(notification))),
+                        )
         except sqlite3.Error as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
+        self._dirty_rules.clear()
+        self._dirty_notifications.clear()

@@ -8,7 +8,7 @@ from threading import Lock
 from typing import Final, TypeVar, final
 
 from zerostate._base.files import touch_private
-from zerostate._base.sqlite import transaction
+from zerostate._base.sqlite import open_store, transaction
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.pipelines.disk_space import DiskSpaceGuard, FreeBytes
 
@@ -59,28 +59,19 @@ class RequestFile:
             raise StoreUnavailableError(
                 f"cannot open {path}: {error.strerror}"
             ) from error
+        scripts = dict.fromkeys(range(version), upgrade) | {0: schema}
         with self._translate_errors():
-            self._db = sqlite3.connect(
-                path, isolation_level=None, check_same_thread=False
+            self._db = open_store(
+                path,
+                version,
+                lambda _, stored: scripts.get(stored, ""),
+                first=[
+                    f"pragma page_size={_PAGE_BYTES}",
+                    "pragma auto_vacuum=full" if auto_vacuum else "",
+                ],
+                pragmas=["pragma journal_mode=wal", "pragma secure_delete=fast"],
             )
-            self._db.execute(f"pragma page_size={_PAGE_BYTES}")
-            if auto_vacuum:
-                self._db.execute("pragma auto_vacuum=full")
-            [stored_version] = self._db.execute("pragma user_version").fetchone()
-            if stored_version > version:
-                self._db.close()
-                raise StoreCorruptError(
-                    f"{path} was written by a newer version of zerostate (format "
-                    f"{stored_version}, supported: {version}); upgrade zerostate"
-                )
-            self._db.execute("pragma journal_mode=wal")
-            self._db.execute("pragma secure_delete=fast")
             self._disk_space = DiskSpaceGuard(path, self._db, free)
-            if stored_version < version:
-                script = upgrade if stored_version else schema
-                self._db.executescript(
-                    f"begin;{script}pragma user_version={version};commit;"
-                )
 
     def read(self, work: Callable[[sqlite3.Connection], _Result]) -> _Result:
         """Run the read-only function `work` and return its result."""

@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.alerts.evaluation import Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
 
@@ -26,7 +27,7 @@ def traced_store(tmp_path, monkeypatch):
         queue_lengths = []
 
         def on_statement(statement):
-            if statement == "commit":
+            if statement == "COMMIT":
                 queue_lengths.append(len(state_store.notifications))
 
         connections[0].set_trace_callback(on_statement)
@@ -49,3 +50,22 @@ def test_notification_is_dequeued_only_after_commit(traced_store):
     state_store.acknowledge(*state_store.notifications)
 
     assert (queue_lengths, len(state_store.notifications)) == ([1], 0)
+
+
+def test_existing_state_file_is_locked_while_open(tmp_path):
+    AlertStateStore(tmp_path).close()
+    with (
+        closing(AlertStateStore(tmp_path)),
+        pytest.raises(StoreUnavailableError, match="locked"),
+    ):
+        AlertStateStore(tmp_path)
+
+
+def test_newer_format_is_rejected_unchanged(tmp_path):
+    path = tmp_path / "alerts.db"
+    with closing(sqlite3.connect(path)) as db:
+        db.execute("pragma user_version=2")
+    before = path.read_bytes()
+    with pytest.raises(StoreCorruptError, match=r"newer version.*upgrade zerostate"):
+        AlertStateStore(tmp_path)
+    assert path.read_bytes() == before

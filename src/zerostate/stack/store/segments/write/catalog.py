@@ -13,7 +13,7 @@ from threading import Lock
 from typing import Any, Final, Literal, TypeVar, final
 
 from zerostate._base.files import touch_private
-from zerostate._base.sqlite import transaction
+from zerostate._base.sqlite import opening, transaction
 from zerostate.errors import StoreCorruptError, StoreError, StoreUnavailableError
 from zerostate.stack.store.directory import DISK_FULL
 from zerostate.stack.store.segments.format.segment import Segment
@@ -88,7 +88,8 @@ class Catalog:
             if error.sqlite_errorcode & 0xFF in _DISK_ERRORS:
                 return str(error)
             raise
-        self._read_db = catalog_file.connect(self._path)
+        with opening(self._path) as db:
+            self._read_db = db
         self.is_writable = True
         return ""
 

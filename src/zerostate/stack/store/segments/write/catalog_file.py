@@ -4,13 +4,12 @@ import shlex
 import sqlite3
 import zlib
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from zerostate._base.sqlite import transaction
-from zerostate.errors import StoreCorruptError
+from zerostate._base.sqlite import open_store, opening, require_supported, transaction
 
 CATALOG: Final = "catalog.db"
 
@@ -62,6 +61,8 @@ PAGE_BYTES: Final = 65_536
 _ERASE_PAGES: Final = 256
 """Pages overwritten per row, which keeps each far below SQLite's limit for a blob."""
 
+_NEWER_REMEDY: Final = "upgrade zerostate, or choose another directory with --data"
+
 
 def repair_command(directory: Path) -> str:
     """Return the command that repairs the span or log store in `directory`, quoted."""
@@ -72,20 +73,18 @@ def repair_command(directory: Path) -> str:
 
 def connect_writable(path: Path) -> sqlite3.Connection:
     """Open the catalog for writing; create or migrate its schema as needed."""
-    with ExitStack() as undo:
-        db = connect(path)
-        undo.callback(db.close)
-        db.execute(f"pragma page_size={PAGE_BYTES}")
-        version = _version(db, path)
-        db.execute("pragma journal_mode=wal")
-        # Sync every commit.
-        db.execute("pragma synchronous=full")
-        db.execute("pragma secure_delete=on")
-        schema = _missing_tables(version) + ("" if _has_position(db) else _INTEGRITY)
-        if schema:
-            db.executescript(f"begin;{schema}pragma user_version={FORMAT};commit;")
-        undo.pop_all()
-    return db
+    return open_store(
+        path,
+        FORMAT,
+        lambda db, version: _missing_schema(db, version, _INTEGRITY),
+        first=[f"pragma page_size={PAGE_BYTES}"],
+        pragmas=[
+            "pragma journal_mode=wal",
+            "pragma synchronous=full",
+            "pragma secure_delete=on",
+        ],
+        remedy=_NEWER_REMEDY,
+    )
 
 
 def connect_read_only(path: Path) -> sqlite3.Connection:
@@ -93,18 +92,18 @@ def connect_read_only(path: Path) -> sqlite3.Connection:
 
     A missing file reads as an empty catalog, and missing tables as empty ones.
     """
-    with ExitStack() as undo:
-        db = connect_raw(path) if path.exists() else connect(":memory:")
-        undo.callback(db.close)
+    with opening_raw(path) if path.exists() else opening(":memory:") as db:
         db.execute("pragma temp_store=memory")
-        schema = _missing_tables(_version(db, path))
-        schema += "" if _has_position(db) else _POSITION
+        (version,) = db.execute("pragma user_version").fetchone()
+        require_known_format(version, path)
+        schema = _missing_schema(db, version, _POSITION)
         db.executescript(schema.replace("create table", "create temp table"))
-        undo.pop_all()
     return db
 
 
-def connect_raw(path: Path, *, with_wal: bool = True) -> sqlite3.Connection:
+def opening_raw(
+    path: Path, *, with_wal: bool = True
+) -> AbstractContextManager[sqlite3.Connection]:
     """Open a database read-only, without locks and without a shared memory file."""
     uri = f"file:{quote(bytes(path.absolute()))}?mode=ro"
     wal = Path(f"{path}-wal")
@@ -113,18 +112,9 @@ def connect_raw(path: Path, *, with_wal: bool = True) -> sqlite3.Connection:
         wal.exists() and min(wal.stat().st_size, path.stat().st_size) >= PAGE_BYTES
     )
     if not (with_wal and has_pages):
-        return connect(f"{uri}&immutable=1")
-    db = connect(f"{uri}&vfs=unix-none")
+        return opening(f"{uri}&immutable=1")
     # In this mode the index of the write-ahead log is kept on the heap.
-    db.execute("pragma locking_mode=exclusive")
-    return db
-
-
-def connect(path: Path | str) -> sqlite3.Connection:
-    """Open a path, or a URI given as a string, in autocommit mode."""
-    return sqlite3.connect(
-        path, isolation_level=None, check_same_thread=False, uri=isinstance(path, str)
-    )
+    return opening(f"{uri}&vfs=unix-none", "pragma locking_mode=exclusive")
 
 
 def last_log_id(db: sqlite3.Connection) -> int:
@@ -178,26 +168,13 @@ def truncate_wal(db: sqlite3.Connection) -> bool:
 
 def require_known_format(version: int, path: Path) -> None:
     """Raise `StoreCorruptError` if the catalog at `path` has a newer format."""
-    if version > FORMAT:
-        raise StoreCorruptError(
-            f"{path.parent} was written by a newer version of zerostate "
-            f"(format {version}, supported: up to {FORMAT}); upgrade zerostate, or "
-            "choose another directory with --data"
-        )
+    require_supported(path, version, FORMAT, _NEWER_REMEDY)
 
 
-def _version(db: sqlite3.Connection, path: Path) -> int:
-    version: int = db.execute("pragma user_version").fetchone()[0]
-    require_known_format(version, path)
-    return version
-
-
-def _missing_tables(version: int) -> str:
-    return ("" if version else _SCHEMA) + (_ROLLUPS if version < FORMAT else "")
-
-
-def _has_position(db: sqlite3.Connection) -> bool:
-    return bool(db.execute("pragma table_info(position)").fetchall())
+def _missing_schema(db: sqlite3.Connection, version: int, position: str) -> str:
+    has_position = db.execute("pragma table_info(position)").fetchall()
+    tables = ("" if version else _SCHEMA) + (_ROLLUPS if version < FORMAT else "")
+    return tables if has_position else tables + position
 
 
 def _free_pages(db: sqlite3.Connection) -> int:

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from zerostate.stack.store.segments.write.catalog_file import (
-    connect_raw,
     is_intact,
     last_log_id,
+    opening_raw,
 )
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
@@ -52,7 +52,11 @@ def salvage(path: Path, expected_ids: range) -> Salvage:
     """
     result = Salvage()
     for with_wal in (True, False):
-        with suppress(*_DAMAGE), closing(connect_raw(path, with_wal=with_wal)) as db:
+        with (
+            suppress(*_DAMAGE),
+            opening_raw(path, with_wal=with_wal) as db,
+            closing(db),
+        ):
             # Lets SQLite read a truncated file, and skip damaged schema entries.
             db.execute("pragma writable_schema=on")
             result.version = db.execute("pragma user_version").fetchone()[0]
