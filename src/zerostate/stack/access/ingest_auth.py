@@ -9,8 +9,6 @@ from zerostate.stack.access.tokens import Tokens
 
 @dataclass(frozen=True, slots=True)
 class Denial:
-    """The reason for denying a request, with its HTTP and gRPC status codes."""
-
     http_status: int
     rpc_code: int
     message: str

@@ -7,15 +7,12 @@ from typing import Final, Literal
 from zerostate.errors import ConfigError
 
 RELOAD_INTERVAL_S: Final = 10.0
-"""Default interval between checks for renewed certificates."""
 
 TlsVersion = Literal["1.2", "1.3"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsFiles:
-    """The TLS settings of one listener."""
-
     cert_file: Path
     """The server certificate, followed by any intermediate certificates (PEM)."""
 
@@ -26,10 +23,8 @@ class TlsFiles:
     """CA certificates for verifying clients (PEM); None disables mutual TLS."""
 
     min_version: TlsVersion = "1.2"
-    """The minimum accepted TLS version."""
 
     reload_interval_s: float = RELOAD_INTERVAL_S
-    """Interval between checks for renewed files."""
 
     @property
     def paths(self) -> tuple[Path, ...]:

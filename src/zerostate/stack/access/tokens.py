@@ -20,7 +20,6 @@ Permission = Literal["read", "write"]
 PERMISSIONS: Final[tuple[Permission, ...]] = get_args(Permission)
 
 TOKENS_FILE: Final = "tokens.json"
-"""The name of the token file in the data directory."""
 
 FORMAT_VERSION: Final = 1
 
@@ -58,7 +57,6 @@ def session_of(secret: str) -> str:
 
 
 def digest_of(secret: str) -> str:
-    """Return the digest that is stored in place of a secret."""
     return _digest_of_session(session_of(secret))
 
 
@@ -96,13 +94,11 @@ class Tokens:
         self._by_digest = self._read()
 
     def find(self, secret: str) -> Token | None:
-        """Return the valid token with this secret, or None."""
         if len(secret) > MAX_SECRET_CHARS:
             return None
         return self.find_session(session_of(secret))
 
     def find_session(self, session: str) -> Token | None:
-        """Return the valid token for a session cookie, or None."""
         if self._watcher.have_changed():
             self._reload()
         # The lookup is by hash, so its timing does not leak the secret.

@@ -39,10 +39,7 @@ _log: Final = logging.getLogger(__name__)
 class Evaluation:
     """The result of a rule's latest evaluation.
 
-    Attributes:
-        time_ns: The evaluation time.
-        value: The measured value. With several series, the one closest to firing.
-        error: The error message, or empty if the evaluation succeeded.
+    With several series, `value` is the one closest to firing. `error` is empty on success.
     """
 
     time_ns: int
@@ -52,13 +49,7 @@ class Evaluation:
 
 @final
 class Alerting:
-    """The rule evaluator and alert manager of a stack.
-
-    Attributes:
-        watched: The active rules.
-        state_store: The persistent alert state.
-        evaluations: The latest evaluation of each rule, by rule id.
-    """
+    """The rule evaluator and alert manager of a stack. `evaluations` is keyed by rule id."""
 
     def __init__(
         self,
@@ -70,15 +61,7 @@ class Alerting:
         clock: Clock | None = None,
         post: Post | None = None,
     ) -> None:
-        """Restore the alert state from `directory`.
-
-        Args:
-            watched: The rules file.
-            reader: The store that rules query.
-            directory: The stack's data directory.
-            page_url: The web UI's URL, included in notifications.
-            clock: Defaults to the system clock.
-            post: Sends a payload to a URL. Defaults to `Webhook.post`.
+        """Restore the alert state from `directory`. Notifications link to `page_url`.
 
         Raises:
             StoreUnavailableError: The state file cannot be opened or is locked.
@@ -100,7 +83,6 @@ class Alerting:
         self._failure_log = FailureLog("writing alerts")
 
     async def run(self) -> None:
-        """Evaluate rules and send notifications until cancelled."""
         async with aclosing(self._webhook), asyncio.TaskGroup() as tasks:
             tasks.create_task(self.sender.run())
             while True:  # noqa: ASYNC110  # a timer, not a poll for an event
@@ -128,7 +110,6 @@ class Alerting:
         return min([POLL_INTERVAL_S, *delays_s])
 
     def firing_count(self) -> int:
-        """Return the number of firing alerts."""
         return sum(
             alert.state is State.FIRING
             for alerts in list(self.state_store.alerts.values())
@@ -136,7 +117,6 @@ class Alerting:
         )
 
     def close(self) -> None:
-        """Close the state store."""
         self.state_store.close()
 
     async def _evaluate(self, group: Group, rule: Rule, now_ns: int) -> None:

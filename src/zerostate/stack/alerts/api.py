@@ -25,7 +25,6 @@ from zerostate.stack.store import Reader
 from zerostate.units import NS_PER_S
 
 DEFAULT_SINCE_NS: Final = 24 * 3600 * NS_PER_S
-"""Default look-back period for rule backtests."""
 
 _STATES_BY_SEVERITY: Final = (State.FIRING, State.PENDING, State.RESOLVED)
 
@@ -41,21 +40,13 @@ class AlertsApi:
         oldest_ns: Callable[[], int],
         clock: Clock | None = None,
     ) -> None:
-        """Create the API.
-
-        Args:
-            alerting: The rule evaluator, or None if no rules are configured.
-            reader: The store that backtests query.
-            oldest_ns: Returns the start time of the oldest stored span.
-            clock: Defaults to the system clock.
-        """
+        """`alerting` is None without rules; `oldest_ns` returns the earliest stored start time."""
         self._alerting = alerting
         self._reader = reader
         self._oldest_ns = oldest_ns
         self._clock = clock or SystemClock()
 
     def routes(self) -> list[BaseRoute]:
-        """Return the routes."""
         return [
             Route("/api/zs/alerts", v3_errors(self._list), methods=["GET"]),
             Route("/api/zs/alerts/check", v3_errors(self._check), methods=["POST"]),

@@ -16,7 +16,6 @@ from zerostate.stack.alerts.states import (
 from zerostate.stack.store.records import Labels
 
 NAME_LABEL: Final = "alertname"
-"""The label that holds the rule's name."""
 
 _MAX_RESOLVED: Final = 100
 """Number of most recently resolved alerts retained per rule."""
@@ -45,15 +44,9 @@ def update_alerts(
     interval_ns: int,
     may_resolve: bool = True,
 ) -> dict[str, Alert]:
-    """Return the alerts of `rule` after an evaluation.
+    """Return the alerts of `rule` after an evaluation that measured `values`.
 
-    Args:
-        rule: The evaluated rule.
-        before: Its alerts before the evaluation.
-        values: The measured value of each series.
-        now_ns: The evaluation time.
-        interval_ns: The evaluation interval.
-        may_resolve: Whether active alerts may resolve. False if spans may be missing.
+    `may_resolve` is false if spans may be missing; active alerts then remain active.
     """
     after = {}
     for series, value in values.items():
@@ -122,7 +115,6 @@ def state_changes(before: Alerts, after: Alerts) -> Iterator[Notification]:
 
 
 def resolved_notification(alert: Alert, now_ns: int) -> Notification:
-    """Return the notification for a resolved alert."""
     return Notification(
         "resolved", alert.labels, alert.annotations, alert.fired_ns, now_ns
     )

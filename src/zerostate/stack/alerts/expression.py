@@ -36,13 +36,7 @@ _COUNTING: Final = ("rate", "count_over_time")
 
 @dataclass(frozen=True, slots=True)
 class Expression:
-    """A query split at its final comparison, so that values are available when not firing.
-
-    Attributes:
-        text: The source text.
-        measured: The left-hand side of the comparison.
-        threshold: The comparison operator and value.
-    """
+    """A query split at its final comparison, so that values are available when not firing."""
 
     text: str
     measured: Metrics
@@ -50,11 +44,6 @@ class Expression:
 
     @classmethod
     def parse(cls, text: str) -> "Expression":
-        """Parse an alert expression.
-
-        Raises:
-            QuerySyntaxError: `text` is invalid TraceQL or is not usable in an alert.
-        """
         match parse(text).root:
             case MetricsFilter(metrics=measured, to=Threshold() as threshold):
                 expression = cls(text, measured, threshold)
@@ -87,7 +76,6 @@ class Expression:
         return frozenset(names)
 
     def holds(self, value: float | None) -> bool:
-        """Return whether `value` satisfies the threshold."""
         return value is not None and COMPARISONS[self.threshold.operator](
             value, self.threshold.value
         )
@@ -150,7 +138,6 @@ def label_name(field: str) -> str:
 
 
 def label_strings(labels: Labels) -> dict[str, str]:
-    """Convert label values to strings, omitting missing and empty ones."""
     return {
         label_name(name): format_number(value)
         if isinstance(value, float)

@@ -24,9 +24,7 @@ _MAX_STEPS: Final = 300
 class FiringPeriod:
     """A period during which an alert was firing.
 
-    Attributes:
-        alert: The alert at the time it started firing.
-        ended_ns: When it resolved, or None if it is still firing.
+    `alert` is its state at the start. `ended_ns` is None if it is still firing.
     """
 
     alert: Alert

@@ -19,10 +19,8 @@ from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
 
 DEFAULT_RANGE_NS: Final = 300 * NS_PER_S
-"""Default query range of a rule."""
 
 DEFAULT_INTERVAL_NS: Final = 60 * NS_PER_S
-"""Default evaluation interval of a group."""
 
 DEFAULT_OFFSET_NS: Final = 15 * NS_PER_S
 """Default query offset. Spans arrive in batches, several seconds after they end."""
@@ -36,13 +34,8 @@ _Period = NewType("_Period", int)
 class Rule:
     """An alerting rule.
 
-    Attributes:
-        name: The alert name.
-        expression: The alert condition.
-        range_ns: The query range.
-        hold_ns: How long the condition must hold before the alert fires (``for``).
-        labels: Label templates, added to the series labels.
-        annotations: Templates for human-readable descriptions.
+    `hold_ns` is ``for``: how long the condition must hold before the alert fires.
+    `labels` are added to the series labels.
     """
 
     name: str
@@ -63,8 +56,6 @@ class Rule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
-    """Rules that are evaluated together."""
-
     name: str
     rules: tuple[Rule, ...]
     interval_ns: int = DEFAULT_INTERVAL_NS
@@ -73,22 +64,14 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class RulesFile:
-    """A parsed rules file: rule groups and an optional webhook URL."""
-
     groups: tuple[Group, ...]
     webhook: str | None = None
 
     def rules(self) -> Iterator[tuple[Group, Rule]]:
-        """Yield each rule with its group."""
         return ((group, rule) for group in self.groups for rule in group.rules)
 
 
 def read_rules(path: Path) -> RulesFile:
-    """Read and parse a rules file.
-
-    Raises:
-        ConfigError: The file is unreadable or invalid.
-    """
     return parse_rules(read_text(path, max_bytes=MAX_SETTINGS_BYTES), path)
 
 

@@ -19,8 +19,6 @@ down or the machine was suspended.
 
 
 class State(StrEnum):
-    """The lifecycle state of an alert."""
-
     INACTIVE = "inactive"
     """The condition is false. Only rules are reported in this state, never alerts."""
 
@@ -29,7 +27,6 @@ class State(StrEnum):
 
     FIRING = "firing"
     RESOLVED = "resolved"
-    """The alert was firing, and the condition is now false."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +55,6 @@ class Alert:
 
     @property
     def is_active(self) -> bool:
-        """Whether the alert is pending or firing."""
         return self.state in (State.PENDING, State.FIRING)
 
 
@@ -67,11 +63,7 @@ def on_condition_true(
 ) -> Alert:
     """Return the alert after an evaluation in which its condition was true.
 
-    Args:
-        before: The previous alert, if any.
-        now: A new pending alert with the current value and labels.
-        hold_ns: How long the condition must hold before the alert fires.
-        interval_ns: The evaluation interval.
+    `now` is a new pending alert with the current value and labels.
     """
     if before is not None and before.state is State.FIRING:
         return replace(before, seen_ns=now.seen_ns, value=now.value)

@@ -39,8 +39,6 @@ _FORMATS: Final[dict[str | None, Callable[[float], str]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """A string with placeholders for an alert's value and labels."""
-
     text: str
 
     def problem(self, label_names: frozenset[str]) -> str:
@@ -62,7 +60,6 @@ class Template:
         return ""
 
     def render(self, labels: Mapping[str, str], value: float) -> str:
-        """Render the template for one alert."""
 
         def substitute(placeholder: re.Match[str]) -> str:
             if match := _VALUE.fullmatch(placeholder[1]):

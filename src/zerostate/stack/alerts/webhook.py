@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     import httpx
 
 TIMEOUT_S: Final = 10.0
-"""Webhook request timeout."""
 
 _SERVER_ERROR: Final = 500
 _TOO_MANY_REQUESTS: Final = 429

@@ -8,7 +8,6 @@ from typing import Final, TypeAlias
 Value: TypeAlias = str | float
 
 MAX_VALUES: Final = 5
-"""Maximum values reported per attribute."""
 
 _MIN_SPANS: Final = 3
 """Minimum size of a set, and minimum support of a value; smaller samples may agree by chance."""

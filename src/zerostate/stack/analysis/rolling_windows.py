@@ -25,14 +25,7 @@ class Windows:
         ends: Numbers,
         histograms: Iterable[tuple[int, Durations]],
     ) -> None:
-        """Aggregate the histograms of each window.
-
-        Args:
-            periods: Number of periods.
-            starts: First period of each window.
-            ends: End of each window (exclusive).
-            histograms: Pairs of period index and histogram.
-        """
+        """Aggregate (period index, histogram) pairs into the windows [`starts`, `ends`)."""
         entries = list(histograms)
         self._first = min((histogram.buckets[0] for _, histogram in entries), default=0)
         last = max((histogram.buckets[-1] for _, histogram in entries), default=0)
@@ -47,11 +40,9 @@ class Windows:
 
     @property
     def counts(self) -> Numbers:
-        """Span count of each window."""
         return self._cumulative[:, -1]
 
     def quantiles_ms(self, ratio: float) -> Numbers:
-        """Return the `ratio` quantile of the durations in each window."""
         rank = np.maximum(self.counts * ratio, 1)
         buckets = (self._cumulative >= rank[:, np.newaxis]).argmax(axis=1) + self._first
         midpoints = [

@@ -13,9 +13,7 @@ def page_fields(
 ) -> dict[str, object]:
     """Return the pagination fields of a response.
 
-    Args:
-        after: Start time and id of the last result, if there may be more.
-        is_partial: Whether the search timed out.
+    `after` is the start time and id of the last result, if there may be more.
     """
     fields: dict[str, object] = {}
     if after is not None:

@@ -36,7 +36,6 @@ _KINDS: Final = {kind.name.lower(): int(kind) for kind in SpanKind}
 
 
 def bounded(name: str, text: str) -> str:
-    """Return `text`, rejecting it if it exceeds `MAX_TEXT_CHARS`."""
     if len(text) > MAX_TEXT_CHARS:
         raise InvalidQueryError(
             f"parameter '{name}' is longer than {MAX_TEXT_CHARS} characters"
@@ -154,7 +153,6 @@ def parse_tag_pair(name: str, text: str) -> TagCondition:
 
 
 def check_tags(conditions: Iterable[TagCondition]) -> tuple[TagCondition, ...]:
-    """Return the conditions as a tuple, rejecting more than `MAX_TAGS`."""
     checked = tuple(conditions)
     if len(checked) > MAX_TAGS:
         raise InvalidQueryError(f"a search can have at most {MAX_TAGS} tags")

@@ -32,8 +32,6 @@ _Port = TypeVar("_Port", bound=Port)
 
 @dataclass(frozen=True, slots=True)
 class Listener(Generic[_Port]):
-    """A listening socket and its configuration."""
-
     port: _Port
     """The port settings, with the number that was actually bound."""
 
@@ -60,12 +58,9 @@ class Listener(Generic[_Port]):
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """All listeners of a stack."""
-
     page: Listener[Port]
     receivers: Sequence[Listener[ReceiverPort]]
     sampling: Listener[Port] | None
-    """The listener for remote sampling strategies."""
 
     @property
     def ports(self) -> tuple[Port, ...]:

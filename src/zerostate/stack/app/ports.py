@@ -33,8 +33,6 @@ _PURPOSES: Final[Mapping[Protocol, str]] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReceiverPort(Port):
-    """The settings of an OTLP receiver port."""
-
     protocol: Protocol
 
     receiver: str = "otlp"
@@ -46,7 +44,6 @@ class ReceiverPort(Port):
     cors: CorsSettings = field(default_factory=CorsSettings)
 
     authenticator: BearerTokenSettings | None = None
-    """The settings of the authenticator extension, if any."""
 
 
 def ui_port_settings(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -> Port:

@@ -39,13 +39,8 @@ class Receivers:
     ) -> None:
         """Set up the state that all receivers share.
 
-        Args:
-            ingest: The ingestion path into the pipelines.
-            entry: Returns the pipeline input for a receiver name.
-            tokens: The stack's access tokens.
-            pipelines: The pipelines, which provide the inputs for log records.
-            problem: Returns the reason why spans cannot be stored, or "".
-            max_connections: Connection limit per gRPC port; None for no limit.
+        `entry` returns the pipeline input for a receiver name, and `problem` the reason why
+        spans cannot be stored, or "". `max_connections` applies to each gRPC port.
         """
         self._ingest = ingest
         self._entry = entry

@@ -47,7 +47,6 @@ def with_saved_retention(config: StackConfig) -> StackConfig:
 
 
 def describe_retention(config: StackConfig) -> str:
-    """Return the retention options in effect, for the startup message."""
     if config.read_only:
         return "none: --read-only deletes nothing and rejects new data"
     if config.retention is None or config.store:

@@ -32,7 +32,6 @@ class AuthFailureLog:
 
 
 def _host(address: str) -> str:
-    """Return the IP address in `address`, or an empty string."""
     # gRPC peers look like ipv4:192.0.2.1:4317 or ipv6:%5B2001:db8::1%5D:4317.
     text = unquote(address)
     if text.startswith(("ipv4:", "ipv6:")):

@@ -42,12 +42,10 @@ class WatchedWriter:
         self._failed_ns = 0
 
     async def write(self, batch: TraceBatch) -> None:
-        """Write a decoded batch and record the outcome."""
         with self._record_outcome():
             await self._writer.write(batch)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """Write a serialized request and record the outcome."""
         with self._record_outcome():
             return await self._writer.write_protobuf(body)
 

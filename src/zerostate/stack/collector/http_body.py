@@ -29,8 +29,6 @@ UNAVAILABLE: Final = 14
 
 @dataclass(frozen=True, slots=True)
 class BodyLimits:
-    """Maximum body sizes in bytes, before and after decompression."""
-
     as_sent: int = MAX_BODY_BYTES
     decoded: int = MAX_DECODED_BYTES
 

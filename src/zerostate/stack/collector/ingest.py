@@ -40,7 +40,6 @@ class Ingest:
     def __init__(
         self, writer: Writer, ledger: Ledger, held: MemoryBudget | None = None
     ) -> None:
-        """Write spans to `writer`; `held` is the memory budget for request bodies."""
         self.ledger: Final = ledger
         self.held: Final = held or MemoryBudget()
         self.inflating: Final = SerialExecutor()

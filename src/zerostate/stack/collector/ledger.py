@@ -62,32 +62,26 @@ class Ledger:
     pipelines: Sequence[PipelineAccount] = ()
 
     def queue(self, span_count: int) -> None:
-        """Count received spans as queued for storage."""
         self.received_spans += span_count
         self.queued_spans += span_count
 
     def store(self, span_count: int) -> None:
-        """Count queued spans as stored."""
         self.queued_spans -= span_count
         self.stored_spans += span_count
 
     def drop_queued(self, reason: DropReason, span_count: int) -> None:
-        """Count queued spans as dropped."""
         self.queued_spans -= span_count
         self.dropped_spans[reason] += span_count
 
     def drop(self, reason: DropReason, span_count: int) -> None:
-        """Count spans that were dropped on receipt."""
         self.received_spans += span_count
         if span_count:
             self.dropped_spans[reason] += span_count
 
     def refuse(self, reason: RefusalReason) -> None:
-        """Count a rejected request."""
         self.refused_requests[reason] += 1
 
     def store_logs(self, record_count: int) -> None:
-        """Count stored log records."""
         self.stored_logs += record_count
 
     def leave_unstored(self, signal: SignalName, item_count: int) -> None:
@@ -95,7 +89,6 @@ class Ledger:
         self.unstored_items[signal] += item_count
 
     def is_balanced(self) -> bool:
-        """Return whether every span is accounted for."""
         accounted = self.stored_spans + self.queued_spans + self.dropped_spans.total()
         return self.received_spans == accounted and all(
             pipeline.is_balanced() for pipeline in self.pipelines

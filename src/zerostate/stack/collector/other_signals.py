@@ -37,7 +37,6 @@ class OtherSignals:
     """Handler for log and metric exports, shared by all receivers."""
 
     def __init__(self, ingest: Ingest, logs: LogWriter | None = None) -> None:
-        """Use the decode queue and ledger of `ingest`, and write log records to `logs`."""
         self._ingest = ingest
         self._logs = logs
         self._warned: set[tuple[SignalName, str]] = set()

@@ -50,7 +50,6 @@ MAX_CALLS: Final = 4096
 """Maximum number of in-flight calls, including queued ones. Each uses about 20 KiB."""
 
 KEEPALIVE_S: Final = 60
-"""Interval between keepalive pings to idle clients."""
 
 CONNECTION_IDLE_S: Final = 600
 """Idle timeout for connections without calls. Clients reconnect automatically."""
@@ -67,8 +66,6 @@ _Accept = Callable[[bytes], Awaitable[bytes]]
 
 @final
 class GrpcReceiver:
-    """gRPC server for the OTLP trace, log and metric ``Export`` services."""
-
     def __init__(
         self,
         ingest: Ingest,
@@ -113,15 +110,9 @@ class GrpcReceiver:
     async def start(
         self, host: str, port: int, certificates: Certificates | None = None
     ) -> int:
-        """Start listening and return the bound port.
+        """Start listening and return the bound port, or raise `PortInUseError`.
 
-        Args:
-            host: An IP address or ``localhost``.
-            port: The port, or 0 for an ephemeral port.
-            certificates: TLS certificates, or None for plaintext.
-
-        Raises:
-            PortInUseError: The port cannot be bound.
+        `host` is an IP address or ``localhost``. Port 0 picks a free port.
         """
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         try:
@@ -203,7 +194,6 @@ class GrpcReceiver:
 
 
 def _headers(context: Any) -> dict[str, str]:  # noqa: ANN401 - grpcio is untyped
-    """Return a call's metadata, excluding binary (``-bin``) entries."""
     metadata = context.invocation_metadata() or ()
     return {name: value for name, value in metadata if isinstance(value, str)}
 

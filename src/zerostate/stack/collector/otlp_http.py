@@ -54,8 +54,6 @@ RETRY_AFTER_S: Final = 1
 
 @dataclass(frozen=True, slots=True)
 class _Encoding:
-    """Request decoder and response encoders for one OTLP encoding."""
-
     media_type: str
     decode: Callable[[bytes], DecodedRequest]
     response: Callable[[int, str], bytes]

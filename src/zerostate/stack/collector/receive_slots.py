@@ -36,13 +36,7 @@ class ReceiveSlots:
         contended_timeout_s: float = CONTENDED_TIMEOUT_S,
         max_wait_s: float = MAX_WAIT_S,
     ) -> None:
-        """Create `count` slots.
-
-        Args:
-            count: Number of slots.
-            contended_timeout_s: Maximum time to hold a slot while other calls are waiting.
-            max_wait_s: Maximum time to wait for a slot.
-        """
+        """While other calls are waiting, a slot is held for at most `contended_timeout_s`."""
         self._free = count
         self._waiting: list[asyncio.Future[None]] = []
         self._held_since_s: dict[asyncio.Timeout, float] = {}

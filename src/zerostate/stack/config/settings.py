@@ -14,13 +14,10 @@ from zerostate.stack.server.cors import origin_problems
 from zerostate.stack.server.port_info import Port
 
 ALERTS_VARIABLE: Final = "ZEROSTATE_ALERTS"
-"""The environment variable for the alerting rules file."""
 
 CONFIG_VARIABLE: Final = "ZEROSTATE_CONFIG"
-"""The environment variable for the pipeline configuration file."""
 
 MAX_PORT: Final = 65_535
-"""Highest TCP port."""
 
 DEFAULT_HOST: Final = "127.0.0.1"
 """Loopback, so that remote access is opt-in."""

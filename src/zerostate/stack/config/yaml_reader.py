@@ -73,7 +73,6 @@ class YamlDocument:
         return bisect_right(self._line_starts, node.start_mark.index) + 1
 
     def is_null(self, node: yaml.Node) -> bool:
-        """Return whether `node` has no value."""
         return node.tag == _NULL
 
     def entries(

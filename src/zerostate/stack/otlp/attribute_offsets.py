@@ -112,7 +112,6 @@ class AttributeOffsets:
         return indices, list(key_index)
 
     def unusual(self) -> list[int]:
-        """Return the rows that need the slow path."""
         rows: list[int] = (self.kinds == 0).nonzero()[0].tolist()
         return rows
 

@@ -71,8 +71,6 @@ class Links(NamedTuple):
 
 
 class Extents(NamedTuple):
-    """Start and end offsets of messages."""
-
     begin: Numbers
     end: Numbers
 

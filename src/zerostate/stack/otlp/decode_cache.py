@@ -22,7 +22,6 @@ _ROWS: Final = {
     "event_attributes": len(Extents._fields),
     "link_attributes": len(Extents._fields),
 }
-"""Number of rows in each array."""
 
 
 @final
@@ -73,8 +72,6 @@ def unpack_columns(packed: bytes, body: bytes) -> Columns | None:
 
 @final
 class _Rows:
-    """Reader for rows written by `_pack`."""
-
     def __init__(self, packed: bytes) -> None:
         self._packed = packed
         self.offset = 0

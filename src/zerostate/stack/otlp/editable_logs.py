@@ -30,8 +30,6 @@ from zerostate.stack.otlp.protobuf_decode import attribute_of, value_of
 
 @final
 class LogOrigin:
-    """The resource and scope that consecutive records share."""
-
     def __init__(self, resource: Resource, group: Any, scope: Any) -> None:  # noqa: ANN401  # protobuf messages
         self.resource = resource
         self.scope = Scope(scope.scope.name, scope.scope.version)
@@ -84,7 +82,6 @@ def decode_entries(request: bytes) -> list[LogEntry]:
 
 
 def encode_entries(entries: Sequence[LogEntry]) -> bytes:
-    """Return an ``ExportLogsServiceRequest`` with `entries`."""
     request = ExportLogsServiceRequest()
     resource = None
     for origin, run in groupby(entries, attrgetter("origin")):
@@ -103,7 +100,6 @@ def encode_entries(entries: Sequence[LogEntry]) -> bytes:
 
 
 def logs_to_json(request: bytes) -> dict[str, Any]:
-    """Return an ``ExportLogsServiceRequest`` as OTLP/JSON."""
     content = MessageToDict(parse_request(request, "logs"), use_integers_for_enums=True)
     for record in _json_records(content):
         # OTLP/JSON deviates from protobuf's mapping here: ids are hexadecimal.

@@ -137,7 +137,6 @@ def decode_json(body: bytes) -> DecodedRequest:
 
 
 def decode_json_objects(objects: Iterable[JsonObject]) -> DecodedRequest:
-    """Decode already parsed JSON objects; see `decode_json`."""
     decoder = _Decoder()
     resource_spans: list[ResourceSpans] = []
     has_content = False
@@ -153,13 +152,11 @@ def decode_json_objects(objects: Iterable[JsonObject]) -> DecodedRequest:
 
 
 def resource_from(owner: JsonObject) -> Resource:
-    """Return the resource of ``ResourceSpans`` or ``ResourceLogs``."""
     resource = as_object(field(owner, "resource"), "resource")
     return Resource(attributes_from(resource), _dropped(resource, "Attributes"))
 
 
 def scope_from(owner: JsonObject) -> Scope:
-    """Return the scope of ``ScopeSpans`` or ``ScopeLogs``."""
     scope = as_object(field(owner, "scope"), "scope")
     return Scope(
         as_text(scope, "name"),
@@ -203,7 +200,6 @@ def attributes_from(owner: JsonObject) -> Attributes:
 
 
 def value_from(raw: object) -> AnyValue:
-    """Decode a standalone ``AnyValue``, such as a log body."""
     return _value(raw, 0)
 
 

@@ -89,7 +89,6 @@ def _span(model: Span) -> JsonDict:
 
 
 def log_record_to_json(model: LogRecord) -> JsonDict:
-    """Encode a ``LogRecord`` as OTLP/JSON."""
     return {
         "timeUnixNano": str(model.time_ns),
         "observedTimeUnixNano": str(model.observed_ns),
@@ -134,7 +133,6 @@ def _link(model: Link) -> JsonDict:
 
 
 def attributes_to_json(attributes: Attributes) -> list[JsonDict]:
-    """Encode attributes as a list of OTLP/JSON ``KeyValue`` objects."""
     return [{"key": key, "value": _value(value)} for key, value in attributes]
 
 

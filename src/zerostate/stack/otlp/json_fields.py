@@ -26,7 +26,6 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.validation import valid_text
 
 JsonObject = Mapping[str, object]
-"""A JSON object as returned by ``json.loads``."""
 
 INT64_MIN: Final = -(2**63)
 INT64_MAX: Final = 2**63 - 1
@@ -134,7 +133,6 @@ def as_id(owner: JsonObject, key: str) -> bytes:
 
 
 def to_double(raw: object, field_name: str) -> float:
-    """Convert a number or numeric string to a float."""
     if isinstance(raw, (int, float)) and not isinstance(raw, bool):
         try:
             return float(raw)

@@ -26,7 +26,6 @@ from zerostate.stack.otlp.protobuf_text import repair_utf8
 from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 NO_LOGS: Final = "request has no log records; expected them in resourceLogs[].scopeLogs[].logRecords[]"
-"""Warning for a non-empty request without log records."""
 
 # Protobuf tags (field number and wire type).
 _TIME: Final = 0x09

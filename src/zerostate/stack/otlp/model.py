@@ -31,8 +31,6 @@ Attributes: TypeAlias = tuple[KeyValue, ...]
 
 @dataclass(frozen=True, slots=True)
 class ValueMap:
-    """A map-valued attribute (OTLP's ``kvlist_value``)."""
-
     entries: tuple[KeyValue, ...] = ()
 
 
@@ -57,16 +55,12 @@ class StatusCode(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """The entity that produced the telemetry."""
-
     attributes: Attributes = ()
     dropped_attributes_count: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The instrumentation scope that produced the telemetry."""
-
     name: str = ""
     version: str = ""
     attributes: Attributes = ()
@@ -75,8 +69,6 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A timestamped event within a span."""
-
     time_ns: int = 0
     name: str = ""
     attributes: Attributes = ()
@@ -85,8 +77,6 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A reference to a span in the same or another trace."""
-
     trace_id: bytes
     span_id: bytes
     trace_state: str = ""
@@ -97,8 +87,6 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """The outcome of a span."""
-
     message: str = ""
     code: int = 0
 
@@ -137,8 +125,6 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class ScopeSpans:
-    """Spans of one scope."""
-
     scope: Scope = Scope()
     spans: tuple[Span, ...] = ()
     schema_url: str = ""
@@ -146,8 +132,6 @@ class ScopeSpans:
 
 @dataclass(frozen=True, slots=True)
 class ResourceSpans:
-    """Spans of one resource."""
-
     resource: Resource = Resource()
     scope_spans: tuple[ScopeSpans, ...] = ()
     schema_url: str = ""
@@ -206,4 +190,3 @@ def service_name(resource: Resource) -> str:
 
 
 UNKNOWN_SERVICE: Final = "unknown_service"
-"""OpenTelemetry's default service name."""

@@ -21,7 +21,6 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 
 SignalName = Literal["metrics", "logs"]
-"""A signal name as used in OTLP/HTTP paths."""
 
 Counts = Counter[str]
 """Items (data points or log records) by service."""
@@ -119,4 +118,3 @@ OTHER_SIGNALS: Final = (
         _count_logs,
     ),
 )
-"""All signals except traces."""

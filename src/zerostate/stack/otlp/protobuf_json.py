@@ -16,6 +16,5 @@ from zerostate.stack.otlp.protobuf_encode import encode_protobuf
 
 
 def protobuf_json(resource_spans: Iterable[ResourceSpans]) -> dict[str, Any]:
-    """Return ``{"resourceSpans": [...]}``."""
     message = ExportTraceServiceRequest.FromString(encode_protobuf(resource_spans))
     return MessageToDict(message)

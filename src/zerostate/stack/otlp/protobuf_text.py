@@ -17,12 +17,9 @@ from google.protobuf.message_factory import GetMessageClass
 def repair_utf8(body: bytes, request: str) -> bytes:
     """Return `body` with invalid UTF-8 replaced by U+FFFD.
 
-    Args:
-        body: A serialized export request.
-        request: The fully qualified name of its message type.
-
-    Raises:
-        google.protobuf.message.DecodeError: `body` is malformed in another way.
+    `request` is the fully qualified name of its message type. Raises ``DecodeError`` if
+    `body`
+    is malformed in another way.
     """
     message = _lenient(request).FromString(body)
     _repair(message)

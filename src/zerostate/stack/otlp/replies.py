@@ -45,7 +45,6 @@ def status_protobuf(code: int, message: str) -> bytes:
 
 
 def status_json(code: int, message: str) -> bytes:
-    """Return a ``google.rpc.Status`` in JSON."""
     return json.dumps({"code": code, "message": message}).encode()
 
 

@@ -21,7 +21,6 @@ from zerostate.stack.otlp.model import (
 NO_SPANS: Final = (
     "request has no spans; expected them in resourceSpans[].scopeSpans[].spans[]"
 )
-"""Warning for a non-empty request without spans."""
 
 _UINT32_MAX: Final = 2**32 - 1
 _SURROGATES: Final = re.compile("[\ud800-\udfff]")
@@ -59,8 +58,6 @@ def dropped_links(sent_count: int, invalid_count: int) -> int:
 
 @dataclass(slots=True)
 class SpanValidator:
-    """Counts of the accepted and rejected spans of one request."""
-
     accepted: int = 0
     rejected: int = 0
     reason: str = ""
@@ -86,13 +83,10 @@ class SpanValidator:
         *,
         has_content: bool,
     ) -> DecodedRequest:
-        """Build the decoded request.
+        """Build the decoded request from the accepted spans and their protobuf `payload`.
 
-        Args:
-            resource_spans: The accepted spans.
-            payload: The accepted spans in protobuf.
-            sent_anything: Whether the body was non-empty. A non-empty body without
-                spans is probably a mistake, so the client gets a warning.
+        A body with content but no spans is probably a mistake, so the client gets a
+        warning.
         """
         if has_content and not self.accepted and not self.rejected:
             self.reason = NO_SPANS

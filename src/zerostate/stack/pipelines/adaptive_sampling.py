@@ -17,7 +17,6 @@ READ_PER_S: Final = 10
 """Requests inspected per second, at a cost of about 10 ms. Counts are extrapolated from them."""
 
 MAX_OPERATIONS: Final = 10_000
-"""Maximum number of tracked operations across all services."""
 
 _THRESHOLD: Final = re.compile(r"(?:^|,)\s*ot=(?:[^,]*;)?th:([0-9a-f]{1,14})")
 """The rejection threshold of OpenTelemetry probability sampling in a tracestate."""

@@ -73,13 +73,7 @@ class Kind:
 
 @dataclass(frozen=True, slots=True)
 class Component:
-    """A configured component.
-
-    Attributes:
-        id: The component id, such as ``otlp`` or ``otlp/second``.
-        kind: The component type.
-        settings: An instance of `kind.settings`.
-    """
+    """A configured component. `id` is, for example, ``otlp`` or ``otlp/second``."""
 
     id: str
     kind: Kind
@@ -88,8 +82,6 @@ class Component:
 
 @dataclass(frozen=True, slots=True)
 class Pipeline:
-    """The ordered components that process one signal."""
-
     id: str
     receivers: tuple[Component, ...]
     processors: tuple[Component, ...]
@@ -143,7 +135,6 @@ KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
         "remote_sampling": Kind(RemoteSamplingSettings),
     },
 }
-"""Component types by configuration section and type name."""
 
 BUILT_IN_PROCESSORS: Final = frozenset({"adaptive_sampling", "batch"})
 """Processors whose function is built into the stack."""
@@ -154,7 +145,6 @@ METRICS_CONNECTORS: Final = frozenset(
 """Connectors whose metrics the stack already derives from the stored spans."""
 
 SENDERS: Final = (_OTLP_GRPC, _OTLP_HTTP)
-"""Exporters that send to remote endpoints."""
 
 LOCAL_EXPORTER_NAME: Final = "zerostate"
 """Exporter name that refers to this stack, as in ``otlp/zerostate``.

@@ -59,7 +59,6 @@ class Configuration:
 
     @property
     def all_pipelines(self) -> tuple[Pipeline, ...]:
-        """The pipelines of both signals."""
         return (*self.pipelines, *self.log_pipelines)
 
 
@@ -78,11 +77,6 @@ DEFAULT: Final = Configuration(
 def read_configuration(
     path: Path, environ: Mapping[str, str] = os.environ
 ) -> Configuration:
-    """Read and parse a configuration file.
-
-    Raises:
-        ConfigError: The file is unreadable or invalid; see `parse_configuration`.
-    """
     text = read_text(path, max_bytes=MAX_SETTINGS_BYTES)
     return parse_configuration(text, path, environ)
 
@@ -338,7 +332,6 @@ def _stores(exporters: Iterable[Component]) -> bool:
 
 
 def _signal_errors(pipeline: Pipeline) -> Iterator[str]:
-    """Yield an error for each component that cannot process the pipeline's signal."""
     for component in (*pipeline.processors, *pipeline.exporters):
         if pipeline.signal == "logs" and not component.kind.supports_logs:
             yield f"pipeline {pipeline.id}: {component.id} supports only traces"

@@ -43,8 +43,6 @@ class RequestConsumer(Consumer, Protocol):
 
 @runtime_checkable
 class BackgroundConsumer(Protocol):
-    """A consumer with a background task."""
-
     async def run(self) -> None:
         """Run until cancelled, which happens after the last batch was consumed.
 

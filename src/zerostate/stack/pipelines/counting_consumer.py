@@ -9,8 +9,6 @@ from zerostate.stack.store import Accepted
 
 
 class CountingConsumer:
-    """Wrapper that counts the items accepted by the next consumer."""
-
     def __init__(self, next_consumer: Consumer[Any]) -> None:
         self.span_count = 0
         self._next_consumer = next_consumer

@@ -19,7 +19,6 @@ _CHECKPOINT_BYTES: Final = RESERVE_BYTES // 4
 """WAL size that triggers a checkpoint, which grows the database by the same amount."""
 
 FreeBytes = Callable[[Path], int]
-"""Function that returns the free space on a directory's file system."""
 
 
 def free_bytes(directory: Path) -> int:

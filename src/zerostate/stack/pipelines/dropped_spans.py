@@ -54,8 +54,6 @@ class _Group:
 
 @final
 class DroppedSpans:
-    """The most recent `MAX_DROPPED_SPANS` dropped spans."""
-
     def __init__(
         self, clock: Clock | None = None, redact: Callable[[str], str] = str
     ) -> None:

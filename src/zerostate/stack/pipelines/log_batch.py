@@ -79,7 +79,6 @@ class LogBatch:
         )
 
     def encode(self) -> bytes:
-        """Return an ``ExportLogsServiceRequest`` with these records."""
         return self._request
 
     encode_with_columns = encode
@@ -99,7 +98,6 @@ class LogBatch:
 Batch: TypeAlias = SpanBatch | LogBatch
 
 ITEM_NAMES: Final = {"traces": "spans", "logs": "log records"}
-"""Plural item noun for each signal, for use in messages."""
 
 
 def decode_batch(body: bytes, signal: PipelineSignal) -> tuple[Batch | None, Accepted]:

@@ -6,11 +6,6 @@ from zerostate.stack.patterns import Pattern, compile_pattern
 
 
 def compile_patterns(setting: str, strings: Iterable[str]) -> list[Pattern]:
-    """Compile the patterns of `setting` with RE2.
-
-    Raises:
-        ValueError: A pattern is invalid.
-    """
     patterns = []
     for text in strings:
         try:

@@ -51,14 +51,11 @@ def encode_spans(
     scopes: Sequence[bytes],
     replaced: Mapping[int, bytes],
 ) -> bytes:
-    """Build an ``ExportTraceServiceRequest`` from selected spans.
+    """Build an ``ExportTraceServiceRequest`` from the spans at `locations` in `data`.
 
-    Args:
-        data: The buffer that contains the spans.
-        locations: The selected spans.
-        resources: Each ``ResourceSpans``, without its spans.
-        scopes: Each ``ScopeSpans``, without its spans.
-        replaced: Replacement ``Span`` messages by row.
+    `resources` and `scopes` are serialized without their spans. `replaced` holds
+    replacement
+    ``Span`` messages by row.
     """
     request: list[bytes] = []
     runs = zip(*(column.tolist() for column in _runs(locations, replaced)), strict=True)

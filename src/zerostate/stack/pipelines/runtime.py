@@ -64,15 +64,7 @@ class Pipelines:
         log_pipelines: Sequence[Pipeline] = (),
         log_store: LogWriter | None = None,
     ) -> None:
-        """Build the pipelines.
-
-        Args:
-            pipelines: The traces pipelines.
-            store: Destination of the ``zerostate`` exporter for spans.
-            directory: Directory for queues and spools.
-            extensions: The enabled extensions.
-            log_pipelines: The logs pipelines.
-            log_store: Destination of the ``zerostate`` exporter for log records.
+        """Build the pipelines, with their queues and spools in `directory`.
 
         Raises:
             ConfigError: A component's settings are invalid.
@@ -147,11 +139,9 @@ class Pipelines:
                 await asyncio.wait([task])
 
     async def write(self, batch: TraceBatch) -> None:
-        """Pass a decoded batch to all traces pipelines."""
         await self._all.write(batch)
 
     async def write_protobuf(self, body: bytes) -> Accepted:
-        """Pass a serialized request to all traces pipelines."""
         return await self._all.write_protobuf(body)
 
     def _build(self, pipeline: Pipeline) -> "_Start":
@@ -281,8 +271,6 @@ class Entry:
 
 @final
 class _StoreExporter:
-    """The ``zerostate`` exporter, which writes to the local store."""
-
     def __init__(
         self,
         store: LogWriter,
@@ -337,8 +325,6 @@ class _StoreOnlySink:
 
 @final
 class _FanOutSink:
-    """Final stage of a pipeline, which fans out to its exporters."""
-
     def __init__(
         self, exporters: Sequence[Consumer[Any]], account: PipelineAccount
     ) -> None:

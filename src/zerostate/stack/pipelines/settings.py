@@ -83,15 +83,9 @@ class SettingsReader:
     def read(
         self, kind: type[_Settings], node: yaml.Node | None, what: str
     ) -> _Settings:
-        """Build the dataclass `kind` from `node`, with defaults for omitted keys.
+        """Build the dataclass `kind` from `node`, or raise `ConfigError`.
 
-        Args:
-            kind: The dataclass.
-            node: The section, or None if it is empty.
-            what: The section's dotted path, for error messages.
-
-        Raises:
-            ConfigError: The section is invalid.
+        `node` is None for an empty section. `what` is its dotted path, for error messages.
         """
         count = len(self._problems)
         # Keys that are Python keywords, such as `and`, map to fields with a trailing

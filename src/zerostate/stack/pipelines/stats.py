@@ -57,7 +57,6 @@ class PipelineAccount:
     def __init__(
         self, id_: str, dropped_spans: DroppedSpans, *, is_storing: bool = True
     ) -> None:
-        """Create zeroed counters that report dropped spans to `dropped_spans`."""
         self.id: Final = id_
         self.is_storing: Final = is_storing
         self.received = 0
@@ -74,7 +73,6 @@ class PipelineAccount:
         return self._held + self._released
 
     def is_balanced(self) -> bool:
-        """Return whether every span is accounted for."""
         gone = self.sampled_out.total() + self.dropped.total() + self.passed
         return self.received == gone + self.queued
 
@@ -94,24 +92,20 @@ class PipelineAccount:
             self._count_removed(component, reason, spans)
 
     def hand_over(self, span_count: int) -> None:
-        """Count spans that the exporters accepted."""
         earlier = self._settle(span_count)
         self.passed += earlier
         if request := _current():
             request.passed += span_count - earlier
 
     def sample_out(self, component: str, spans: Batch, unread: int = 0) -> None:
-        """Count spans that `component` dropped deliberately; see `SpanAccounting.sample_out`."""
         if unread:
             self.sampled_out[component] += self._settle(unread)
         self._remove(component, SAMPLED_OUT, spans)
 
     def drop(self, reason: str, spans: Batch) -> None:
-        """Count spans that were lost for `reason`."""
         self._remove(self.id, reason, spans)
 
     def hold(self, count: int) -> None:
-        """Count spans that a processor buffered."""
         new = count - self._settle(count)
         self._held += count
         self.received += new
@@ -172,7 +166,6 @@ class ExporterAccount:
     def __init__(
         self, id_: str, dropped_spans: DroppedSpans, signal: PipelineSignal = "traces"
     ) -> None:
-        """Create zeroed counters that report lost spans to `dropped_spans`."""
         self.signal: Final = signal
         self.id: Final = id_
         self.sent = 0

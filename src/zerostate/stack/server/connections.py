@@ -56,7 +56,6 @@ class ConnectionTracker(ServerState):
             connection.timeout_keep_alive_handler()
 
     def abort_all(self) -> None:
-        """Abort all connections; handlers see a client disconnect."""
         for connection in tuple(self.connections):
             connection.transport.abort()
 

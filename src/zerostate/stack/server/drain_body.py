@@ -33,8 +33,6 @@ class DrainRequestBody:
 
 @final
 class _Exchange:
-    """One request-response cycle."""
-
     def __init__(self, headers: Headers, receive: Receive, send: Send) -> None:
         self._unread = (
             headers.get("content-length", "0") != "0" or "transfer-encoding" in headers

@@ -39,14 +39,9 @@ class WebServer(uvicorn.Server):
         descriptors: DescriptorBudget | None = None,
         certificates: Certificates | None = None,
     ) -> None:
-        """Configure the server.
+        """Serve `app`, which receives no lifespan events, on `listening`.
 
-        Args:
-            app: The application. It receives no lifespan events.
-            listening: The socket, which is closed on shutdown.
-            drain_s: The grace period for in-flight requests after `stop`.
-            descriptors: The descriptor budget; by default, that of the process.
-            certificates: The TLS certificates; None disables TLS.
+        The socket is closed on shutdown. In-flight requests get `drain_s` after `stop`.
         """
         super().__init__(
             uvicorn.Config(
@@ -77,7 +72,6 @@ class WebServer(uvicorn.Server):
         self.ready: Final = asyncio.Event()
 
     async def run_until_stopped(self) -> None:
-        """Serve until `stop`, then drain."""
         await self.serve(sockets=[self._listening])
 
     def stop(self) -> None:

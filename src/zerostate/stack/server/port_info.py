@@ -13,26 +13,20 @@ Protection = Literal["none", "token", "certificate", "bearertokenauth"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Port:
-    """The settings of one listening port."""
-
     purpose: str
-    """A human-readable description."""
 
     option: str
     """The command-line option or configuration key that sets the port number."""
 
     host: str
-    """The bind address."""
 
     number: int
     """The port number; 0 picks a free port."""
 
     tls: TlsFiles | None = None
-    """The TLS settings; None disables TLS."""
 
     protection: Protection = "none"
 
     @property
     def is_exposed(self) -> bool:
-        """Whether the port is reachable from other hosts."""
         return not is_loopback(self.host)

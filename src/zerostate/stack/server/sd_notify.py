@@ -14,8 +14,6 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class SystemdNotifier:
-    """A client of the service manager's ``NOTIFY_SOCKET``, if there is one."""
-
     def __init__(self, environ: Mapping[str, str] = os.environ) -> None:
         address = environ.get("NOTIFY_SOCKET", "")
         # A leading "@" denotes an abstract socket.

@@ -61,17 +61,7 @@ def listen_on_ports(ports: Sequence[Port]) -> list[socket.socket]:
 
 
 def listen(host: str, port: int, option: str) -> socket.socket:
-    """Return a socket that listens on `host` and `port`.
-
-    Args:
-        host: An IP address or ``localhost``.
-        port: The port number; 0 picks a free port.
-        option: The port's command-line option, for error messages.
-
-    Raises:
-        PortInUseError: The port is in use.
-        ConfigError: The address is not local, or the port is privileged.
-    """
+    """Like `listen_on_all`, for one port. `option` names it in error messages."""
     try:
         family, _, _, _, address = socket.getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE

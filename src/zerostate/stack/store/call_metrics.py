@@ -23,15 +23,12 @@ DATABASE_KEYS: Final = ("db.namespace", "db.name", "db.system.name", "db.system"
 """Client span attributes that name the target database, in order of precedence."""
 
 EXTERNAL_KEY: Final = "peer.service"
-"""The attribute that names the remote service."""
 
 TOPIC_KEYS: Final = ("messaging.destination.name", "messaging.destination")
 """Messaging span attributes that name the topic or queue, in order of precedence."""
 
 
 class Connection(IntEnum):
-    """The type of a service graph edge."""
-
     REQUEST = 0
     """A client span with a child server span."""
 
@@ -57,11 +54,7 @@ class CallMetrics:
 
     Attributes:
         minute: The first minute of the step, since the Unix epoch.
-        client: The calling service.
-        server: The called service.
-        connection: The edge type.
         failed: The number of calls in which either span has an error status.
-        client_durations: Client-side latencies.
         server_durations: Server-side latencies, or client-side if there is no server span.
     """
 
@@ -93,7 +86,6 @@ def _peer_of(span: Span) -> tuple[str, Connection]:
 
 
 def _topic_of(span: Span) -> str:
-    """Return the span's topic or queue name, or an empty string."""
     attributes = dict(span.attributes)
     values = (attributes.get(key) for key in TOPIC_KEYS)
     return next((value for value in values if value and isinstance(value, str)), "")

@@ -26,7 +26,6 @@ class CancelToken:
         self.on_cancel: Callable[[], None] = lambda: None
 
     def cancel(self) -> None:
-        """Mark the token as cancelled and run its callback."""
         self.is_cancelled = True
         self.on_cancel()
 

@@ -30,8 +30,6 @@ from zerostate.stack.traceql.syntax import Attribute, Expression
 
 
 class Writer(Protocol):
-    """The write interface of a span store."""
-
     async def write(self, batch: TraceBatch) -> None:
         """Store `batch`.
 

@@ -10,7 +10,6 @@ from typing import Final, final
 from zerostate.errors import StoreLockedError, StoreUnavailableError
 
 DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
-"""Error numbers of a full disk and of an exhausted quota."""
 
 _LOCK_NAME: Final = "LOCK"
 _PRIVATE_DIRECTORY: Final = 0o700

@@ -16,8 +16,6 @@ from zerostate.stack.traceql.tags import TagCondition
 
 @dataclass(frozen=True, slots=True)
 class StoredLog:
-    """A log record with its resource and scope."""
-
     record: LogRecord
     origin: SpanOrigin
 
@@ -77,8 +75,6 @@ LogVolume: TypeAlias = dict[int, dict[int, int]]
 
 
 class LogWriter(Protocol):
-    """The write interface of a log store."""
-
     async def write_protobuf(self, body: bytes) -> Accepted:
         """Store the records of an ``ExportLogsServiceRequest``, as `Writer.write` does.
 

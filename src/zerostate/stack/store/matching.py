@@ -101,13 +101,11 @@ def matching_spans(query: TraceQuery, trace: Trace) -> Iterator[StoredSpan]:
 
 
 def newest_first(row: StoredSpan) -> tuple[int, bytes, bytes, int]:
-    """Return the sort key for the newest span first."""
     span = row.span
     return -span.start_ns, span.span_id, span.trace_id, -span.kind
 
 
 def longest_first(row: StoredSpan) -> tuple[int, bytes, bytes, int]:
-    """Return the sort key for the longest span first."""
     span = row.span
     return -span.duration_ns, span.span_id, span.trace_id, -span.kind
 

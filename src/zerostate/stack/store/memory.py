@@ -216,7 +216,6 @@ class MemoryReader:
         )
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
-        """Return at most `MAX_LINKS` links."""
         links: set[TraceLink] = set()
         for generation in self._newest_first():
             links |= generation.links.get(trace_id, set())

@@ -87,7 +87,6 @@ def outline_table(spans: Sequence[SpanOutline]) -> pa.Table:
 
 
 def outlines_in(table: pa.Table) -> list[SpanOutline]:
-    """Convert an `outline_table` back to outlines."""
     return list(map(SpanOutline, *(column.to_pylist() for column in table.columns)))
 
 

@@ -8,7 +8,6 @@ from zerostate.stack.traceql.syntax import Metrics, SpansetExpression
 from zerostate.stack.traceql.tags import TagCondition
 
 END_OF_TIME_NS: Final = 2**64 - 1
-"""The largest timestamp that OTLP can represent."""
 
 MAX_LINKS: Final = 1_000
 """Maximum number of links returned per trace; the web UI cannot usefully show more."""
@@ -18,7 +17,6 @@ DEFAULT_SEARCH_TRACES: Final = 100
 
 
 DEFAULT_TIMEOUT_S: Final = 30.0
-"""Default search timeout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,9 +24,7 @@ class Accepted:
     """The outcome of one export request.
 
     Attributes:
-        span_count: The number of spans stored.
-        rejected_spans: The number of spans rejected.
-        rejected_because: The error message for the client; empty if none were rejected.
+        rejected_because: The error message for the client; empty if no span was rejected.
         is_repeated: Whether the request was a duplicate of one already stored.
     """
 
@@ -51,16 +47,12 @@ class SpanOrigin:
 
 @dataclass(frozen=True, slots=True)
 class StoredSpan:
-    """A span with its resource and scope."""
-
     span: Span
     origin: SpanOrigin
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceSpans:
-    """Span and error counts of one service in a trace."""
-
     service: str
     span_count: int
     error_count: int
@@ -88,7 +80,6 @@ class TraceSummary:
 
     @property
     def span_count(self) -> int:
-        """The total number of spans."""
         return sum(service.span_count for service in self.services)
 
 
@@ -96,12 +87,8 @@ class TraceSummary:
 class Trace:
     """The stored spans of one trace, deduplicated and sorted by start time and span id.
 
-    The trace may be incomplete, for example if a parent span was never exported.
-
-    Attributes:
-        trace_id: The trace id.
-        spans: The spans; empty if `summary` is set.
-        summary: Set instead of `spans` when `TraceQuery.summarised` allows it.
+    The trace may be incomplete, for example if a parent span was never exported. If
+    `TraceQuery.summarised` allows it, `summary` may be set and `spans` empty.
     """
 
     trace_id: bytes
@@ -110,14 +97,11 @@ class Trace:
 
     @property
     def start_ns(self) -> int:
-        """The earliest span start time."""
         return self.summary.start_ns if self.summary else self.spans[0].span.start_ns
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Operation:
-    """A span name and its `SpanKind` value."""
-
     name: str
     kind: int
 
@@ -164,11 +148,9 @@ class TraceQuery:
 
 @dataclass(frozen=True, slots=True)
 class TracePage:
-    """One page of trace search results.
+    """One page of traces, newest first.
 
-    Attributes:
-        traces: The matching traces, newest first.
-        is_partial: The query timed out. Matches may be missing, including newer ones.
+    If `is_partial`, the query timed out and matches may be missing, including newer ones.
     """
 
     traces: tuple[Trace, ...]
@@ -177,12 +159,7 @@ class TracePage:
 
 @dataclass(frozen=True, slots=True)
 class SpanPage:
-    """One page of span search results.
-
-    Attributes:
-        spans: The matching spans, newest first.
-        is_partial: The query timed out. Matches may be missing, including newer ones.
-    """
+    """One page of spans, newest first. See `TracePage` for `is_partial`."""
 
     spans: tuple[StoredSpan, ...]
     is_partial: bool = False
@@ -190,14 +167,9 @@ class SpanPage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeriesQuery:
-    """A TraceQL metrics range query over span start times.
+    """A TraceQL metrics range query over span start times in [`start_ns`, `end_ns`).
 
-    Attributes:
-        metrics: The metrics expression.
-        start_ns: The start of the first step.
-        end_ns: The end of the range, exclusive.
-        step_ns: The step width, at least 1.
-        timeout_s: The timeout, after which a partial result is returned.
+    `step_ns` is at least 1. After `timeout_s`, a partial result is returned.
     """
 
     metrics: Metrics
@@ -216,16 +188,13 @@ Label: TypeAlias = str | float | None
 """A label value, or None if the spans lack the grouping field."""
 
 Labels: TypeAlias = tuple[tuple[str, Label], ...]
-"""A label set, as (name, value) pairs."""
 
 
 @dataclass(frozen=True, slots=True)
 class MetricSeries:
-    """A time series with one value per step.
+    """A time series with one value per step, None where it has no data.
 
-    Attributes:
-        labels: The label set that identifies the series.
-        values: The samples, None for steps without data. Durations are in seconds.
+    Durations are in seconds.
     """
 
     labels: Labels
@@ -234,12 +203,7 @@ class MetricSeries:
 
 @dataclass(frozen=True, slots=True)
 class SeriesPage:
-    """The result of a `SeriesQuery`.
-
-    Attributes:
-        series: The series, sorted by label.
-        is_partial: The query timed out, and the earliest steps are missing.
-    """
+    """Series sorted by label. If `is_partial`, a timeout cut off the earliest steps."""
 
     series: tuple[MetricSeries, ...]
     is_partial: bool = False

@@ -54,12 +54,10 @@ class Durations:
 
     @property
     def span_count(self) -> int:
-        """The total number of spans."""
         return sum(self.counts)
 
     @classmethod
     def of(cls, durations_ns: Iterable[int]) -> "Durations":
-        """Build a histogram from durations."""
         values = list(durations_ns)
         counts = sorted(Counter(map(bucket_of, values)).items())
         return cls(
@@ -68,7 +66,6 @@ class Durations:
 
     @classmethod
     def union(cls, parts: Iterable["Durations"]) -> "Durations":
-        """Merge several histograms."""
         histograms = list(parts)
         if len(histograms) == 1:
             return histograms[0]
@@ -102,8 +99,6 @@ class Durations:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Exemplar:
-    """A reference to one of the aggregated spans."""
-
     duration_ns: int
     trace_id: bytes
     span_id: bytes
@@ -142,14 +137,8 @@ class MetricsQuery:
 class OperationMetrics:
     """Aggregated spans of one operation, kind and status in one time step.
 
-    Attributes:
-        minute: The first minute of the step, since the Unix epoch.
-        service: The service name.
-        operation: The span name.
-        kind: The OTLP span kind.
-        status: The OTLP status code; 2 is an error.
-        durations: The duration histogram, which includes the span count.
-        slowest: The longest span. Ties are broken arbitrarily.
+    `minute` is the first minute of the step, since the Unix epoch. `kind` and `status` are
+    OTLP values. Ties for `slowest` are broken arbitrarily.
     """
 
     minute: int

@@ -59,11 +59,6 @@ class Cursor:
     """
 
     def __init__(self, query: str) -> None:
-        """Tokenise `query`.
-
-        Raises:
-            QuerySyntaxError: The query contains an invalid token.
-        """
         self._query = query
         self._tokens: Iterator[Token] = iter(list(tokens(query)))
         self._depth = 0
@@ -97,11 +92,9 @@ class Cursor:
             raise self.unexpected(f"{instead} or the end of the query")
 
     def unexpected(self, expected: str) -> QuerySyntaxError:
-        """Return an "expected …, found …" error for the next token."""
         return self.error(self.token, f"expected {expected}, found {self.token}")
 
     def error(self, token: Token, problem: str) -> QuerySyntaxError:
-        """Return a syntax error located at `token`."""
         return syntax_error_at(self._query, token.start, problem)
 
     @contextmanager

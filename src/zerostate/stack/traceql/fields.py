@@ -48,7 +48,6 @@ INTRINSICS: Final = {
     "rootServiceName": Intrinsic.TRACE_ROOT_SERVICE,
     "traceDuration": Intrinsic.TRACE_DURATION,
 }
-"""Intrinsics by name, including the short aliases."""
 
 _SELECT_ONLY: Final = (
     Intrinsic.NESTED_SET_LEFT,
@@ -64,12 +63,10 @@ _NUMERIC_TYPES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
 
 
 def parse_expression(cursor: Cursor) -> Expression:
-    """Parse a field expression. Raise `QuerySyntaxError` on a syntax or type error."""
     return _parse_binary(cursor, LOGIC)
 
 
 def parse_condition(cursor: Cursor) -> Expression:
-    """Parse a field expression. Raise `QuerySyntaxError` unless it is boolean."""
     start = cursor.token
     condition = as_condition(parse_expression(cursor))
     if condition.type is not Type.BOOLEAN:
@@ -85,7 +82,6 @@ def as_condition(operand: Expression) -> Expression:
 
 
 def parse_field(cursor: Cursor) -> Attribute | Field:
-    """Parse an attribute or intrinsic, or raise `QuerySyntaxError`."""
     field = _operand(cursor) if cursor.token.kind in ("attribute", "word") else None
     if not isinstance(field, (Attribute, Field)):
         raise cursor.unexpected("an attribute such as span.http.route")
@@ -102,7 +98,6 @@ def parse_selected(cursor: Cursor) -> Attribute | Field:
 
 
 def unquote_name(name: str) -> str:
-    """Remove the quotes and escapes from an attribute name."""
     return _QUOTED.sub(lambda quoted: _ESCAPED.sub(r"\1", quoted[1]), name)
 
 
@@ -216,7 +211,6 @@ def _build_binary(
 
 
 def are_comparable(left: Type, right: Type) -> bool:
-    """Return whether values of the two types can be compared."""
     return (
         left is right
         or Type.ANY in (left, right)
@@ -225,7 +219,6 @@ def are_comparable(left: Type, right: Type) -> bool:
 
 
 def arithmetic_type(operator: str, left: Type, right: Type) -> Type:
-    """Return the result type of an arithmetic operation."""
     durations = (left, right).count(Type.DURATION)
     is_ratio = operator == "/" and right is Type.DURATION
     return (

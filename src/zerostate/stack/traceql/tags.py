@@ -55,22 +55,18 @@ class TagCondition:
 
     @property
     def type(self) -> Type:
-        """Always `Type.BOOLEAN`."""
         return Type.BOOLEAN
 
     @property
     def strings(self) -> list[str]:
-        """The string values that match, sorted."""
         return sorted(value for _, value in self.typed if isinstance(value, str))
 
     def accepts(self, value: AnyValue) -> bool:
-        """Return whether an attribute value matches the condition."""
         if isinstance(value, (str, bool, int, float)):
             return _normalise(value) in self.typed
         return self.text is not None and value_text(value) == self.text
 
     def accepts_any(self, attributes: Attributes) -> bool:
-        """Return whether any of `attributes` has the key and a matching value."""
         key = self.key
         return any(name == key and self.accepts(value) for name, value in attributes)
 

@@ -41,12 +41,9 @@ _TOKEN: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A lexical token.
+    """A lexical token at the zero-based character offset `start`.
 
-    Attributes:
-        kind: The token type. An ``end`` token terminates the stream.
-        text: The source text.
-        start: The zero-based character offset in the query.
+    A token of kind ``end`` terminates the stream.
     """
 
     kind: Kind
@@ -55,7 +52,6 @@ class Token:
 
     @override
     def __str__(self) -> str:
-        """Describe the token for an error message."""
         return "the end of the query" if self.kind == "end" else f"“{self.text[:40]}”"
 
 

@@ -36,12 +36,11 @@ const $later = (name) => Promise.resolve(name).then($need);
 def bundle(
     modules: Mapping[str, str], entry: str, *, is_continuation: bool = False
 ) -> str:
-    """Bundle `modules` into a script that runs the entry module `entry`.
+    """Bundle `modules`, source code by path, into a script that runs `entry`.
 
-    Args:
-        modules: Source code by path. Circular imports are not supported.
-        is_sequel: Whether another bundle has already run as a classic script. This
-            bundle then reuses its loader and may import its modules.
+    Circular imports are not supported. With `is_continuation`, the bundle reuses the
+    loader of
+    one that has already run as a classic script, and may import its modules.
     """
     parts = [
         f'"{path}"() {{\n{_body(path, text)}\n}},\n' for path, text in modules.items()

@@ -21,10 +21,8 @@ from zerostate.stack.access.tokens import (
 from zerostate.stack.ui.sign_in import accepts_html, is_form, read_token, sign_in_page
 
 COOKIE_NAME: Final = "zerostate_access"
-"""Name prefix of the session cookie."""
 
 WRITING_PATHS: Final = frozenset({"/api/zs/import"})
-"""Routes that require the write permission."""
 
 _FORBIDDEN_HOST: Final = (
     "Invalid Host header. Use localhost, 127.0.0.1 or [::1], or start the server with "

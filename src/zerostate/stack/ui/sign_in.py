@@ -60,7 +60,6 @@ def accepts_html(request: Request) -> bool:
 
 
 def is_form(request: Request) -> bool:
-    """Return whether `request` may be a submission of the sign-in form."""
     media_type = request.headers.get("content-type", "").partition(";")[0].strip()
     return (
         request.method == "POST"

@@ -40,8 +40,6 @@ class Connection:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A successful health check."""
-
     at_ns: int
     trace_id: bytes
     round_trip_ns: int | None
@@ -52,7 +50,6 @@ class Check:
 
 
 def peer_names(stored_spans: Iterable[StoredSpan]) -> dict[str, str]:
-    """Return the service name of each peer, by peer id."""
     names = {}
     for stored in stored_spans:
         peer = emitter_id(stored)
@@ -62,17 +59,14 @@ def peer_names(stored_spans: Iterable[StoredSpan]) -> dict[str, str]:
 
 
 def emitter_id(stored: StoredSpan) -> str | None:
-    """Return the id of the peer that emitted the span."""
     return as_str(dict(stored.origin.resource.attributes).get(attr.PEER_ID))
 
 
 def as_str(value: AnyValue) -> str | None:
-    """Return `value` if it is a non-empty string, else None."""
     return value if isinstance(value, str) and value else None
 
 
 def as_int(value: AnyValue) -> int | None:
-    """Return `value` if it is an integer, else None."""
     return value if isinstance(value, int) and not isinstance(value, bool) else None
 
 

@@ -36,10 +36,7 @@ def arrivals_of(
 ) -> list[Arrival]:
     """Return each peer's first delivery of a message, by ascending latency.
 
-    Args:
-        author: The author's peer id.
-        delivered: The message's ``p2p.gossip.deliver`` spans.
-        clocks: Clock offsets relative to the author.
+    `delivered` holds its ``p2p.gossip.deliver`` spans; `clocks` is relative to `author`.
     """
     first: dict[str, StoredSpan] = {}
     for stored in sorted(delivered, key=attrgetter("span.start_ns")):

@@ -54,7 +54,6 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> dict[str, ob
 
 
 def first(trace: Trace, spec: SpanSpec) -> TraceSpan | None:
-    """Return the first span named by `spec`, or None."""
     return next((span for span in trace.spans if span.name == spec.name), None)
 
 
@@ -66,7 +65,6 @@ def attribute(trace: Trace, specs: Iterable[SpanSpec], key: str) -> str | None:
 
 
 def services_of(trace: Trace) -> dict[str, str]:
-    """Return the service name of each peer, by peer id."""
     return {
         str(span.resource[attr.PEER_ID]): span.service
         for span in trace.spans
@@ -75,7 +73,6 @@ def services_of(trace: Trace) -> dict[str, str]:
 
 
 def peer(peer_id: object, services: Mapping[str, str]) -> dict[str, str | None] | None:
-    """Return the JSON reference to a peer, or None if `peer_id` is None."""
     if peer_id is None:
         return None
     return {"peerId": str(peer_id), "service": services.get(str(peer_id))}

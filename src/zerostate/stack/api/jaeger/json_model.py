@@ -40,7 +40,6 @@ JsonDict = dict[str, object]
 
 
 def trace_to_jaeger(trace: Trace) -> JsonDict:
-    """Return one element of the ``data`` of ``/api/traces``."""
     processes: dict[tuple[str, Attributes], str] = {}
     spans = [_span(stored, _process_id(stored, processes)) for stored in trace.spans]
     return {

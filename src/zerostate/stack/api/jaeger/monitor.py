@@ -55,11 +55,7 @@ _Values: TypeAlias = Callable[[Windows, Windows], Numbers]
 class _MonitorQuery:
     """Parameters common to all Monitor queries.
 
-    Attributes:
-        by_operation: Whether to return one series per operation.
-        kinds: Span kinds to include.
-        times_ms: Timestamps of the points.
-        rate_per_ms: Length of the window that ends at each point.
+    Each point in `times_ms` aggregates the preceding `rate_per_ms`.
     """
 
     services: tuple[str, ...]
@@ -70,12 +66,6 @@ class _MonitorQuery:
 
     @classmethod
     def parse(cls, params: QueryParams, now_ms: int) -> "_MonitorQuery":
-        """Parse the query parameters.
-
-        Raises:
-            InvalidQueryError: A parameter is missing or malformed, or there are too
-                many points.
-        """
 
         def number(name: str, default: int, minimum: int = 1) -> int:
             param = get_param(params, name)
@@ -216,7 +206,6 @@ class _Periods:
         return cls(length, first_minute, ends - window // length, ends)
 
     def query(self, service: str) -> MetricsQuery:
-        """Return the query for all periods."""
         return MetricsQuery(
             service=service,
             first_minute=self.first_minute,
@@ -225,7 +214,6 @@ class _Periods:
         )
 
     def windows(self, rows: Iterable[OperationMetrics]) -> Windows:
-        """Aggregate `rows` into windows."""
         return Windows(
             int(self.ends[-1]),
             self.starts,

@@ -47,8 +47,6 @@ class RemoteSampling:
 
 @final
 class _ObservingWriter:
-    """A `ProtobufWriter` that passes accepted requests to the sampler."""
-
     def __init__(self, writer: ProtobufWriter, sampling: AdaptiveSampling) -> None:
         self._writer = writer
         self._sampling = sampling
@@ -63,7 +61,6 @@ class _ObservingWriter:
 
 
 def remote_sampling(configuration: Configuration) -> RemoteSampling | None:
-    """Return the remote sampling extension, or None if it is not configured."""
     for extension in configuration.extensions:
         if isinstance(extension.settings, RemoteSamplingSettings):
             return RemoteSampling(

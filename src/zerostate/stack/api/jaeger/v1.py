@@ -43,7 +43,6 @@ _DAY_MS: Final = 24 * 3_600 * 1_000
 
 
 def kind_name(kind: int) -> str:
-    """Return Jaeger's name for a span kind; unspecified and unknown kinds are "internal"."""
     try:
         known = SpanKind(kind)
     except ValueError:

@@ -40,10 +40,7 @@ class CumulativeCounters(Generic[_Key]):
     ) -> None:
         """Start counting at `first_minute`.
 
-        Args:
-            fetch: Queries the store for the histograms to aggregate.
-            overflow_key: Maps a key to its overflow series once `MAX_SERIES` is reached.
-            bounds_ns: Histogram bucket bounds.
+        `overflow_key` maps a key to its overflow series once `MAX_SERIES` is reached.
         """
         self._settled_until = self._fresh_from = first_minute
         self._fetch = fetch

@@ -14,8 +14,6 @@ _ESCAPED: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 @dataclass(frozen=True, slots=True)
 class HistogramExemplar:
-    """An OpenMetrics exemplar: a span's ids and its duration."""
-
     trace_id: bytes
     span_id: bytes
     value: float
@@ -23,12 +21,7 @@ class HistogramExemplar:
 
 @dataclass(frozen=True, slots=True)
 class HistogramRow:
-    """One histogram series.
-
-    Attributes:
-        up_to: Cumulative count for each bucket bound.
-        total: Sum of the observations.
-    """
+    """One histogram series: cumulative bucket counts (`up_to`) and the sum of observations."""
 
     labels: Labels
     up_to: Sequence[int]

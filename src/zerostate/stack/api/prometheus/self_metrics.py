@@ -32,7 +32,6 @@ class SelfMetrics:
         self._started_s = time.monotonic()
 
     def lines(self, *, is_open: bool) -> Iterator[str]:
-        """Yield exposition lines in OpenMetrics or Prometheus text format."""
         for kind, name, help_text, rows in (
             *self._receivers(),
             *self._processors(),

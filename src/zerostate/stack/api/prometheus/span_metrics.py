@@ -62,21 +62,13 @@ _SeriesValues = tuple[tuple[int, ...], Exemplar | None]
 
 @final
 class PrometheusApi:
-    """``/metrics``, which counts the spans that started after the stack did."""
-
     def __init__(
         self,
         reader: Reader,
         clock: Clock | None = None,
         own_lines: Callable[..., Iterable[str]] = lambda **_: (),
     ) -> None:
-        """Serve metrics from `reader`.
-
-        Args:
-            clock: Defaults to the system clock.
-            own_lines: Returns the stack's self-monitoring metrics. It is called with
-                the keyword `is_open`, which is true for OpenMetrics.
-        """
+        """`own_lines` returns the self-monitoring metrics; its `is_open` selects OpenMetrics."""
         self._reader = reader
         self._own_lines = own_lines
         self._clock = clock or SystemClock()

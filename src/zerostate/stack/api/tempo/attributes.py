@@ -43,7 +43,6 @@ MAX_VALUES: Final = 10_000
 """Maximum names or values per response, most frequent first; twice Grafana's usual limit."""
 
 INTRINSIC: Final = "intrinsic"
-"""The scope of built-in span fields."""
 
 _ENUMS: Final = {Type.KIND: SpanKind, Type.STATUS: StatusCode}
 _TYPES: Final[dict[type, str]] = {
@@ -169,7 +168,6 @@ class AttributesApi:
         ), page.is_partial
 
     async def _series(self, params: QueryParams, metrics: Metrics) -> SeriesPage:
-        """Evaluate `metrics` as a single step over the requested time range."""
         start_ns, last_ns = search_range_ns(params)
         length_ns = last_ns + 1 - start_ns
         return await self._reader.series(
@@ -183,7 +181,6 @@ class AttributesApi:
 
 
 def _having(field: Attribute | Field, spans: SpansetExpression) -> SpansetExpression:
-    """Restrict `spans` to those that have `field`."""
     has = Binary("!=", field, CONSTANTS["nil"], Type.BOOLEAN)
     if not isinstance(spans, Filter):
         return Pipeline(spans, (Filter(has),))

@@ -24,5 +24,4 @@ def text_errors(endpoint: Endpoint) -> Endpoint:
 
 
 def text_response(text: str, status: int = 200) -> Response:
-    """Return a plain-text response that browsers will not sniff as HTML."""
     return PlainTextResponse(text, status, HEADERS)

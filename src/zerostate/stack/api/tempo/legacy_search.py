@@ -58,7 +58,6 @@ def parse_tags(params: QueryParams) -> SpansetExpression:
 
 
 def _pairs(tags: str) -> dict[str, str]:
-    """Parse logfmt pairs such as ``http.method=GET name="GET /"``."""
     pairs: dict[str, str] = {}
     position = 0
     while tags[position:].strip():

@@ -119,7 +119,6 @@ def _with_value(query: SeriesQuery, page: SeriesPage) -> Iterator[JsonDict]:
 def _with_points(
     query: SeriesQuery, page: SeriesPage, traces: tuple[Trace, ...]
 ) -> Iterator[JsonDict]:
-    """Yield each series with its samples and exemplars."""
     times = [
         str((query.start_ns + step * query.step_ns) // NS_PER_MS)
         for step in range(query.step_count)

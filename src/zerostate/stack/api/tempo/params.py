@@ -29,11 +29,6 @@ _ROUND_NS: Final = tuple(
 
 
 def parse_spans(query: str) -> SpansetExpression:
-    """Parse a TraceQL search query.
-
-    Raises:
-        InvalidQueryError: The query is invalid or is a metrics query.
-    """
     root = parse(query).root
     if isinstance(root, SpansetExpression):
         return root

@@ -103,7 +103,6 @@ def _span(
 
 
 def _fields(node: object) -> Iterator[Attribute | Field]:
-    """Yield the fields that a query node references."""
     if isinstance(node, (Attribute, Field)):
         yield node
     elif isinstance(node, tuple):

@@ -43,16 +43,10 @@ def otlp_exporter(
 def debug_exporter(
     settings: DebugSettings, account: ExporterAccount, _path_in: PathIn
 ) -> Consumer[Batch]:
-    """Create an exporter that writes to stderr or stdout."""
     return DebugExporter(settings, account)
 
 
 def file_exporter(
     settings: FileSettings, account: ExporterAccount, _path_in: PathIn
 ) -> Consumer[Batch]:
-    """Create an exporter that writes to a file.
-
-    Raises:
-        ConfigError: The file cannot be opened.
-    """
     return FileExporter(settings, account)

@@ -100,16 +100,9 @@ class OtlpGrpcSettings:
 
 @final
 class GrpcSender:
-    """A `Sender` for one OTLP/gRPC endpoint."""
-
     def __init__(
         self, settings: OtlpGrpcSettings, signal: PipelineSignal = "traces"
     ) -> None:
-        """Create the channel.
-
-        Raises:
-            ConfigError: A certificate or key file cannot be read.
-        """
         tls = settings.tls
         options: list[tuple[str, Any]] = [
             ("grpc.primary_user_agent", f"zerostate/{version('zerostate')}")

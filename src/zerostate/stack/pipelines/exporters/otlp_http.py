@@ -88,22 +88,14 @@ class OtlpHttpSettings:
 
     @property
     def is_encrypted(self) -> bool:
-        """Whether a destination uses TLS."""
         return any(urlsplit(url).scheme == "https" for url in self.urls.values())
 
 
 @final
 class HttpSender:
-    """A `Sender` for one OTLP/HTTP endpoint. Redirects are not followed."""
-
     def __init__(
         self, settings: OtlpHttpSettings, signal: PipelineSignal = "traces"
     ) -> None:
-        """Create the HTTP client.
-
-        Raises:
-            ConfigError: A certificate or key file is unreadable or invalid.
-        """
         import httpx  # noqa: PLC0415  # lazy: the import takes 250 ms
 
         self._settings = settings

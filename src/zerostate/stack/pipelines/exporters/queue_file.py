@@ -25,8 +25,6 @@ _INSERT: Final = "insert into request(span_count, body) values(?, ?)"
 
 @dataclass(frozen=True, slots=True)
 class QueuedRequest:
-    """Metadata of a queued request."""
-
     id: int
     span_count: int
     size_bytes: int

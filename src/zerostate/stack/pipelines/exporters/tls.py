@@ -95,7 +95,6 @@ class ClientTlsSettings:
 
 
 def read_file(path: str) -> bytes:
-    """Read a certificate or key file, raising ConfigError on failure."""
     try:
         return Path(path).read_bytes()
     except OSError as error:

@@ -20,8 +20,6 @@ _log: Final = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class BearerTokenSettings:
-    """The accepted tokens and the header that carries them."""
-
     header: str = "Authorization"
     scheme: str = "Bearer"
     token: str = field(default="", repr=False)
@@ -46,11 +44,6 @@ class BearerTokens:
     def __init__(
         self, settings: BearerTokenSettings, clock: Clock | None = None
     ) -> None:
-        """Load the tokens.
-
-        Raises:
-            ConfigError: The token file is unreadable or contains no token.
-        """
         self._settings = settings
         self._header = settings.header.lower()
         self._path = Path(settings.filename) if settings.filename else None

@@ -43,8 +43,6 @@ class AdaptiveSettings:
 
 @dataclass(frozen=True, slots=True)
 class SamplingHttpSettings:
-    """The HTTP endpoint that serves sampling strategies."""
-
     endpoint: str = "localhost:5778"
 
     def __post_init__(self) -> None:

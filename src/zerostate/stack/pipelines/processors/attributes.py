@@ -34,8 +34,6 @@ _ACTIONS_BY_SETTING: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One attribute action."""
-
     action: Literal[
         "insert", "update", "upsert", "delete", "hash", "extract", "convert"
     ]
@@ -86,8 +84,6 @@ class AttributesSettings:
 
 @dataclass(frozen=True, slots=True)
 class ResourceSettings:
-    """The actions to apply to resource attributes, in order."""
-
     attributes: tuple[Action, ...]
 
     @property
@@ -139,8 +135,6 @@ class AttributeActions:
 
 @final
 class ResourceActions:
-    """Processor that edits the resource attributes of spans and log records."""
-
     def __init__(
         self,
         _name: str,
@@ -163,8 +157,6 @@ class ResourceActions:
 
 @final
 class _Edit:
-    """An `AttributeEdit` that applies actions in order."""
-
     def __init__(self, actions: Iterable[Action]) -> None:
         self._actions = [(action, _pattern(action)) for action in actions]
 

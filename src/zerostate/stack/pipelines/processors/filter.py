@@ -35,7 +35,6 @@ class FilterSettings:
     log_conditions: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        """Reject conditions that cannot be parsed."""
         for signal in _SIGNALS:
             for text in self.conditions(signal):
                 try:

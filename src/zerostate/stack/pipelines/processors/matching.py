@@ -68,7 +68,6 @@ class MatchSettings:
                 raise ValueError(f"{name} applies only to {only}")
 
     def __post_init__(self) -> None:
-        """Reject an empty selection, invalid patterns and unknown span kinds."""
         matcher = SpanMatcher(self)
         for kind in self.span_kinds if self.match_type == "strict" else ():
             if kind not in _KINDS.values():
@@ -87,7 +86,6 @@ class SpanMatcher:
         self.predicates: Final = list(self._predicates(settings))
 
     def matches(self, spans: Batch) -> Numbers:
-        """Return whether each item matches all properties."""
         is_match = np.ones(len(spans), bool)
         for values, predicate in self.predicates:
             is_match &= values(spans).where(predicate)

@@ -108,7 +108,6 @@ class MemoryLimiter:
         await self._next_consumer.consume(spans)
 
     async def run(self) -> None:
-        """Check memory usage periodically until cancelled."""
         while True:
             await asyncio.sleep(self._interval_s)
             await self.check()

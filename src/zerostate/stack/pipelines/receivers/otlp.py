@@ -50,15 +50,11 @@ class TlsSettings:
 
 @dataclass(frozen=True, slots=True)
 class AuthSettings:
-    """Reference to the extension that authenticates clients."""
-
     authenticator: str
 
 
 @dataclass(frozen=True, slots=True)
 class CorsSettings:
-    """CORS settings for browser clients."""
-
     allowed_origins: tuple[str, ...] = ()
     allowed_headers: tuple[str, ...] = ("X-Requested-With",)
     max_age: int = 0
@@ -92,7 +88,6 @@ class GrpcSettings:
 
     @property
     def address(self) -> tuple[str, int] | None:
-        """Host and port, or None if `endpoint` is not set."""
         return parse_endpoint(self.endpoint)
 
     @property
@@ -120,7 +115,6 @@ class HttpSettings:
 
     @property
     def address(self) -> tuple[str, int] | None:
-        """Host and port, or None if `endpoint` is not set."""
         return parse_endpoint(self.endpoint)
 
     @property

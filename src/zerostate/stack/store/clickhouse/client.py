@@ -26,7 +26,6 @@ _SOCKET_TIMEOUT_S: Final = 60
 """Socket read and write timeout, longer than the query timeout."""
 
 _SERVER_ERROR_PREFIX: Final = "DB::Exception: "
-"""The prefix of the server's own message within a client error."""
 
 _COLUMN_FORMATS: Final[dict[str, str | dict[str, str]]] = dict.fromkeys(
     ID_COLUMNS, "bytes"

@@ -46,7 +46,6 @@ def conditions(
 
 
 def started_between(first_ns: int, last_ns: int) -> exp.Expr:
-    """Return the condition for spans that started in a range."""
     first, last = (
         timestamp_sql(min(bound_ns, _LATEST_NS)) for bound_ns in (first_ns, last_ns)
     )
@@ -54,7 +53,6 @@ def started_between(first_ns: int, last_ns: int) -> exp.Expr:
 
 
 def timestamp_sql(at_ns: int) -> exp.Expr:
-    """Convert a nanosecond timestamp to a ClickHouse ``DateTime64`` expression."""
     return exp.func("fromUnixTimestamp64Nano", exp.convert(at_ns), dialect="clickhouse")
 
 
@@ -79,7 +77,6 @@ def _nested(tag: TagCondition) -> Iterator[exp.Expr]:
 
 
 def map_matches(attributes: exp.Expr, tag: TagCondition) -> exp.Expr:
-    """Return the condition that the map `attributes` matches `tag`."""
     key = exp.convert(tag.key)
     value = exp.Bracket(this=attributes, expressions=[key])
     strings = tag.strings

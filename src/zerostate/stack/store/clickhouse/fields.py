@@ -85,8 +85,6 @@ matching rows. A leading ``(?-i)`` turns it off without changing the pattern's m
 
 @final
 class ClickHouseFields:
-    """The `Fields` implementation for the exporter's span table."""
-
     def __init__(
         self,
         columns: frozenset[str],

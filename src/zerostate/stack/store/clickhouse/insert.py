@@ -124,7 +124,6 @@ def _table(
 
 
 def _origins(columns: Requests, resource: Numbers, scope: Numbers) -> dict[str, object]:
-    """Return the resource and scope columns."""
     resources, scopes = columns.resource_spans(), columns.scope_spans()
     return {
         "ServiceName": _take(
@@ -168,7 +167,6 @@ def _strings(columns: Requests, starts: Numbers, ends: Numbers) -> pa.Array:
 def _take(
     indices: Numbers, values: Iterable[object], of_type: object = _TEXT
 ) -> pa.Array:
-    """Return ``values[i]`` for each index in `indices`."""
     return pa.array(list(values), of_type).take(pa.array(indices, pa.int32()))
 
 

@@ -30,7 +30,6 @@ _KEY: Final = "point, ServiceName, SpanName, SpanKind, StatusCode"
 
 
 def metrics_sql(query: MetricsQuery, table: str, columns: frozenset[str]) -> str:
-    """Return the SQL for `query`. `parse_metrics` parses the result."""
     [condition] = conditions(
         query.first_minute * MINUTE_NS,
         (query.last_minute + 1) * MINUTE_NS - 1,
@@ -69,7 +68,6 @@ def bucket_sql(length: str) -> str:
 
 
 def parse_metrics(rows: list[tuple[Any, ...]]) -> tuple[OperationMetrics, ...]:
-    """Parse the result rows of `metrics_sql`."""
     metrics = [
         OperationMetrics(
             minute=minute,

@@ -72,7 +72,6 @@ def span_columns(present: frozenset[str], *, outlined: bool = False) -> dict[str
 
 
 def stored_span(row: dict[str, Any]) -> StoredSpan:
-    """Convert a row of `span_columns` to a span."""
     start_ns = row["Timestamp"] % _TIME_RANGE_NS
     resource = Resource(_attributes(row["ResourceAttributes"]))
     scope = Scope(

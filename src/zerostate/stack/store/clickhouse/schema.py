@@ -75,10 +75,7 @@ _MAX_TTL_S: Final = 30 * 365 * 24 * 3600
 class Schema:
     """The tables found in a database.
 
-    Attributes:
-        database: The database name.
-        columns: The columns of `TRACES`.
-        has_times: Whether `TRACE_TIMES` exists. Custom schemas may omit it.
+    `columns` are those of `TRACES`. Custom schemas may omit `TRACE_TIMES` (`has_times`).
     """
 
     database: str
@@ -151,7 +148,6 @@ def _columns(client: Client, database: str) -> dict[str, dict[str, str]]:
 def _definitions(
     columns: Mapping[str, str], attributes: Mapping[str, str], index: str
 ) -> str:
-    """Return the column and index definitions for CREATE TABLE."""
     defined = [
         f"{name} {kind} CODEC({'Delta, ' if name == 'Timestamp' else ''}ZSTD(3))"
         for name, kind in columns.items()

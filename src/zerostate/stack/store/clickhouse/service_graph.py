@@ -68,7 +68,6 @@ SELECT {MINUTE} AS minute,
 
 
 def calls_sql(query: MetricsQuery, table: str) -> str:
-    """Return the SQL for `query`. `parse_calls` parses the result."""
     within = started_between(
         max(0, query.first_minute - query.apart_minutes) * MINUTE_NS,
         (query.last_minute + query.apart_minutes + 1) * MINUTE_NS - 1,
@@ -120,7 +119,6 @@ ORDER BY point, client, server, connection, side, bucket
 
 
 def parse_calls(rows: list[tuple[Any, ...]]) -> tuple[CallMetrics, ...]:
-    """Parse the result rows of `calls_sql`."""
     ends: dict[tuple[int, str, str, int], dict[int, list[tuple[int, ...]]]] = {}
     for minute, client, server, connection, side, *sums in rows:
         key = minute, client, server, connection

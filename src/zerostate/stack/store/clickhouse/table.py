@@ -94,8 +94,6 @@ SELECT unhex(TraceId) AS trace_id, unhex(SpanId) AS span_id,
 
 @dataclass(frozen=True, slots=True)
 class ClickHouseSelection:
-    """A selection of the spans that match a SQL condition."""
-
     client: Client
     deadline_s: float
     schema: Schema

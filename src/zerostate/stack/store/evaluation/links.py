@@ -43,8 +43,6 @@ class Links(Protocol):
 
 @final
 class TraceLinks:
-    """A `Links` implementation for traces in memory."""
-
     def __init__(self, traces: Iterable[Trace]) -> None:
         self._traces = list(traces)
 

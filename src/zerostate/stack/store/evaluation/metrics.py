@@ -17,10 +17,8 @@ from zerostate.stack.traceql.syntax import (
 )
 
 Points: TypeAlias = tuple[float | None, ...]
-"""The values of one series."""
 
 SeriesByLabels: TypeAlias = Mapping[Labels, Points]
-"""Series keyed by label set."""
 
 
 def sorted_series(found: SeriesByLabels) -> tuple[MetricSeries, ...]:
@@ -34,7 +32,6 @@ def sorted_series(found: SeriesByLabels) -> tuple[MetricSeries, ...]:
 
 
 def label_sort_key(labels: Labels) -> tuple[tuple[str, str], ...]:
-    """Return the sort key for a label set."""
     return tuple((name, str(value)) for name, value in labels)
 
 
@@ -75,7 +72,6 @@ def _apply_threshold(series: SeriesByLabels, threshold: Threshold) -> SeriesByLa
 
 
 def _top(series: SeriesByLabels, top: Top) -> SeriesByLabels:
-    """Apply ``topk`` or ``bottomk`` to each step."""
     sign = 1 if top.is_bottom else -1
     ordered = sorted(series, key=label_sort_key)
     result: dict[Labels, list[float | None]] = {

@@ -56,7 +56,6 @@ Row = tuple[StoredSpan, TraceTree]
 
 
 def measured_series(query: SeriesQuery, traces: Iterable[Trace]) -> SeriesByLabels:
-    """Evaluate a metrics query over `traces`."""
     trace_list = list(traces)
     return evaluate_metrics(
         query.metrics, query, partial(_evaluate_series, query, trace_list)

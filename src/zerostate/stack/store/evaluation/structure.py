@@ -73,7 +73,6 @@ class TraceTree:
         return intervals
 
     def child_count(self, span: Span) -> int:
-        """Return the number of direct children of `span`."""
         return len(self._children.get(span.span_id, ()))
 
     def has(self, one: StoredSpan, relation: Relation, others: set[bytes]) -> bool:

@@ -35,7 +35,6 @@ from zerostate.stack.traceql.syntax import (
 from zerostate.stack.traceql.tags import TagCondition
 
 Values: TypeAlias = tuple[Value, ...]
-"""All values of an expression for one span."""
 
 COMPARISONS: Final[dict[str, Callable[[Value, Value], bool]]] = {
     "=": operator.eq,
@@ -115,7 +114,6 @@ def values(  # noqa: C901, PLR0911  # a table
 
 
 def _searchable_strings(row: StoredSpan) -> Iterator[str]:
-    """Yield the strings of a span that `TextSearch` searches."""
     span = row.span
     yield span.name
     yield span.status.message

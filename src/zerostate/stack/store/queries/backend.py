@@ -54,13 +54,11 @@ STRUCTURE_COLUMNS: Final = (
     "duration_ns",
     "kind",
 )
-"""The columns needed to reconstruct the structure of a trace."""
 
 MATCHED: Final = "matched"
 """The column of `BackendSelection.complete_traces` that flags the selected spans."""
 
 Columns: TypeAlias = Mapping[str, Column]
-"""Computed columns by name."""
 
 Summarise: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, Trace]]
 """A function that returns summary-only traces for those ids that are stored."""
@@ -80,7 +78,6 @@ _TYPES: Final = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
 
 
 def empty_spans_table(columns: Columns) -> pa.Table:
-    """Return an empty table with the schema of `BackendSelection.complete_traces`."""
     linking = dict.fromkeys(STRUCTURE_COLUMNS, pa.array([], pa.int64()))
     linking |= dict.fromkeys(STRUCTURE_COLUMNS[:3], _IDS)
     values = {
@@ -231,7 +228,6 @@ class BackendSnapshot(Protocol):
 
 
 def references_clients(parts: Iterable[exp.Expr]) -> bool:
-    """Return whether any of `parts` references the `CLIENTS` table."""
     tables = (table for part in parts for table in part.find_all(exp.Table))
     return any(table.name == CLIENTS for table in tables)
 

@@ -94,7 +94,6 @@ class Fields(Protocol):
 
 
 def compile_column(column: Column, fields: Fields) -> exp.Expr:
-    """Compile `column` to a SQL expression."""
     expression = column.expression
     if expression is None or column.type is Type.BOOLEAN:
         return condition(expression, fields)

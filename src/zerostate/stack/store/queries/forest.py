@@ -61,7 +61,6 @@ class Forest:
 
     @cached_property
     def _parent(self) -> Numbers:
-        """The row of each span's parent."""
         candidates = np.delete(np.arange(len(self)), self._shared.unnamed)
         children = np.flatnonzero(~self.is_root)
         parents = rows_by_id(
@@ -84,7 +83,6 @@ class Forest:
         return len(self.trace)
 
     def child_counts(self) -> Numbers:
-        """Return the number of children of each span."""
         parents = self._parent[self._parent != NONE]
         return np.bincount(parents, minlength=len(self)).astype(np.int64)
 

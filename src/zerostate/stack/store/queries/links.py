@@ -30,8 +30,6 @@ LINKS: Final = parse_one(
 
 @final
 class SqlLinks:
-    """An `evaluation.links.Links` implementation backed by SQL."""
-
     def __init__(self, snapshot: BackendSnapshot) -> None:
         self._snapshot = snapshot
 

@@ -35,7 +35,6 @@ def pop_label(field: Attribute | Field, values: list[Any]) -> Label:
 
 
 def group_by_ordinals(count: int) -> list[exp.Expr]:
-    """Return the ordinals 1 to `count`, for use in GROUP BY."""
     return [exp.convert(number) for number in range(1, count + 1)]
 
 

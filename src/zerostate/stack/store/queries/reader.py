@@ -38,16 +38,12 @@ _Result = TypeVar("_Result")
 
 
 class QueryRunner(Protocol):
-    """Runs queries against a snapshot of a backend."""
-
     def run(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
         """Call `query` with the current snapshot and return its result. Blocks."""
 
 
 @final
 class SqlReader:
-    """A `Reader` that delegates to a SQL backend."""
-
     def __init__(self, runner: QueryRunner) -> None:
         self._runner = runner
         self._is_closed = False
@@ -124,7 +120,6 @@ class SqlReader:
         return await self._run(lambda snapshot: snapshot.call_metrics(query))
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
-        """Return at most `MAX_LINKS` links."""
         return await self._run(
             lambda snapshot: links_and_dependencies.links(snapshot, trace_id)
         )

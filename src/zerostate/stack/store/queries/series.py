@@ -62,7 +62,6 @@ _VALUE: Final = exp.column("value")
 
 
 def find_series(snapshot: BackendSnapshot, query: SeriesQuery) -> SeriesPage:
-    """Implement `Reader.series`."""
     evaluator = _SeriesEvaluator(
         snapshot.with_deadline(monotonic() + query.timeout_s), query
     )
@@ -72,8 +71,6 @@ def find_series(snapshot: BackendSnapshot, query: SeriesQuery) -> SeriesPage:
 
 @final
 class _SeriesEvaluator:
-    """Evaluates the metrics functions of one query."""
-
     def __init__(self, snapshot: BackendSnapshot, query: SeriesQuery) -> None:
         self._snapshot = snapshot
         self._query = query
@@ -148,7 +145,6 @@ def _windows(
 def _function_points(
     spans: Selection, measure: MetricsFunction, query: SeriesQuery
 ) -> Iterator[Point]:
-    """Evaluate a metrics function in SQL and yield its samples."""
     columns: dict[str, Column] = {}
     for number, field in enumerate(measure.by):
         columns |= label_columns(field, number)
@@ -200,7 +196,6 @@ def _values(
 
 
 def _bucket() -> exp.Expr:
-    """Return SQL for a value's histogram bucket; see `evaluation.series.bucket`."""
     log = exp.Ceil(this=exp.Anonymous(this="log2", expressions=[_VALUE]))
     power = exp.Pow(this=exp.cast(exp.convert(2), "DOUBLE"), expression=log)
     return exp.case().when(_VALUE > 0, power).else_(exp.convert(0))

@@ -44,7 +44,6 @@ class _Order:
     columns: Columns = field(default_factory=dict)
 
     def statement(self, limit: int) -> exp.Select:
-        """Return a statement that selects the first `limit` spans in this order."""
         ids = exp.column("span_id"), exp.column("trace_id")
         # DISTINCT would be several times slower, and duplicates are rare.
         statement = select(self.column, *ids).from_(SPANS).limit(limit)
@@ -60,7 +59,6 @@ _LONGEST: Final = _Order(
 
 
 def find_spans(snapshot: BackendSnapshot, query: TraceQuery) -> SpanPage:
-    """Implement `Reader.find_spans`."""
     timed = snapshot.with_deadline(monotonic() + query.timeout_s)
     query = snapshot.adapt_query(query)
     try:

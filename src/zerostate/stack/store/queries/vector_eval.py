@@ -80,11 +80,9 @@ class VectorEvaluator:
         self._column = column
 
     def selected(self, query: SpansetExpression) -> Mask:
-        """Return a mask of the spans that `query` selects."""
         return _mask(self._sets(query, self._forest.trace) != NONE)
 
     def values(self, column: Column) -> pa.Array:
-        """Evaluate a span-level or trace-level column."""
         if column.expression is None or is_span_level(column.expression):
             return self._column(column)
         if column.type is Type.STRING:
@@ -189,7 +187,6 @@ class VectorEvaluator:
     # -- Expressions
 
     def condition(self, expression: Expression | None) -> Mask:
-        """Return a mask of the spans for which `expression` is true."""
         if is_span_level(expression):
             mask = self._column(Column(expression, Type.BOOLEAN))
             return _mask(mask.to_numpy(zero_copy_only=False))

@@ -101,14 +101,9 @@ class DurableStore:
     ) -> "DurableStore":
         """Lock the data directory at `path` and recover the store in it.
 
-        Blocking; does not need an event loop.
-
-        Args:
-            path: The data directory.
-            bounds: Retention limits for spans.
-            log_bounds: Retention limits for log records; derived from `bounds` by default.
-            clock: The time source; the system clock by default.
-            read_only: Reject writes and modify no files.
+        Blocking; does not need an event loop. `log_bounds` is derived from `bounds` by
+        default.
+        With `read_only`, writes are rejected and no file is modified.
 
         Raises:
             StoreLockedError: Another process has locked the directory.
@@ -132,7 +127,6 @@ class DurableStore:
 
     @property
     def counters(self) -> StoreCounters:
-        """Storage statistics for spans."""
         return self._spans.counters
 
     async def write(self, batch: TraceBatch) -> None:
@@ -162,7 +156,6 @@ class DurableStore:
                 _log.exception("segment maintenance failed")
 
     async def tidy(self) -> None:
-        """Run one round of retention, compaction and scrubbing."""
         await self._spans.tidy()
         await self.logs.tidy()
         await self._scrub()

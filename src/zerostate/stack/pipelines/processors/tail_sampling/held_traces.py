@@ -96,7 +96,6 @@ class PendingTraces:
         return int(self._span_count[rows].sum())
 
     def row(self, trace_id: bytes) -> int:
-        """Return the row of a trace, or `NO_ROW`."""
         return self._rows.get(trace_id, NO_ROW)
 
     def add(
@@ -175,7 +174,6 @@ class PendingTraces:
         return due_rows
 
     def traces(self, rows: Numbers) -> Traces:
-        """Return the aggregates that policies evaluate."""
         return Traces(
             self.ids[rows],
             self._first_start_ns[rows],
@@ -186,7 +184,6 @@ class PendingTraces:
         )
 
     def spool_locations(self, rows: Numbers) -> SpoolLocations:
-        """Return the spool locations of the traces in `rows`."""
         is_wanted = np.zeros(len(self.ids), bool)
         is_wanted[rows] = True
         locations = self._all_locations()
@@ -241,6 +238,5 @@ class PendingTraces:
 
 
 def ids_as_bytes(ids: Numbers) -> list[bytes]:
-    """Convert an array with one id per row to a list of byte strings."""
     raw_ids: list[bytes] = np.ascontiguousarray(ids).view("V16").ravel().tolist()
     return raw_ids

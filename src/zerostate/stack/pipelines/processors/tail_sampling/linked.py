@@ -5,7 +5,6 @@ from collections.abc import Iterable
 from typing import Final, final
 
 MAX_LINKED: Final = 1_000
-"""Maximum number of links tracked per trace."""
 
 
 @final

@@ -92,7 +92,6 @@ class Policies:
             rules.append(self._rule(policy))
 
     def decide(self, traces: Traces, now_ns: int) -> Numbers:
-        """Return whether each trace is kept."""
         is_dropped = np.zeros(len(traces), bool)
         for rule in self._drops:
             is_dropped |= rule(traces, now_ns)
@@ -174,7 +173,6 @@ class Policies:
 
 
 def _trace_rule(policy: SimplePolicy) -> _Rule:
-    """Return a rule that depends only on trace-level aggregates."""
     rule: _Rule = lambda traces, _: np.ones(len(traces), bool)  # noqa: E731  # always_sample
     match policy.type:
         case "latency":
@@ -208,11 +206,9 @@ class _TokenBucket:
         self._refilled_ns = 0
 
     def take_spans(self, traces: Traces, now_ns: int) -> Numbers:
-        """Admit traces in order while tokens remain, charging their span counts."""
         return self._take(traces.span_count, now_ns)
 
     def take_bytes(self, traces: Traces, now_ns: int) -> Numbers:
-        """Admit traces in order while tokens remain, charging their sizes."""
         return self._take(traces.size_bytes, now_ns)
 
     def _take(self, amounts: Numbers, now_ns: int) -> Numbers:

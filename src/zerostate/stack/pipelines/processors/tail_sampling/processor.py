@@ -131,7 +131,6 @@ class TailSampling:
             self._spool.close()
 
     async def decide(self) -> None:
-        """Decide the traces that are due and forward the sampled ones."""
         try:
             if self._unfinished is None:
                 tasks = await self._writes.run(self._sampler.with_evidence)

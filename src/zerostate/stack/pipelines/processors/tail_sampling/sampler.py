@@ -100,7 +100,6 @@ class Sampler:
 
     @property
     def is_over_capacity(self) -> bool:
-        """Whether more than ``num_traces`` traces are pending."""
         return len(self._pending) > self._settings.num_traces
 
     def restore(self, known: RequestCache) -> tuple[int, DecisionResult | None]:

@@ -70,8 +70,6 @@ class StringAttribute:
 
 @dataclass(frozen=True, slots=True)
 class BooleanAttribute:
-    """Expected value of a boolean attribute."""
-
     key: str = ""
     value: bool = False
     invert_match: bool = False
@@ -79,39 +77,29 @@ class BooleanAttribute:
 
 @dataclass(frozen=True, slots=True)
 class StatusCode:
-    """Span status codes to sample."""
-
     status_codes: tuple[Literal["OK", "ERROR", "UNSET"], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class TraceState:
-    """Expected values of a tracestate entry."""
-
     key: str = ""
     values: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Probabilistic:
-    """Percentage of traces to sample, by trace id hash."""
-
     sampling_percentage: float = 0.0
     hash_salt: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class RateLimiting:
-    """Token bucket limit in spans."""
-
     spans_per_second: int = 0
     burst_capacity: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class BytesLimiting:
-    """Token bucket limit in bytes."""
-
     bytes_per_second: int = 0
     burst_capacity: int = 0
 
@@ -200,16 +188,12 @@ class Not:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompositeSubPolicy(SimplePolicy):
-    """A policy within `Composite`."""
-
     type: Literal[SimpleType, "and"]  # type: ignore[assignment]  # widens the base type
     and_: And = field(default_factory=And)
 
 
 @dataclass(frozen=True, slots=True)
 class RateAllocation:
-    """A sub-policy's percentage of the total rate."""
-
     policy: str
     percent: int = 0
 
@@ -235,8 +219,6 @@ class Composite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy(CompositeSubPolicy):
-    """A top-level sampling policy."""
-
     type: Literal[SimpleType, "and", "composite", "drop", "not"]  # type: ignore[assignment]  # widens the base type
     composite: Composite = field(default_factory=Composite)
     drop: Drop = field(default_factory=Drop)
@@ -271,8 +253,6 @@ class DecisionCache:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TailSamplingSettings:
-    """Settings of the ``tail_sampling`` processor."""
-
     policies: tuple[Policy, ...]
     decision_wait: Duration = _DEFAULT_WAIT
     decision_wait_after_root_received: Duration = _DISABLED

@@ -26,7 +26,6 @@ from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
 
 SpanPredicate: TypeAlias = Callable[[SpanBatch], Numbers]
-"""Function that returns whether each span matches."""
 
 _SAMPLED: Final = 1
 """The sampled flag of a traceparent."""

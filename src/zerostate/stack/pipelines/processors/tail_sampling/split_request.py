@@ -65,5 +65,4 @@ def _extract_fast(body: bytes, traces: AbstractSet[bytes]) -> tuple[bytes, int]:
 
 
 def membership_mask(traces: AbstractSet[bytes], ids: list[bytes]) -> Numbers:
-    """Return whether each id is in `traces`."""
     return np.fromiter((trace_id in traces for trace_id in ids), bool, len(ids))

@@ -48,12 +48,9 @@ _SIZE: Final = np.dtype("<u4")
 
 @dataclass(frozen=True, slots=True)
 class SpoolEntry:
-    """A spool entry: one request, or several concatenated ones.
+    """One request, or several concatenated ones with their `sizes`.
 
-    Attributes:
-        body: The serialized requests.
-        sizes: The size of each original request.
-        columns: The output of `pack_columns`, or empty if unavailable.
+    `columns` is the output of `pack_columns`, or empty if unavailable.
     """
 
     body: bytes
@@ -188,12 +185,7 @@ class Spool:
         )
 
     def finish(self, first_request: int, first_decision: int) -> None:
-        """Mark the last decision as done and delete obsolete rows.
-
-        Args:
-            first_request: Id of the oldest request to retain.
-            first_decision: Id of the oldest decision to retain.
-        """
+        """Mark the last decision as done, and delete rows with ids below the given ones."""
 
         def change(db: sqlite3.Connection) -> None:
             db.execute("update progress set decision=0")

@@ -31,8 +31,6 @@ _UINT64: Final = (1 << 64) - 1
 
 @dataclass(frozen=True, slots=True)
 class BloomFilter:
-    """A Bloom filter of strings and integers."""
-
     bits: bytes
 
     @classmethod

@@ -45,7 +45,6 @@ _LINKS: Final = pa.list_(
     )
 )
 DICTIONARY_STRING: Final = pa.dictionary(pa.int32(), pa.string())
-"""The type of dictionary-encoded string columns."""
 
 SPAN_SCHEMA: Final = pa.schema(
     [
@@ -71,7 +70,6 @@ SPAN_SCHEMA: Final = pa.schema(
         (OVERFLOW, pa.string()),
     ]
 )
-"""The columns common to all span segments."""
 
 LOG_SCHEMA: Final = pa.schema(
     [
@@ -92,7 +90,6 @@ LOG_SCHEMA: Final = pa.schema(
         (OVERFLOW, pa.string()),
     ]
 )
-"""The columns common to all log segments."""
 
 
 _CAPITAL: Final = re.compile(r"[A-Z^]")
@@ -121,7 +118,6 @@ def _unescape(escaped: re.Match[str]) -> str:
 
 
 def type_suffix(value: AnyValue) -> str:
-    """Return the column type suffix for `value`."""
     match value:
         case str():
             return "s"

@@ -121,14 +121,12 @@ def _encode_origin(
 
 
 def resource_from_text(text: str) -> tuple[Resource, str]:
-    """Decode a resource and its schema URL."""
     fields = dict(attributes_from_text(text))
     resource = Resource(_attributes(fields), _dropped(fields))
     return resource, str(fields.get("schema_url", ""))
 
 
 def scope_from_text(text: str) -> tuple[Scope, str]:
-    """Decode an instrumentation scope and its schema URL."""
     fields = dict(attributes_from_text(text))
     scope = Scope(
         str(fields.get("name", "")),

@@ -59,7 +59,6 @@ class Segment:
 
     @classmethod
     def of(cls, part: SpanTable, request_bytes: int = 0) -> "Segment":
-        """Build an in-memory segment from a span table."""
         table = part.table
         starts = pc.min_max(table["start_ns"]).as_py()
         keys = ("service", "operation", "kind")

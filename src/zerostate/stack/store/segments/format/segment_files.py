@@ -24,8 +24,6 @@ _PRIVATE_FILE: Final = 0o600
 
 @final
 class SegmentFiles:
-    """The segment files in one directory."""
-
     def __init__(
         self, directory: Path, clock_ns: Callable[[], int] = time.monotonic_ns
     ) -> None:

@@ -25,7 +25,6 @@ _MIN_FREQUENT_SPANS: Final = 10
 """Span count from which an operation stays in a truncated listing."""
 
 _INTERN_CACHE_SIZE: Final = 65_536
-"""Size of the caches that intern values across segments."""
 
 _Value = TypeVar("_Value", bound=Hashable)
 _ServiceOperation = tuple[str, Operation]
@@ -46,14 +45,7 @@ class Listing(Generic[_Value]):
 class SegmentLabels:
     """The distinct keys, resources, scopes and operations of a segment.
 
-    Attributes:
-        columns: Names of the dedicated attribute columns.
-        rest_keys: Attribute keys in the overflow column.
-        event_keys: Event attribute keys.
-        link_keys: Link attribute keys.
-        resources: Distinct values of the ``resource`` column.
-        scopes: Distinct values of the ``scope`` column.
-        operations: Distinct (service, operation) pairs.
+    `columns` names the dedicated attribute columns; `rest_keys` are in the overflow column.
     """
 
     columns: Listing[str]
@@ -76,7 +68,6 @@ class SegmentLabels:
 
     @property
     def attributes(self) -> frozenset[Attribute]:
-        """The listed attribute names, with their scopes."""
         keys = {(Scope.RESOURCE, "service.name")}
         for scope, names in (
             (Scope.SPAN, map(attribute_key, self.columns.values)),

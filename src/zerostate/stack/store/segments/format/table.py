@@ -29,13 +29,9 @@ from zerostate.stack.store.segments.format.json_text import (
 
 @dataclass(frozen=True, slots=True)
 class SpanTable:
-    """A table of spans, and the attribute keys that have no dedicated column.
+    """A table with the `SPAN_SCHEMA` columns, followed by the attribute columns.
 
-    Attributes:
-        table: The `SPAN_SCHEMA` columns, followed by the attribute columns.
-        rest_keys: Keys in the `OVERFLOW` column.
-        event_keys: Event attribute keys.
-        link_keys: Link attribute keys.
+    `rest_keys` are the attribute keys in the `OVERFLOW` column.
     """
 
     table: pa.Table
@@ -127,8 +123,6 @@ def _links(columns: Columns) -> tuple[pa.Array, "_EncodedAttributes"]:
 
 @dataclass(frozen=True, slots=True)
 class _EncodedAttributes:
-    """JSON-encoded event or link attributes, and their distinct keys."""
-
     attributes: list[str]
     keys: frozenset[str]
 

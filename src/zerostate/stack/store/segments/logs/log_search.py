@@ -70,7 +70,6 @@ class LogConditions:
         )
 
     def over(self, segments: Sequence[Segment]) -> exp.Expr:
-        """Return the SQL condition for the records of `segments`."""
         query = self._query
         terms: list[exp.Expr] = [
             _TIME.copy().between(exp.convert(query.start_ns), exp.convert(query.end_ns))
@@ -101,7 +100,6 @@ class LogConditions:
         return exp.and_(*terms)
 
     def matches_attributes(self, log: StoredLog) -> bool:
-        """Return whether a record matches the query's attribute filters."""
         return all(
             tag.accepts_any(log.record.attributes)
             or tag.accepts_any(log.origin.resource.attributes)
@@ -112,8 +110,6 @@ class LogConditions:
 
 @dataclass(frozen=True, slots=True)
 class LogSnapshot:
-    """An immutable set of log segments, and the engine that queries them."""
-
     engine: Engine
     segments: tuple[Segment, ...]
 

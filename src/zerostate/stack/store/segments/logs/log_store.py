@@ -27,7 +27,6 @@ _Result = TypeVar("_Result")
 _PRIVATE_DIRECTORY: Final = 0o700
 
 _QUERY_THREADS: Final = 2
-"""Maximum number of concurrent log queries."""
 
 
 @final
@@ -107,12 +106,10 @@ class LogStore:
         return await self._run_query(_services, ())
 
     async def scrub(self) -> None:
-        """Verify the checksums of the segments that are due."""
         if self._store is not None:
             await self._store.scrub()
 
     async def tidy(self) -> None:
-        """Run one round of retention and compaction."""
         if self._store is not None:
             await self._store.tidy()
 

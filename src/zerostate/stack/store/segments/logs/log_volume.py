@@ -10,7 +10,6 @@ from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSna
 
 
 def log_volume(snapshot: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolume:
-    """Count matching records per severity level and time step."""
     conditions = LogConditions(query)
     segments = tuple(filter(conditions.may_match, snapshot.segments))
     counts: LogVolume = {}

@@ -13,7 +13,6 @@ from zerostate.stack.store.segments.read.stored_spans import AttributeValues, or
 def stored_logs(
     names: Sequence[str], rows: Iterable[tuple[Any, ...]]
 ) -> Iterator[StoredLog]:
-    """Decode `rows`, whose leading columns are `names`."""
     columns = AttributeValues(names, LOG_SCHEMA.names)
     for row in rows:
         fields = dict(zip(names, row, strict=False))

@@ -29,8 +29,6 @@ _SegmentTest = Callable[[Segment], bool]
 
 @final
 class Conditions:
-    """The time range of a query, and an expression that spans must match."""
-
     def __init__(self, query: TraceQuery, expression: Expression | None) -> None:
         self._first_ns, self._last_ns = query.start_min_ns, query.start_max_ns
         self._expression = expression
@@ -45,7 +43,6 @@ class Conditions:
         )
 
     def over(self, segments: Sequence[Segment]) -> exp.Expr:
-        """Return the SQL condition for the spans of `segments`."""
         in_range = exp.column("start_ns").between(self._first_ns, self._last_ns)
         if self._expression is None:
             return in_range

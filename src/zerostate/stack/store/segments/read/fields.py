@@ -69,8 +69,6 @@ _EXACT_DURATION: Final = exp.condition(
 
 @final
 class SegmentFields:
-    """An implementation of `Fields` that uses the metadata of specific segments."""
-
     def __init__(self, segments: Sequence[Segment]) -> None:
         self._segments = segments
         self._labels = [segment.labels for segment in segments]

@@ -45,7 +45,6 @@ class Rollups:
         )
 
     def spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
-        """Return the span rollups for the query's service."""
         service = query.service
         relevant = [
             segment for segment in segments if service in {None, *_services(segment)}

@@ -68,8 +68,6 @@ _DECODE_BATCH_ROWS: Final = 256
 
 @dataclass(frozen=True, slots=True)
 class SegmentSpans:
-    """A `Selection` of the spans in `segments` that match an optional condition."""
-
     stored: "Snapshot"
     segments: tuple[Segment, ...]
     condition: exp.Expr | None = None
@@ -174,8 +172,6 @@ def _computed(columns: Columns, segments: tuple[Segment, ...]) -> dict[str, exp.
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """An immutable set of segments, and the engine that queries them."""
-
     engine: Engine
     rollups: Rollups
     segments: tuple[Segment, ...]

@@ -24,7 +24,6 @@ from zerostate.stack.store.segments.format.json_text import (
 
 _TIME_RANGE_NS: Final = 2**64
 _ORIGIN_CACHE_SIZE: Final = 4_096
-"""Cache size for (resource, scope) pairs, which are shared between spans."""
 
 
 OUTLINE: Final = (
@@ -50,7 +49,6 @@ _OUTLINE_DEFAULTS: Final[dict[str, Any]] = {
 def stored_spans(
     names: Sequence[str], rows: Iterable[tuple[Any, ...]]
 ) -> Iterator[StoredSpan]:
-    """Decode `rows`, whose columns are `names`."""
     columns = AttributeValues(names, SPAN_SCHEMA.names)
     for row in rows:
         fields = _OUTLINE_DEFAULTS | dict(zip(names, row, strict=True))

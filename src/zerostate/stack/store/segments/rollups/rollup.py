@@ -71,7 +71,6 @@ class Rollup:
 
     @classmethod
     def of_spans(cls, table: pa.Table) -> "Rollup":
-        """Aggregate the spans of a segment table."""
         series_index, series = _series_of_spans(table)
         ids = [_bytes(table[name], width) for name, width in _IDS.items()]
         return cls.of_durations(
@@ -306,7 +305,6 @@ def _bytes(ids: pa.ChunkedArray, width: int) -> Numbers:
 def metrics_of(
     rollups: Iterable[Rollup], query: MetricsQuery
 ) -> tuple[OperationMetrics, ...]:
-    """Evaluate `query` over `rollups`."""
     parts = [rollup.selected(query) for rollup in rollups]
     if not parts:
         return ()

@@ -66,7 +66,6 @@ _INPUT_COLUMNS: Final = {
 _FACTORS: Final = np.array(
     [0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0xD6E8FEB86659FD93], np.uint64
 )
-"""Odd multipliers for hashing."""
 
 _SERVER_SIDE: Final = 1
 _FAILED: Final = 2
@@ -91,7 +90,6 @@ class ServiceGraph:
 
     @classmethod
     def of_spans(cls, table: pa.Table) -> "ServiceGraph":
-        """Build the service graph of a segment table."""
         kinds = table["kind"].to_numpy()
         rows = np.flatnonzero(_is_either(kinds, CALLERS) | _is_either(kinds, RECEIVERS))
         needed = [name for name in table.column_names if name in _INPUT_COLUMNS]
@@ -120,7 +118,6 @@ class ServiceGraph:
 
 
 def merged(parts: Sequence[ServiceGraph]) -> ServiceGraph:
-    """Merge the service graphs of segments that are being compacted."""
     joined = _join(*_concat_ends(parts), may_continue=True)
     rollups = [*(part.rollup for part in parts), joined.rollup]
     return replace(joined, rollup=Rollup.union(rollups))
@@ -166,7 +163,6 @@ def _concat_ends(parts: Sequence[ServiceGraph]) -> tuple[tuple[str, ...], CallEn
 def call_metrics_of(
     parts: Sequence[ServiceGraph], query: MetricsQuery
 ) -> tuple[CallMetrics, ...]:
-    """Evaluate `query` over the service graphs in `parts`."""
     rollups = [part.rollup for part in parts] + [
         _join(*_concat_ends(parts), may_continue=False).rollup
     ]
@@ -278,7 +274,6 @@ def _rollup(names: tuple[str, ...], callers: CallEnds, receivers: CallEnds) -> R
 
 
 def _take(ends: CallEnds, rows: Numbers) -> CallEnds:
-    """Select rows by index array or boolean mask."""
     numbers = np.flatnonzero(rows) if rows.dtype == bool else rows
     return {name: values.take(numbers) for name, values in ends.items()}
 
