@@ -165,6 +165,17 @@ def remove_durably(path: Path) -> None:
     _sync(path.parent, os.O_RDONLY | os.O_DIRECTORY)
 
 
+FileStamp = tuple[int, int, int] | None
+
+
+def file_stamp(path: Path) -> FileStamp:
+    """Return a value that changes with the file or a symlink's target; None if missing."""
+    with suppress(OSError):
+        status = path.stat()
+        return status.st_ino, status.st_mtime_ns, status.st_size
+    return None
+
+
 def _read(path: Path, max_bytes: int) -> tuple[bytes, int]:
     try:
         # O_NONBLOCK, so that opening a FIFO does not wait for a writer.

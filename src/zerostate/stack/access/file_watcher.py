@@ -1,16 +1,14 @@
 """Detection of file changes by polling."""
 
-import os
 from pathlib import Path
 from typing import Final, final
 
+from zerostate._base.files import FileStamp, file_stamp
 from zerostate.clock import Clock, SystemClock
 from zerostate.units import NS_PER_S
 
 POLL_INTERVAL_S: Final = 1.0
 """Default minimum interval between polls."""
-
-_Stamp = tuple[int, int, int] | None
 
 
 @final
@@ -39,13 +37,5 @@ class FileWatcher:
         before, self._stamps = self._stamps, self._poll()
         return self._stamps != before
 
-    def _poll(self) -> tuple[_Stamp, ...]:
-        return tuple(map(_stamp, self._paths))
-
-
-def _stamp(path: Path) -> _Stamp:
-    try:
-        status = os.stat(path)  # noqa: PTH116  # mounted secrets are symlinks
-    except OSError:
-        return None
-    return status.st_ino, status.st_mtime_ns, status.st_size
+    def _poll(self) -> tuple[FileStamp, ...]:
+        return tuple(map(file_stamp, self._paths))

@@ -1,14 +1,12 @@
 """Hot reloading of the rules file."""
 
 import logging
-import os
 from pathlib import Path
 from typing import Final, final
 
+from zerostate._base.files import file_stamp
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.rules import RulesFile, read_rules
-
-_Stamp = tuple[int, int, int]
 
 _log: Final = logging.getLogger(__name__)
 
@@ -30,7 +28,7 @@ class WatchedRules:
             ConfigError: The file is unreadable or invalid.
         """
         self.path: Final = path
-        self._stamp = self._seen = _stamp(path)
+        self._stamp = self._seen = file_stamp(path)
         self.rules: RulesFile = read_rules(path)
         self.problem = ""
 
@@ -40,7 +38,7 @@ class WatchedRules:
         This method blocks. A changed file is read only once two consecutive calls see
         the same version, because it may still be being written.
         """
-        before, self._seen = self._seen, _stamp(self.path)
+        before, self._seen = self._seen, file_stamp(self.path)
         if self._seen in (None, self._stamp) or self._seen != before:
             return False
         self._stamp = self._seen
@@ -53,11 +51,3 @@ class WatchedRules:
         self.problem = ""
         _log.warning("alerts: reloaded %s", self.path)
         return True
-
-
-def _stamp(path: Path) -> _Stamp | None:
-    try:
-        stat = os.stat(path)  # noqa: PTH116  # a single system call
-    except OSError:
-        return None
-    return stat.st_ino, stat.st_mtime_ns, stat.st_size
