@@ -20,7 +20,6 @@ account for a tenth of the startup time.
 
 
 def entry_point() -> None:
-    """Run the ``zerostate`` command and exit with its status."""
     arguments = sys.argv[1:]
     gc.set_threshold(GC_THRESHOLD)
     try:

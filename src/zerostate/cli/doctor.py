@@ -30,7 +30,6 @@ FIND_TIMEOUT_S: Final = 5.0
 """Time to wait for the test span to become queryable."""
 
 SERVICE_NAME: Final = "zerostate-doctor"
-"""Default ``service.name`` of the test span."""
 
 _MARKS: Final = {True: "ok ", False: "BAD", None: "-  "}
 
@@ -55,8 +54,6 @@ _PURPOSES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """Result of one diagnostic check."""
-
     name: str
     is_good: bool | None
     """None if the check was inconclusive, which is not a failure."""
@@ -120,7 +117,6 @@ def peer_checks(path: Path) -> Iterator[Check]:
 
 
 def version_of(distribution: str) -> str | None:
-    """Return the version of an installed distribution, None if it is not installed."""
     try:
         return importlib.metadata.version(distribution)
     except importlib.metadata.PackageNotFoundError:
@@ -365,7 +361,6 @@ async def find_test_span(
 
 
 async def _buffering_pipelines(query: QueryClient) -> list[str]:
-    """Return the names of the pipelines that have queued spans."""
     match await _request_optional(query, "/api/zs/ledger"):
         case {"pipelines": dict(pipelines)}:
             return [

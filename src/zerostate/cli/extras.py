@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from typing import Final
 
 MISSING_PACKAGE: Final = "missing_package"
-"""Error code for a missing optional dependency."""
 
 _EXTRAS: Final = {
     "up": "stack",

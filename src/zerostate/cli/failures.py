@@ -132,8 +132,6 @@ _HINTS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A command's error as reported to the user."""
-
     code: str
     """One of `zerostate.errors.ERROR_CODES`, or ``interrupted``, ``terminated`` or
     ``missing_package``."""
@@ -149,16 +147,13 @@ class Failure:
 
     @property
     def hint(self) -> str | None:
-        """Suggested remedy, if there is one."""
         return self.specific_hint or _HINTS.get(self.code)
 
     def as_json(self) -> dict[str, str]:
-        """Return the ``error`` object of ``--json`` output."""
         hint = {"hint": self.specific_hint} if self.specific_hint else {}
         return {"code": self.code, "message": self.message, **hint}
 
     def lines(self) -> list[str]:
-        """Return the error line and the optional hint line for stderr."""
         lines = [f"error: {one_line(self.message)}"]
         return [*lines, f"hint: {one_line(self.hint)}"] if self.hint else lines
 
@@ -182,7 +177,6 @@ def failure_of(error: ZeroStateError) -> Failure:
 
 
 def require_linux(platform: str = sys.platform) -> None:
-    """Raise `UnsupportedPlatformError` unless `platform` is Linux."""
     if platform != "linux":
         raise UnsupportedPlatformError(
             f"peers and the tracing stack require Linux; this platform is {platform}"

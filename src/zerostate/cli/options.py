@@ -16,7 +16,6 @@ DEFAULT_UI_URL: Final = "http://127.0.0.1:16686"
 """Default URL of the web UI and query API of ``zerostate up``."""
 
 URL_VARIABLE: Final = "ZEROSTATE_URL"
-"""Environment variable that provides the default for ``--url``."""
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 StackUrl = Annotated[
@@ -35,8 +34,6 @@ JsonLines = Annotated[
 
 
 class FileFormat(StrEnum):
-    """Values of ``--format``."""
-
     OTLP_JSON = "otlp-json"
     OTLP_PROTOBUF = "otlp-protobuf"
     JAEGER = "jaeger"

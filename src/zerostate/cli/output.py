@@ -23,10 +23,8 @@ _TERMINAL_CONTROLS: Final = re.compile(
 
 
 Response = Mapping[str, object]
-"""Result of a control request."""
 
 Lines = Callable[[Response], Iterable[str]]
-"""Function that renders a response as text lines."""
 
 
 def object_field(response: Response, name: str) -> Response | None:
@@ -88,7 +86,6 @@ def print_lines(lines: Iterable[tuple[str, bool]]) -> bool:
 
 
 def print_text(lines: Iterable[str]) -> bool:
-    """Write plain lines; see `print_lines`."""
     return print_lines((line, False) for line in lines)
 
 

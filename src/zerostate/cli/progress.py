@@ -53,7 +53,6 @@ class Progress:
             self._status.update(Text(one_line(text)))
 
     def show_failure(self, failure: Failure) -> None:
-        """Write the error, and the hint if there is one."""
         for text in failure.lines():
             self.line(text)
 

@@ -18,7 +18,6 @@ from zerostate.verification.traces import Trace, TraceSpan
 MAX_PREVIEW_LINES: Final = 8
 
 PRINTED: Final = {"stdout": "Standard output", "stderr": "Standard error"}
-"""Section titles for the module's captured streams, by file name."""
 
 CRITICAL_PATH_LEGEND: Final = "%: share of the critical path"
 
@@ -27,8 +26,6 @@ _ROLE_LABELS: Final = {"chain": "development chain", "stack": "tracing stack"}
 
 @dataclass(frozen=True, slots=True)
 class ProcessEntry:
-    """One process of the demo."""
-
     role: str
     """``requester``, ``executor``, ``member``, ``chain`` or ``stack``."""
     service: str
@@ -57,7 +54,6 @@ class Report:
     """Whether to show each span's share of the critical path."""
 
     def as_json(self) -> dict[str, object]:
-        """Return the object that ``--json`` prints; ``error`` only on failure."""
         spans = self.trace.spans if self.trace else ()
         report: dict[str, object] = {
             "trace_id": self.trace_id,
@@ -104,10 +100,8 @@ def view_instructions(
 ) -> str:
     """Return instructions for viewing the trace after the demo exits, or "" without a trace.
 
-    Args:
-        trace: The fetched trace.
-        kept_in: The data directory, or None if it was temporary.
-        is_default: Whether `kept_in` is the default of ``zerostate up``.
+    `kept_in` is the data directory, or None if it was temporary. `is_default` means that
+    ``zerostate up`` uses it by default.
     """
     if trace is None:
         return ""
@@ -121,7 +115,6 @@ def view_instructions(
 
 
 def span_json(span: TraceSpan) -> dict[str, object]:
-    """Return a span's ``--json`` representation."""
     return {
         "name": span.name,
         "service": span.service,

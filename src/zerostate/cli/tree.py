@@ -31,8 +31,6 @@ _MAX_MESSAGE_CHARS: Final = 160
 
 @dataclass(frozen=True, slots=True)
 class TreeRow:
-    """One line of the tree."""
-
     branch: str
     """Box-drawing prefix."""
 

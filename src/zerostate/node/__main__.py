@@ -24,7 +24,6 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 
 def main() -> int:
-    """Run one peer; return the exit code."""
     arguments = _parse_arguments()
     configure_stdlib_logs(service=_SERVICE)
     parent_pid = os.getppid()

@@ -57,7 +57,6 @@ from zerostate.telemetry import (
 from zerostate.units import Minor
 
 BANS_NAME: Final = "bans.json"
-"""File in the data directory that stores peer bans."""
 
 PENDING_NAME: Final = "begun"
 """Subdirectory of the data directory that stores pending tasks."""
@@ -66,25 +65,19 @@ EARNINGS_NAME: Final = "earnings.db"
 """Database in the data directory that stores the payments due for executed tasks."""
 
 HISTORY_NAME: Final = "executors.json"
-"""File in the data directory that stores each executor's track record."""
 
 MODULES_NAME: Final = "modules"
-"""Subdirectory of the data directory that caches compiled modules."""
 
 RESULTS_NAME: Final = "results"
-"""Subdirectory of the data directory that stores undelivered results."""
 
 TASKS_NAME: Final = "tasks"
 """Subdirectory of the data directory that archives the evidence of submitted tasks."""
 
 TELEMETRY_SHUTDOWN_S: Final = 2.0
-"""Timeout for flushing spans at shutdown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """Handle to a node that has finished starting."""
-
     peers: PeerNode
 
     ops_url: str | None
@@ -178,12 +171,7 @@ async def open_layers(
 ) -> AsyncIterator[Layers]:
     """Start the layers of one peer, and shut them down on exit from the context.
 
-    Args:
-        config: Node settings. ``data_dir`` must exist.
-        identity: The peer's key pair.
-        provider: Tracer provider for all layers.
-        opener: Transport factory; defaults to libp2p.
-        clock: Time source; defaults to the system clock.
+    ``config.data_dir`` must exist. The transport `opener` defaults to libp2p.
 
     Raises:
         ConfigError: The settings are unusable on this host.

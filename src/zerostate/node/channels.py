@@ -39,8 +39,6 @@ _RequestHandler = Callable[[PeerId, bytes], Awaitable[bytes]]
 
 @final
 class Counterparties:
-    """The set of peers with which this node has a channel."""
-
     def __init__(self, peer_ids: Iterable[PeerId] = ()) -> None:
         self._peer_ids = set(peer_ids)
 
@@ -95,7 +93,6 @@ class ChannelSynchroniser:
             self._idle.unpark()
 
     async def run(self) -> None:
-        """Process the queue until cancelled."""
         async with trio.open_nursery() as nursery:
             for _ in range(MAX_CONCURRENT):
                 nursery.start_soon(self._work)

@@ -46,10 +46,8 @@ from zerostate.telemetry.trust import TrustPolicy
 from zerostate.units import Minor
 
 MAX_CONFIG_BYTES: Final = 1 << 20
-"""Maximum size of a configuration file."""
 
 MAX_SOCKET_PATH_BYTES: Final = 107
-"""Maximum length of a Unix socket path on Linux (unix(7), ``sun_path``)."""
 
 MAX_EXPORT_DELAY_S: Final = 3600.0
 """Maximum `NodeConfig.export_delay_s`; older spans are useless for monitoring."""
@@ -419,5 +417,4 @@ class NodeConfig(BaseModel):
 
 
 def _key(field: re.Match[str]) -> str:
-    """Map a layer's field name to its key in the configuration file."""
     return field[1] if field[1] in NodeConfig.model_fields else field[0]

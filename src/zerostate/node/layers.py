@@ -18,8 +18,6 @@ from zerostate.p2p.background import Supervisor
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layers:
-    """The assembled layers of one peer."""
-
     peers: PeerNode
     clock: Clock
 
@@ -41,11 +39,9 @@ class Layers:
     """Payments due for executed tasks; None on a non-executor. The owner must call its `run`."""
 
     upkeep: Supervisor
-    """Supervisor for background jobs."""
 
     counts: Sequence[Callable[[], Mapping[str, int]]]
     """Sources of payment-related counters."""
 
     def payment_counts(self) -> Mapping[str, int]:
-        """Return the merged counters of all `counts`."""
         return {name: n for source in self.counts for name, n in source().items()}

@@ -26,13 +26,9 @@ def check_empty(directory: Path) -> None:
 def save_output(
     output: bytes, *, has_files: bool, path: Path | None, directory: Path | None
 ) -> None:
-    """Write standard output to `path`, and the module's files to `directory`.
+    """Write standard output to `path`, and the module's files to `directory`; None skips.
 
-    Args:
-        output: Raw output from the executor.
-        has_files: Whether `output` is a file bundle.
-        path: Destination of standard output, or None to skip it.
-        directory: Empty or missing directory for the files, or None to skip them.
+    `has_files` means that `output` is a file bundle. `directory` must be empty or missing.
 
     Raises:
         OutputError: Writing failed, or `directory` is set but the task has no files.

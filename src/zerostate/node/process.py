@@ -80,7 +80,6 @@ def die_with_parent(parent_pid: int) -> None:
 
 
 def ready_fields(config: NodeConfig, ready: app.Ready) -> dict[str, object]:
-    """Return the JSON fields of a node's ready line."""
     return {
         "pid": os.getpid(),
         "peer_id": ready.peers.peer_id,

@@ -25,7 +25,6 @@ MAX_NAME_CHARS: Final = 64
 """Maximum length of a manifest name derived from a file name."""
 
 DEFAULT_QUEUE_TIMEOUT_S: Final = 1800.0
-"""Default queue timeout."""
 
 _INVALID_NAME_CHARS: Final = re.compile(r"[^a-z0-9._-]+")
 
@@ -35,8 +34,6 @@ DEFAULT_PRICE: Final = {"base": 1_000, "per_gigafuel": 1_000_000, "max_total": 1
 
 @dataclass(frozen=True, slots=True)
 class TaskSubmission:
-    """A task as specified by the user."""
-
     module_path: Path
     input_path: Path | None
     """None means empty input."""
@@ -58,25 +55,20 @@ class TaskSubmission:
 
 @dataclass(frozen=True, slots=True)
 class TaskFiles:
-    """The loaded contents of a submission."""
-
     module: bytes
     input: bytes
     manifest: Manifest
 
     @property
     def size_bytes(self) -> int:
-        """Combined size of the module and the input."""
         return len(self.module) + len(self.input)
 
     @property
     def input_sha256(self) -> bytes:
-        """SHA-256 of the input, 32 bytes."""
         return hashlib.sha256(self.input).digest()
 
 
 async def read_files(submission: TaskSubmission) -> TaskFiles:
-    """Run `load_files` in a worker thread."""
     return await trio.to_thread.run_sync(load_files, submission)
 
 
@@ -178,6 +170,5 @@ def manifest_of(
 
 
 def _name_of(module_path: Path) -> str:
-    """Derive a valid manifest name from any file name."""
     name = _INVALID_NAME_CHARS.sub("-", module_path.stem.lower()).strip("-_.")
     return name[:MAX_NAME_CHARS] or "module"

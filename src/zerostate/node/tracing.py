@@ -42,8 +42,6 @@ calls, so they set ``zerostate.background`` instead.
 
 
 class NodeTracer(LayerTracer):
-    """Tracer for ``task.*`` spans."""
-
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("node", provider)
 
@@ -75,7 +73,6 @@ class TaskSpanRecorder:
 
     @property
     def is_recorded(self) -> bool:
-        """Whether the span is sampled."""
         return self._span.get_span_context().trace_flags.sampled
 
     def candidates(self, count: int) -> None:
@@ -87,11 +84,9 @@ class TaskSpanRecorder:
         self._span.set_attribute(attr.TASK_BIDS, count)
 
     def attempts(self, count: int) -> None:
-        """Record the number of bidders tried so far."""
         self._span.set_attribute(attr.TASK_ASKED, count)
 
     def declined(self, executor: PeerId, failure: Exception) -> None:
-        """Record that a bidder did not accept the task."""
         self._span.add_event(
             attr.EVENT_TASK_DECLINED,
             {attr.PEER_ID: executor, attr.ERROR_TYPE: error_type(failure)},

@@ -46,8 +46,6 @@ _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoOptions:
-    """Command-line options of ``zerostate demo``."""
-
     input: Path | None = None
     """Task input. Defaults to the project's README or a bundled sample."""
 
@@ -61,7 +59,6 @@ class DemoOptions:
     """Number of peers, not counting the stack and the chain."""
 
     settle: bool = False
-    """Close the channel after the task and settle it on chain."""
 
     once: bool = False
     """Exit after the result instead of serving the trace until Ctrl-C."""
@@ -70,7 +67,6 @@ class DemoOptions:
     """Print one JSON object instead of text, then exit."""
 
     verbose: bool = False
-    """Show the logs of all processes."""
 
     @property
     def keeps_running(self) -> bool:
@@ -138,9 +134,8 @@ def stop_requests(
 ) -> Iterator[StopRequest]:
     """Install shutdown handlers on the running event loop for the duration of the block.
 
-    Args:
-        on_first: Starts a graceful shutdown.
-        on_second: Called for each further signal to force the shutdown.
+    The first signal calls `on_first`; each further one calls `on_second` to force the
+    shutdown.
     """
     loop = asyncio.get_running_loop()
     request = StopRequest(on_first, on_second)
@@ -158,8 +153,6 @@ def stop_requests(
 
 @final
 class _Demo:
-    """One run of the demo."""
-
     def __init__(
         self,
         options: DemoOptions,
@@ -256,7 +249,6 @@ class _Demo:
         raise ProcessError("the tracing stack exited unexpectedly")
 
     def _conclude(self, failure: Failure | None) -> int:
-        """Print any pending report and error, and return the exit code."""
         if failure is None:
             return EXIT_OK
         if self._is_printed and failure.code == "interrupted":

@@ -40,24 +40,20 @@ class ForkServer:
 
     def __init__(self, requests: socket.socket, programs: Sequence[str]) -> None:
         self.programs: Final = frozenset(programs)
-        """Programs that the server has preloaded."""
         self._requests = requests
 
     def fork(
         self, program: str, arguments: Sequence[str], *, stdout: int, stderr: int
     ) -> socket.socket:
-        """Fork a child that runs `program` in a new process group.
+        """Fork a child that runs one of `programs` in a new process group.
 
-        Args:
-            program: One of `programs`.
-            arguments: Command-line arguments.
-            stdout: Descriptor for the child's stdout; may be closed after the call.
-            stderr: Descriptor for the child's stderr; may be closed after the call.
+        The descriptors `stdout` and `stderr` may be closed after the call.
 
         Returns:
             A status socket that delivers two lines: the pid, and later the exit code
-                (negative for a signal). Closing it kills the child's process group. The
-                pid is not reused until then.
+                (negative
+            for a signal). Closing it kills the child's process group. The pid is not reused
+            until then.
 
         Raises:
             OSError: The fork server has exited.
@@ -81,16 +77,13 @@ def run_fork_server(
     environ: Mapping[str, str],
     lazy_imports: Iterable[str] = (),
 ) -> Iterator[ForkServer]:
-    """Run a fork server that preloads `programs` for the duration of the block.
+    """Run a fork server that preloads `programs` and `lazy_imports` during the block.
 
     Call this before starting any thread or event loop. Remaining children are killed
-    when the block exits or this process dies.
-
-    Args:
-        programs: Entry points as ``module:function``, or ``module`` for its ``main``.
-            Each returns an exit code.
-        environ: Environment of all children.
-        loaded_later: Modules that the programs import lazily, to preload as well.
+    when the
+    block exits or this process dies. A program is ``module:function``, or ``module``
+    for its
+    ``main``, and returns an exit code.
     """
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     parent_pid = os.getpid()
@@ -164,7 +157,6 @@ class Child:
         return cls(int(pid), stdout, stderr, status_reader, status_writer)
 
     async def wait(self) -> int:
-        """Wait for the child to exit and return its exit code."""
         return await asyncio.shield(self._exit_task)
 
     async def _read_exit_code(
@@ -178,7 +170,6 @@ class Child:
 
 
 def _run_and_exit(main: Callable[[], int | None]) -> NoReturn:
-    """Run `main` and exit the process with its return code."""
     code: object = 1
     try:
         code = main()

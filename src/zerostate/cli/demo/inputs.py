@@ -95,7 +95,6 @@ def default_input(run_dir: Path, *, cwd: Path | None = None) -> Path:
 
 
 def default_module(run_dir: Path) -> Path:
-    """Write the bundled SHA-256 module to `run_dir` and return its path."""
     module = run_dir / "sha256.wasm"
     # Importing the execution package would load the whole WebAssembly runtime.
     shipped = resources.files("zerostate") / "execution" / "tasks" / module.name

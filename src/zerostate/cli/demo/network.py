@@ -62,8 +62,6 @@ CONNECT_TIMEOUT_S: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A running peer."""
-
     role: Role
     peer_id: PeerId
     addresses: tuple[str, ...]
@@ -73,30 +71,24 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """The running processes of the demo."""
-
     stack: ManagedProcess
     chain: ManagedProcess
     otlp_http: str
     ui: str
     data_dir: Path
-    """The stack's data directory."""
     is_persistent: bool
     """Whether `data_dir` outlives the demo."""
     peers: tuple[Peer, ...]
 
     @property
     def requester(self) -> Peer:
-        """The peer that submits tasks."""
         return self.peers[0]
 
     @property
     def executor(self) -> Peer:
-        """The peer that executes tasks."""
         return self.peers[1]
 
     def processes(self) -> tuple[ProcessEntry, ...]:
-        """Return the processes with their roles and ids."""
         peers = (
             ProcessEntry(
                 peer.role.role, peer.role.service, peer.process.pid, peer.peer_id

@@ -13,7 +13,6 @@ from zerostate.ids import PeerId
 from zerostate.node.storage.identity import load_or_create
 
 LOOPBACK: Final = "127.0.0.1"
-"""The only address the demo listens on."""
 
 MIN_PEERS: Final = 3
 """The smallest guild: a requester, an executor and one other member."""
@@ -48,8 +47,6 @@ _POLL_S: Final = 0.25
 
 @dataclass(frozen=True, slots=True)
 class DemoPorts:
-    """Ports of the tracing stack and the chain."""
-
     otlp_http: int = 4318
     """OTLP over HTTP (OpenTelemetry protocol specification, default port)."""
 
@@ -68,8 +65,6 @@ DEFAULT_PORTS: Final = DemoPorts()
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """Role and capabilities of one peer."""
-
     role: str
     service: str
     capabilities: tuple[str, ...] = ()
@@ -79,8 +74,6 @@ class Role:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Programs:
-    """Entry points of the demo's processes; see `ProcessSpec.program`."""
-
     peer: str = PEER_PROGRAM
     chain: str = CHAIN_PROGRAM
     stack: str = STACK_PROGRAM
@@ -88,13 +81,10 @@ class Programs:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkPlan:
-    """Size, directories and programs of the network to start."""
-
     peers: int
     """Number of peers, from `MIN_PEERS` to `MAX_PEERS`."""
 
     data_dir: Path
-    """The stack's data directory."""
 
     is_data_dir_explicit: bool
     """Whether the user chose `data_dir`. If not, a locked one is replaced by a temporary one."""
@@ -108,7 +98,6 @@ class NetworkPlan:
 
 
 def roles(peers: int) -> tuple[Role, ...]:
-    """Return the roles for a network of `peers` peers, the requester first."""
     members = (
         Role("member", "member" if number == 1 else f"member-{number}", ("witness",))
         for number in range(1, peers - 1)
@@ -177,7 +166,6 @@ def choose_ports(preferred: DemoPorts = DEFAULT_PORTS) -> DemoPorts:
 
 
 def stack_spec(plan: NetworkPlan, data_dir: Path, ports: DemoPorts) -> ProcessSpec:
-    """Return the process spec of a stack that stores traces in `data_dir`."""
     options = {
         "--data": data_dir,
         "--host": LOOPBACK,
@@ -219,7 +207,6 @@ def chain_spec(
 
 
 def chain_settings(port: int) -> dict[str, object]:
-    """Return the chain section of a paying or paid peer's configuration."""
     return {
         "chain": {
             "url": f"http://{LOOPBACK}:{port}",

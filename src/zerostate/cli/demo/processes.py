@@ -49,8 +49,6 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessSpec:
-    """Specification of a child process."""
-
     name: str
     """Display name, such as ``executor``."""
 
@@ -60,7 +58,6 @@ class ProcessSpec:
     arguments: tuple[str, ...] = ()
 
     log_path: Path
-    """File that receives stderr."""
 
     is_server: bool = False
     """Whether to stop it last because other processes use it until they exit."""
@@ -115,8 +112,6 @@ class ProcessLog:
 
 @final
 class ManagedProcess:
-    """A supervised child process."""
-
     def __init__(self, spec: ProcessSpec, child: Child, log: ProcessLog) -> None:
         self.spec: Final = spec
         self.pid: Final = child.pid
@@ -144,7 +139,6 @@ class ManagedProcess:
                 return
 
     async def wait(self) -> int:
-        """Wait for the process to exit and return its exit code."""
         return await self._child.wait()
 
     async def read_ready_line(self, timeout_s: float) -> None:

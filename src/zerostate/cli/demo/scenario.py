@@ -222,8 +222,6 @@ class Scenario:
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """Result of settling a channel."""
-
     tx_hash: str
 
     trace_ids: tuple[str, ...]

@@ -113,7 +113,6 @@ class TraceWriter:
                 self._file.close()
 
     def write(self, trace: object) -> None:
-        """Write one trace; raise `OutputError` on failure."""
         text = json.dumps(trace, ensure_ascii=False, allow_nan=False).encode()
         match self._format:
             case FileFormat.JAEGER:

@@ -74,18 +74,14 @@ but the channel's state still shows how it was settled.
 
 @dataclass(frozen=True, slots=True)
 class VerifiedTrace:
-    """A trace verdict with its text and JSON renderings."""
-
     result: TraceVerdict
     chain: str | None = None
-    """URL from ``--chain``, if set."""
 
     @property
     def exit_code(self) -> int:
         return VERDICT_EXIT_CODES[self.result.verdict]
 
     def as_json(self) -> dict[str, object]:
-        """Return the object that ``--json`` prints."""
         result = self.result
         settlement = result.settlement
         return {
@@ -99,7 +95,6 @@ class VerifiedTrace:
         }
 
     def lines(self) -> Iterator[tuple[str, bool]]:
-        """Yield the text report as ``(line, is_error)`` pairs."""
         result = self.result
         yield f"Trace {result.trace_id}", False
         yield from _table(result.rows)
@@ -151,14 +146,12 @@ def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> Verifi
 def verify_fetched_traces(
     traces: StoredTaskTraces, *, chain: str | None = None
 ) -> TraceVerdict:
-    """Verify traces that are already fetched; see `verify_trace`."""
     return verify_task_traces(
         traces, None if chain is None else partial(_with_chain_state, chain)
     )
 
 
 async def fetch_task_traces(query: QueryClient, trace_id: str) -> StoredTaskTraces:
-    """Fetch a trace and its linked settlement traces."""
     trace = await query.trace(trace_id)
     settlements = [
         settlement async for settlement in _settlements(query, trace.trace_id)
@@ -236,7 +229,6 @@ def _with_chain_state(
 
 
 def _unsettled(state: OnChainState, channel_id: ChannelId) -> Iterator[str]:
-    """Describe a channel that is not yet settled on chain."""
     if state.status == "open":
         yield (
             f"The channel is still open on the chain, with a deposit of {state.deposit}."

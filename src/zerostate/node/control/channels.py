@@ -29,8 +29,6 @@ POLL_INTERVAL_S: Final = 0.5
 
 @final
 class ChannelCommands:
-    """Handlers for the ``channel_*`` methods."""
-
     def __init__(
         self, channels: ChannelManager, trace_url: Callable[[str], str | None]
     ) -> None:

@@ -17,13 +17,10 @@ from zerostate.node.control.server import (
 from zerostate.node.progress import Progress
 
 MAX_FORMATION_TIMEOUT_S: Final = 600.0
-"""Maximum ``timeout_s`` of ``guild_create``."""
 
 
 @final
 class GuildCommands:
-    """Handlers for the ``guild_*`` methods."""
-
     def __init__(self, guilds: GuildService, me: PeerId) -> None:
         self._guilds = guilds
         self._me = me

@@ -18,7 +18,6 @@ from zerostate.node.progress import Progress
 from zerostate.telemetry import TelemetryHandle
 
 MAX_FLUSH_S: Final = 30.0
-"""Maximum ``timeout_s`` of ``flush``."""
 
 NON_CANCELLABLE: Final = frozenset(
     {
@@ -40,8 +39,6 @@ must be persisted, and signatures and chain transactions cannot be revoked.
 
 @final
 class Commands:
-    """All control methods of a node."""
-
     def __init__(
         self,
         layers: Layers,

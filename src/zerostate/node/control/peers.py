@@ -21,8 +21,6 @@ MAX_LISTED_PEERS: Final = 1000
 
 @final
 class PeerCommands:
-    """Handlers for the ``peer_*`` methods."""
-
     def __init__(self, peers: PeerNode, bans: Bans) -> None:
         self._peers = peers
         self._bans = bans

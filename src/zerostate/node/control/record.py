@@ -32,8 +32,6 @@ _VERSION: Final = 1
 @final
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """A progress event in a task's lifecycle."""
-
     stage: str
     text: str
     data: Mapping[str, object] | None
@@ -65,18 +63,15 @@ class TaskRecord:
         return CANCELLED if self.error[0] == CANCELLED else "failed"
 
     def wake(self) -> None:
-        """Wake all waiters on `changed`."""
         self.changed.set()
         self.changed = trio.Event()
 
     def add_stage(self, stage: Stage) -> None:
-        """Append a stage, unless `MAX_STAGES` is reached."""
         if len(self.stages) < MAX_STAGES:
             self.stages.append(stage)
             self.wake()
 
     def end(self, result: Mapping[str, object], error: tuple[str, str] | None) -> None:
-        """Record the task's outcome."""
         self.result, self.error = result, error
         self.wake()
 
@@ -142,11 +137,9 @@ class TaskRecords:
         self._tasks: OrderedDict[TaskId, TaskRecord] = OrderedDict()
 
     def count_in_progress(self) -> int:
-        """Return the number of unfinished tasks."""
         return sum(task.result is None for task in self._tasks.values())
 
     def start(self, task_id: TaskId) -> TaskRecord:
-        """Create the record of a new task."""
         task = self._tasks[task_id] = TaskRecord()
         ended = [
             other_id
@@ -166,7 +159,6 @@ class TaskRecords:
         return self._tasks[task_id]
 
     def get(self, task_id: TaskId) -> TaskRecord | None:
-        """Return a task's record, if it is in memory."""
         return self._tasks.get(task_id)
 
     async def find(self, task_id: TaskId) -> TaskRecord | None:
@@ -186,7 +178,6 @@ class TaskRecords:
             ) from exc
 
     async def all(self) -> dict[TaskId, TaskRecord]:
-        """Return all readable records."""
         records = dict(self._tasks)
         for task_id in await self._archive.tasks_with_file(RECORD_NAME):
             if task_id not in records:

@@ -103,8 +103,6 @@ class CommandError(ZeroStateError):
 
 @final
 class ControlServer:
-    """Serves `methods` on the socket `path`."""
-
     def __init__(
         self,
         path: Path,

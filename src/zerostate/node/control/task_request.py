@@ -8,13 +8,10 @@ from zerostate.node.control.server import Params, integer, number, text
 from zerostate.node.submission import DEFAULT_QUEUE_TIMEOUT_S, TaskSubmission
 
 MAX_DEADLINE_S: Final = 3600.0
-"""Maximum ``deadline_s`` of a task."""
 
 MAX_QUEUE_S: Final = 86_400.0
-"""Maximum ``queue_s`` of a task."""
 
 MAX_TASK_MEMBERS: Final = 49
-"""Maximum ``members`` of a task."""
 
 
 def submission_of(params: Params) -> TaskSubmission:

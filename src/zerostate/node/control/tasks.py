@@ -50,7 +50,6 @@ MAX_IN_PROGRESS: Final = 1_000
 """Maximum number of running and queued tasks; further submissions are rejected."""
 
 DEFAULT_LISTED: Final = 20
-"""Default ``limit`` of ``task_list``."""
 
 STATUS_INTERVAL_S: Final = 1.0
 """Interval for reporting a task's queue position or transfer progress to the client."""
@@ -70,8 +69,6 @@ class _Running:
 
 @final
 class TaskCommands:
-    """Handlers for the ``task_*`` methods."""
-
     def __init__(
         self,
         layers: Layers,
@@ -322,7 +319,6 @@ class TaskCommands:
             del self._running[report.task_id]
 
     async def on_late_result(self, report: TaskReport) -> bool:
-        """Record a late result; see `save`."""
         task = self._records.get(report.task_id)
         if task is not None:
             text = "late result received"

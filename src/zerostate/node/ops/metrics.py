@@ -22,7 +22,6 @@ from zerostate.telemetry.export.snapshot import Histogram
 from zerostate.units import NS_PER_S
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
-"""Prometheus's text exposition format."""
 
 MAX_PEER_SERIES: Final = 256
 """Maximum number of peers with per-peer series, in order of id. Totals include all peers."""
@@ -42,8 +41,6 @@ def render_metrics(ops: NodeStatus) -> bytes:
 
 
 class _StaticCollector(Collector):
-    """A collector for precomputed metrics."""
-
     def __init__(self, metrics: Iterable[Metric]) -> None:
         self._metrics = tuple(metrics)
 

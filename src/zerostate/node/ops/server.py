@@ -42,10 +42,8 @@ MAX_HEAD_BYTES: Final = 16 << 10
 """Maximum size of the request line and headers; larger requests get status 400."""
 
 KEEP_ALIVE_S: Final = 5
-"""Idle timeout of a connection."""
 
 START_TIMEOUT_S: Final = 5.0
-"""Timeout for the server thread to start."""
 
 STOP_TIMEOUT_S: Final = 2.0
 """Timeout for joining the server thread, after which it is abandoned."""
@@ -103,17 +101,14 @@ class _Endpoints:
         self._ops = ops
 
     async def healthz(self, _request: Request) -> Response:
-        """Serve the liveness probe."""
         reason = self._ops.stuck()
         return _probe_response("stuck" if reason else "ok", [reason] if reason else [])
 
     async def readyz(self, _request: Request) -> Response:
-        """Serve the readiness probe."""
         missing = self._ops.missing()
         return _probe_response("not ready" if missing else "ok", missing)
 
     async def health(self, _request: Request) -> Response:
-        """Serve the detailed health report."""
         status = 503 if self._ops.stuck() else 200
         return JSONResponse(health_report(self._ops), status, headers=_NO_STORE)
 

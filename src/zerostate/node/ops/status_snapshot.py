@@ -18,7 +18,6 @@ from zerostate.p2p.health import RoundTrips
 from zerostate.telemetry import TelemetryHandle
 
 TICK_S: Final = 0.5
-"""Interval between event loop ticks."""
 
 LAG_WINDOW_TICKS: Final = 120
 """Number of ticks in the window for the maximum lag: one minute."""
@@ -39,7 +38,6 @@ class StatusSnapshot:
     connected: frozenset[PeerId]
 
     bootstrap: frozenset[PeerId]
-    """Ids of the configured bootstrap peers."""
 
     health: Mapping[PeerId, HealthReport]
     """Latest health report of each connected peer that has one."""
@@ -107,11 +105,9 @@ class LoopMonitor:
             self._ticked_at_s = self._monotonic_s()
 
     def silence_s(self) -> float:
-        """Return the time since the last tick."""
         return self._monotonic_s() - self._ticked_at_s
 
     def lag_s(self) -> float:
-        """Return the delay of the last tick."""
         return self._lags_s[-1]
 
     def worst_lag_s(self) -> float:

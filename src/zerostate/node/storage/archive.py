@@ -78,17 +78,12 @@ _logger: Final = logging.getLogger("zerostate.node")
 class TaskArchive:
     """A size-limited archive with one private directory per task.
 
-    Must be created in a trio task. Task directories are created atomically, so a crash
-    never leaves a partial one.
-
-    Args:
-        directory: Created with mode 0700 if missing.
-        max_tasks: Maximum number of tasks.
-        max_bytes: Maximum total size.
-        max_spare_bytes: Maximum total size of modules and inputs, after deduplication.
+    Must be crea.ed in a trio task. Task directories are created atomically, so a crash
+    never
+    leaves a partial one. `max_spare_bytes` limits modules and inputs, after deduplication.
 
     Raises:
-        ConfigError: `directory` is not accessible.
+        ConfigError: `directory`, created with mode 0700 if missing, is not accessible.
     """
 
     def __init__(
@@ -136,7 +131,6 @@ class TaskArchive:
         )
 
     def directory_of(self, task_id: TaskId) -> Path:
-        """Return the directory of an archived task."""
         return self._directory / task_id
 
     async def read(
@@ -278,7 +272,6 @@ class TaskArchive:
 
 
 def _size(path: Path) -> int:
-    """Return the size of a file, or 0 if it does not exist."""
     try:
         return path.stat().st_size
     except OSError:

@@ -10,7 +10,6 @@ from typing import Final
 from zerostate.errors import ConfigError, StoreLockedError
 
 SOCKET_NAME: Final = "control.sock"
-"""File name of the node's control socket."""
 
 IDENTITY_NAME: Final = "identity.key"
 """File with the seed of the peer's private key."""

@@ -13,10 +13,8 @@ from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 
 MODULE_NAME: Final = "module"
-"""File with the module that a task ran."""
 
 INPUT_NAME: Final = "input"
-"""File with a task's input."""
 
 SPARE_NAMES: Final = (MODULE_NAME, INPUT_NAME)
 """Files that are needed to replay a task, but not to verify its evidence."""
@@ -91,7 +89,6 @@ class SharedFileStore:
 
     @property
     def total_bytes(self) -> int:
-        """Total size, counting each shared file once."""
         return sum(self._sizes.values())
 
     def restore(self, task_dirs: Iterable[Path]) -> None:
@@ -109,7 +106,6 @@ class SharedFileStore:
         self.drop_unused()
 
     def drop_unused(self) -> None:
-        """Delete files that no task references."""
         for name, inode in tuple(self._inodes.items()):
             if inode not in self._refcounts:
                 del self._inodes[name]

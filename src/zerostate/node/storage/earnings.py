@@ -82,10 +82,8 @@ received the result cannot pay at all.
 """
 
 MAX_TOP_DEBTORS: Final = 8
-"""Number of top debtors that `Earnings.all_unpaid` lists."""
 
 POLL_INTERVAL_S: Final = 10.0
-"""Interval between rounds of payment checks."""
 
 CHECK_DELAY_S: Final = 0.1
 """Delay between requesters within a round.
@@ -102,8 +100,6 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(frozen=True, slots=True)
 class LedgerEntry:
-    """Ledger entry for one completed task."""
-
     payment: ExpectedPayment
     requester: PeerId | None
     """The debtor; None in entries written before schema version 2."""
@@ -114,8 +110,6 @@ class LedgerEntry:
 @final
 @dataclass(frozen=True, slots=True)
 class UnpaidSummary:
-    """Summary of completed tasks with no confirmed payment."""
-
     tasks: int
     requesters: int
     worst: tuple[tuple[PeerId, int], ...]
@@ -318,7 +312,6 @@ class Earnings:
             )
 
     def _expired(self, tasks: Mapping[TaskId, LedgerEntry]) -> list[TaskId]:
-        """Return the tasks that ended more than `UNPAID_FOR_S` ago."""
         since_ns = self._clock.wall_ns() - round(UNPAID_FOR_S * NS_PER_S)
         return [task_id for task_id in tasks if tasks[task_id].ended_unix_ns < since_ns]
 

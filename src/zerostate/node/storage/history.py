@@ -50,8 +50,6 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(frozen=True, slots=True)
 class Record:
-    """Outcome counts of one executor."""
-
     completed: int = 0
     failed: int = 0
     lost: int = 0
@@ -60,7 +58,6 @@ class Record:
 
     @property
     def tasks(self) -> int:
-        """Total number of tasks."""
         return self.completed + self.failed + self.lost + self.late + self.declined
 
     @property
@@ -97,11 +94,9 @@ class ExecutorHistory:
         return self._records.get(executor, Record())
 
     def reliability(self, executor: PeerId) -> Fraction:
-        """Return an executor's `Record.reliability`."""
         return self.of(executor).reliability
 
     def record(self, executor: PeerId, ending: AssignmentOutcome) -> None:
-        """Record the outcome of a task assigned to `executor`."""
         self._records[executor] = self.of(executor).plus(ending)
         self._records.move_to_end(executor)
         if len(self._records) > MAX_EXECUTORS:
@@ -110,13 +105,11 @@ class ExecutorHistory:
         self.changed = trio.Event()
 
     def as_bytes(self) -> bytes:
-        """Serialise all records to JSON, least recently used first."""
         executors = {peer: asdict(record) for peer, record in self._records.items()}
         return json.dumps({"version": _VERSION, "executors": executors}).encode()
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Deserialise the output of `as_bytes`, or raise `StoreCorruptError`."""
         try:
             document = json.loads(data)
             version = document["version"]
@@ -162,8 +155,6 @@ async def open_history(
 
 
 class _HistoryWriter:
-    """Background writer for an `ExecutorHistory`."""
-
     def __init__(
         self,
         path: Path,

@@ -83,12 +83,10 @@ class PendingTask:
 
     @property
     def is_recorded(self) -> bool:
-        """Whether the task's trace is sampled."""
         # The last bit of `traceparent` (W3C Trace Context section 3.2.2.5.1).
         return self.traceparent.endswith(("1", "3", "5", "7", "9", "b", "d", "f"))
 
     def as_bytes(self) -> bytes:
-        """Serialise the task to JSON."""
         expected = None
         if self.expected is not None:
             manifest = base64.b64encode(self.expected.manifest).decode()
@@ -104,7 +102,6 @@ class PendingTask:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Deserialise the output of `as_bytes`, or raise `StoreCorruptError`."""
         match load_json(data, "pending task"):
             case {
                 "version": 1,
@@ -123,12 +120,8 @@ class PendingTask:
 class PendingTaskStore:
     """A node's pending tasks, stored as one private file each.
 
-    Args:
-        directory: Created with mode 0700 if missing.
-        min_free_bytes: Free disk space required to start a task.
-
     Raises:
-        ConfigError: `directory` is not accessible.
+        ConfigError: `directory`, crea.ed with mode 0700 if missing, is not accessible.
     """
 
     def __init__(
@@ -153,7 +146,6 @@ class PendingTaskStore:
         return self._tasks.get(task_id)
 
     def all(self) -> Mapping[TaskId, PendingTask]:
-        """Return all pending tasks, oldest first."""
         return dict(self._tasks)
 
     async def save(
@@ -345,7 +337,6 @@ class Submissions:
             raise StoreCorruptError(f"{task_dir}: {exc}") from exc
 
     def drop(self, task_id: TaskId) -> None:
-        """Delete a stored submission, if it exists."""
         task_dir = self._directory / task_id
         if task_dir.exists():
             self._shared.release(task_dir)

@@ -30,8 +30,6 @@ MAX_WAITING: Final = 1_024
 @final
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExecutorTerms:
-    """The limits and price under which an executor accepts tasks."""
-
     capabilities: tuple[str, ...]
     price: Price | None
     """None accepts the price that each task offers."""
@@ -39,13 +37,10 @@ class ExecutorTerms:
     max_module_bytes: int
     max_input_bytes: int
     max_wall_s: float
-    """Maximum wall time that a manifest may request."""
 
     max_memory_bytes: int
-    """Maximum memory that a manifest may request."""
 
     workers: int
-    """Number of tasks that run concurrently."""
 
     capacity: int
     """Maximum number of running and waiting tasks."""
@@ -157,13 +152,10 @@ class CreditLimiter:
 @final
 @dataclass(slots=True)
 class _QueuedRequester:
-    """Queue entry of a requester that was declined because no worker was free."""
-
     task_id: str
     """The most recently requested task."""
 
     requested_s: float
-    """Time of the most recent request."""
 
     offered_s: float | None = None
     """Time at which a worker was first reserved for the requester."""

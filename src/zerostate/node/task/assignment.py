@@ -101,7 +101,6 @@ class Assignment:
         return self.expected.manifest
 
     output: OutputAssembler = field(init=False)
-    """Output chunks received so far."""
 
     sent_bytes: int = 0
     """Bytes of module and input that the executor has fetched in chunks."""
@@ -119,7 +118,6 @@ class Assignment:
         return is_sending or self.output.size_bytes > 0
 
     def transfer(self) -> str | None:
-        """Describe the progress of a chunked transfer, if there is one."""
         total_bytes = self.files.size_bytes
         if self.output.size_bytes:
             return f"{self.output.size_bytes / (1 << 20):.0f} MiB of output received"
@@ -222,7 +220,6 @@ class Assignments:
             del self._lost_assignments[resumed.expected.task_id]
 
     def transfer(self, task_id: TaskId) -> str | None:
-        """Describe the progress of a task's chunked transfer, if there is one."""
         assignment = self._assigned.get(task_id)
         return None if assignment is None else assignment.transfer()
 

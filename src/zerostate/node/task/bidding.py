@@ -62,8 +62,6 @@ _logger: Final = logging.getLogger("zerostate.node")
 @final
 @dataclass(slots=True)
 class _Offer:
-    """The responses to one task offer."""
-
     candidates: dict[PeerId, Member]
     bids: dict[PeerId, Bid] = field(default_factory=dict)
     refusals: dict[PeerId, str] = field(default_factory=dict)
@@ -92,8 +90,6 @@ class _Offer:
 
 @final
 class Auction:
-    """Runs the auctions for a requester's tasks."""
-
     def __init__(
         self,
         parts: RequesterContext,

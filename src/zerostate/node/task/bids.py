@@ -10,7 +10,6 @@ from zerostate.guild import Member
 from zerostate.ids import PeerId
 
 Fault = Literal["capability", "price", "expired"]
-"""The reason why a bid is ineligible."""
 
 PRICE_FLOOR_SHARE: Final = Fraction(1, 4)
 """Price floor for ranking, as a fraction of the task's offer at its fuel limit.
@@ -65,7 +64,6 @@ class BidTerms:
         )
 
     def cost(self, fuel: int) -> int:
-        """Return the price of a run that consumes `fuel`."""
         for_fuel = -(-self.per_gigafuel * fuel // GIGAFUEL)
         return min(self.base + for_fuel, self.max_total)
 
@@ -73,8 +71,6 @@ class BidTerms:
 @final
 @dataclass(frozen=True, slots=True)
 class Bid:
-    """One executor's bid for one task."""
-
     executor: PeerId
     terms: BidTerms
     capabilities: tuple[str, ...]
@@ -92,15 +88,12 @@ class Bid:
         return self.expires_ns is not None
 
     def is_valid(self, now_ns: int) -> bool:
-        """Return whether the bid is still valid at `now_ns`."""
         return self.expires_ns is None or now_ns < self.expires_ns
 
 
 @final
 @dataclass(frozen=True, slots=True)
 class BidRanking:
-    """The result of ranking bids."""
-
     ranked: tuple[Bid, ...]
     """Eligible bids, best first."""
 

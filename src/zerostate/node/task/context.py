@@ -21,8 +21,6 @@ from zerostate.p2p import Message, PeerNode
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequesterContext:
-    """The dependencies of a requester."""
-
     peers: PeerNode
     guilds: GuildService
     identity: Identity
@@ -44,8 +42,6 @@ class RequesterContext:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExecutorContext:
-    """The dependencies of an executor."""
-
     peers: PeerNode
     guilds: GuildService
     runner: TaskRunner

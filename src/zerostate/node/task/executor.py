@@ -203,7 +203,6 @@ class Executor:
             )
 
     async def _notify_next(self) -> None:
-        """Notify the next queued requester that a worker is free."""
         if len(self._in_progress) >= self._parts.terms.workers:
             return
         offered = self._turns.offer()
@@ -377,7 +376,6 @@ class Executor:
         return is_dissolved or requester not in self._parts.peers.connected()
 
     async def _end_reason(self, guild_id: GuildId) -> str:
-        """Wait for the guild to end, and return the reason."""
         try:
             view = self._parts.guilds.show(guild_id)
             while view.state == "open":

@@ -33,7 +33,6 @@ WANTED: Final = (EXECUTES, WITNESSES)
 """Capabilities that a task's guild recruits in addition to the task's own."""
 
 FORMATION_TIMEOUT_S: Final = 10.0
-"""Timeout for forming a task's guild."""
 
 RETRY_FORMATION_TIMEOUT_S: Final = 5.0
 """Formation timeout after a rejection, long enough for two announcements.
@@ -54,8 +53,6 @@ _REFUSALS: Final = (ManifestError, NoExecutorError, RemoteError, UnpaidTasksErro
 @final
 @dataclass(frozen=True, slots=True)
 class Task:
-    """Requester-side state of one task."""
-
     submission: TaskSubmission
     files: TaskFiles
     progress: Progress
@@ -68,8 +65,6 @@ class Task:
 @final
 @dataclass(frozen=True, slots=True)
 class AcceptedTask:
-    """An assignment that an executor accepted, and its guild."""
-
     guild: Membership
     assignment: Assignment
 
@@ -84,7 +79,6 @@ class _Search:
     """Members of all guilds tried so far."""
 
     guilds: int = 0
-    """Number of guilds tried so far."""
 
     last_refusal: ZeroStateError | None = None
 
@@ -126,7 +120,6 @@ class BufferedProgress:
         self._stages.append((stage, text, data))
 
     async def report(self, progress: Progress) -> None:
-        """Replay the buffered stages to `progress`."""
         for stage in self._stages:
             await progress(*stage)
 
@@ -325,7 +318,6 @@ class ExecutorSelector:
     async def _choose(
         self, guild: Membership, task: Task, search: _Search
     ) -> BidRanking:
-        """Return the acceptable bids; see `Auction.choose`."""
         candidates = search.candidates(guild, task.files)
         task.notes.candidates(len(candidates))
         choice = await self._auction.choose(

@@ -39,13 +39,11 @@ from zerostate.telemetry import TraceCarrier
 from zerostate.units import NS_PER_S, Minor
 
 POLL_INTERVAL_S: Final = 5.0
-"""Interval for polling for debts that are due for a retry."""
 
 INITIAL_BACKOFF_S: Final = 15.0
 """Initial backoff after a failed payment; it doubles with each attempt."""
 
 MAX_BACKOFF_S: Final = 900.0
-"""Maximum backoff."""
 
 MAX_CONCURRENT: Final = 4
 """Maximum number of concurrent retries.
@@ -58,7 +56,6 @@ PERMANENT_ERRORS: Final = (EvidenceError, ManifestError, PriceError, SignatureEr
 """Errors that are not retried."""
 
 COUNTER_NAMES: Final = ("debts.failed", "debts.given_up", "debts.paid_later")
-"""Names of the counters for deferred payments."""
 
 _VERSION: Final = 1
 
@@ -73,8 +70,6 @@ If it raises, the debt is retained and the callback is retried; the task is not 
 
 @final
 class TaskPayments:
-    """Pays for a requester's tasks over payment channels."""
-
     def __init__(
         self, channels: ChannelManager, *, tracer: PaymentTracer, deposit: Minor
     ) -> None:
@@ -155,7 +150,6 @@ class Debt:
     """The task's trace context; empty if there is none."""
 
     def as_bytes(self) -> bytes:
-        """Serialise the debt to JSON."""
         document = {
             "version": _VERSION,
             "since_unix_ns": self.since_unix_ns,
@@ -165,7 +159,6 @@ class Debt:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Deserialise the output of `as_bytes`, or raise `StoreCorruptError`."""
         match load_json(data, "debt record"):
             case {
                 "version": 1,
@@ -211,15 +204,12 @@ class Debts:
         self._counts = Counter(dict.fromkeys(COUNTER_NAMES, 0))
 
     def stats(self) -> Mapping[str, int]:
-        """Return the deferred payment counters since startup."""
         return self._counts
 
     def __len__(self) -> int:
-        """Return the number of unpaid tasks."""
         return len(self._waiting)
 
     def is_retrying(self, task_id: TaskId) -> bool:
-        """Return whether a retry is scheduled for the task's payment."""
         return task_id in self._waiting
 
     def file_for(self, owed: AmountDue, within: TraceCarrier) -> Mapping[str, bytes]:

@@ -37,7 +37,6 @@ The wait ends early when one of our tasks finishes or an executor reports a free
 """
 
 MAX_BACKOFF_S: Final = 10.0
-"""Maximum backoff."""
 
 MAX_HELD_BYTES: Final = 1 << 30
 """Maximum total size of the modules and inputs of all unfinished tasks."""
@@ -63,8 +62,6 @@ class _Line:
 
 @final
 class QueueEntry:
-    """One task's entry in a line."""
-
     def __init__(
         self,
         line: _Line,
@@ -79,17 +76,14 @@ class QueueEntry:
         self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._last_error: ZeroStateError | None = None
         self.woken = trio.Event()
-        """Set to wake the task for another attempt."""
         self.has_waited: bool = False
         """Whether the task had to wait for an executor."""
 
     @property
     def ahead(self) -> int:
-        """Number of tasks ahead of this one."""
         return next(n for n, entry in enumerate(self._line.entries) if entry is self)
 
     def wake_line(self) -> None:
-        """Wake the tasks at the head of this entry's line."""
         self._line.call()
 
     async def turn(self) -> None:
@@ -183,13 +177,11 @@ class TaskQueue:
     ) -> Iterator[QueueEntry]:
         """Enqueue a task for the duration of the context, which should end on assignment.
 
-        Args:
-            task_id: The task's id.
-            needs: Required capabilities.
-            longest_s: Queue timeout.
-            progress: Notified if the task has to wait.
-            is_first: Whether to insert the task at the head of its line.
-            patience_s: Grace period during which it also waits for absent executors.
+        `needs` are the required capabilities, and `progress` is notified if the task
+        has to wait.
+        `is_first` inserts it at the head of its line. During `grace_s`, it also waits
+        for absent
+        executors.
         """
         grace_until_s = trio.current_time() + grace_s
 
@@ -246,5 +238,4 @@ def _is_transient(error: ZeroStateError, *, expects_executor: bool) -> bool:
 
 
 def format_position(ahead: int) -> str:
-    """Return a human-readable queue position."""
     return f"queued behind {ahead} of your tasks" if ahead else "next in the queue"

@@ -29,7 +29,6 @@ from zerostate.node.storage.history import AssignmentOutcome
 from zerostate.units import Minor
 
 PREVIEW_BYTES: Final = 256
-"""Length of the output preview in a report."""
 
 _NO_RESPONSE_ERRORS: Final = (PeerLostError, PeerUnreachableError, RequestTimeoutError)
 
@@ -50,15 +49,12 @@ class PaymentReport:
 @final
 @dataclass(frozen=True, slots=True)
 class AmountDue:
-    """The amount due for a completed task."""
-
     task_id: TaskId
     executor: PeerId
     receipt: bytes
     """The sealed receipt, as received."""
 
     parsed_receipt: Receipt
-    """The parsed receipt."""
 
     due: Minor
     """Price under the agreed terms for the receipt's fuel and outcome."""
@@ -97,7 +93,6 @@ class TaskReport:
     task_id: TaskId
     trace_id: str = ""
     is_recorded: bool = False
-    """Whether the trace is sampled."""
     outcome: str | None = None
     """``ok`` or an error code."""
     executor: PeerId | None = None
@@ -124,13 +119,11 @@ class TaskReport:
     error_hint: str | None = None
 
     def fail(self, failure: ZeroStateError) -> None:
-        """Record the error that failed the task."""
         self.error_code = getattr(failure, "remote_code", failure.code)
         self.error_message = str(failure)
         self.error_hint = failure.hint
 
     def summary(self) -> dict[str, object]:
-        """Return the summary fields for the task list."""
         return {
             "program": self.program,
             "executor": self.executor,
@@ -138,7 +131,6 @@ class TaskReport:
         }
 
     def as_json(self) -> dict[str, object]:
-        """Return the report in the control API's format."""
         output, stream, files = self.output, self.output, None
         if self.has_files and output is not None:
             with suppress(BundleError):

@@ -36,7 +36,6 @@ from zerostate.telemetry import TraceCarrier
 DEFERRED_PAYMENT_PREFIX: Final = (
     "completed but not paid yet; the node will retry (see /health, payments.debts)"
 )
-"""Error message prefix for a successful task whose payment was deferred."""
 
 _UNPAID_HINT: Final = (
     "nothing is lost: receipt and output are in tasks/ of the node's data directory,"
@@ -175,7 +174,6 @@ class Requester:
         await self._parts.pending.end(task_id)
 
     def transfer(self, task_id: TaskId) -> str | None:
-        """Describe the progress of a task's chunked transfer, if there is one."""
         return self._assignments.transfer(task_id)
 
     async def _run(self, task: Task) -> None:
@@ -264,7 +262,6 @@ class Requester:
             )
 
     async def _pay(self, task: Task) -> None:
-        """Pay the amount due for a verified receipt, if any."""
         owed = task.report.owed
         if owed is None or not owed.due:
             return

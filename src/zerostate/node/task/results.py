@@ -46,7 +46,6 @@ INITIAL_BACKOFF_S: Final = 10.0
 """Initial backoff after a failed delivery; it doubles with each attempt."""
 
 MAX_BACKOFF_S: Final = 600.0
-"""Maximum backoff."""
 
 WRITE_DELAY_S: Final = 1.0
 """Delay between attempts to write a result to a full disk."""
@@ -103,7 +102,6 @@ class ResultOutbox:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
 
     def __len__(self) -> int:
-        """Return the number of undelivered results."""
         return len(self._sizes)
 
     def require_free_space(self) -> None:

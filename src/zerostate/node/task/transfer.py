@@ -196,13 +196,10 @@ def split_result(result: pb.TaskResult) -> list[pb.TaskResult]:
 
 @final
 class OutputAssembler:
-    """Reassembles a chunked output."""
-
     def __init__(self, max_bytes: int = MAX_OUTPUT_BYTES) -> None:
         self._max_bytes = max_bytes + MAX_NAMES_BYTES
         self._pieces: list[bytes] = []
         self.size_bytes: int = 0
-        """Bytes received so far."""
 
     def add(self, piece: pb.TaskResult) -> bool:
         """Append a chunk; return False if it is a duplicate.
