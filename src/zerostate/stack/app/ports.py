@@ -54,7 +54,7 @@ def ui_port_settings(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -
     needs_token = config.requires_tokens or not is_loopback(config.host)
     tls = config.tls or next((port.tls for port in receivers if port.tls), None)
     return Port(
-        purpose="Page and APIs",
+        purpose="Web UI and APIs",
         option=PORT_OPTIONS["ui_port"],
         host=config.host,
         number=config.ui_port,
