@@ -58,8 +58,6 @@ _logger: Final = logging.getLogger("zerostate.guild")
 
 @final
 class GuildFormation:
-    """Recruitment of members for the guilds that this peer creates."""
-
     def __init__(self, context: GuildContext) -> None:
         self._context = context
 
@@ -151,8 +149,6 @@ def _capabilities_to_search(guild: Guild) -> tuple[str, ...]:
 
 @final
 class UpdateBroadcaster:
-    """Sender of membership updates to the members of a guild."""
-
     def __init__(self, context: GuildContext) -> None:
         self._context = context
 

@@ -14,7 +14,6 @@ MAX_TTL_S: Final = 30 * 86_400.0
 """Maximum of `GuildConfig.ttl_s`: 30 days."""
 
 MAX_HEARTBEAT_INTERVAL_S: Final = 3600.0
-"""Maximum of `GuildConfig.heartbeat_interval_s`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

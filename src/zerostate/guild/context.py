@@ -81,7 +81,6 @@ def parse(body: _Body, data: bytes) -> _Body:
 
 
 def parse_id(text: str) -> GuildId:
-    """Parse a guild id, raising `GuildError` if it is invalid."""
     try:
         return parse_guild_id(text)
     except ValueError as exc:
@@ -103,11 +102,7 @@ def wrapped_for(peer_id: PeerId, update: pb.Update) -> bytes:
 class RequestLimiter:
     """Per-peer and global token buckets for one request type.
 
-    Args:
-        clock: Time source for refilling the buckets.
-        request_name: Plural name of the request, for error messages.
-        rate_per_s: Sustained rate per peer.
-        burst: Burst size per peer.
+    `rate_per_s` and `burst` apply per peer. `request_name` is a plural, for error messages.
     """
 
     def __init__(
@@ -142,8 +137,6 @@ class RequestLimiter:
 
 @dataclass(frozen=True, slots=True)
 class GuildContext:
-    """Dependencies and state shared by the components of the guild service."""
-
     peers: PeerNode
     identity: Identity
     config: GuildConfig

@@ -68,8 +68,6 @@ _logger: Final = logging.getLogger("zerostate.guild")
 
 @final
 class Founder:
-    """Manager of the guilds that this peer creates."""
-
     def __init__(self, context: GuildContext) -> None:
         self._context = context
         self._me = context.identity.peer_id
@@ -97,7 +95,6 @@ class Founder:
         needs: tuple[str, ...] = (),
         passed_over: frozenset[PeerId] = frozenset(),
     ) -> Membership:
-        """See `zerostate.guild.service.GuildService.create`."""
         if not members < max_members <= MAX_MEMBERS:
             raise ValueError(
                 f"max_members must be > members ({members}, excluding the creator)"
@@ -391,7 +388,6 @@ class Founder:
             self._context.spawn_clean(self._dissolve, guild, reason, entry, at_work)
 
     async def dissolve(self, guild: Guild) -> None:
-        """Dissolve a guild and notify its members."""
         with self._context.tracer.trace_dissolve_guild(guild.guild_id):
             entry = self._end(guild, "requested")
             await self._publish_end(guild, entry, None)

@@ -68,14 +68,11 @@ _logger: Final = logging.getLogger("zerostate.guild")
 
 @final
 class Joiner:
-    """Handler of announcements that joins and leaves other peers' guilds."""
-
     def __init__(self, context: GuildContext, heartbeat: HeartbeatLoop) -> None:
         self._context = context
         self._heartbeat = heartbeat
         self._me = context.identity.peer_id
         self.is_busy: Callable[[], bool] = lambda: False
-        """Predicate that reports whether this peer is too busy for another guild."""
         self._dials = RequestLimiter(
             context.clock, "dials", rate_per_s=DIAL_RATE_PER_S, burst=DIAL_BURST
         )
@@ -249,7 +246,6 @@ class Joiner:
         return min(own_s, max(announced_ms / 1000, MIN_HEARTBEAT_INTERVAL_S))
 
     async def leave(self, guild: Guild) -> None:
-        """See `zerostate.guild.service.GuildService.leave`."""
         if guild.creator == self._me:
             raise GuildRoleError(
                 "the creator cannot leave a guild; dissolve it instead"

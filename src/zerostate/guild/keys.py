@@ -88,7 +88,6 @@ def bind(label: bytes, *parts: bytes) -> bytes:
 
 
 def epoch_bytes(epoch: int) -> bytes:
-    """Encode `epoch` as eight big-endian bytes."""
     return epoch.to_bytes(8)
 
 

@@ -62,8 +62,6 @@ _SHA256_BYTES: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member of a guild."""
-
     peer_id: PeerId
     role: Role
     capabilities: tuple[str, ...]
@@ -158,7 +156,6 @@ class SignedJoin:
 
     @property
     def member(self) -> Member:
-        """The member that this request describes."""
         return Member(
             peer_id=self.subject,
             role=self.request.role,
@@ -248,7 +245,6 @@ def open_leave(data: bytes) -> SignedLeave:
 
 
 def check_time(unix_ns: int) -> None:
-    """Raise `ValueError` unless `unix_ns` is between 0 and `MAX_TIME_NS`."""
     if not 0 <= unix_ns <= MAX_TIME_NS:
         raise ValueError("timestamp must be between 0 and 2**63 - 1 ns")
 

@@ -78,8 +78,6 @@ _logger: Final = logging.getLogger("zerostate.guild")
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """The decrypted contents of a sealed message."""
-
     body: bytes = field(repr=False)
 
     tracestate: str
@@ -132,20 +130,15 @@ def open_body(
     message_type: str,
     now_ns: int,
 ) -> Opened:
-    """Decrypt a message that `author` sealed for the members of `guild_id`.
+    """Decrypt a message that `author` sealed with `seal_body` for the members of `guild_id`.
 
-    Args:
-        ring: This peer's keys for the guild.
-        data: Output of `seal_body`.
-        guild_id: Guild of the topic or request that carried the message.
-        author: Signer of the enclosing message.
-        message_type: Type of the enclosing message.
-        now_ns: Current time on the ring's clock.
+    `author` and `message_type` are those of the enclosing message. `now_ns` is on the
+    ring's
+    clock.
 
     Raises:
-        GuildKeyError: ``malformed``: not a sealed message; ``authentication``: sealed
-            for another guild, epoch, author or type, with another key, or tampered
-            with.
+        GuildKeyError: ``malformed``: not a sealed message; ``authentication``: sealed for
+            another guild, epoch, author or type, with another key, or tampered with.
         OldEpochError: The key has been retired.
         UnknownEpochError: The key has not been received yet.
     """
@@ -190,8 +183,6 @@ def _associated_data(
 
 @final
 class Messenger:
-    """Sender and receiver of encrypted guild messages."""
-
     def __init__(self, context: GuildContext, heartbeat: HeartbeatLoop) -> None:
         self._context = context
         self._heartbeat = heartbeat
@@ -205,7 +196,6 @@ class Messenger:
         body: bytes,
         confirmed: trio.Event,
     ) -> None:
-        """See `zerostate.guild.service.GuildService.send_message`."""
         guild = self._context.registry.find(guild_id)
         self._check_sender(guild, self._me)
         self._check_recipient(guild, to, message_type)
@@ -228,7 +218,6 @@ class Messenger:
     async def broadcast(
         self, guild_id: GuildId, message_type: str, body: bytes
     ) -> Published:
-        """See `zerostate.guild.service.GuildService.broadcast`."""
         guild = self._context.registry.find(guild_id)
         self._check_sender(guild, self._me)
         recipients = len(guild.membership.members) - 1
@@ -245,7 +234,6 @@ class Messenger:
     def on_message(
         self, message_type: str, handler: GuildHandler, continues: GuildContinues
     ) -> None:
-        """See `zerostate.guild.service.GuildService.on_message`."""
 
         async def receive(message: Message) -> None:
             guild_id = guild_of(message)

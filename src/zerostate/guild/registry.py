@@ -27,8 +27,6 @@ MAX_ENDED: Final = 64
 @final
 @dataclass(slots=True, eq=False)
 class Guild:
-    """Local state of one guild."""
-
     log: GuildLog
     heartbeat_interval_s: float
 
@@ -114,7 +112,6 @@ class Guild:
         return tuple(m for m in members if m.role not in ("creator", "observer"))
 
     def is_formed(self) -> bool:
-        """Return whether all required workers have joined."""
         return len(self.workers) >= self.needed and self.has_needs()
 
     def has_needs(self) -> bool:
@@ -127,20 +124,16 @@ class Guild:
         return is_capable and member.peer_id not in self.passed_over
 
     def wake(self) -> None:
-        """Wake all tasks waiting on `changed`."""
         self.changed.set()
         self.changed = trio.Event()
 
     def require_open(self) -> None:
-        """Raise `GuildEndedError` if the guild has ended locally."""
         if self.end_reason is not None:
             raise GuildEndedError(self.end_reason, f"{self.guild_id} has ended")
 
 
 @dataclass(frozen=True, slots=True)
 class EndedGuild:
-    """Record of a guild that has ended locally."""
-
     membership: Membership
     """Last known membership."""
 
@@ -191,7 +184,6 @@ class GuildRegistry:
         return tuple(g for g in self._guilds.values() if g.expires_unix_ns <= now_ns)
 
     def next_expiry_unix_ns(self) -> int | None:
-        """Return the earliest expiry time, or None if there are no guilds."""
         return min((g.expires_unix_ns for g in self._guilds.values()), default=None)
 
     def ended(self) -> tuple[EndedGuild, ...]:
@@ -232,7 +224,6 @@ class GuildRegistry:
         return True
 
     def created_by(self, peer_id: PeerId) -> int:
-        """Return the number of registered guilds that `peer_id` created."""
         return sum(guild.creator == peer_id for guild in self._guilds.values())
 
     def has_member(self, peer_id: PeerId) -> bool:
@@ -242,8 +233,6 @@ class GuildRegistry:
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
-    """Read-only snapshot of a guild member."""
-
     peer_id: PeerId
     role: Role
     capabilities: tuple[str, ...]

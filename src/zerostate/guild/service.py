@@ -339,15 +339,7 @@ async def open_guilds(
     tracer: GuildTracer,
     clock: Clock,
 ) -> AsyncIterator[GuildService]:
-    """Run the guild service; its background tasks stop when the block exits.
-
-    Args:
-        peers: The local peer node.
-        config: Offered capabilities and limits.
-        identity: Key that signs requests and log entries.
-        tracer: Creates the layer's spans.
-        clock: Time source for guild expiry and heartbeat timeouts.
-    """
+    """Run the guild service; its background tasks stop when the block exits."""
     async with open_background() as nursery:
         parts = GuildContext(
             peers, identity, config, tracer, clock, nursery, GuildRegistry(clock)

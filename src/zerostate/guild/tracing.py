@@ -24,14 +24,11 @@ ParentContext = Context
 """OpenTelemetry context that a guild stores as the parent of a later span."""
 
 LeaveReason = Literal["requested", "evicted", "expired", "creator_lost", "forked"]
-"""Reason a member left or was removed."""
 
 DissolveReason = Literal["requested", "not_formed", "expired", "failed"]
 
 
 class GuildTracer(LayerTracer):
-    """Opens ``guild.*`` spans."""
-
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("guild", provider)
 
@@ -73,13 +70,9 @@ class GuildTracer(LayerTracer):
     ) -> AbstractContextManager[Span]:
         """Trace a member's departure on the peer that initiates it.
 
-        Args:
-            guild_id: The guild.
-            reason: Reason for the departure.
-            member: The departing member.
-            guild: Context in which this peer created or joined the guild. If set, the
-                span is a new root linked to it; otherwise it is a child of the current
-                span.
+        `guild` is the context in which this peer created or joined the guild. If set,
+        the span is
+        a new root linked to it; otherwise it is a child of the current span.
         """
         return self._end_span(
             spans.GUILD_LEAVE,

@@ -45,8 +45,6 @@ _SHA256_DIGITS: Final = 64
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """One state change of a guild."""
-
     guild_id: GuildId
 
     version: int

@@ -66,8 +66,6 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """The four timestamps of one request and its response, in Unix nanoseconds."""
-
     sent_ns: int
     """T1, by our clock."""
 
@@ -83,8 +81,6 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class ClockReading:
-    """Estimated offset of a remote clock, with its error bound."""
-
     offset_ns: int
     """Remote clock minus local clock."""
 
@@ -122,8 +118,6 @@ def best_reading(exchanges: Iterable[Exchange]) -> ClockReading | None:
 
 @final
 class ClockServer:
-    """Server side of the clock protocol."""
-
     def __init__(self, clock: Clock, *, counts: Counter[str]) -> None:
         self._clock = clock
         self._counts = counts
@@ -158,8 +152,6 @@ class ClockServer:
 
 @final
 class ClockMeasurer:
-    """Client side of the clock protocol."""
-
     def __init__(self, host: Host, clock: Clock, *, counts: Counter[str]) -> None:
         self._host = host
         self._clock = clock

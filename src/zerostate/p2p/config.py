@@ -186,7 +186,6 @@ class P2PConfig:
     """
 
     def __post_init__(self) -> None:
-        """Validate all fields and report every problem in one `ConfigError`."""
         problems = tuple(self._problems())
         if problems:
             raise ConfigError(*problems)

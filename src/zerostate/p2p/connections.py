@@ -47,7 +47,6 @@ class DhtSessions:
 
     @property
     def is_full(self) -> bool:
-        """Whether the DHT has reached its connection limit."""
         return len(self._current()) + self._dials >= self._limit
 
     @contextmanager
@@ -112,7 +111,6 @@ class Connections:
         context.access.watch_bans(self._banned)
 
     async def connect(self, address: str) -> PeerId:
-        """See `zerostate.p2p.node.PeerNode.connect`."""
         peer_id = await self._connect(address, self.connect)
         self._dht_sessions.adopt(peer_id)
         return peer_id
@@ -238,7 +236,6 @@ class Connections:
                 self._closing.discard(peer_id)
 
     async def close_all(self) -> None:
-        """Close all sessions concurrently at shutdown."""
         async with trio.open_nursery() as nursery:
             for peer_id in self._presence.peers():
                 nursery.start_soon(self.close, peer_id)

@@ -22,8 +22,6 @@ _Args = TypeVarTuple("_Args")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerContext:
-    """Dependencies and counters shared by the components of a peer node."""
-
     config: P2PConfig
     identity: Identity
     host: Host

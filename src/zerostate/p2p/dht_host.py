@@ -19,8 +19,6 @@ MAX_PROVIDERS: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class StoredValue:
-    """A stored value and its replica count."""
-
     value: bytes
     """The best value according to `RecordRules.select`."""
 

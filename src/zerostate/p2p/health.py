@@ -227,13 +227,10 @@ class RoundTrips:
     """Round trips in each bucket, not cumulative."""
 
     sum_s: float
-    """Sum of all round trips, in seconds."""
 
 
 @final
 class Health:
-    """Periodic and on-demand health checks of connected peers."""
-
     def __init__(self, context: PeerContext, pings: Pings) -> None:
         self._context = context
         self._pings = pings
@@ -262,7 +259,6 @@ class Health:
         return dict(self._reports)
 
     def round_trips(self) -> RoundTrips:
-        """Return the distribution of all round trips so far."""
         return RoundTrips(tuple(self._buckets), self._sum_s)
 
     async def watch(self, peer_id: PeerId) -> None:

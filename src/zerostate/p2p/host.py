@@ -134,16 +134,12 @@ class RelayLimits:
     """The limits of a relay, in total and for each circuit."""
 
     max_reservations: int
-    """Maximum peers with a reservation."""
 
     max_circuits: int
-    """Maximum concurrent circuits."""
 
     max_circuits_per_peer: int
-    """Maximum concurrent circuits per peer."""
 
     circuit_s: float
-    """Maximum duration of a circuit, in seconds."""
 
     circuit_bytes: int
     """Maximum bytes per circuit, in both directions combined."""

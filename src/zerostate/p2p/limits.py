@@ -58,7 +58,6 @@ class FairShares:
 
     @property
     def free(self) -> int:
-        """Capacity that no peer holds."""
         return self._free
 
     def held_by(self, peer_id: PeerId) -> int:
@@ -102,12 +101,7 @@ class FairShares:
 
 @final
 class PeerSlots:
-    """A fixed number of slots for each peer.
-
-    Args:
-        per_peer: Slots of one peer.
-        total: Slots of all peers together; None for no such limit.
-    """
+    """A fixed number of slots for each peer, and optionally a `total` for all peers."""
 
     def __init__(self, per_peer: int, total: int | None = None) -> None:
         self._per_peer = per_peer
@@ -132,13 +126,7 @@ class PeerSlots:
 
 @final
 class Pacer:
-    """Token bucket on which callers wait in FIFO order.
-
-    Args:
-        rate_per_s: Sustained rate.
-        burst: Bucket size.
-        max_waiting: Maximum waiting callers; further ones are rejected.
-    """
+    """Token bucket on which callers wait in FIFO order; those beyond `max_waiting` are rejected."""
 
     def __init__(self, *, rate_per_s: float, burst: int, max_waiting: int) -> None:
         self._rate_per_s: Final = rate_per_s
@@ -174,8 +162,6 @@ class Pacer:
 
 @final
 class GossipRateLimiter:
-    """Limits the rate of gossip from each forwarder and from each author."""
-
     def __init__(self, config: P2PConfig, clock: Clock) -> None:
         self._clock = clock
         self._forwarders = _table(config.gossip_forwarder_rate_per_s)

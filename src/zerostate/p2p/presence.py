@@ -69,7 +69,6 @@ class Presence:
             session.ended.set()
 
     def session(self, peer_id: PeerId) -> Session | None:
-        """Return the current session with `peer_id`; None if it is not connected."""
         return self._sessions.get(peer_id)
 
     def __contains__(self, peer_id: PeerId) -> bool:

@@ -35,8 +35,6 @@ def redial_backoff(config: P2PConfig) -> Backoff:
 
 @final
 class Redial:
-    """Runs one redial loop for each peer to stay connected to."""
-
     def __init__(
         self, context: PeerContext, connect: Callable[[str], Awaitable[PeerId]]
     ) -> None:

@@ -20,7 +20,6 @@ from zerostate.telemetry.trust import Admission
 from zerostate.units import NS_PER_S
 
 MESSAGING_SYSTEM: Final = "libp2p"
-"""Value of ``messaging.system``; a custom one, as the convention allows."""
 
 ConnectionOperation = Literal["establish", "close"]
 
@@ -45,8 +44,6 @@ _Value = TypeVar("_Value")
 
 @final
 class P2PTracer(LayerTracer):
-    """Opens ``p2p.*`` spans. No payload goes into an attribute, only its size."""
-
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("p2p", provider)
 
@@ -253,11 +250,7 @@ class P2PTracer(LayerTracer):
     ) -> AbstractContextManager[Span]:
         """Trace a message's arrival from the mesh, and its handler (CONSUMER).
 
-        Args:
-            message: The message.
-            forwarder: The neighbour that sent it to us.
-            admission: The decision about its trace context.
-            latency_ns: Local time minus the author's send time, including clock skew.
+        `latency_ns` is the local time minus the author's send time, including clock skew.
         """
         attributes = _inbound_attributes(message)
         attributes |= {
@@ -317,10 +310,7 @@ class P2PTracer(LayerTracer):
     ) -> None:
         """Record the result of a DHT operation.
 
-        Args:
-            span: The operation's span.
-            peers: How many other peers hold the value, list us, or provide the key.
-            found: Whether anything was found.
+        `peers` is how many other peers hold the value, list this peer, or provide the key.
         """
         span.set_attributes(
             _without_none({attr.DHT_PEERS: peers, attr.DHT_FOUND: found})
@@ -336,11 +326,8 @@ class P2PTracer(LayerTracer):
     ) -> AbstractContextManager[Span]:
         """Trace a ping and clock offset measurement (INTERNAL).
 
-        Args:
-            peer_id: The peer that is checked.
-            is_background: Whether it is a regular check, which is a separate trace.
-            stood_s: How long the peer has been connected, in seconds.
-            relay: The relay, if the peers are not connected directly.
+        A periodic check (`is_background`) is a separate trace. `stood_s` is the
+        session's age.
         """
         return self.span(
             spans.P2P_HEALTH_CHECK,
@@ -364,7 +351,6 @@ class P2PTracer(LayerTracer):
         clock_offset_ns: int | None,
         clock_error_ns: int | None,
     ) -> None:
-        """Record the results of a health check."""
         span.set_attribute(attr.ROUND_TRIP_NS, round(round_trip_s * NS_PER_S))
         if clock_offset_ns is not None and clock_error_ns is not None:
             span.set_attribute(attr.CLOCK_OFFSET_NS, clock_offset_ns)

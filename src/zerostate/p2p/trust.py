@@ -160,13 +160,11 @@ class Relations:
     """
 
     is_banned: Callable[[PeerId], bool] = _never
-    """Whether the peer is banned."""
 
     is_counterpart: Callable[[PeerId], bool] = _never
     """Whether the peer is the counterparty of one of our payment channels."""
 
     is_member: Callable[[PeerId], bool] = _never
-    """Whether the peer is in a guild with us."""
 
 
 @final
@@ -189,7 +187,6 @@ class Trust:
         self._known.add(peer_id)
 
     def relation(self, peer_id: PeerId) -> Relation:
-        """Return the relation of `peer_id` to us; of several, the strongest."""
         relations = self.relations
         if relations.is_banned(peer_id):
             return Relation.BANNED
@@ -210,13 +207,7 @@ class Trust:
         forwarder: PeerId | None = None,
         may_continue: bool = True,
     ) -> Admission:
-        """Decide whether to accept a message's trace context, and charge its author.
-
-        Args:
-            message: An authenticated message.
-            forwarder: For gossip, the neighbour that sent it to us.
-            may_continue: Whether the author's trace may be continued.
-        """
+        """Decide whether to accept an authenticated message's trace context; charge its author."""
         return self._gate.admit(
             message.carrier,
             author=message.author,
@@ -226,15 +217,12 @@ class Trust:
         )
 
     def outgoing(self, carrier: TraceCarrier, to: PeerId | None) -> TraceCarrier:
-        """Return the part of our own context that `to` may see.
+        """Return the part of the local context that `to` may see.
 
-        Args:
-            carrier: Our context.
-            to: The recipient; None for gossip, which untrusted peers forward and read.
+        `to` is None for gossip, which untrusted peers forward and read.
         """
         relation = Relation.STRANGER if to is None else self.relation(to)
         return self._gate.visible(carrier, relation)
 
     def stats(self) -> Mapping[str, int]:
-        """Return the trust decision counters; see `TrustGate.stats`."""
         return self._gate.stats()

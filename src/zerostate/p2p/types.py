@@ -54,8 +54,6 @@ REGISTERED_TYPES: Final = frozenset(
         CHANNEL_SYNC,
     }
 )
-"""All message types. A reply has the type of its request, which it names in the wire
-field ``in_reply_to``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +125,6 @@ class Published:
 
     message_type: str
     body_size: int
-    """In bytes."""
 
 
 def require_registered(message_type: str) -> str:

@@ -31,13 +31,10 @@ MAX_WATCHTOWERS: Final = 8
 """Maximum watchtowers per peer; each costs one connection per second during payments."""
 
 STORE_FILE: Final = "payments.db"
-"""Name of the channel store in the data directory."""
 
 KEY_FILE: Final = "payment.key"
-"""Name of the unencrypted Ethereum key file in the data directory."""
 
 KEYSTORE_FILE: Final = "payment.keystore.json"
-"""Name of the encrypted Ethereum key file in the data directory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -35,8 +35,6 @@ class Phase(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SignedFinal:
-    """A final state with its signatures."""
-
     final: FinalState
     payer_signature: bytes
     payee_signature: bytes = b""
@@ -45,8 +43,6 @@ class SignedFinal:
 
 @dataclass(frozen=True, slots=True)
 class SignedWithdrawal:
-    """A partial withdrawal with its signatures."""
-
     withdrawal: Withdrawal
     payer_signature: bytes
     payee_signature: bytes = b""
@@ -62,7 +58,6 @@ class Lifecycle:
 
     phase: Phase
     window_s: int
-    """The challenge window, in seconds."""
 
     expires_unix_s: int
     """Time after which no payments are made or accepted."""
@@ -128,7 +123,6 @@ class SignPending:
     """Includes the payee's signature if this peer is the payee."""
 
     send_unix_s: int | None = None
-    """See `Lifecycle.send_unix_s`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +175,6 @@ class Settle:
 
     tx_hash: str
     settlement: str
-    """See `Lifecycle.settlement`."""
 
 
 LifecycleChange = (
@@ -308,7 +301,6 @@ def withdrawal_of(message: pb.PartialWithdrawal) -> SignedWithdrawal:
 
 
 def encode_pending(pending: Pending | None) -> bytes | None:
-    """Encode `pending` for storage."""
     match pending:
         case SignedFinal():
             return pb.Pending(final=final_message(pending)).SerializeToString()

@@ -60,8 +60,6 @@ class Settlement:
 
 @dataclass(frozen=True, slots=True)
 class ChannelView:
-    """A summary of a channel from this peer's perspective."""
-
     channel_id: ChannelId
     peer_id: PeerId
     """The counterparty."""
@@ -76,7 +74,6 @@ class ChannelView:
     """Whether the deposit is on a chain."""
 
     deposit: Minor
-    """The payer's deposit."""
 
     deposit_payee: Minor
     paid: Minor

@@ -89,8 +89,6 @@ class _Hold(AbstractAsyncContextManager[None]):
 
 @dataclass(slots=True, eq=False)
 class QueuedPayment:
-    """The first payment for a task, queued on its channel."""
-
     payment: TaskPayment
     trace_context: str | None
     """W3C ``traceparent`` of its span."""
@@ -139,7 +137,6 @@ class PaymentQueue:
         queue[0].awake.set()
 
     def leave(self, channel_id: ChannelId, waiting: QueuedPayment) -> None:
-        """Remove `waiting` from the queue, if it is still there."""
         if waiting in self._waiting.get(channel_id, ()):
             self._leave(channel_id, (waiting,))
 

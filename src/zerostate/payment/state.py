@@ -152,7 +152,6 @@ Change = Propose | BindPayee | CounterSign | Supersede | Compare | LifecycleChan
 
 
 def new_channel(terms: ChannelTerms, life: Lifecycle | None = None) -> ChannelState:
-    """Return a channel that has no signatures yet."""
     return ChannelState(terms, life=life)
 
 

@@ -32,7 +32,6 @@ ChainOperation = Literal[
     "settle",
     "claim",
 ]
-"""The operations of the channel contract."""
 
 _SCHEME: Final = "eip712-secp256k1"
 
@@ -46,16 +45,12 @@ class PaidTask(NamedTuple):
 
 
 class Block(Protocol):
-    """A block of a chain."""
-
     @property
     def number(self) -> int:
         """The block number."""
 
 
 class ConfirmedTransaction(Protocol):
-    """A mined transaction."""
-
     @property
     def tx_hash(self) -> str:
         """The transaction hash."""
@@ -70,12 +65,9 @@ class ConfirmedTransaction(Protocol):
 
 
 PaymentSpan = Span
-"""An open span of this layer."""
 
 
 class PaymentTracer(LayerTracer):
-    """Tracer for the payment layer."""
-
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("payment", provider)
 
@@ -154,7 +146,6 @@ class PaymentTracer(LayerTracer):
         )
 
     def trace_signature(self, channel_id: ChannelId) -> AbstractContextManager[Span]:
-        """Start a ``payment.signature.sign`` span."""
         return self.span(
             spans.PAYMENT_SIGN,
             {attr.CHANNEL_ID: channel_id, attr.SIGNATURE_SCHEME: _SCHEME},
@@ -163,7 +154,6 @@ class PaymentTracer(LayerTracer):
     def trace_signature_verification(
         self, channel_id: ChannelId
     ) -> AbstractContextManager[Span]:
-        """Start a ``payment.signature.verify`` span."""
         return self.span(
             spans.PAYMENT_SIGNATURE_VERIFY,
             {attr.CHANNEL_ID: channel_id, attr.SIGNATURE_SCHEME: _SCHEME},
@@ -283,11 +273,9 @@ class PaymentTracer(LayerTracer):
         return self.span(spans.PAYMENT_CHAIN, attributes, operation=operation)
 
     def record_nonce(self, span: Span, nonce: int) -> None:
-        """Record the nonce of the state, once it is known."""
         span.set_attribute(attr.PAYMENT_NONCE, nonce)
 
     def record_close(self, span: Span, *, nonce: int, cooperative: bool) -> None:
-        """Record a channel's final nonce, and whether the close was cooperative."""
         span.set_attributes(
             {attr.PAYMENT_NONCE: nonce, attr.PAYMENT_COOPERATIVE: cooperative}
         )
@@ -300,7 +288,6 @@ class PaymentTracer(LayerTracer):
         nonce: int,
         cooperative: bool,
     ) -> None:
-        """Record the transaction and the state that settled the channel."""
         self.record_close(span, nonce=nonce, cooperative=cooperative)
         span.set_attributes(
             {
@@ -310,7 +297,6 @@ class PaymentTracer(LayerTracer):
         )
 
     def record_sent(self, span: Span, tx_hash: str) -> None:
-        """Record the hash of a transaction that was sent."""
         span.set_attribute(attr.PAYMENT_TX_HASH, tx_hash)
 
     def record_confirmed(self, span: Span, receipt: ConfirmedTransaction) -> None:

@@ -24,25 +24,18 @@ from zerostate.payment.lifecycle import (
 from zerostate.units import Minor
 
 CHANNEL_OPEN: Final = "channel_open"
-"""Message type: propose state 0."""
 
 PAYMENT_UPDATE: Final = "payment_update"
-"""Message type: propose a payment."""
 
 CHANNEL_FUNDED: Final = "channel_funded"
-"""Message type: the channel's deposit is on the chain."""
 
 CHANNEL_CLOSE: Final = "channel_close"
-"""Message type: propose a final state."""
 
 CHANNEL_WITHDRAW: Final = "channel_withdraw"
-"""Message type: propose a partial withdrawal."""
 
 CHANNEL_REQUEST: Final = "channel_request"
-"""Message type: request that the payer propose a close or a withdrawal."""
 
 CHANNEL_SYNC: Final = "channel_sync"
-"""Message type: compare the latest states."""
 
 CHANNEL_ID_BYTES: Final = 32
 
@@ -65,16 +58,12 @@ class Opening:
 
 
 class RequestKind(IntEnum):
-    """Operations that a payee can request from its payer."""
-
     CLOSE = 1
     WITHDRAW = 2
 
 
 @dataclass(frozen=True, slots=True)
 class ChannelRequest:
-    """The request in ``channel_request``."""
-
     channel_id: ChannelId
     kind: RequestKind
     to_payer: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int

@@ -65,13 +65,11 @@ async def receive(stream: INetStream, kind: type[_Received]) -> _Received:
 
 
 def status_name(status: int) -> str:
-    """Return the name of a status, or its number if it is unknown."""
     names: dict[int, str] = {value: name for name, value in Status.items()}
     return names.get(status, str(status)).lower()
 
 
 def limit_of(limits: RelayLimits) -> Limit:
-    """Return the limits of a circuit, as a relay sends them to both peers."""
     return Limit(duration=int(limits.circuit_s), data=limits.circuit_bytes)
 
 

@@ -52,13 +52,7 @@ _Kind = Message.MessageType
 
 @final
 class Libp2pDht:
-    """DHT node of one host; inactive until `start` is called.
-
-    Args:
-        host: The underlying libp2p host.
-        network: Used to open streams.
-        nursery: Runs tasks for the lifetime of the host.
-    """
+    """DHT node of one host; inactive until `start` is called."""
 
     def __init__(self, host: IHost, network: Host, nursery: trio.Nursery) -> None:
         self._host = host
@@ -73,7 +67,6 @@ class Libp2pDht:
         addresses: Callable[[], tuple[str, ...]],
         connect: Callable[[str], Awaitable[object]],
     ) -> None:
-        """Join the DHT in server mode."""
         self._addresses = addresses
         kad = KadDHT(
             self._host,

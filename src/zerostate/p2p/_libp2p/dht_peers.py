@@ -72,13 +72,9 @@ py-libp2p drops them after two hours, and identify sends them only once.
 class KadPeers(Notifee):
     """Maintainer of py-libp2p's routing table, which connecting alone does not populate.
 
-    Args:
-        host: The underlying libp2p host.
-        network: Used to open streams.
-        table: The routing table.
-        nursery: Runs tasks for the lifetime of the host.
-        addresses: Returns this peer's current addresses, including relayed ones.
-        connect: See `zerostate.p2p.dht_host.DhtHost.start`.
+    `addresses` returns this peer's current addresses, including relayed ones. For
+    `connect`,
+    see `zerostate.p2p.dht_host.DhtHost.start`.
     """
 
     def __init__(
@@ -121,7 +117,6 @@ class KadPeers(Notifee):
         return response
 
     def near(self, target: bytes) -> list[Contact]:
-        """Return the initial candidates for a lookup of `target`."""
         near = self._table.find_local_closest_peers(target, REPLICAS)
         connected = (ID.from_string(peer) for peer in self._network.connected())
         # Include connected peers that are not in the table yet, unless they are known
@@ -130,7 +125,6 @@ class KadPeers(Notifee):
         return [self._contact(remote) for remote in dict.fromkeys([*near, *likely])]
 
     def own_addresses_of(self, remote: ID) -> tuple[str, ...]:
-        """Return the addresses that `remote` reported for itself."""
         try:
             addresses = self._store.addrs(remote)
         except PeerStoreError:
@@ -147,7 +141,6 @@ class KadPeers(Notifee):
                     self._store.add_addrs(remote, info.addrs, ADDRESS_LIFETIME_S)
 
     async def announce(self) -> None:
-        """Send our addresses to the connected peers of the DHT."""
         async with trio.open_nursery() as nursery:
             for peer_id in self._network.connected():
                 if self._is_kad(ID.from_string(peer_id)):

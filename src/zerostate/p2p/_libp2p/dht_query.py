@@ -72,7 +72,6 @@ async def exchange(
 
 
 def contacts(peers: Iterable[Message.Peer]) -> list[Contact]:
-    """Convert the valid peers in a response to contacts."""
     valid: list[Contact] = []
     for peer in peers:
         if len(valid) >= MAX_CONTACTS:
@@ -104,7 +103,6 @@ def addresses_of(
 
 
 def framed(data: bytes) -> bytes:
-    """Prefix `data` with its length as an unsigned varint."""
     length = bytearray()
     size = len(data)
     while size >= _VARINT_MORE:
@@ -163,7 +161,6 @@ class Lookup:
         self._add(start)
 
     def stop(self) -> None:
-        """Send no more requests."""
         self._is_stopped = True
         self._changed.set()
 
@@ -188,7 +185,6 @@ class Lookup:
         return self.closest()
 
     def closest(self) -> tuple[Contact, ...]:
-        """Return the closest peers that have responded so far."""
         ranked = [peer for _, peer in self._ranking if peer in self._responded]
         return tuple(self._known[peer] for peer in ranked[:REPLICAS])
 

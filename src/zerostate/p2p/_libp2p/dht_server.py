@@ -105,7 +105,6 @@ class LimitedValues(ValueStore):
             self.store.pop(next(iter(self.store)))
 
     def remove_invalid(self, rules: RecordRules) -> None:
-        """Remove the values that `rules` no longer accept."""
         for key, (record, _) in list(self.store.items()):
             text = key.decode(errors="replace")
             if rules.select(text, [record.value]) is None:
@@ -122,7 +121,6 @@ class LimitedProviders(ProviderStore):
 
     @override
     def add_provider(self, key: bytes, provider: PeerInfo) -> None:
-        """Store `provider` as the most recent one of `key`."""
         listed = self.providers.pop(key, {})
         listed.pop(str(provider.peer_id), None)
         while len(listed) >= MAX_PROVIDERS:
@@ -155,7 +153,6 @@ class KadServer:
         self._streams = PeerSlots(MAX_STREAMS_PER_PEER, MAX_STREAMS)
 
     async def handle(self, stream: INetStream) -> None:
-        """Serve `stream`, or reset it."""
         reason = "too_many"
         with self._streams.take(PeerId(str(stream.muxed_conn.peer_id))) as is_free:
             if is_free:

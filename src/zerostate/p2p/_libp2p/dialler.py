@@ -39,8 +39,6 @@ SIMULTANEOUS_DIAL_ATTEMPTS: Final = 4
 
 @final
 class Dialler:
-    """Establishes outbound connections."""
-
     def __init__(
         self,
         host: IHost,
@@ -57,7 +55,6 @@ class Dialler:
         self._dials: dict[PeerId, trio.Event] = {}
 
     async def connect(self, address: PeerAddress) -> None:
-        """See `zerostate.p2p.host.Host.connect`."""
         peer_id = address.peer_id
         with trio.move_on_after(self._timeout_s):
             while (other_dial := self._dials.get(peer_id)) is not None:

@@ -161,12 +161,9 @@ class Guard:
         self._counts[name] += 1
 
     def note(self, kind: str, label: str, exc: Exception) -> None:
-        """Count and log a failure.
+        """Count and log a failure of `kind` ``streams`` or ``tasks``.
 
-        Args:
-            kind: ``streams`` or ``tasks``.
-            label: Name of the failed operation; must have low cardinality.
-            exc: The failure.
+        `label` names the failed operation and must have low cardinality.
         """
         if _is_network_error(exc):
             self._counts[f"transport.{kind}_broken"] += 1

@@ -45,8 +45,6 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 class _RefusedError(RelayRefusedError):
-    """Rejection of a relay request, with the protocol status to send."""
-
     def __init__(self, status: Status.ValueType) -> None:
         super().__init__(status_name(status))
         self.status = status
@@ -54,8 +52,6 @@ class _RefusedError(RelayRefusedError):
 
 @dataclass(frozen=True, slots=True)
 class _Reservation:
-    """Reservation of a peer that is reachable through this relay."""
-
     until: float
     """Expiry time on trio's clock."""
 
@@ -65,8 +61,6 @@ class _Reservation:
 
 @dataclass(slots=True, eq=False)
 class _Circuit:
-    """Byte accounting for one circuit."""
-
     peers: tuple[PeerId, PeerId]
     remaining_bytes: int
     forwarded_bytes: int = 0
@@ -84,8 +78,6 @@ class _Circuit:
 
 @final
 class HopService:
-    """Hop protocol server that grants reservations and opens circuits within limits."""
-
     def __init__(
         self,
         host: IHost,

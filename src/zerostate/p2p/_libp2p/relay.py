@@ -53,8 +53,6 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 @final
 class Libp2pRelays:
-    """Relay support of a `Libp2pHost`."""
-
     def __init__(
         self,
         host: IHost,

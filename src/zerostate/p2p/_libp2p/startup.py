@@ -134,8 +134,6 @@ def libp2p_host(config: P2PConfig, identity: Identity) -> HostOpener:
 
 
 class _Service:
-    """Runs libp2p's own services in a separate task."""
-
     def __init__(
         self, host: IHost, pubsub: Pubsub, router: GossipSub, guard: Guard
     ) -> None:

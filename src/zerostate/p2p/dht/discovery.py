@@ -39,8 +39,6 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 @final
 class Discovery:
-    """Advertises and finds capabilities through the DHT."""
-
     def __init__(
         self,
         context: PeerContext,

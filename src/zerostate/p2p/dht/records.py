@@ -134,14 +134,10 @@ def encode_record(
 def open_record(key: str, data: bytes) -> Record:
     """Verify the author, signature and structure of a record, but not its expiry.
 
-    Args:
-        key: The key under which the record was found or is to be stored.
-        data: The record, as received.
-
     Raises:
-        RecordRefusedError: ``namespace``, ``too_large``, ``bad_envelope``,
-            ``malformed``, ``wrong_author`` (not signed by the peer in `key`) or
-            ``wrong_key`` (signed for another key).
+        RecordRefusedError: ``namespace``, ``too_large``, ``bad_envelope``, ``malformed``,
+            ``wrong_author`` (not signed by the peer in `key`) or ``wrong_key`` (signed for
+            another key).
     """
     author, name = parse_record_key(key)
     if len(data) > MAX_RECORD_BYTES:

@@ -42,7 +42,6 @@ The first neighbours are connected by then, and short-lived peers skip the work.
 """
 
 MAX_WAIT_S: Final = 10.0
-"""Timeout for acquiring an operation slot."""
 
 _ATTEMPTS: Final = 3
 """Attempts per put: the second replaces an existing newer record, the third a concurrent one."""
@@ -129,7 +128,6 @@ class Dht:
 
     @property
     def is_on(self) -> bool:
-        """Whether the DHT is enabled."""
         return self._is_on
 
     def key(self, name: str, author: PeerId | None = None) -> str:

@@ -152,8 +152,6 @@ class _Subscriber:
 
 @final
 class Gossip:
-    """Receives messages from the mesh, and passes them to their handlers."""
-
     def __init__(self, context: PeerContext, codec: MessageCodec) -> None:
         self._context = context
         self._codec = codec
@@ -168,7 +166,6 @@ class Gossip:
     def on_gossip(
         self, message_type: str, handler: GossipHandler, continues: Continues
     ) -> None:
-        """See `zerostate.p2p.node.PeerNode.on_gossip`."""
         self._subscribers[require_registered(message_type)] = _Subscriber(
             handler, continues
         )
@@ -249,7 +246,6 @@ class Gossip:
         return True
 
     def take_direct(self, message: Message) -> bool:
-        """See `zerostate.p2p.messages.server.DirectGossip`."""
         if self._codec.was_seen(message):
             self._context.counts["gossip.direct.duplicates"] += 1
             return True

@@ -31,8 +31,6 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 @final
 class Publisher:
-    """Seals messages and publishes them."""
-
     def __init__(self, context: PeerContext, codec: MessageCodec) -> None:
         self._context = context
         self._host = context.host
@@ -53,7 +51,6 @@ class Publisher:
         to: PeerId | None,
         ttl_s: float,
     ) -> Published:
-        """See `zerostate.p2p.node.PeerNode.publish`."""
         require_registered(message_type)
         if not 0 < len(topic) <= MAX_TOPIC_CHARS:
             raise ValueError(

@@ -204,7 +204,6 @@ class MessageCodec:
         check_times(message, self._clock.wall_ns())
 
     def was_seen(self, message: Message) -> bool:
-        """Return whether `message` was admitted before."""
         return message in self._seen
 
     def now_unix_ns(self) -> int:
@@ -219,6 +218,5 @@ class MessageCodec:
         self._seen.add(message, now_unix_ns=self._clock.wall_ns())
 
     def count_rejection(self, exc: Exception) -> None:
-        """Count `exc` if it is a `MessageRefusedError`."""
         if isinstance(exc, MessageRefusedError):
             self.refused[exc.reason] += 1

@@ -46,10 +46,7 @@ async def read_frame(
 ) -> bytes:
     """Return the next message, waiting indefinitely for its first byte.
 
-    Args:
-        stream: The stream to read from.
-        max_bytes: Largest accepted message.
-        reserve: Called with the message's size before the message is read.
+    `reserve` is called with the message's size before the message is read.
 
     Raises:
         PeerLostError: The stream ended, or the message took too long.
@@ -112,13 +109,8 @@ def check_size(size_bytes: int, *, max_bytes: int) -> None:
 class FrameWriter:
     """Ordered, non-blocking message writer for one stream.
 
-    `run` must be running while the stream is in use.
-
-    Args:
-        stream: The stream to write to.
-        max_bytes: Maximum message size.
-        budget: Send buffer budget, shared with other streams.
-        on_broken: Called once if a write is incomplete, which makes the stream unusable.
+    `run` must be running while the stream is in use. `budget` is shared with other streams.
+    `on_broken` is called once if a write is incomplete, which makes the stream unusable.
     """
 
     def __init__(

@@ -101,17 +101,9 @@ def decode_message(
     remote: PeerId | None = None,
     topic: str | None = None,
 ) -> Message:
-    """Decode and verify a message, except for replay detection.
+    """Decode and verify a message, or raise `MessageRefusedError`. Does not detect replays.
 
-    Args:
-        data: The envelope, as received.
-        now_unix_ns: Local wall-clock time.
-        me: The local peer id; with `remote`, enables the checks for direct streams.
-        remote: The remote peer of the stream.
-        topic: The topic on which a gossip message arrived.
-
-    Raises:
-        MessageRefusedError: With the reason; `data` must not be used.
+    Pass `me` and `remote` for a message from a direct stream, and `topic` for gossip.
     """
     message = open_message(data)
     if me is not None and remote is not None:

@@ -34,10 +34,8 @@ This applies backpressure to a peer that does not read its replies.
 """
 
 ACK_NEW: Final = b"\x01"
-"""Reply body that acknowledges directly delivered gossip as new."""
 
 ACK_DUPLICATE: Final = b"\x00"
-"""Reply body that acknowledges directly delivered gossip as a duplicate."""
 
 
 @dataclass(slots=True)

@@ -59,8 +59,6 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 class _PendingReply:
-    """An in-flight request's reply slot."""
-
     def __init__(self) -> None:
         self.ended: Final = trio.Event()
         self.reply: Message | None = None
@@ -74,8 +72,6 @@ class _PendingReply:
 
 @final
 class RequestStream:
-    """The request stream to one peer, with its in-flight requests."""
-
     def __init__(
         self,
         stream: Stream,
@@ -174,8 +170,6 @@ class RequestStream:
 
 @final
 class RequestStreams:
-    """The request streams to all peers, opened when first needed."""
-
     def __init__(self, context: PeerContext, codec: MessageCodec) -> None:
         self._context = context
         self._codec = codec
@@ -233,8 +227,6 @@ class RequestStreams:
 
 @dataclass(frozen=True, slots=True)
 class _Sealed:
-    """A sealed request and its recipient."""
-
     peer_id: PeerId
     message_id: MessageId
     data: bytes
@@ -242,8 +234,6 @@ class _Sealed:
 
 @final
 class Requests:
-    """Request client with retries and cancellation."""
-
     def __init__(
         self, context: PeerContext, codec: MessageCodec, streams: RequestStreams
     ) -> None:
@@ -260,7 +250,6 @@ class Requests:
         timeout_s: float | None,
         attempts: int,
     ) -> bytes:
-        """See `zerostate.p2p.node.PeerNode.request`."""
         require_registered(message_type)
         if not 1 <= attempts <= MAX_ATTEMPTS:
             raise ValueError(
@@ -300,7 +289,6 @@ class Requests:
     async def deliver_direct(
         self, published: Published, peer_id: PeerId, *, timeout_s: float | None
     ) -> bool:
-        """See `zerostate.p2p.node.PeerNode.deliver_direct`."""
         wait_s = self._timeout(timeout_s)
         with self._context.tracer.trace_request(
             peer_id,

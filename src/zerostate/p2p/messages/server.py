@@ -119,8 +119,6 @@ class _Registered:
 
 @dataclass(slots=True)
 class _Running:
-    """A request whose handler is running."""
-
     request: Message
     reservation: _MemoryReservation
     replies: ReplyWriter
@@ -144,7 +142,6 @@ class Handlers:
     def register(
         self, message_type: str, handler: RequestHandler, continues: Continues
     ) -> None:
-        """See `zerostate.p2p.node.PeerNode.handle`."""
         self._registered[require_registered(message_type)] = _Registered(
             handler, continues
         )
@@ -272,8 +269,6 @@ class Handlers:
 
 @final
 class RequestServer:
-    """Reads requests from the streams that other peers open."""
-
     def __init__(
         self, context: PeerContext, codec: MessageCodec, gossip: DirectGossip
     ) -> None:

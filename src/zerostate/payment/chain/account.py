@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 
 ChainFactory = Callable[[ChainConfig, EthKey], AbstractAsyncContextManager[Chain]]
-"""A factory with the signature of `open_chain`."""
 
 
 @asynccontextmanager

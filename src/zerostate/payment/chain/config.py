@@ -15,13 +15,11 @@ LOCAL_CHAIN_ID: Final = 31337
 """The chain id of local development chains (anvil's and hardhat's default)."""
 
 JOURNAL_FILE: Final = "transactions.db"
-"""File name of the transaction journal in the data directory."""
 
 FULL_NODE_BLOCKS: Final = 127
 """Number of recent blocks whose state a non-archive node retains."""
 
 GWEI: Final = 1_000_000_000
-"""Wei in a gwei, the usual unit of fees."""
 
 MAX_CHAIN_ID: Final = 2**53 - 1
 """Largest integer that every JSON implementation represents exactly."""
@@ -154,7 +152,6 @@ def chain_config(settings: Mapping[str, object], data_dir: Path) -> ChainConfig:
 
 
 def chain_id(settings: Mapping[str, object]) -> int:
-    """Return the expected chain id."""
     value = settings.get("chain_id", LOCAL_CHAIN_ID)
     if not isinstance(value, int):
         raise TypeError("chain_id must be an integer")

@@ -37,8 +37,6 @@ _log: Final = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class _WaitState:
-    """State of one `confirm` call."""
-
     sent_s: float
     seen: TxReceipt | None = None
     missing: int = 0
@@ -46,8 +44,6 @@ class _WaitState:
 
 @final
 class Confirmer:
-    """Confirmation tracker for one sender's transactions."""
-
     def __init__(self, ctx: SenderContext, sender: TransactionSender) -> None:
         self._node = ctx.node
         self._journal = ctx.journal
@@ -66,7 +62,6 @@ class Confirmer:
         return self._moves + self._sender.drops
 
     async def confirm(self, tx_hash: TxHash, timeout_s: float, depth: int) -> TxReceipt:
-        """See `Chain.confirm`."""
         family = await self._family(tx_hash)
         first_hash = family[0].first_hash
         self._waits[first_hash] += 1
@@ -100,7 +95,6 @@ class Confirmer:
         )
 
     async def vanished(self) -> tuple[TxHash, ...]:
-        """See `Chain.vanished`."""
         head = await self._node.head()
         first = max(0, head.block.number - WATCHED_BLOCKS)
         confirmed = await self._sender.with_journal(

@@ -25,7 +25,6 @@ RETAINED_TRANSACTIONS: Final = 10_000
 """Confirmed transactions to retain: about 10 MB, far more than a reorg can drop."""
 
 LOCK_WAIT_S: Final = 2.0
-"""Timeout for acquiring the database lock."""
 
 _VERSION_1: Final = """
 CREATE TABLE transactions (

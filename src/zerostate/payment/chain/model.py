@@ -29,8 +29,6 @@ class BlockRef:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """The chain head."""
-
     block: BlockRef
     timestamp_s: int
     """Block timestamp in Unix seconds; challenge windows expire by this clock."""
@@ -41,8 +39,6 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class TxReceipt:
-    """The receipt of a mined transaction."""
-
     tx_hash: TxHash
     """May be the hash of a replacement; see `Chain.confirm`."""
 
@@ -92,8 +88,6 @@ class OnChainChannel:
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A payer opened a channel."""
-
     channel_id: ChannelId
     payer: EthAddress
     payee: EthAddress
@@ -103,8 +97,6 @@ class Opened:
 
 @dataclass(frozen=True, slots=True)
 class Deposited:
-    """A party added to its deposit."""
-
     channel_id: ChannelId
     party: EthAddress
     total: Minor
@@ -112,8 +104,6 @@ class Deposited:
 
 @dataclass(frozen=True, slots=True)
 class Withdrawn:
-    """A partial withdrawal was paid out."""
-
     channel_id: ChannelId
     nonce: int
     net: Minor
@@ -157,8 +147,6 @@ class Settled:
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """An account claimed its funds."""
-
     owner: EthAddress
     receiver: EthAddress
     amount: Minor
@@ -169,8 +157,6 @@ ChainFact = Opened | Deposited | Withdrawn | Closing | Challenged | Settled | Cl
 
 @dataclass(frozen=True, slots=True)
 class ChainEvent:
-    """A contract event and its position in the chain."""
-
     fact: ChainFact
     block: BlockRef
     tx_hash: TxHash

@@ -28,8 +28,6 @@ _log: Final = logging.getLogger(__name__)
 
 
 class SendOutcome(Enum):
-    """A node's response to a signed transaction."""
-
     ACCEPTED = "accepted"
     """The node accepted the transaction or already has it."""
 
@@ -45,8 +43,6 @@ class SendOutcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class RawLog:
-    """A log entry of a contract."""
-
     topics: tuple[bytes, ...]
     data: bytes
     block: BlockRef

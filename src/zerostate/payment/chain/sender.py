@@ -43,8 +43,6 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class SenderContext:
-    """Dependencies shared by an account's sender and confirmer."""
-
     node: Node
     journal: Journal
     key: EthKey

@@ -70,8 +70,6 @@ def bumped_fees(fees: Fees, base_fee_wei: int, config: ChainConfig) -> Fees | No
 
 @dataclass(frozen=True, slots=True)
 class TxRequest:
-    """The recipient, value and calldata of a transaction."""
-
     to: EthAddress | None
     """None to deploy `data`."""
 

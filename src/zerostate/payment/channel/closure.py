@@ -55,7 +55,6 @@ class Closer:
     async def close(
         self, channel_id: ChannelId, *, force: bool = False, wait: bool = False
     ) -> Settlement | None:
-        """See `ChannelManager.close`."""
         tracer = self._ctx.party.tracer
         final = None
         async with self._ctx.ledger.locks.hold(f"end {channel_id}"):
@@ -103,7 +102,6 @@ class Closer:
             return on_chain.nonce
 
     async def on_channel_close(self, author: PeerId, body: bytes) -> bytes:
-        """See `ChannelManager.on_channel_close`."""
         channel_id, proposal = wire.decode_channel_close(body)
         async with self._ctx.lock_channel(channel_id, peer_id=author) as channel:
             channel.require(Role.PAYEE)

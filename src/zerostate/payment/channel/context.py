@@ -36,20 +36,15 @@ from zerostate.payment.tracing import PaymentTracer
 from zerostate.units import Minor
 
 DEFAULT_POLL_S: Final = 1.0
-"""Default interval for polling the chain."""
 
 DEFAULT_CONFIRM_S: Final = 600.0
-"""Default confirmation timeout."""
 
 
 IsReached = Callable[[OnChainChannel], bool]
-"""Predicate on a channel's on-chain state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """This peer's identity, payment key and configuration."""
-
     peer_id: PeerId
     key: EthKey
     binding: bytes
@@ -86,8 +81,6 @@ class Party:
 
 @dataclass(frozen=True, slots=True)
 class ChannelContext:
-    """Dependencies of channel operations: party, ledger, transport, clock and chain."""
-
     party: Party
     ledger: Ledger
     counterparty: Counterparty
@@ -97,7 +90,6 @@ class ChannelContext:
 
     @property
     def has_chain(self) -> bool:
-        """Whether channels are funded on a chain."""
         return self.own_account is not None
 
     @property
@@ -226,8 +218,6 @@ class ChannelContext:
 
 @dataclass(slots=True)
 class FundedChannel:
-    """A loaded funded channel. Modify it only while holding its lock."""
-
     ctx: ChannelContext
     role: Role
     peer_id: PeerId
@@ -241,20 +231,17 @@ class FundedChannel:
 
     @property
     def life(self) -> Lifecycle:
-        """The channel's on-chain lifecycle."""
         if self.state.life is None:
             raise TypeError("funded channel has no lifecycle")
         return self.state.life
 
     async def apply(self, *changes: LifecycleChange) -> None:
-        """Apply `changes` and persist the result."""
         state = reduce(apply, changes, self.state)
         if state != self.state:
             await self.ctx.ledger.save_channel(state, self.role)
             self.state = state
 
     async def settle(self, change: Settle) -> None:
-        """Persist the channel's settlement."""
         state = apply(self.state, change)
         await self.ctx.ledger.settle(state, self.role, change.nonce)
         self.state = state

@@ -34,7 +34,6 @@ class Disputer:
         self._ctx: Final = ctx
 
     async def dispute(self, channel_id: ChannelId) -> TxReceipt | None:
-        """See `ChannelManager.dispute`."""
         ctx = self._ctx
         async with ctx.lock_channel(channel_id, urgent=True) as channel:
             on_chain = await ctx.contract_state(channel_id)
@@ -101,7 +100,6 @@ class WatchtowerFeed:
 
     @property
     def counts(self) -> tuple[SubmissionCounts, ...]:
-        """Submission counters for each watchtower."""
         return self._client.counts
 
     async def run(self) -> None:

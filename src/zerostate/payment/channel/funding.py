@@ -254,8 +254,6 @@ class Funder:
 
 @final
 class Opener:
-    """Payer side of channel opening."""
-
     def __init__(
         self, ctx: ChannelContext, funder: Funder, queue: PaymentQueue
     ) -> None:
@@ -274,7 +272,6 @@ class Opener:
         *,
         needed: Minor | None,
     ) -> ChannelId:
-        """See `ChannelManager.open_channel`."""
         self._party.check_deposit(deposit)
         if peer_id == self._party.peer_id:
             raise PaymentError("a peer cannot open a channel with itself")
@@ -298,7 +295,6 @@ class Opener:
     async def require_means(
         self, peer_id: PeerId, deposit: Minor, *, needed: Minor
     ) -> None:
-        """See `ChannelManager.require_means`."""
         self._party.check_deposit(deposit)
         if await self._usable_channel(peer_id, needed) is not None:
             return

@@ -20,7 +20,6 @@ from zerostate.payment.model import Expects, ExpectsStream
 from zerostate.payment.store.payment_store import StoredPosition
 
 OnOpened = Callable[[PeerId], None]
-"""Callback that receives the counterparty of an opened channel."""
 
 
 class ChannelHandlers:

@@ -106,7 +106,6 @@ class Ledger:
         return row
 
     def forget(self, channel_id: ChannelId) -> None:
-        """Evict a channel from the cache."""
         self._evict(channel_id)
 
     async def forget_opening(self, channel_id: ChannelId) -> None:
@@ -146,7 +145,6 @@ class Ledger:
         return newest
 
     async def save_channel(self, state: ChannelState, role: Role) -> None:
-        """Persist a change to `state` that affects no payments."""
         await self._write(state, self._row(state, role), ())
 
     async def save_compared(self, state: ChannelState, role: Role) -> None:
@@ -199,7 +197,6 @@ class Ledger:
         await self._write(state, row, payments)
 
     def agreed(self, state: ChannelState) -> bytes:
-        """Return the encoded latest co-signed state of an open channel."""
         cached = self._cache.get(state.channel_id)
         if cached is not None and cached.state is state and cached.row.agreed:
             return cached.row.agreed
@@ -311,7 +308,6 @@ def agreed_of(terms: ChannelTerms, state: bytes) -> Agreed:
 
 
 def agreed_bytes(state: ChannelState) -> bytes:
-    """Encode the latest co-signed state of an open channel."""
     if state.agreed is None:
         raise ValueError(f"{state.channel_id} is not open")
     return _agreed_bytes(encode_terms(state.terms), state.agreed)

@@ -61,8 +61,6 @@ def _expect_nothing(_task_id: TaskId) -> None:
 
 @final
 class Payee:
-    """Validator and countersigner of a payer's proposals."""
-
     expects: Expects
     expects_stream: ExpectsStream
 
@@ -80,7 +78,6 @@ class Payee:
         self._funder: Final = funder
 
     async def on_channel_open(self, author: PeerId, body: bytes) -> bytes:
-        """See `ChannelManager.on_channel_open`."""
         opening = wire.decode_channel_open(body)
         proposal = decode_state(opening.proposal)
         terms = open_terms(proposal.terms)
@@ -105,7 +102,6 @@ class Payee:
             )
 
     async def on_payment_update(self, author: PeerId, body: bytes) -> bytes:
-        """See `ChannelManager.on_payment_update`."""
         proposal = decode_state(wire.decode_payment_update(body))
         task_id = proposal.update.task_id
         if task_id is None:
@@ -193,7 +189,6 @@ class Payee:
         return signed
 
     async def _previous_payment(self, task_id: TaskId) -> TaskPayment | None:
-        """Return the latest payment for a task, if any."""
         row = await self._ledger.store.payment(task_id)
         return decode_state(row.state).update.payment_of(task_id) if row else None
 

@@ -44,8 +44,6 @@ _CLAIM: Final = "claim"
 
 @dataclass(frozen=True, slots=True)
 class _Outcome:
-    """The transaction that settled a channel."""
-
     receipt: TxReceipt
     nonce: int
     net: Minor
@@ -269,7 +267,6 @@ class Settler:
 
 
 def decode_settlement(stored: str) -> Settlement:
-    """Decode a stored settlement, or raise `StoreCorruptError`."""
     try:
         return Settlement(**json.loads(stored))
     except (TypeError, ValueError) as exc:

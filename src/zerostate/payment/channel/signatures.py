@@ -156,10 +156,7 @@ def open_evidence(
 ) -> tuple[Receipt | None, ChannelStateEvidence | None, tuple[str, ...]]:
     """Verify all signatures and the state's address bindings.
 
-    Args:
-        payment: The unverified payment.
-        receipt: The sealed receipt.
-        verified: The decoded receipt, if its signature has already been verified.
+    `verified` is the decoded `receipt`, if its signature has already been verified.
 
     Returns:
         The verified receipt and state (None if invalid), and any problems.
@@ -189,13 +186,7 @@ def build_verdict(
 ) -> PaymentVerdict:
     """Check that the receipt and the payment match the task that `payer` ordered.
 
-    Args:
-        payment: The unverified payment.
-        receipt_bytes: The sealed receipt.
-        opened: The result of `open_evidence`.
-        payer: The peer that ordered the task and pays.
-        max_total: The maximum price under the task's terms.
-        price: The expected price of the receipt; None skips this check.
+    `opened` is the result of `open_evidence`. A `price` of None skips the price check.
     """
     receipt, evidence, unsigned = opened
     receipt_problems = (

@@ -80,8 +80,6 @@ async def adopt(
 
 @final
 class Synchroniser:
-    """Channel sync after a reconnection; `finish` completes an in-flight payment."""
-
     def __init__(
         self, ctx: ChannelContext, finish: Callable[[ChannelState], Awaitable[None]]
     ) -> None:
@@ -89,14 +87,12 @@ class Synchroniser:
         self._finish: Final = finish
 
     async def synchronise(self, peer_id: PeerId) -> None:
-        """See `ChannelManager.synchronise`."""
         rows = await self._ctx.ledger.store.channels(peer_id=peer_id, role=Role.PAYER)
         for row in rows:
             if row.life is None or row.life.phase is not Phase.SETTLED:
                 await self._compare(row.channel_id)
 
     async def on_channel_sync(self, author: PeerId, body: bytes) -> bytes:
-        """See `ChannelManager.on_channel_sync`."""
         channel_id, theirs = wire.decode_channel_sync(body)
         ledger = self._ctx.ledger
         async with ledger.locks.hold(channel_id):

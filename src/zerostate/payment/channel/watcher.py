@@ -31,7 +31,6 @@ MAX_REQUESTS: Final = 256
 """Maximum channels with a queued payee request; further requests are rejected."""
 
 MAX_CONCURRENT_REQUESTS: Final = 16
-"""Maximum payee requests executed concurrently."""
 
 RECHECK_TICKS: Final = 16
 """Ticks between checks for transactions dropped by a reorg."""
@@ -46,7 +45,6 @@ EVENT_WAIT_S: Final = 1.0
 """Maximum time that one event may block the loop; a channel can stay locked for minutes."""
 
 Work = Callable[[], Awaitable[object]]
-"""A background job."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -107,7 +105,6 @@ class Watcher:
             self._is_running = False
 
     async def on_channel_request(self, author: PeerId, body: bytes) -> bytes:
-        """See `ChannelManager.on_channel_request`."""
         request = wire.decode_channel_request(body)
         channel = await self._ctx.load_channel(request.channel_id, peer_id=author)
         channel.require(Role.PAYER)

@@ -55,7 +55,6 @@ class Withdrawer:
     async def withdraw(
         self, channel_id: ChannelId, *, to_payer: Minor, to_payee: Minor
     ) -> TxReceipt:
-        """See `ChannelManager.withdraw`."""
         if min(to_payer, to_payee) < 0 or not to_payer + to_payee:
             raise PaymentError(
                 "to_payer or to_payee must be positive, and neither may be negative"
@@ -111,7 +110,6 @@ class Withdrawer:
                     await self._continue(channel)
 
     async def on_channel_withdraw(self, author: PeerId, body: bytes) -> bytes:
-        """See `ChannelManager.on_channel_withdraw`."""
         channel_id, proposal = wire.decode_channel_withdraw(body)
         async with self._ctx.lock_channel(channel_id, peer_id=author) as channel:
             channel.require(Role.PAYEE)

@@ -12,8 +12,6 @@ ARTIFACT_FILE: Final = "channel.json"
 
 @dataclass(frozen=True, slots=True)
 class ContractArtifact:
-    """The result of compiling ``Channel.vy``."""
-
     compiler: str
     source_sha256: str
     """SHA-256 of ``Channel.vy``, in hex."""
@@ -28,7 +26,6 @@ class ContractArtifact:
 
 @lru_cache(maxsize=1)
 def channel_contract() -> ContractArtifact:
-    """Return the compiled contract."""
     text = resources.files(__package__).joinpath(ARTIFACT_FILE).read_text("utf-8")
     content = json.loads(text)
     return ContractArtifact(

@@ -47,7 +47,6 @@ GAS_LIMIT: Final = 30_000_000
 _GENESIS_META: Final = "genesis"
 
 MAX_ACCOUNTS: Final = 10_000
-"""Maximum number of genesis accounts."""
 
 MAX_GENESIS_BYTES: Final = 4 << 20
 """Largest genesis file; 10,000 accounts take 1 MB."""
@@ -67,7 +66,6 @@ CLOSING_TOPIC: Final = keccak256(b"Closing(bytes32,address,uint64,int256,uint64)
 """Topic of the unilateral close event, whose last data word is the deadline."""
 
 SETTLED_TOPIC: Final = keccak256(b"Settled(bytes32,uint64,int256,uint256,uint256,bool)")
-"""Topic of the settlement event."""
 
 _WORD_BYTES: Final = 32
 _CLOSING_DATA_BYTES: Final = 3 * _WORD_BYTES
@@ -76,8 +74,6 @@ _TOPICS: Final = 2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Genesis:
-    """The initial state of a chain."""
-
     chain_id: int = LOCAL_CHAIN_ID
     """Included in every signature to prevent replay on other chains."""
 
@@ -155,12 +151,10 @@ class DevChain:
             yield self._chain
 
     def head(self) -> BlockHeaderAPI:
-        """Return the header of the latest block."""
         with self._lock:
             return self._chain.get_canonical_head()
 
     def header(self, number: int) -> BlockHeaderAPI | None:
-        """Return the header of block `number`, if there is one."""
         with self._lock:
             try:
                 return self._chain.get_canonical_block_header_by_number(

@@ -21,7 +21,6 @@ from zerostate._base.sqlite import (
 )
 
 LOCK_WAIT_S: Final = 2.0
-"""Timeout for acquiring the database lock; a killed process takes a moment to release it."""
 
 _VERSION_1: Final = (
     "CREATE TABLE kv (key BLOB PRIMARY KEY, value BLOB NOT NULL)",
@@ -77,14 +76,12 @@ class KeyValueFile(BaseDB):
         )
 
     def set_window(self, contract: str, channel: str, deadline_s: int) -> None:
-        """Record the deadline of a challenge window."""
         self._connection.execute(
             "INSERT OR REPLACE INTO windows VALUES (?, ?, ?)",
             (contract, channel, deadline_s),
         )
 
     def drop_window(self, contract: str, channel: str) -> None:
-        """Delete the window of a settled channel."""
         self._connection.execute(
             "DELETE FROM windows WHERE contract = ? AND channel = ?",
             (contract, channel),
@@ -95,7 +92,6 @@ class KeyValueFile(BaseDB):
         self._connection.execute("DELETE FROM windows WHERE deadline_s <= ?", (time_s,))
 
     def has_window(self) -> bool:
-        """Return whether any challenge window is open."""
         row = self._connection.execute("SELECT 1 FROM windows LIMIT 1").fetchone()
         return row is not None
 

@@ -57,7 +57,6 @@ _TOPIC_BYTES: Final = 32
 
 
 def dispatch(chain: DevChain, method: str, params: Sequence[Any]) -> Any:  # noqa: ANN401  # JSON
-    """Call a JSON-RPC method and return its result, or raise `RpcError`."""
     entry = _METHODS.get(method)
     if entry is None:
         raise RpcError(METHOD_NOT_FOUND, f"the method {method[:60]!r} does not exist")
@@ -201,8 +200,6 @@ _METHODS: Final[dict[str, tuple[Method, int, int]]] = {
 
 @dataclass(frozen=True, slots=True)
 class LogFilter:
-    """An ``eth_getLogs`` filter; an empty set matches anything."""
-
     first: int
     last: int
     addresses: frozenset[bytes]

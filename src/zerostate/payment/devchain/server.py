@@ -28,7 +28,6 @@ MAX_REQUEST_BYTES: Final = 1 << 20
 """Maximum request size. A transaction is at most 256 KiB, or twice that in hex."""
 
 MAX_BATCH: Final = 100
-"""Maximum calls per batch request."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -79,7 +78,6 @@ class DevChainServer(LoopbackServer):
         self.serve_forever(poll_interval=0.1)
 
     def close(self) -> None:
-        """Stop serving, and close the chain's database."""
         self._stopped.set()
         if self._idle_miner.is_alive():
             self.shutdown()

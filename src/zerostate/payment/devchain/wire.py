@@ -41,12 +41,7 @@ _HASH_BYTES: Final = 32
 
 
 class RpcError(Exception):
-    """An error response.
-
-    Attributes:
-        code: The JSON-RPC error code.
-        data: Optional hex-encoded error data.
-    """
+    """An error response, with a JSON-RPC `code` and optional hex-encoded `data`."""
 
     def __init__(self, code: int, message: str, data: str | None = None) -> None:
         super().__init__(message)
@@ -55,7 +50,6 @@ class RpcError(Exception):
 
 
 def parse_quantity(value: object) -> int:
-    """Parse a hex quantity, or raise `RpcError`."""
     if not isinstance(value, str) or _QUANTITY.fullmatch(value) is None:
         raise RpcError(INVALID_PARAMS, f"invalid hex quantity: {str(value)[:80]!r}")
     return int(value, 16)
@@ -77,12 +71,10 @@ def parse_data(value: object, length: int | None = None) -> bytes:
 
 
 def parse_address(value: object) -> bytes:
-    """Parse a 20-byte address, or raise `RpcError`."""
     return parse_data(value, _ADDRESS_BYTES)
 
 
 def parse_hash(value: object) -> bytes:
-    """Parse a 32-byte hash, or raise `RpcError`."""
     return parse_data(value, _HASH_BYTES)
 
 

@@ -118,7 +118,6 @@ def load_sealed(path: Path, passphrase: Passphrase | None) -> EthKey:
 
 
 def plain_file(key: EthKey) -> bytes:
-    """Encode `key` as an unencrypted key file."""
     return key.secret.hex().encode() + b"\n"
 
 

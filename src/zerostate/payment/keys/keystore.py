@@ -55,7 +55,6 @@ _MAX_SALT_BYTES: Final = 256
 _ADDRESS: Final = re.compile("(?:0x)?([0-9a-f]{40})")
 
 PASSPHRASE_VARIABLE: Final = "ZEROSTATE_PAYMENT_PASSPHRASE"  # noqa: S105  # its name
-"""Environment variable with the passphrase, if no file is configured."""
 
 MAX_PASSPHRASE_BYTES: Final = 1024
 

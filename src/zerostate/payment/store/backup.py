@@ -24,7 +24,6 @@ from zerostate.payment.config import STORE_FILE
 from zerostate.payment.store.schema import SCHEMA
 
 LOCK_WAIT_S: Final = 1.0
-"""Timeout for acquiring the database lock."""
 
 _SIDE_FILES: Final = ("", "-wal", "-shm", "-journal")
 

@@ -37,7 +37,6 @@ class BloomFilter:
         self._bits[second >> 3] |= 1 << (second & 7)
 
     def maybe(self, key: str) -> bool:
-        """Return whether `key` may be in the set."""
         first, second = _bit_positions(key)
         first_bit = self._bits[first >> 3] >> (first & 7)
         second_bit = self._bits[second >> 3] >> (second & 7)

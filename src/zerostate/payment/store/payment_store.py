@@ -98,12 +98,10 @@ class PaymentStore:
         return store
 
     async def close(self) -> None:
-        """Close the store. Idempotent."""
         with trio.CancelScope(shield=True):
             await self._run(lambda connection: connection.close())
 
     async def channel(self, channel_id: ChannelId) -> ChannelRow | None:
-        """Return the channel, if it exists."""
         query = f"{CHANNELS} WHERE channel_id = ?"
         rows = await self._rows(query, channel_id)
         return channel_row(rows[0]) if rows else None
@@ -299,8 +297,6 @@ class PaymentStore:
 
 @final
 class StoredPosition:
-    """`zerostate.payment.chain.follower.Position` backed by the channel store."""
-
     def __init__(self, store: PaymentStore) -> None:
         self._store: Final = store
 

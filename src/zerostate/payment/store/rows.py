@@ -176,15 +176,11 @@ def any_live(connection: sqlite3.Connection) -> bool:
 
 
 class Role(StrEnum):
-    """Our role in a channel."""
-
     PAYER = "payer"
     PAYEE = "payee"
 
 
 class PaymentStatus(StrEnum):
-    """The status of a payment."""
-
     PROPOSED = "proposed"
     """Signed by the payer. The payee may or may not have received it."""
 
@@ -197,14 +193,11 @@ class PaymentStatus(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ChannelRow:
-    """A stored channel."""
-
     channel_id: ChannelId
     peer_id: PeerId
     """The counterparty."""
 
     role: Role
-    """Our role."""
 
     terms: bytes
     agreed: bytes | None
@@ -222,8 +215,6 @@ class ChannelRow:
 
 @dataclass(frozen=True, slots=True)
 class PaymentRow:
-    """A stored payment."""
-
     task_id: TaskId
     channel_id: ChannelId
     nonce: int
@@ -243,7 +234,6 @@ class PaymentRow:
 
 
 def channel_row(row: tuple[object, ...]) -> ChannelRow:
-    """Decode a result row of `CHANNELS`."""
     channel_id, peer_id, role, stored_terms, agreed, proposed, unsynced, *life = row
     terms = _blob(stored_terms)
     return ChannelRow(
@@ -259,7 +249,6 @@ def channel_row(row: tuple[object, ...]) -> ChannelRow:
 
 
 def payment_row(row: tuple[object, ...]) -> PaymentRow:
-    """Decode a result row of `PAYMENTS`."""
     task_id, channel_id, nonce, state, status, trace_context, interim, paid, terms = row
     return PaymentRow(
         TaskId(str(task_id)),

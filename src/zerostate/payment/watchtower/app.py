@@ -24,16 +24,12 @@ from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.tracer import init_tracer
 
 STORE_FILE: Final = "watchtower.db"
-"""Name of the watchtower's store in the data directory."""
 
 TELEMETRY_SHUTDOWN_S: Final = 2.0
-"""Timeout for flushing spans at shutdown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """Startup information of a running watchtower."""
-
     url: str
     """URL to which peers submit states."""
 

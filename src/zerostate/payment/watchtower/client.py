@@ -28,10 +28,8 @@ MAX_WAITING: Final = 10_000
 """Maximum queued channels per watchtower, at about 1 KiB each."""
 
 TIMEOUT_S: Final = 5.0
-"""Request timeout."""
 
 MAX_BACKOFF_S: Final = 60.0
-"""Maximum retry backoff."""
 
 MAX_ATTEMPTS: Final = 100
 """Attempts per rejected state: over an hour, as unconfirmed channels are rejected."""
@@ -51,8 +49,6 @@ _RETRIED: Final = frozenset(
 
 @dataclass(slots=True)
 class SubmissionCounts:
-    """Submission counters for one watchtower."""
-
     submitted: int = 0
     """Accepted states."""
 
@@ -85,7 +81,6 @@ class WatchtowerClient:
 
     @property
     def counts(self) -> tuple[SubmissionCounts, ...]:
-        """Submission counters for each watchtower."""
         return tuple(submitter.counts for submitter in self._submitters)
 
     def submit(self, channel_id: ChannelId, state: bytes) -> None:
@@ -105,8 +100,6 @@ class WatchtowerClient:
 
 @final
 class _Submitter:
-    """Submission queue for one watchtower."""
-
     def __init__(self, url: SplitResult) -> None:
         self.counts: Final = SubmissionCounts()
         self._url = url

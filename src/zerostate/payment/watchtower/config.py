@@ -15,7 +15,6 @@ from zerostate.payment.chain.config import (
 )
 
 MAX_CONFIG_BYTES: Final = 1 << 20
-"""Maximum size of a settings file."""
 
 _MAX_PORT: Final = 65_535
 

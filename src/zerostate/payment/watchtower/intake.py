@@ -49,12 +49,9 @@ STATES_PATH: Final = "/v1/states"
 STATUS_PATH: Final = "/v1/status"
 
 STATE_TYPE: Final = "application/octet-stream"
-"""Content type of a state."""
 
 
 class Rejection(StrEnum):
-    """Reason for rejecting a state."""
-
     NOT_PROVEN = "not_proven"
     """Malformed, or not signed by both parties."""
 
@@ -68,7 +65,6 @@ class Rejection(StrEnum):
     """The on-chain channel has a different payer or payee."""
 
     SETTLED = "settled"
-    """The channel is settled."""
 
     STALE = "stale"
     """The watchtower or the contract already has this nonce or a higher one."""
@@ -85,8 +81,6 @@ class Rejection(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SubmissionResult:
-    """The result of a state submission."""
-
     rejection: Rejection | None
     detail: str = ""
     channel_id: ChannelId | None = None
@@ -104,7 +98,6 @@ STATUS_OF: Final = {
     Rejection.OWNER_FULL: HTTPStatus.INSUFFICIENT_STORAGE,
     Rejection.UNAVAILABLE: HTTPStatus.SERVICE_UNAVAILABLE,
 }
-"""HTTP status for each rejection reason."""
 
 
 @final

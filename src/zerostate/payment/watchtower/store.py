@@ -104,12 +104,10 @@ class TowerStore:
         return cls(await trio.to_thread.run_sync(open_database, path, SCHEMA))
 
     async def close(self) -> None:
-        """Close the store. Idempotent."""
         with trio.CancelScope(shield=True):
             await self._run(lambda connection: connection.close())
 
     async def get(self, channel_id: ChannelId) -> WatchedChannel | None:
-        """Return a channel's latest state, if any."""
         query = (
             "SELECT channel_id, payer, payee, nonce, state, phase FROM channels "
             "WHERE channel_id = ?"
@@ -120,7 +118,6 @@ class TowerStore:
         return None if row is None else _row(row)
 
     async def in_phases(self, *phases: Phase) -> tuple[ChannelId, ...]:
-        """Return the channels in one of `phases`."""
         marks = ", ".join("?" * len(phases))
         query = f"SELECT channel_id FROM channels WHERE phase IN ({marks})"  # noqa: S608  # question marks
         rows = await self._run(lambda conn: conn.execute(query, phases).fetchall())
@@ -139,7 +136,6 @@ class TowerStore:
         return tuple(ChannelId(str(row_id)) for (row_id,) in rows)
 
     async def count(self) -> int:
-        """Return the number of watched channels."""
         query = "SELECT count(*) FROM channels"
         return int(await self._run(lambda conn: conn.execute(query).fetchone()[0]))
 
@@ -155,7 +151,6 @@ class TowerStore:
         )
 
     async def forget(self, channel_id: ChannelId) -> None:
-        """Stop watching a channel."""
         query = "DELETE FROM channels WHERE channel_id = ?"
         await self._run(lambda conn: conn.execute(query, (channel_id,)))
 
@@ -175,7 +170,6 @@ class TowerStore:
         return None if row is None else BlockRef(int(row[0]), BlockHash(str(row[1])))
 
     async def advance(self, block: BlockRef) -> None:
-        """Add `block` as the latest checkpoint."""
         await self._run(lambda conn: _advance(conn, block))
 
     async def rewind(self, blocks: int, /) -> None:

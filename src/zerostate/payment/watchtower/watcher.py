@@ -63,8 +63,6 @@ _log: Final = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class _Inspection:
-    """A scheduled channel inspection."""
-
     at_s: float
     """Earliest time, by trio's clock."""
 
@@ -73,8 +71,6 @@ class _Inspection:
 
 @dataclass(slots=True)
 class WatchCounts:
-    """Watchtower counters."""
-
     answered: int = 0
     """Stale closes with a confirmed challenge."""
 
@@ -93,8 +89,6 @@ class WatchCounts:
 
 @final
 class Watcher:
-    """Chain watcher that challenges stale closes of the stored channels."""
-
     def __init__(
         self,
         chain: Chain,

@@ -48,8 +48,6 @@ _FACTS: Final[dict[str, Callable[..., ChainFact]]] = {
 
 @final
 class ContractAbi:
-    """ABI codec for the bundled channel contract."""
-
     def __init__(self) -> None:
         self._calls: dict[str, tuple[bytes, list[str]]] = {}
         self._events: dict[bytes, tuple[str, list[tuple[str, bool]]]] = {}

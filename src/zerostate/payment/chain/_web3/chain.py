@@ -278,7 +278,6 @@ def _state_args(state: CosignedState) -> tuple[object, ...]:
 
 @asynccontextmanager
 async def open_node_chain(config: ChainConfig, key: EthKey) -> AsyncIterator[Chain]:
-    """Connect to the chain of `config` with the account of `key`."""
     for warning in config.warnings():
         _log.warning("%s", warning)
     node = Web3Node(config)

@@ -99,12 +99,10 @@ def is_temporary(method: str, error: object) -> bool:
 
 
 def is_revert(error: object) -> bool:
-    """Return whether the error is a contract revert."""
     return "revert" in text_of(error).lower()
 
 
 def text_of(error: Any) -> str:  # noqa: ANN401  # JSON
-    """Return the node's error message."""
     text = error.get("message") if isinstance(error, dict) else error
     return str(text or "")[:MAX_MESSAGE_CHARS]
 
