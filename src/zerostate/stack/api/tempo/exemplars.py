@@ -7,7 +7,7 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import Final, TypeAlias
 
-from zerostate.stack.api.tempo.values import JsonDict, attribute
+from zerostate.stack.api.tempo.values import JsonDict, attribute, timestamp_ms
 from zerostate.stack.store import (
     Labels,
     Reader,
@@ -23,7 +23,6 @@ from zerostate.stack.traceql.syntax import (
     MetricsFunction,
     Series,
 )
-from zerostate.units import NS_PER_MS
 
 MAX_EXEMPLARS: Final = 15
 """Maximum exemplars per response, across all series."""
@@ -91,12 +90,11 @@ def exemplars(
         candidates = _candidate_points(trace, base_query, points)
         if nearest := min(candidates, key=itemgetter(0), default=None):
             _, labels, step, value = nearest
-            at_ns = query.start_ns + step * query.step_ns
             by_labels[labels].append(
                 {
                     "labels": [attribute("trace:id", trace.trace_id.hex())],
                     "value": value,
-                    "timestampMs": str(at_ns // NS_PER_MS),
+                    "timestampMs": timestamp_ms(query, step),
                 }
             )
     return by_labels

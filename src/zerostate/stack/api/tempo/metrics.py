@@ -15,7 +15,7 @@ from zerostate.stack.api.responses import build_in_thread, json_response
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.tempo.exemplars import exemplars, find_exemplar_traces
 from zerostate.stack.api.tempo.params import parse_metrics, step_ns
-from zerostate.stack.api.tempo.values import JsonDict, label
+from zerostate.stack.api.tempo.values import JsonDict, label, timestamp_ms
 from zerostate.stack.api.time_range import parse_tempo_time_ns, range_ns
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery, Trace
 from zerostate.stack.traceql.syntax import (
@@ -24,7 +24,6 @@ from zerostate.stack.traceql.syntax import (
     MetricsFunction,
     Series,
 )
-from zerostate.units import NS_PER_MS
 
 MAX_POINTS: Final = 1_000_000
 """Maximum points per response, about 50 MB of JSON. Further series are dropped."""
@@ -52,6 +51,7 @@ class MetricsApi:
             params, self._clock.wall_ns(), parse_time=parse_tempo_time_ns
         )
         length_ns = step_ns(params, end_ns - start_ns)
+        length_ns = min(length_ns, end_ns - start_ns)
         if length_ns < end_ns - start_ns:
             # Align to the step, so that points are stable across refreshes.
             start_ns -= start_ns % length_ns
@@ -119,10 +119,7 @@ def _with_value(query: SeriesQuery, page: SeriesPage) -> Iterator[JsonDict]:
 def _with_points(
     query: SeriesQuery, page: SeriesPage, traces: tuple[Trace, ...]
 ) -> Iterator[JsonDict]:
-    times = [
-        str((query.start_ns + step * query.step_ns) // NS_PER_MS)
-        for step in range(query.step_count)
-    ]
+    times = [timestamp_ms(query, step) for step in range(query.step_count)]
     by_labels = exemplars(traces, query, page)
     for series in page.series:
         points = zip(times, series.values, strict=True)

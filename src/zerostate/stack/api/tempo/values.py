@@ -4,7 +4,9 @@ from typing import Final
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.json_encode import json_double
+from zerostate.stack.store import SeriesQuery
 from zerostate.stack.traceql.syntax import Attribute, Field, Value
+from zerostate.units import NS_PER_MS
 
 JsonDict = dict[str, object]
 
@@ -66,3 +68,8 @@ def progress(is_partial: bool) -> JsonDict:  # noqa: FBT001 - sole argument
     Grafana rejects fields that Tempo does not define, so Tempo's job counters are used.
     """
     return {"completedJobs": int(not is_partial), "totalJobs": 1}
+
+
+def timestamp_ms(query: SeriesQuery, step: int) -> str:
+    """Return a sample's timestamp: the end of its step, as in Tempo and Prometheus."""
+    return str((query.start_ns + (step + 1) * query.step_ns) // NS_PER_MS)

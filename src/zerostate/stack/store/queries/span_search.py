@@ -34,7 +34,7 @@ class _Order:
     """A sort order for spans.
 
     Attributes:
-        size: The column to sort by, descending.
+        column: The column to sort by, descending.
         key: The equivalent sort key in Python.
         columns: The definition of `column`, if it is not a column of `SPANS`.
     """

@@ -19,15 +19,15 @@ def labels(series):
     return {item["key"]: item["value"] for item in series["labels"]}
 
 
-def test_range_query_has_one_sample_per_step(tempo_get):
+def test_range_query_has_one_sample_at_end_of_each_step(tempo_get):
     query = "{ resource.service.name = `web` } | count_over_time() by (span.items)"
     body = tempo_get("/api/metrics/query_range", q=query, step="60s", **RANGE)
 
     assert body["metrics"] == {}
     assert "status" not in body
     assert [(labels(item), points(item)) for item in body["series"]] == [
-        ({"span.items": {"intValue": "1"}}, [(0, 1), (60, 0)]),
-        ({"span.items": {"intValue": "2"}}, [(0, 0), (60, 1)]),
+        ({"span.items": {"intValue": "1"}}, [(60, 1), (120, 0)]),
+        ({"span.items": {"intValue": "2"}}, [(60, 0), (120, 1)]),
     ]
 
 
@@ -38,7 +38,7 @@ def test_unlabelled_series_is_named_after_function(tempo_get):
     ]
 
     assert labels(series) == {"__name__": {"stringValue": "rate"}}
-    assert points(series) == [(0, 1 / 60), (60, 1 / 60)]
+    assert points(series) == [(60, 1 / 60), (120, 1 / 60)]
 
 
 @pytest.mark.parametrize(
@@ -79,24 +79,25 @@ def test_drilldown_compare_query(tempo_get):
     }
 
     assert results == {
-        ("baseline", "pay"): [(0, 1)],
-        ("baseline", "web"): [(0, 2)],
-        ("baseline_total", "nil"): [(0, 3)],
-        ("selection", "pay"): [(0, 1)],
-        ("selection_total", "nil"): [(0, 1)],
+        ("baseline", "pay"): [(120, 1)],
+        ("baseline", "web"): [(120, 2)],
+        ("baseline_total", "nil"): [(120, 3)],
+        ("selection", "pay"): [(120, 1)],
+        ("selection_total", "nil"): [(120, 1)],
     }
 
 
 @pytest.mark.parametrize(
     ("params", "first", "steps"),
     [
-        ({}, -3480, 240),
-        ({"since": "1m"}, 60, 240),
-        ({"since": "1d"}, -86400, 289),
-        ({"start": f"{T0_S - 10}.5", "end": "2027-01-15T08:00:20.5Z"}, -9.5, 300),
-        ({"start": T0_NS, "end": T0_NS + 7 * 10**9, "step": "2.5"}, 0, 3),
-        ({"start": T0_S - 3, "end": T0_S + 11, "step": "10s"}, -10, 3),
-        ({"start": T0_S - 3, "end": T0_S + 7, "step": "10s"}, -3, 1),
+        ({}, -3465, 240),
+        ({"since": "1m"}, 60.25, 240),
+        ({"since": "1d"}, -86100, 289),
+        ({"start": f"{T0_S - 10}.5", "end": "2027-01-15T08:00:20.5Z"}, -9.4, 300),
+        ({"start": T0_NS, "end": T0_NS + 7 * 10**9, "step": "2.5"}, 2.5, 3),
+        ({"start": T0_S - 3, "end": T0_S + 11, "step": "10s"}, 0, 3),
+        ({"start": T0_S - 3, "end": T0_S + 7, "step": "10s"}, 7, 1),
+        ({"start": T0_S - 3, "end": T0_S + 7, "step": "1h"}, 7, 1),
     ],
 )
 def test_time_range_and_step_formats(tempo_get, params, first, steps):
@@ -104,7 +105,7 @@ def test_time_range_and_step_formats(tempo_get, params, first, steps):
     [series] = tempo_get("/api/metrics/query_range", q=query, **params)["series"]
     samples = series["samples"]
 
-    assert int(samples[0]["timestampMs"]) == (T0_S + first) * 1000
+    assert int(samples[0]["timestampMs"]) == T0_S * 1000 + first * 1000
     assert len(samples) == steps
 
 
@@ -122,15 +123,15 @@ def exemplars(series):
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
-        ("{ name = `order` } | rate()", [[(1, 0, 1 / 60), (2, 60, 1 / 60)]]),
-        ("{ } | max_over_time(duration) > 0", [[(1, 0, 0.1), (2, 60, 0.3)]]),
+        ("{ name = `order` } | rate()", [[(1, 60, 1 / 60), (2, 120, 1 / 60)]]),
+        ("{ } | max_over_time(duration) > 0", [[(1, 60, 0.1), (2, 120, 0.3)]]),
         (
             "{ name = `order` } | count_over_time() by (span.user) | topk(1)",
-            [[(1, 0, 1)], [(2, 60, 1)]],
+            [[(1, 60, 1)], [(2, 120, 1)]],
         ),
         (
             "{ name = `order` } | quantile_over_time(duration, .5)",
-            [[(1, 0, 0.1), (2, 60, 0.3)]],
+            [[(1, 60, 0.1), (2, 120, 0.3)]],
         ),
         ("({ } | rate()) / ({ } | rate())", [[]]),
         ("{ } | compare({ status = error }, 1)", None),

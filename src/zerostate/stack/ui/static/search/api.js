@@ -10,6 +10,11 @@ import { quoted } from "../base/queries.js";
 import { literals } from "./suggest.js";
 import { attributeField, unquoted } from "./tokens.js";
 
+const TARGET_STEPS = 240;
+
+/** A step is a multiple of the largest of these that fits. */
+const STEP_UNITS_MS = [3_600_000, 300_000, 60_000, 15_000, 5_000, 1_000, 50];
+
 /** Relative ranges extend this far into the future to allow for clock skew. */
 const SKEW_MS = 60_000;
 
@@ -115,12 +120,16 @@ function spansOf({ resource, scopeSpans }) {
  * @returns {Promise<{series: SeriesResult[], problem: string}>}
  */
 export async function findSeries(query, { startMs, endMs }, signal) {
-  const params = new URLSearchParams({ q: query, start: String(startMs / 1000), end: String(endMs / 1000) });
+  const targetMs = (endMs - startMs) / TARGET_STEPS;
+  const unitMs = STEP_UNITS_MS.find((unit) => unit <= targetMs) ?? 1;
+  const stepMs = Math.max(1, Math.floor(targetMs / unitMs)) * unitMs;
+  const params = new URLSearchParams({ q: query, start: String(startMs / 1000), end: String(endMs / 1000), step: `${stepMs}ms` });
   const body = await getJson(`/tempo/api/metrics/query_range?${params}`, signal);
   /** @type {SeriesResult[]} */
   const series = (body.series ?? []).map((/** @type {any} */ raw) => ({
     labels: raw.labels.map((/** @type {KeyValue} */ label) => [label.key, literal(label.value)]),
-    values: new Map(raw.samples.map((/** @type {any} */ at) => [Number(at.timestampMs), at.value])),
+    // A sample is timestamped with the end of its step.
+    values: new Map(raw.samples.map((/** @type {any} */ at) => [Number(at.timestampMs) - stepMs, at.value])),
     traceIds: raw.exemplars.map((/** @type {any} */ at) => displayValue(at.labels[0].value).text),
   }));
   return { series, problem: body.message ?? "" };
