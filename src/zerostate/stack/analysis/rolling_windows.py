@@ -29,11 +29,12 @@ class Windows:
         entries = list(histograms)
         self._first = min((histogram.buckets[0] for _, histogram in entries), default=0)
         last = max((histogram.buckets[-1] for _, histogram in entries), default=0)
-        sums = np.zeros((periods + 1, last - self._first + 1), np.int32)
+        is_estimate = any(histogram.is_estimate for _, histogram in entries)
+        shape = (periods + 1, last - self._first + 1)
+        sums = np.zeros(shape, np.float64 if is_estimate else np.int32)
         for period, histogram in entries:
-            sums[period + 1, np.array(histogram.buckets) - self._first] += (
-                histogram.counts
-            )
+            cells = np.array(histogram.buckets) - self._first
+            sums[period + 1, cells] += np.array(histogram.counts, sums.dtype)
         np.cumsum(sums, axis=0, out=sums)
         self._cumulative = np.cumsum(sums[ends] - sums[starts], axis=1)
         """Cumulative bucket counts of each window."""

@@ -1,13 +1,15 @@
 """Span metrics: request counts, error counts and duration histograms."""
 
 from bisect import bisect_left, bisect_right
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import Final
 
 from zerostate.stack.store.records import END_OF_TIME_NS, StoredSpan
+from zerostate.stack.store.sampling_weight import weight_of
+from zerostate.stack.store.service_identity import Service
 from zerostate.units import NS_PER_S
 
 MINUTE_NS: Final = 60 * NS_PER_S
@@ -43,25 +45,36 @@ class Durations:
     """A sparse log-linear duration histogram with 1% relative error.
 
     Attributes:
-        total_ns: The exact sum of all durations.
+        total_ns: The weighted sum of all durations.
         buckets: The indices of non-empty buckets, ascending; see `bucket_of`.
-        counts: The number of spans in each bucket.
+        counts: The total sampling weight of the spans in each bucket.
+        is_estimate: Whether any span has a weight other than 1.
     """
 
     total_ns: int = 0
     buckets: tuple[int, ...] = ()
-    counts: tuple[int, ...] = ()
+    counts: tuple[float, ...] = ()
+    is_estimate: bool = False
+
+    @property
+    def weight(self) -> float:
+        """The number of spans before sampling. Use this for rates and ratios."""
+        return sum(self.counts)
 
     @property
     def span_count(self) -> int:
-        return sum(self.counts)
+        """`weight`, rounded."""
+        return round(self.weight)
 
     @classmethod
-    def of(cls, durations_ns: Iterable[int]) -> "Durations":
+    def of(
+        cls, durations_ns: Iterable[int], weights: Iterable[float] | None = None
+    ) -> "Durations":
         values = list(durations_ns)
-        counts = sorted(Counter(map(bucket_of, values)).items())
-        return cls(
-            sum(values), tuple(b for b, _ in counts), tuple(n for _, n in counts)
+        factors = [1] * len(values) if weights is None else weights
+        return cls.union(
+            cls(round(value * weight), (bucket_of(value),), (weight,), weight != 1)
+            for value, weight in zip(values, factors, strict=True)
         )
 
     @classmethod
@@ -69,7 +82,7 @@ class Durations:
         histograms = list(parts)
         if len(histograms) == 1:
             return histograms[0]
-        counts: Counter[int] = Counter()
+        counts: defaultdict[int, float] = defaultdict(int)
         for histogram in histograms:
             for bucket, count in zip(histogram.buckets, histogram.counts, strict=True):
                 counts[bucket] += count
@@ -77,6 +90,7 @@ class Durations:
             sum(histogram.total_ns for histogram in histograms),
             tuple(sorted(counts)),
             tuple(counts[bucket] for bucket in sorted(counts)),
+            any(histogram.is_estimate for histogram in histograms),
         )
 
     def quantiles_ns(self, ratios: Iterable[float]) -> list[float]:
@@ -92,7 +106,7 @@ class Durations:
         """Return the cumulative count for each upper bound, at bucket resolution."""
         ranks = [0, *accumulate(self.counts)]
         return [
-            ranks[bisect_right(self.buckets, bucket_of(bound_ns))]
+            round(ranks[bisect_right(self.buckets, bucket_of(bound_ns))])
             for bound_ns in bounds_ns
         ]
 
@@ -109,7 +123,9 @@ class MetricsQuery:
     """A query for aggregated span or call metrics.
 
     Attributes:
-        service: The service name, or None for all services.
+        service: A service name, which matches in every namespace, or a
+            `Service.qualified_name`. None selects all services.
+        environment: The deployment environment, or None for all.
         first_minute: The first minute of span start times, since the Unix epoch.
         last_minute: The last minute, inclusive.
         step_minutes: The step width, or None for a single step over the entire range.
@@ -118,10 +134,15 @@ class MetricsQuery:
     """
 
     service: str | None = None
+    environment: str | None = None
     first_minute: int = 0
     last_minute: int = END_OF_TIME_NS // MINUTE_NS
     step_minutes: int | None = None
     apart_minutes: int = 60
+
+    def selects(self, service: Service) -> bool:
+        is_named = self.service in (None, service.name, service.qualified_name)
+        return is_named and self.environment in (None, service.environment)
 
     def point_of(self, start_ns: int) -> int | None:
         """Return the first minute of the step containing `start_ns`; None if out of range."""
@@ -148,37 +169,55 @@ class OperationMetrics:
     status: int
     durations: Durations
     slowest: Exemplar
+    namespace: str = ""
+    environment: str = ""
+
+    @property
+    def identity(self) -> Service:
+        return Service(self.service, self.namespace, self.environment)
 
     @property
     def key(self) -> tuple[int, str, str, int, int]:
-        """The grouping key, which is also the sort key."""
+        """The grouping key within one namespace and environment."""
         return self.minute, self.service, self.operation, self.kind, self.status
+
+
+def sorted_metrics(rows: Iterable[OperationMetrics]) -> tuple[OperationMetrics, ...]:
+    return tuple(
+        sorted(rows, key=lambda row: (row.key, row.namespace, row.environment))
+    )
 
 
 def operation_metrics(
     spans: Iterable[StoredSpan], query: MetricsQuery
 ) -> tuple[OperationMetrics, ...]:
     """Aggregate `spans` for `query`. This is the reference implementation."""
-    groups: defaultdict[tuple[int, str, str, int, int], list[Exemplar]]
+    groups: defaultdict[
+        tuple[int, Service, str, int, int], list[tuple[Exemplar, float]]
+    ]
     groups = defaultdict(list)
     for row in spans:
-        span, service = row.span, row.origin.service_name
+        span, service = row.span, Service.of(row.origin.resource)
         minute = query.point_of(span.start_ns)
-        if minute is not None and query.service in (None, service):
+        if minute is not None and query.selects(service):
             key = minute, service, span.name, span.kind, span.status.code
             duration_ns = min(span.duration_ns, MAX_DURATION_NS)
-            groups[key].append(Exemplar(duration_ns, span.trace_id, span.span_id))
-    return tuple(
+            exemplar = Exemplar(duration_ns, span.trace_id, span.span_id)
+            groups[key].append((exemplar, weight_of(span.trace_state)))
+    return sorted_metrics(
         OperationMetrics(
             minute=minute,
-            service=service,
+            service=service.name,
+            namespace=service.namespace,
+            environment=service.environment,
             operation=operation,
             kind=kind,
             status=status,
-            durations=Durations.of(exemplar.duration_ns for exemplar in exemplars),
-            slowest=max(exemplars),
+            durations=Durations.of(
+                (exemplar.duration_ns for exemplar, _ in samples),
+                (weight for _, weight in samples),
+            ),
+            slowest=max(samples)[0],
         )
-        for (minute, service, operation, kind, status), exemplars in sorted(
-            groups.items()
-        )
+        for (minute, service, operation, kind, status), samples in groups.items()
     )

@@ -1,13 +1,22 @@
 """Monotonic counters and histograms that are unaffected by span expiry."""
 
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Hashable, Iterable
+from itertools import accumulate
+from operator import add, sub
 from typing import Final, Generic, TypeVar, final
 
 from zerostate.stack.store import Durations, Exemplar, MetricsQuery
 
 MAX_SERIES: Final = 2_000
-"""Cardinality limit; further series go to an overflow series. About 6 MB of exposition text."""
+"""Cardinality limit; further series go to an overflow series. About 6 MB of exposition text.
+
+A service may add a series only while it has fewer than remain free, so a noisy one takes
+at most half of what it finds.
+"""
+
+MAX_OVERFLOW_SERIES: Final = 1_000
+"""Additional room for overflow series that still name their service."""
 
 _SETTLED_MINUTES: Final = 60
 """Maximum delay after which a late span is still counted."""
@@ -37,14 +46,19 @@ class CumulativeCounters(Generic[_Key]):
         fetch: Callable[[MetricsQuery], Awaitable[Iterable[Part[_Key]]]],
         overflow_key: Callable[[_Key], _Key],
         bounds_ns: Iterable[int],
+        service_of: Callable[[_Key], Hashable] = lambda _: None,
     ) -> None:
         """Start counting at `first_minute`.
 
-        `overflow_key` maps a key to its overflow series once `MAX_SERIES` is reached.
+        `overflow_key` maps a key to its overflow series. Applied to that, it may return
+        a coarser one; the coarsest maps to itself.
         """
         self._settled_until = self._fresh_from = first_minute
         self._fetch = fetch
         self._overflow_key = overflow_key
+        self._service_of = service_of
+        self._admitted: set[_Key] = set()
+        self._series_counts: Counter[Hashable] = Counter()
         self._bounds_ns = tuple(bounds_ns)
         self._settled: _Sums[_Key] = {}
         self._older: _Sums[_Key] = {}
@@ -70,16 +84,50 @@ class CumulativeCounters(Generic[_Key]):
         fresh = MetricsQuery(first_minute=self._fresh_from)
         sums = await self._sums(fresh, self._older)
         current = {}
-        for key, (durations, exemplar) in sums.items():
+        for key, (durations, _) in sums.items():
             up_to = durations.up_to(self._bounds_ns)
-            values = (*up_to, durations.span_count, durations.total_ns)
-            before = self._reported.get(key, values)
-            self._reported[key] = tuple(map(max, values, before))
-            current[key] = (self._reported[key], exemplar)
+            current[key] = (*up_to, durations.span_count, durations.total_ns)
+        zeros = (0,) * (len(self._bounds_ns) + 2)
+        # The store may move reported spans to an overflow series later. A counter cannot
+        # decrease, so the overflow series omits them instead.
+        surplus: dict[_Key, tuple[int, ...]] = {}
+        for key in sorted(self._reported.keys() | current.keys(), key=self._depth)[
+            ::-1
+        ]:
+            own = tuple(map(sub, current.get(key, zeros), surplus.get(key, zeros)))
+            *counts, total_ns = map(max, own, self._reported.get(key, zeros))
+            self._reported[key] = (*accumulate(counts, max), total_ns)
+            if self._reported[key] != own:
+                target = self._overflow_key(key)
+                if target not in self._admitted:
+                    target = self._overflow_key(target)
+                excess = map(sub, self._reported[key], own)
+                surplus[target] = tuple(map(add, excess, surplus.get(target, zeros)))
         return {
-            key: current.get(key, (reported, None))
-            for key, reported in self._reported.items()
+            key: (values, sums[key][1] if key in sums else None)
+            for key, values in self._reported.items()
         }
+
+    def _depth(self, key: _Key) -> int:
+        """Return the number of overflow levels above `key`."""
+        coarser = self._overflow_key(key)
+        return 0 if coarser == key else 1 + self._depth(coarser)
+
+    def _admit(self, key: _Key) -> _Key:
+        """Return the series in which `key` is counted. Series are never evicted."""
+        if key in self._admitted:
+            return key
+        depth, service = self._depth(key), self._service_of(key)
+        free = MAX_SERIES - len(self._admitted)
+        if depth > 1:
+            fits = self._series_counts[service] < free
+        else:
+            fits = depth == 0 or free + MAX_OVERFLOW_SERIES > 0
+        if not fits:
+            return self._admit(self._overflow_key(key))
+        self._admitted.add(key)
+        self._series_counts[service] += 1
+        return key
 
     async def _settle(self, until: int) -> None:
         """Cache the totals before minute `until`."""
@@ -99,15 +147,11 @@ class CumulativeCounters(Generic[_Key]):
         exemplars = {
             key: slowest for key, (_, slowest) in known.items() if slowest is not None
         }
-        admitted = self._reported.keys() | known.keys()
-        # Existing series are never evicted; new ones are admitted by descending span
-        # count.
-        for key, durations, exemplar in sorted(
-            rows, key=lambda part: -part[1].span_count
+        # The busiest series are admitted first.
+        for wanted, durations, exemplar in sorted(
+            rows, key=lambda part: -part[1].weight
         ):
-            if key not in admitted and len(admitted) >= MAX_SERIES:
-                key = self._overflow_key(key)  # noqa: PLW2901  # overflow
-            admitted.add(key)
+            key = self._admit(wanted)
             parts[key].append(durations)
             if exemplar is not None:
                 exemplars[key] = max(exemplar, exemplars.get(key, exemplar))

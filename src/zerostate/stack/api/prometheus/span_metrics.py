@@ -26,7 +26,14 @@ from zerostate.stack.api.prometheus.exposition import (
 )
 from zerostate.stack.api.responses import build_in_thread, v3_errors
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.store import Connection, Durations, Exemplar, MetricsQuery, Reader
+from zerostate.stack.store import (
+    Connection,
+    Durations,
+    Exemplar,
+    MetricsQuery,
+    OperationMetrics,
+    Reader,
+)
 from zerostate.stack.store.span_metrics import MINUTE_NS, OTHER_OPERATIONS
 from zerostate.units import NS_PER_MS, NS_PER_S
 
@@ -38,8 +45,8 @@ BOUNDS_MS: Final = (
 
 _MS_PER_S: Final = 1_000
 
-_Series = tuple[str, str, int, int]
-"""Service, operation, kind and status."""
+_Series = tuple[str, str, str, int, int]
+"""Service, namespace, operation, kind and status."""
 
 _Edge = tuple[str, str, int, str]
 """Client, server, connection type and measurement: "client", "server" or "failed"."""
@@ -76,9 +83,11 @@ class PrometheusApi:
         bounds_ns = [bound_ms * NS_PER_MS for bound_ms in BOUNDS_MS]
         now = self._minute()
         self._spans = CumulativeCounters(
-            now, self._operations, _other_operations, bounds_ns
+            now, self._operations, _other_operations, bounds_ns, lambda key: key[:2]
         )
-        self._edges = CumulativeCounters(now, self._calls, _other_calls, bounds_ns)
+        self._edges = CumulativeCounters(
+            now, self._calls, _other_calls, bounds_ns, lambda key: key[0]
+        )
 
     def routes(self) -> list[BaseRoute]:
         return [Route("/metrics", v3_errors(self._metrics))]
@@ -105,7 +114,7 @@ class PrometheusApi:
 
     async def _operations(self, query: MetricsQuery) -> Iterable[Part[_Series]]:
         return [
-            (row.key[1:], row.durations, row.slowest)
+            (_series_of(row), row.durations, row.slowest)
             for row in await self._reader.operation_metrics(query)
         ]
 
@@ -131,12 +140,23 @@ class PrometheusApi:
         ]
 
 
-def _other_operations(_series: _Series) -> _Series:
-    return _OTHER_SERVICES, OTHER_OPERATIONS, 0, 0
+def _series_of(row: OperationMetrics) -> _Series:
+    kind, status = _known(SpanKind, row.kind), _known(StatusCode, row.status)
+    return row.service, row.namespace, row.operation, kind, status
+
+
+def _other_operations(series: _Series) -> _Series:
+    service, namespace, operation, kind, status = series
+    if operation != OTHER_OPERATIONS:
+        return service, namespace, OTHER_OPERATIONS, kind, status
+    return _OTHER_SERVICES, "", operation, kind, status
 
 
 def _other_calls(edge: _Edge) -> _Edge:
-    return _OTHER_SERVICES, _OTHER_SERVICES, Connection.REQUEST, edge[-1]
+    client, server, _, measurement = edge
+    if server == _OTHER_SERVICES:
+        client = _OTHER_SERVICES
+    return client, _OTHER_SERVICES, Connection.REQUEST, measurement
 
 
 def _edge_lines(edges: dict[_Edge, _SeriesValues], *, is_open: bool) -> Iterator[str]:
@@ -177,7 +197,7 @@ def _span_lines(spans: dict[_Series, _SeriesValues], *, is_open: bool) -> Iterat
     series = [(_span_labels(key), *values) for key, values in sorted(spans.items())]
     yield from counter(
         "traces_span_metrics_calls",
-        "Spans that have ended.",
+        "Spans that have ended; estimated if they were sampled.",
         ((labels, values[-2]) for labels, values, _ in series),
         is_open=is_open,
     )
@@ -208,17 +228,19 @@ def _exemplar(slowest: Exemplar | None) -> HistogramExemplar | None:
 
 
 def _span_labels(series: _Series) -> Labels:
-    service, operation, kind, status = series
+    service, namespace, operation, kind, status = series
     return {
         "service_name": service,
+        **({"service_namespace": namespace} if namespace else {}),
         "span_name": operation,
-        "span_kind": f"SPAN_KIND_{_name(SpanKind, kind)}",
-        "status_code": f"STATUS_CODE_{_name(StatusCode, status)}",
+        "span_kind": f"SPAN_KIND_{SpanKind(kind).name}",
+        "status_code": f"STATUS_CODE_{StatusCode(status).name}",
     }
 
 
-def _name(names: type[SpanKind] | type[StatusCode], number: int) -> str:
+def _known(codes: type[SpanKind] | type[StatusCode], number: int) -> int:
+    """Return `number`, or 0 if OTLP does not define it."""
     try:
-        return names(number).name
+        return codes(number)
     except ValueError:
-        return names(0).name
+        return 0

@@ -2,11 +2,21 @@
 
 from typing import Any, Final
 
+from sqlglot import exp
+
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.clickhouse.conditions import conditions
+from zerostate.stack.store.clickhouse.conditions import started_between
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
-from zerostate.stack.store.matching import span_condition
-from zerostate.stack.store.records import TraceQuery
+from zerostate.stack.store.sampling_weight import (
+    THRESHOLD_DIGITS,
+    THRESHOLD_PATTERN,
+    THRESHOLD_RANGE,
+)
+from zerostate.stack.store.service_identity import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+    plain_names,
+)
 from zerostate.stack.store.span_metrics import (
     BUCKETS_PER_OCTAVE,
     MAX_DURATION_NS,
@@ -15,6 +25,7 @@ from zerostate.stack.store.span_metrics import (
     Exemplar,
     MetricsQuery,
     OperationMetrics,
+    sorted_metrics,
 )
 
 _MIN_WRAPPED_DURATION: Final = 2**63
@@ -26,26 +37,47 @@ DURATION: Final = (
 )
 """The span duration in nanoseconds, clamped to the valid range."""
 
-_KEY: Final = "point, ServiceName, SpanName, SpanKind, StatusCode"
+_HEX_THRESHOLD: Final = (
+    f"rightPad(extract(TraceState, '{THRESHOLD_PATTERN}'), {THRESHOLD_DIGITS}, '0')"
+)
+WEIGHT: Final = (
+    f"if(TraceState = '', 1, {THRESHOLD_RANGE} / ({THRESHOLD_RANGE}"
+    f" - reinterpretAsInt64(reverse(unhex({_HEX_THRESHOLD})))))"
+)
+"""The SQL equivalent of `sampling_weight.weight_of`, as a float."""
+
+NAMESPACE: Final = f"ResourceAttributes['{NAMESPACE_KEY}']"
+_ENVIRONMENTS: Final = ", ".join(f"ResourceAttributes['{k}']" for k in ENVIRONMENT_KEYS)
+ENVIRONMENT: Final = f"arrayFirst(name -> name != '', [{_ENVIRONMENTS}])"
+
+_KEY: Final = (
+    "point, ServiceName, namespace, environment, SpanName, SpanKind, StatusCode"
+)
 
 
-def metrics_sql(query: MetricsQuery, table: str, columns: frozenset[str]) -> str:
-    [condition] = conditions(
-        query.first_minute * MINUTE_NS,
-        (query.last_minute + 1) * MINUTE_NS - 1,
-        span_condition(TraceQuery(service=query.service)),
-        columns,
+def metrics_sql(query: MetricsQuery, table: str) -> str:
+    """Return SQL for a superset of the rows of `query`; `parse_metrics` filters them."""
+    condition = started_between(
+        query.first_minute * MINUTE_NS, (query.last_minute + 1) * MINUTE_NS - 1
     )
-    where = condition.sql("clickhouse")
+    if query.service is not None:
+        names = plain_names(query.service)
+        unnamed = [""] if UNKNOWN_SERVICE in names else []
+        condition = exp.and_(
+            condition, exp.column("ServiceName").isin(*names, *unnamed)
+        )
+    # Unsampled spans are summed as integers, so that their total is exact.
     return f"""
-WITH {MINUTE} AS minute, {DURATION} AS length
-SELECT {_KEY}, sum(total), arraySort(groupArray((bucket, spans))), max(slowest)
+WITH {MINUTE} AS minute, {DURATION} AS length, {WEIGHT} AS weight
+SELECT {_KEY}, sum(total), sum(extra), max(heaviest) > 1,
+    arraySort(groupArray((bucket, spans))), max(slowest)
 FROM (
-    SELECT {step_sql(query)} AS point, ServiceName, SpanName, SpanKind, StatusCode,
-        {bucket_sql("length")} AS bucket,
-        count() AS spans, sum(length) AS total,
+    SELECT {step_sql(query)} AS point, ServiceName, {NAMESPACE} AS namespace,
+        {ENVIRONMENT} AS environment, SpanName, SpanKind, StatusCode,
+        {bucket_sql("length")} AS bucket, sum(weight) AS spans, max(weight) AS heaviest,
+        sum(length) AS total, sum(length * (weight - 1)) AS extra,
         max((length, TraceId, SpanId)) AS slowest
-    FROM {table} WHERE {where} GROUP BY {_KEY}, bucket
+    FROM {table} WHERE {condition.sql("clickhouse")} GROUP BY {_KEY}, bucket
 )
 GROUP BY {_KEY}
 """  # noqa: S608  # our own names, and conditions that sqlglot has written
@@ -67,15 +99,24 @@ def bucket_sql(length: str) -> str:
     )
 
 
-def parse_metrics(rows: list[tuple[Any, ...]]) -> tuple[OperationMetrics, ...]:
+def parse_metrics(
+    rows: list[tuple[Any, ...]], query: MetricsQuery
+) -> tuple[OperationMetrics, ...]:
     metrics = [
         OperationMetrics(
             minute=minute,
             service=service or UNKNOWN_SERVICE,
+            namespace=namespace,
+            environment=environment,
             operation=operation,
             kind=KINDS.get(kind, 0),
             status=STATUSES.get(status, 0),
-            durations=Durations(total_ns, *zip(*buckets, strict=True)),
+            durations=Durations(
+                total_ns + round(extra_ns),
+                tuple(bucket for bucket, _ in buckets),
+                tuple(count for _, count in buckets),
+                bool(is_estimate),
+            ),
             slowest=Exemplar(
                 slowest_ns, bytes.fromhex(trace_id), bytes.fromhex(span_id)
             ),
@@ -83,12 +124,16 @@ def parse_metrics(rows: list[tuple[Any, ...]]) -> tuple[OperationMetrics, ...]:
         for (
             minute,
             service,
+            namespace,
+            environment,
             operation,
             kind,
             status,
             total_ns,
+            extra_ns,
+            is_estimate,
             buckets,
             (slowest_ns, trace_id, span_id),
         ) in rows
     ]
-    return tuple(sorted(metrics, key=lambda entry: entry.key))
+    return sorted_metrics(row for row in metrics if query.selects(row.identity))

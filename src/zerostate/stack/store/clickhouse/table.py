@@ -207,9 +207,8 @@ class ClickHouseBackend:
         )
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
-        table, columns = self.schema.table(TRACES), self.schema.columns
-        statement = metrics_sql(query, table, columns)
-        return parse_metrics(self.client.rows(statement, self.deadline_s))
+        statement = metrics_sql(query, self.schema.table(TRACES))
+        return parse_metrics(self.client.rows(statement, self.deadline_s), query)
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
         statement = calls_sql(query, self.schema.table(TRACES))

@@ -3,6 +3,8 @@
 import asyncio
 import re
 import subprocess
+from collections import Counter
+from dataclasses import replace
 
 import pytest
 from starlette.applications import Starlette
@@ -11,10 +13,11 @@ from kit.processes.requirements import require
 from kit.stack.client import AppClient
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from kit.stack.temp_store import open_store
+from zerostate.stack.api.prometheus import cumulative_counters
 from zerostate.stack.api.prometheus.cumulative_counters import MAX_SERIES
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.config.bounds import StoreBounds
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import Resource, SpanKind
 from zerostate.testing import FakeClock
 
 CALLS = "traces_span_metrics_calls_total"
@@ -122,11 +125,56 @@ def test_series_above_limit_merge_into_overflow_series(stack):
 
     stack.write(*spans(1, "x"))
     assert stack.samples(CALLS) == {"x": 10}
-    stack.write(*(row for n in range(3, MAX_SERIES + 12) for row in spans(n, f"{n}")))
+    stack.write(
+        *(row for n in range(3, MAX_SERIES // 2 + 12) for row in spans(n, f"{n}"))
+    )
     counted = stack.samples(CALLS)
 
-    assert len(counted) == MAX_SERIES + 1
+    assert len(counted) == MAX_SERIES // 2 + 1
     assert (counted["x"], counted["(other operations)"]) == (10, 100)
+
+
+def test_noisy_services_leave_series_for_others_and_overflow_keeps_status(
+    stack, monkeypatch
+):
+    monkeypatch.setattr(cumulative_counters, "MAX_SERIES", 8)
+    monkeypatch.setattr(cumulative_counters, "MAX_OVERFLOW_SERIES", 2)
+    for trace, service in enumerate("abcde", 1):
+        spans = (span(trace, n, f"{n}", error=True) for n in range(1, 21))
+        stack.write(*spans, service=service)
+        text = stack.text()
+
+    pattern = rf'^{CALLS}{{service_name="(.*)",span_name="(.*?)".*_ERROR"}} (\d+)$'
+    rows = re.findall(pattern, text, re.MULTILINE)
+    assert Counter(service for service, name, _ in rows if name.isdigit()) == {
+        "a": 4,
+        "b": 2,
+    }
+    assert {service: count for service, name, count in rows if not name.isdigit()} == {
+        "a": "16",
+        "b": "18",
+        "c": "20",
+        "d": "20",
+        "(other services)": "20",
+    }
+
+
+def test_spans_that_the_store_moves_to_other_operations_count_once(stack):
+    stack.write(span(1, 1, "x"), span(1, 2, "x"))
+    assert stack.samples(CALLS) == {"x": 2}
+
+    stack.write(*(span(2, n, f"{n}") for n in range(1, 2010)))
+    for _ in range(2):
+        assert stack.samples(CALLS) == {"x": 2, "(other operations)": 2009}
+
+
+def test_span_metrics_are_weighted_and_labelled_with_the_namespace(stack):
+    group = of_service("a", replace(span(1, 1, "x"), trace_state="ot=th:c"))
+    resource = Resource((("service.name", "a"), ("service.namespace", "shop")))
+    asyncio.run(stack.store.write(batch(replace(group, resource=resource))))
+
+    assert f'{CALLS}{{service_name="a",service_namespace="shop",' in stack.text()
+    assert stack.samples(CALLS) == stack.samples(f"{DURATION}_count") == {"x": 4}
 
 
 def test_service_graph_metrics_use_servicegraph_connector_names(stack):

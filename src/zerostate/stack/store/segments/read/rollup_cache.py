@@ -20,6 +20,7 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
 )
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.write.catalog import Catalog, Resolution
+from zerostate.stack.store.service_identity import plain_names
 from zerostate.stack.store.span_metrics import MetricsQuery
 
 _Aggregate = TypeVar("_Aggregate")
@@ -45,20 +46,30 @@ class Rollups:
         )
 
     def spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
-        service = query.service
+        names = None if query.service is None else set(plain_names(query.service))
         relevant = [
-            segment for segment in segments if service in {None, *_services(segment)}
+            segment
+            for segment in segments
+            if names is None or names & _services(segment)
         ]
+
+        present = names and names & set().union(*map(_services, relevant))
+
+        def select(
+            column: Resolution, numbers: list[int]
+        ) -> Iterator[tuple[int, bytes]]:
+            for name in [None] if present is None else present:
+                yield from self._catalog.rollups(column, numbers, name)
+
         stored = {segment.number for segment in relevant if segment.table is None}
         rollups = []
         for column, numbers in _columns(relevant, query):
-            for number, data in self._catalog.rollups(column, numbers, service):
+            for number, data in select(column, numbers):
                 rollups.append(decode_rollup(data))
                 stored.discard(number)
 
         def read(number: int) -> list[Rollup]:
-            rows = self._catalog.rollups("minutes", [number], service)
-            return [decode_rollup(data) for _, data in rows]
+            return [decode_rollup(data) for _, data in select("minutes", [number])]
 
         rollups += self._compute_missing(
             relevant, stored, self._memtable_spans, Rollup.of_spans, read

@@ -9,6 +9,12 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from zerostate.stack.store.segments.rollups.span_columns import (
+    encoded,
+    services_of,
+    weights_of,
+)
+from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.span_metrics import (
     BUCKETS_PER_OCTAVE,
     MAX_DURATION_NS,
@@ -18,12 +24,16 @@ from zerostate.stack.store.span_metrics import (
     Exemplar,
     MetricsQuery,
     OperationMetrics,
+    sorted_metrics,
 )
 
 Numbers: TypeAlias = npt.NDArray[Any]
 
-Series: TypeAlias = tuple[str, str, int, int]
-"""Service, operation, kind and status."""
+Series: TypeAlias = tuple[Any, ...]
+"""A key of strings and integers.
+
+For spans: service name, operation, kind, status, namespace and environment.
+"""
 
 _MANTISSA_BITS: Final = 52
 _EXPONENT_OF_ONE: Final = 1023
@@ -49,14 +59,16 @@ class Rollup:
 
     Attributes:
         series: The distinct series.
-        of: Each row's index into `series`.
+        series_index: Each row's index into `series`.
         minutes: The minute in which the row's spans started.
-        totals_ns: The sum of their durations.
+        totals_ns: The weighted sum of their durations.
         slowest_ns: The maximum duration.
         slowest: The ids of the slowest span.
+        estimated: Whether any of the spans has a sampling weight other than 1.
         sizes: The number of non-empty buckets in the row's histogram.
         buckets: The bucket indices of all rows, concatenated.
-        counts: The span count of each bucket.
+        counts: The total weight of each bucket. Like `totals_ns`, it holds integers
+            unless spans were sampled.
     """
 
     series: tuple[Series, ...]
@@ -65,6 +77,7 @@ class Rollup:
     totals_ns: Numbers
     slowest_ns: Numbers
     slowest: Numbers
+    estimated: Numbers
     sizes: Numbers
     buckets: Numbers
     counts: Numbers
@@ -80,6 +93,7 @@ class Rollup:
             # Clock skew can make a duration negative.
             np.clip(table["duration_ns"].to_numpy(), 0, MAX_DURATION_NS),
             np.concatenate(ids, axis=1).view(SLOWEST)[:, 0],
+            weights=weights_of(table),
         )
 
     @classmethod
@@ -90,20 +104,24 @@ class Rollup:
         minutes: Numbers,
         durations_ns: Numbers,
         ids: Numbers | None = None,
+        *,
+        weights: Numbers | None = None,
     ) -> "Rollup":
-        """Aggregate durations, given the series index and minute of each."""
+        """Aggregate durations, given the series index, minute and weight of each."""
         ones = np.ones(len(series_index), np.int64)
+        counts = ones if weights is None or (weights == 1).all() else weights
         return _aggregate(
             cls(
                 series=series,
                 series_index=series_index,
                 minutes=minutes,
-                totals_ns=durations_ns,
+                totals_ns=durations_ns * counts,
                 slowest_ns=durations_ns,
                 slowest=np.zeros(len(series_index), SLOWEST) if ids is None else ids,
+                estimated=counts != 1,
                 sizes=ones,
                 buckets=_buckets_of(durations_ns),
-                counts=ones,
+                counts=counts,
             )
         )
 
@@ -125,9 +143,13 @@ class Rollup:
 
     def selected(self, query: MetricsQuery) -> "Rollup":
         """Return the rows that match `query`, with minutes aligned to its steps."""
-        series_mask = np.array(
-            [query.service in (None, s[0]) for s in self.series], bool
-        )
+        series_mask = np.ones(len(self.series), bool)
+        if query.service is not None or query.environment is not None:
+            series_mask[:] = [query.selects(_service(key)) for key in self.series]
+        return self.where(series_mask, query)
+
+    def where(self, series_mask: Numbers, query: MetricsQuery) -> "Rollup":
+        """Like `selected`, but choose the series by a mask instead of by service."""
         mask = (
             (self.minutes >= query.first_minute)
             & (self.minutes <= query.last_minute)
@@ -147,38 +169,45 @@ class Rollup:
             self.series,
             self.series_index[rows],
             points,
-            *(getattr(self, name)[rows] for name in _COLUMNS[2:6]),
-            *(getattr(self, name)[cells] for name in _COLUMNS[6:]),
+            *(getattr(self, name)[rows] for name in _COLUMNS[2:7]),
+            *(getattr(self, name)[cells] for name in _COLUMNS[7:]),
         )
 
-    def metrics(self) -> Iterator[OperationMetrics]:
-        ends = np.cumsum(self.sizes).tolist()
+    def rows(self) -> Iterator[tuple[Series, int, Durations, Exemplar]]:
+        """Yield the series, minute, histogram and slowest span of each row."""
         buckets, counts = self.buckets.tolist(), self.counts.tolist()
         start = 0
-        for row, (series_index, minute, total_ns, slowest_ns, end) in enumerate(
-            zip(
-                self.series_index.tolist(),
-                self.minutes.tolist(),
-                self.totals_ns.tolist(),
-                self.slowest_ns.tolist(),
-                ends,
-                strict=True,
-            )
+        for index, minute, total_ns, slowest_ns, ids, is_estimate, size in zip(
+            *(getattr(self, name).tolist() for name in _COLUMNS[:7]), strict=True
         ):
-            service, operation, kind, status = self.series[series_index]
-            ids = self.slowest[row].tobytes()
+            cells = slice(start, start := start + size)
+            durations = Durations(
+                round(total_ns),
+                tuple(buckets[cells]),
+                tuple(counts[cells]),
+                is_estimate,
+            )
+            slowest = Exemplar(slowest_ns, ids[:16], ids[16:])
+            yield self.series[index], minute, durations, slowest
+
+    def metrics(self) -> Iterator[OperationMetrics]:
+        for series, minute, durations, slowest in self.rows():
+            service = _service(series)
             yield OperationMetrics(
                 minute=minute,
-                service=service,
-                operation=operation,
-                kind=kind,
-                status=status,
-                durations=Durations(
-                    total_ns, tuple(buckets[start:end]), tuple(counts[start:end])
-                ),
-                slowest=Exemplar(slowest_ns, ids[:16], ids[16:]),
+                service=service.name,
+                namespace=service.namespace,
+                environment=service.environment,
+                operation=series[1],
+                kind=series[2],
+                status=series[3],
+                durations=durations,
+                slowest=slowest,
             )
-            start = end
+
+
+def _service(series: Series) -> Service:
+    return Service(series[0], *series[4:6])
 
 
 _COLUMNS: Final = (
@@ -187,6 +216,7 @@ _COLUMNS: Final = (
     "totals_ns",
     "slowest_ns",
     "slowest",
+    "estimated",
     "sizes",
     "buckets",
     "counts",
@@ -224,6 +254,7 @@ def _aggregate(rollup: Rollup) -> Rollup:
         totals_ns=np.add.reduceat(rollup.totals_ns[order], starts),
         slowest_ns=slowest_ns,
         slowest=rollup.slowest[slowest_at],
+        estimated=np.logical_or.reduceat(rollup.estimated[order], starts),
         sizes=np.bincount(cell_rows, minlength=len(starts)),
         buckets=bucket_offsets + lowest,
         counts=counts,
@@ -235,7 +266,7 @@ def _sum_by_key(keys: Numbers, counts: Numbers, end: int) -> tuple[Numbers, Numb
     if end <= _DENSE * len(keys):
         sums = np.bincount(keys, counts)
         distinct = np.flatnonzero(sums)
-        return distinct, sums[distinct].astype(np.int64)
+        return distinct, sums[distinct].astype(np.result_type(counts, np.int64))
     order = np.argsort(keys)
     starts = np.flatnonzero(np.diff(keys[order], prepend=-1))
     return keys[order][starts], np.add.reduceat(counts[order], starts)
@@ -250,12 +281,8 @@ def _buckets_of(durations_ns: Numbers) -> Numbers:
 
 def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:
     """Return the series index of each span, and the distinct series."""
-    parts = []
-    for name in ("service", "operation", "kind", "status"):
-        values = table[name].unify_dictionaries().combine_chunks()
-        if not pa.types.is_dictionary(values.type):
-            values = values.dictionary_encode()
-        parts.append((values.indices.to_numpy(), values.dictionary.to_pylist()))
+    parts: list[tuple[Numbers, list[Any]]] = [services_of(table)]
+    parts += (encoded(table[name]) for name in ("operation", "kind", "status"))
     keys = np.zeros(len(table), np.int64)
     for numbers, values in parts:
         keys = keys * len(values) + numbers
@@ -264,7 +291,10 @@ def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:
     for _, values in reversed(parts):
         columns.append([values[code] for code in (distinct % len(values)).tolist()])
         distinct //= len(values)
-    series = list(zip(*reversed(columns), strict=True))
+    series: list[Series] = [
+        (service.name, operation, kind, status, service.namespace, service.environment)
+        for status, kind, operation, service in zip(*columns, strict=True)
+    ]
     if len(series) > _MAX_SERIES:
         for rare in _series_to_collapse(series, np.bincount(series_index)):
             service, _, *rest = series[rare]
@@ -283,9 +313,9 @@ def _series_to_collapse(
     As few services as possible are affected, so that one service with ids in its span
     names does not hide the rare operations of the others.
     """
-    rare: defaultdict[str, list[int]] = defaultdict(list)
+    rare: defaultdict[Service, list[int]] = defaultdict(list)
     for number in np.flatnonzero(span_counts < _MIN_FREQUENT_SPANS).tolist():
-        rare[series[number][0]].append(number)
+        rare[_service(series[number])].append(number)
     remaining = len(series)
     for numbers in sorted(rare.values(), key=len, reverse=True):
         if remaining <= _MAX_SERIES:
@@ -308,5 +338,4 @@ def metrics_of(
     parts = [rollup.selected(query) for rollup in rollups]
     if not parts:
         return ()
-    rows = Rollup.union(parts).metrics()
-    return tuple(sorted(rows, key=lambda row: row.key))
+    return sorted_metrics(Rollup.union(parts).metrics())

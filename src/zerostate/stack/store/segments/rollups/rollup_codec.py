@@ -24,9 +24,15 @@ _ROWS: Final = {
     "totals_ns": "<i8",
     "slowest_ns": "<i8",
     "slowest": SLOWEST,
+    "estimated": "?",
     "sizes": "<u4",
 }
 _CELLS: Final = {"buckets": "<i2", "counts": "<u4"}
+_LAYOUTS: Final[dict[bytes, list[Mapping[str, Any]]]] = {
+    b"i": [_ROWS, _CELLS],
+    b"f": [_ROWS | {"totals_ns": "<f8"}, _CELLS | {"counts": "<f8"}],
+}
+"""Column types by the first byte of a rollup. Sampling weights need floats."""
 
 
 EncodedServiceGraph: TypeAlias = tuple[bytes, bytes, bytes]
@@ -52,9 +58,13 @@ class EncodedRollups:
         """Compute and encode the rollups of `table`, reusing `calls` if it is given."""
         spans = Rollup.of_spans(table)
         first = int(spans.minutes.min())
+        names = [series[0] for series in spans.series]
         services = []
-        for service in sorted({series[0] for series in spans.series}):
-            part = spans.selected(MetricsQuery(service=service, step_minutes=1))
+        for service in sorted(set(names)):
+            part = spans.where(
+                np.array([name == service for name in names]),
+                MetricsQuery(step_minutes=1),
+            )
             services.append(
                 (service, _collapsed_bytes(part, first), encode_rollup(part))
             )
@@ -81,12 +91,16 @@ def encode_rollup(rollup: Rollup) -> bytes:
     buckets = np.diff(rollup.buckets.astype(np.int64), prepend=0)
     cells = {"buckets": buckets, "counts": rollup.counts}
     series = [rollup.series[index] for index in present.tolist()]
-    return _to_bytes(series, [(rows, _ROWS), (cells, _CELLS)])
+    layout = b"f" if rollup.estimated.any() else b"i"
+    tables = zip((rows, cells), _LAYOUTS[layout], strict=True)
+    return layout + _to_bytes(series, list(tables))
 
 
 def decode_rollup(data: bytes) -> Rollup:
     """Decode the output of `encode_rollup`, or raise `ValueError`."""
-    series, columns = _from_bytes(data, [_ROWS, _CELLS])
+    if data[:1] not in _LAYOUTS:
+        raise ValueError(f"unknown rollup layout {data[:1]!r}")
+    series, columns = _from_bytes(data[1:], _LAYOUTS[data[:1]])
     columns["buckets"] = np.cumsum(columns["buckets"], dtype=np.int16)
     return Rollup(tuple(map(tuple, series)), **columns)
 

@@ -16,8 +16,12 @@ CATALOG: Final = "catalog.db"
 LOGS: Final = "logs"
 """The subdirectory of the log store."""
 
-FORMAT: Final = 3
-"""The data directory format version. Format 1 had only a WAL; 2 had no rollups."""
+FORMAT: Final = 4
+"""The data directory format version.
+
+Format 1 had only a WAL, 2 had no rollups, and those of 3 lacked sampling weights and
+service namespaces. Older rollups are ignored, and backfilled from the segments.
+"""
 
 _SCHEMA: Final = """
 create table log(id integer primary key autoincrement, body blob not null);
@@ -45,6 +49,8 @@ create table calls(
 );
 """
 
+_DROP_ROLLUPS: Final = "drop table if exists rollup; drop table if exists calls;"
+
 _POSITION: Final = """
 create table position(generation int not null, last_number int not null);
 """
@@ -53,7 +59,7 @@ _INTEGRITY: Final = f"""{_POSITION}
 insert into position select 0, coalesce(max(id), 0) from segment;
 alter table log add column checksum int;
 """  # noqa: S608  # constants only
-"""Additions that earlier readers and writers of format 3 ignore."""
+"""Additions that early catalogs of format 3 lack."""
 
 PAGE_BYTES: Final = 65_536
 """Request bodies are large, and would span dozens of SQLite's default 4 KiB pages."""
@@ -76,7 +82,10 @@ def connect_writable(path: Path) -> sqlite3.Connection:
     return open_store(
         path,
         FORMAT,
-        lambda db, version: _missing_schema(db, version, _INTEGRITY),
+        lambda db, version: (
+            (_DROP_ROLLUPS if version < FORMAT else "")
+            + _missing_schema(db, version, _INTEGRITY)
+        ),
         first=[f"pragma page_size={PAGE_BYTES}"],
         pragmas=[
             "pragma journal_mode=wal",

@@ -15,13 +15,12 @@ from typing import Final, NamedTuple
 from zerostate._base.files import PRIVATE_MODE, replace_atomically
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.write.catalog_file import FORMAT
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
 MANIFEST: Final = "MANIFEST"
 ACKNOWLEDGED: Final = "ACKNOWLEDGED"
 
-_MAGIC: Final = f"ZSM{FORMAT}".encode()
+_MAGIC: Final = b"ZSM3"
 _HEADER: Final = struct.Struct("<4s5q")
 _ENTRY: Final = struct.Struct("<6q")
 _CRC_BYTES: Final = 4

@@ -57,13 +57,18 @@ def test_rollups_are_merged_and_expire_with_their_segments(tmp_path):
     assert merged not in segments_with_rollup(tmp_path)
 
 
-def test_rollups_are_backfilled_for_format_2_segments(tmp_path):
+@pytest.mark.parametrize(
+    "downgrade",
+    [
+        "drop table rollup; drop table calls; pragma user_version=2",
+        "update rollup set whole=x'00', minutes=x'00'; pragma user_version=3",
+    ],
+)
+def test_rollups_are_backfilled_for_older_formats(tmp_path, downgrade):
     with_store(tmp_path, write(*range(1, 10)), FOUR_SPAN_SEGMENTS)
     before = segments_with_rollup(tmp_path)
     with sqlite3.connect(tmp_path / "catalog.db") as catalog:
-        catalog.executescript(
-            "drop table rollup; drop table calls; pragma user_version=2"
-        )
+        catalog.executescript(downgrade)
 
     assert with_store(tmp_path, span_total) == 9
     assert sorted(segments_with_rollup(tmp_path)) == sorted(before)

@@ -1,0 +1,32 @@
+"""The number of spans that a sampled span represents (its adjusted count).
+
+A sampler records its rejection threshold T as ``ot=th:T`` in the span's tracestate. The
+sampling probability was (2^56 - T) / 2^56, and the weight is its inverse.
+"""
+
+import re
+from typing import Final
+
+THRESHOLD_PATTERN: Final = (
+    "(?:^|,)[ \t]*ot=(?:[^,]*;)?th:([0-9a-f]{1,14})(?:;|[ \t\n]*(?:,|$))"
+)
+"""Captures the threshold of a tracestate. Python and RE2 interpret it identically."""
+
+THRESHOLD_DIGITS: Final = 14
+"""Hex digits of a threshold, whose trailing zeros may be omitted."""
+
+THRESHOLD_RANGE: Final[int] = 16**THRESHOLD_DIGITS
+
+_THRESHOLD: Final = re.compile(THRESHOLD_PATTERN)
+
+
+def threshold_of(trace_state: str) -> int:
+    """Return the rejection threshold, or 0 if it is missing or malformed."""
+    match = _THRESHOLD.search(trace_state)
+    return int(match[1].ljust(THRESHOLD_DIGITS, "0"), 16) if match else 0
+
+
+def weight_of(trace_state: str) -> float:
+    """Return the weight of a span: the integer 1 unless it was sampled."""
+    threshold = threshold_of(trace_state) if trace_state else 0
+    return THRESHOLD_RANGE / (THRESHOLD_RANGE - threshold) if threshold else 1

@@ -1,0 +1,49 @@
+"""The sampling weight and the service of each span in a table."""
+
+from functools import lru_cache
+from typing import Any, Final
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from zerostate.stack.store.sampling_weight import weight_of
+from zerostate.stack.store.segments.format.json_text import resource_from_text
+from zerostate.stack.store.service_identity import Service
+
+_CACHED_RESOURCES: Final = 4_096
+"""Successive segments mostly have the same resources, one per process."""
+
+
+def encoded(column: pa.ChunkedArray) -> tuple[npt.NDArray[Any], list[Any]]:
+    """Return the dictionary index of each value, and the dictionary; null becomes ""."""
+    values = column.unify_dictionaries().combine_chunks()
+    if not pa.types.is_dictionary(values.type):
+        values = values.dictionary_encode()
+    distinct = values.dictionary.to_pylist()
+    if not values.null_count:
+        return values.indices.to_numpy(), distinct
+    indices = values.indices.cast(pa.int32()).fill_null(len(distinct))
+    return indices.to_numpy(), [*distinct, ""]
+
+
+def weights_of(table: pa.Table) -> npt.NDArray[np.float64] | None:
+    """Return the sampling weight of each span, or None if all are 1."""
+    if table["trace_state"].null_count == len(table):
+        return None
+    indices, states = encoded(table["trace_state"])
+    weights = np.array([weight_of(state) for state in states], np.float64)
+    return None if (weights == 1).all() else weights[indices]
+
+
+def services_of(table: pa.Table) -> tuple[npt.NDArray[Any], list[Service]]:
+    """Return the service index of each span, and the distinct services."""
+    indices, resources = encoded(table["resource"])
+    services: dict[Service, int] = {}
+    numbers = [services.setdefault(_service(text), len(services)) for text in resources]
+    return np.array(numbers, np.int64)[indices], list(services)
+
+
+@lru_cache(_CACHED_RESOURCES)
+def _service(resource_text: str) -> Service:
+    return Service.of(resource_from_text(resource_text)[0])

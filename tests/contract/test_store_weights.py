@@ -1,0 +1,98 @@
+"""Contract tests for sampling weights and service identity in span metrics."""
+
+from dataclasses import replace
+
+import pytest
+
+from kit.stack.spans import MS_NS, batch, of_service, span
+from zerostate.stack.otlp import Resource
+from zerostate.stack.store import MetricsQuery
+
+WEIGHTS = {
+    "": 1,
+    "ot=th:0": 1,
+    "ot=th:8": 2,
+    "ot=th:c;rv:f0000000000000": 4,
+    "a=b, ot=rv:f0000000000000;th:e ,c=d": 8,
+    "ot=th:4": 4 / 3,
+    "ot=th:ffffffffffffff": 2**56,
+    "ot=th:fffffffffffffff": 1,
+    "ot=th:C": 1,
+    "ot=th:": 1,
+    "ot=xth:8": 1,
+    "not=th:8": 1,
+    "ot=rv:f0000000000000,a=b;th:8": 1,
+}
+
+
+def sampled(number, trace_state, name="x", **fields):
+    return replace(span(number, number, name, **fields), trace_state=trace_state)
+
+
+def test_operation_metrics_weight_spans_by_tracestate_threshold(query_store):
+    spans = [
+        sampled(number, state, f"state {state}", duration_ms=3)
+        for number, state in enumerate(WEIGHTS, 1)
+    ]
+
+    rows = query_store(
+        [batch(of_service("a", *spans))],
+        lambda reader: reader.operation_metrics(MetricsQuery()),
+    )
+
+    durations = {row.operation.removeprefix("state "): row.durations for row in rows}
+    for state, weight in WEIGHTS.items():
+        assert durations[state].weight == pytest.approx(weight), state
+        assert durations[state].total_ns == pytest.approx(3 * MS_NS * weight), state
+        assert durations[state].is_estimate == (weight != 1), state
+
+
+def test_operation_quantiles_use_sampling_weights(query_store):
+    batches = [
+        batch(of_service("a", sampled(1, "ot=th:f", duration_ms=1))),
+        batch(of_service("a", *(sampled(n, "", duration_ms=100) for n in (2, 3, 4)))),
+    ]
+
+    [row] = query_store(
+        batches, lambda reader: reader.operation_metrics(MetricsQuery())
+    )
+
+    assert (row.durations.span_count, row.durations.is_estimate) == (19, True)
+    assert row.durations.quantiles_ns([0.8, 0.9]) == pytest.approx(
+        [MS_NS, 100 * MS_NS], rel=0.01
+    )
+
+
+def test_operation_metrics_separate_and_filter_namespaces_and_environments(query_store):
+    services = [
+        ("api", {"service.namespace": "shop", "deployment.environment.name": "prod"}),
+        ("api", {"service.namespace": "ads", "deployment.environment": "prod"}),
+        ("api", {"deployment.environment.name": "test", "deployment.environment": "x"}),
+        ("a/b", {"service.namespace": "c/d"}),
+    ]
+    groups = [
+        replace(
+            of_service(name, span(number, number)),
+            resource=Resource((("service.name", name), *attributes.items())),
+        )
+        for number, (name, attributes) in enumerate(services, 1)
+    ]
+    shop, ads = ("api", "shop", "prod"), ("api", "ads", "prod")
+    bare, slashes = ("api", "", "test"), ("a/b", "c/d", "")
+    expected = {
+        MetricsQuery(service="api"): [bare, ads, shop],
+        MetricsQuery(service="shop/api"): [shop],
+        MetricsQuery(service="/api"): [bare],
+        MetricsQuery(service="a/b"): [slashes],
+        MetricsQuery(service="c/d/a/b"): [slashes],
+        MetricsQuery(environment="prod"): [ads, shop],
+        MetricsQuery(service="shop/api", environment="test"): [],
+    }
+
+    async def run_queries(reader):
+        return {
+            query: [row.identity for row in await reader.operation_metrics(query)]
+            for query in expected
+        }
+
+    assert query_store([batch(*groups)], run_queries) == expected
