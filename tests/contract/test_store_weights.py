@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from kit.stack.spans import MS_NS, batch, of_service, span
+from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
 from zerostate.stack.otlp import Resource
-from zerostate.stack.store import MetricsQuery
+from zerostate.stack.store import MetricsQuery, SeriesQuery
+from zerostate.stack.traceql import parse
 
 WEIGHTS = {
     "": 1,
@@ -45,6 +46,77 @@ def test_operation_metrics_weight_spans_by_tracestate_threshold(query_store):
         assert durations[state].weight == pytest.approx(weight), state
         assert durations[state].total_ns == pytest.approx(3 * MS_NS * weight), state
         assert durations[state].is_estimate == (weight != 1), state
+
+
+def series_of(reader, text, *, extrapolate):
+    query = SeriesQuery(
+        metrics=parse(text).root,
+        start_ns=T0_NS,
+        end_ns=T0_NS + 2_000 * MS_NS,
+        step_ns=1_000 * MS_NS,
+        extrapolate=extrapolate,
+    )
+    return reader.series(query)
+
+
+def test_weight_intrinsic_matches_tracestate_threshold(query_store):
+    spans = [sampled(n, state, f"state {state}") for n, state in enumerate(WEIGHTS, 1)]
+    text = "{ } | max_over_time(span:weight) by (name)"
+
+    page = query_store(
+        [batch(of_service("a", *spans))],
+        lambda reader: series_of(reader, text, extrapolate=False),
+    )
+
+    assert {
+        series.labels[0][1].removeprefix("state "): series.values[0]
+        for series in page.series
+    } == pytest.approx(WEIGHTS)
+
+
+def test_extrapolated_series_equal_those_of_the_unsampled_spans(query_store):
+    kept = [("", 90), ("ot=th:8", 5), ("ot=th:c", 20), ("ot=th:0", 20), ("ot=th:8", 1)]
+    samples = [
+        sampled(number, state, f"n{number % 2}", duration_ms=duration_ms)
+        for number, (state, duration_ms) in enumerate(kept, 1)
+    ]
+    originals = [
+        span(100 + 10 * number + copy, 1, f"n{number % 2}", duration_ms=duration_ms)
+        for number, (state, duration_ms) in enumerate(kept, 1)
+        for copy in range(WEIGHTS.get(state, 4))
+    ]
+    functions = [
+        "rate() by (name)",
+        "count_over_time() by (rootName)",
+        *(
+            f"{name}_over_time(duration)"
+            for name in ("sum", "avg", "min", "max", "histogram")
+        ),
+        "quantile_over_time(duration, 0, 0.2, 0.4, 0.95, 1)",
+        "quantile_over_time(duration, 0.5, 0.9) by (name)",
+        "compare({ duration > 10ms })",
+    ]
+
+    async def values(reader, function, service):
+        text = f'{{ resource.service.name = "{service}" }} | {function}'
+        page = await series_of(reader, text, extrapolate=service == "sampled")
+        return {
+            series.labels: series.values[0]
+            for series in page.series
+            if "resource.service.name" not in dict(series.labels)
+        }
+
+    async def compare(reader):
+        for function in functions:
+            expected = await values(reader, function, "all")
+            assert expected, function
+            assert await values(reader, function, "sampled") == pytest.approx(
+                expected
+            ), function
+
+    query_store(
+        [batch(of_service("sampled", *samples), of_service("all", *originals))], compare
+    )
 
 
 def test_operation_quantiles_use_sampling_weights(query_store):

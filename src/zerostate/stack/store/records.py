@@ -169,7 +169,8 @@ class SpanPage:
 class SeriesQuery:
     """A TraceQL metrics range query over span start times in [`start_ns`, `end_ns`).
 
-    `step_ns` is at least 1. After `timeout_s`, a partial result is returned.
+    `step_ns` is at least 1. After `timeout_s`, a partial result is returned. With
+    `extrapolate`, each span counts with its sampling weight.
     """
 
     metrics: Metrics
@@ -177,6 +178,7 @@ class SeriesQuery:
     end_ns: int
     step_ns: int
     timeout_s: float = DEFAULT_TIMEOUT_S
+    extrapolate: bool = False
 
     @property
     def step_count(self) -> int:

@@ -17,6 +17,18 @@ THRESHOLD_DIGITS: Final = 14
 
 THRESHOLD_RANGE: Final[int] = 16**THRESHOLD_DIGITS
 
+DUCKDB_WEIGHT: Final = (
+    f"if(trace_state IS NULL, 1, {THRESHOLD_RANGE} / ({THRESHOLD_RANGE} - ('0x' || rpad("
+    f"regexp_extract(trace_state, '{THRESHOLD_PATTERN}', 1), {THRESHOLD_DIGITS}, '0'"
+    "))::BIGINT))"
+)
+CLICKHOUSE_WEIGHT: Final = (
+    f"if(TraceState = '', 1, {THRESHOLD_RANGE} / ({THRESHOLD_RANGE} - reinterpretAsInt64("
+    f"reverse(unhex(rightPad(extract(TraceState, '{THRESHOLD_PATTERN}'), "
+    f"{THRESHOLD_DIGITS}, '0'))))))"
+)
+"""The SQL equivalents of `weight_of`, as floats."""
+
 _THRESHOLD: Final = re.compile(THRESHOLD_PATTERN)
 
 

@@ -51,6 +51,7 @@ class Intrinsic(StrEnum):
     STATUS_MESSAGE = "span:statusMessage"
     TRACE_DURATION = "trace:duration"
     TRACE_ID = "trace:id"
+    WEIGHT = "span:weight"
     TRACE_ROOT_NAME = "trace:rootName"
     TRACE_ROOT_SERVICE = "trace:rootService"
 
@@ -82,6 +83,7 @@ _TYPES = {
     Intrinsic.NESTED_SET_RIGHT: Type.NUMBER,
     Intrinsic.STATUS: Type.STATUS,
     Intrinsic.TRACE_DURATION: Type.DURATION,
+    Intrinsic.WEIGHT: Type.NUMBER,
 }
 """The types of the non-string intrinsics."""
 

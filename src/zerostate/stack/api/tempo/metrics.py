@@ -55,8 +55,10 @@ class MetricsApi:
         if length_ns < end_ns - start_ns:
             # Align to the step, so that points are stable across refreshes.
             start_ns -= start_ns % length_ns
+        metrics, extrapolate = parse_metrics(params)
         query = SeriesQuery(
-            metrics=parse_metrics(params),
+            metrics=metrics,
+            extrapolate=extrapolate,
             start_ns=start_ns,
             end_ns=end_ns,
             step_ns=length_ns,
@@ -74,8 +76,10 @@ class MetricsApi:
         start_ns, end_ns = range_ns(
             params, self._clock.wall_ns(), parse_time=parse_tempo_time_ns
         )
+        metrics, extrapolate = parse_metrics(params)
         query = SeriesQuery(
-            metrics=parse_metrics(params),
+            metrics=metrics,
+            extrapolate=extrapolate,
             start_ns=start_ns,
             end_ns=end_ns,
             step_ns=end_ns - start_ns,

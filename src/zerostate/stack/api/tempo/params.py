@@ -37,8 +37,11 @@ def parse_spans(query: str) -> SpansetExpression:
     )
 
 
-def parse_metrics(params: QueryParams) -> Metrics:
+def parse_metrics(params: QueryParams) -> tuple[Metrics, bool]:
     """Parse the TraceQL metrics query in parameter ``q`` or ``query``.
+
+    Returns:
+        The query, and whether it has the hint ``with(extrapolate=true)``.
 
     Raises:
         InvalidQueryError: The query is missing, invalid or not a metrics query.
@@ -46,12 +49,13 @@ def parse_metrics(params: QueryParams) -> Metrics:
     query = params.get("q") or params.get("query")
     if not query:
         raise InvalidQueryError("parameter 'q' is required")
-    root = parse(query).root
+    parsed = parse(query)
+    root = parsed.root
     if isinstance(root, SpansetExpression):
         raise InvalidQueryError(
             "not a metrics query; add a function such as '| rate()', or use /api/search"
         )
-    return root
+    return root, dict(parsed.hints).get("extrapolate") is True
 
 
 def search_range_ns(params: QueryParams) -> tuple[int, int]:

@@ -21,6 +21,7 @@ from zerostate.stack.store.queries.expressions import (
     indexable_unless,
     not_null,
 )
+from zerostate.stack.store.sampling_weight import CLICKHOUSE_WEIGHT
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.stack.traceql.tags import TagCondition
 
@@ -58,6 +59,7 @@ _COMPUTED_COLUMNS: Final = {
         f"if(ParentSpanId = '' AND NOT ({_SHARES_ID}), -1, 1)"
     ),
     Intrinsic.STATUS: STATUS,
+    Intrinsic.WEIGHT: CLICKHOUSE_WEIGHT,
 }
 _NESTED: Final = {
     Intrinsic.EVENT_NAME: "Events.Name",

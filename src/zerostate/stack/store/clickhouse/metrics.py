@@ -7,11 +7,7 @@ from sqlglot import exp
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.store.clickhouse.conditions import started_between
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
-from zerostate.stack.store.sampling_weight import (
-    THRESHOLD_DIGITS,
-    THRESHOLD_PATTERN,
-    THRESHOLD_RANGE,
-)
+from zerostate.stack.store.sampling_weight import CLICKHOUSE_WEIGHT
 from zerostate.stack.store.service_identity import (
     ENVIRONMENT_KEYS,
     NAMESPACE_KEY,
@@ -37,15 +33,7 @@ DURATION: Final = (
 )
 """The span duration in nanoseconds, clamped to the valid range."""
 
-_HEX_THRESHOLD: Final = (
-    f"rightPad(extract(TraceState, '{THRESHOLD_PATTERN}'), {THRESHOLD_DIGITS}, '0')"
-)
-WEIGHT: Final = (
-    f"if(TraceState = '', 1, {THRESHOLD_RANGE} / ({THRESHOLD_RANGE}"
-    f" - reinterpretAsInt64(reverse(unhex({_HEX_THRESHOLD})))))"
-)
-"""The SQL equivalent of `sampling_weight.weight_of`, as a float."""
-
+WEIGHT: Final = CLICKHOUSE_WEIGHT
 NAMESPACE: Final = f"ResourceAttributes['{NAMESPACE_KEY}']"
 _ENVIRONMENTS: Final = ", ".join(f"ResourceAttributes['{k}']" for k in ENVIRONMENT_KEYS)
 ENVIRONMENT: Final = f"arrayFirst(name -> name != '', [{_ENVIRONMENTS}])"

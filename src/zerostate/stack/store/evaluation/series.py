@@ -1,9 +1,11 @@
 """TraceQL metrics functions over traces in memory."""
 
 import math
-from collections import Counter, defaultdict
+from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import accumulate
 from typing import Final
 
 from zerostate.stack.store.evaluation.links import TraceLinks, resolve_links
@@ -22,6 +24,7 @@ from zerostate.stack.store.evaluation.values import (
     values,
 )
 from zerostate.stack.store.records import Labels, SeriesQuery, StoredSpan, Trace
+from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Compare,
@@ -52,7 +55,14 @@ QUANTILE: Final = "p"
 BUCKET: Final = "__bucket"
 """Labels added by the quantile and histogram functions."""
 
-Row = tuple[StoredSpan, TraceTree]
+RANK_TOLERANCE: Final = 1e-6
+"""Absorbs the rounding errors in sums of weights, which differ between engines."""
+
+Row = tuple[StoredSpan, TraceTree, float]
+"""A span, its trace and its weight."""
+
+_Samples = list[tuple[float, float]]
+"""Values with their weights."""
 
 
 def measured_series(query: SeriesQuery, traces: Iterable[Trace]) -> SeriesByLabels:
@@ -72,7 +82,8 @@ def _evaluate_series(
         for row in selected(spans, trace):
             if query.start_ns <= row.span.start_ns < query.end_ns:
                 step = (row.span.start_ns - query.start_ns) // query.step_ns
-                steps[step].append((row, tree))
+                weight = weight_of(row.span.trace_state) if query.extrapolate else 1
+                steps[step].append((row, tree, weight))
     if isinstance(series.measure, Compare):
         return _compare(series.measure, steps)
     return _aggregate_steps(query, series.measure, steps)
@@ -81,26 +92,28 @@ def _evaluate_series(
 def _aggregate_steps(
     query: SeriesQuery, measure: MetricsFunction, steps: Sequence[Sequence[Row]]
 ) -> SeriesByLabels:
-    groups: defaultdict[Labels, list[list[float]]] = defaultdict(
+    groups: defaultdict[Labels, list[_Samples]] = defaultdict(
         lambda: [[] for _ in steps]
     )
     for number, rows in enumerate(steps):
-        for row, tree in rows:
+        for row, tree, weight in rows:
             labels = tuple(
                 (str(field), first_label(values(field, row, tree)))
                 for field in measure.by
             )
             if measure.of is None:
-                groups[labels][number].append(1)
+                groups[labels][number].append((1, weight))
                 continue
             if samples := tuple(numbers(values(measure.of, row, tree)))[:1]:
                 if measure.function == "histogram_over_time":
                     upper = normalise_number(
                         to_series_unit(measure, bucket(samples[0]))
                     )
-                    groups[(*labels, (BUCKET, upper))][number].append(1)
+                    groups[(*labels, (BUCKET, upper))][number].append((1, weight))
                 else:
-                    groups[labels][number].append(to_series_unit(measure, samples[0]))
+                    groups[labels][number].append(
+                        (to_series_unit(measure, samples[0]), weight)
+                    )
     return dict(_reduce_groups(query, measure, groups.items()))
 
 
@@ -118,7 +131,7 @@ def bucket(value: float) -> float:
 def _reduce_groups(
     query: SeriesQuery,
     measure: MetricsFunction,
-    groups: Iterable[tuple[Labels, list[list[float]]]],
+    groups: Iterable[tuple[Labels, list[_Samples]]],
 ) -> Iterator[tuple[Labels, Points]]:
     for labels, steps in groups:
         match measure.function:
@@ -126,12 +139,12 @@ def _reduce_groups(
                 yield (
                     labels,
                     tuple(
-                        len(samples) / step_width_s(query, number)
+                        _weight(samples) / step_width_s(query, number)
                         for number, samples in enumerate(steps)
                     ),
                 )
             case "count_over_time" | "histogram_over_time":
-                yield labels, tuple(float(len(samples)) for samples in steps)
+                yield labels, tuple(_weight(samples) for samples in steps)
             case "quantile_over_time":
                 for quantile in measure.quantiles:
                     points = (_quantile(sorted(samples), quantile) for samples in steps)
@@ -144,11 +157,19 @@ def _reduce_groups(
                 )
 
 
-_REDUCERS: Final[dict[str, Callable[[Sequence[float]], float]]] = {
-    "avg_over_time": lambda samples: math.fsum(samples) / len(samples),
-    "max_over_time": max,
-    "min_over_time": min,
-    "sum_over_time": math.fsum,
+def _weight(samples: _Samples) -> float:
+    return math.fsum(weight for _, weight in samples)
+
+
+def _sum(samples: _Samples) -> float:
+    return math.fsum(value * weight for value, weight in samples)
+
+
+_REDUCERS: Final[dict[str, Callable[[_Samples], float]]] = {
+    "avg_over_time": lambda samples: _sum(samples) / _weight(samples),
+    "max_over_time": lambda samples: max(samples)[0],
+    "min_over_time": lambda samples: min(samples)[0],
+    "sum_over_time": _sum,
 }
 
 
@@ -158,37 +179,36 @@ def step_width_s(query: SeriesQuery, step: int) -> float:
     return min(query.step_ns, query.end_ns - start_ns) / NS_PER_S
 
 
-def _quantile(ordered: Sequence[float], quantile: float) -> float | None:
-    """Return a quantile of sorted values, using linear interpolation."""
+def _quantile(ordered: _Samples, quantile: float) -> float | None:
+    """Interpolate a quantile of sorted values, each repeated according to its weight."""
     if not ordered:
         return None
-    rank = quantile * (len(ordered) - 1)
-    below = math.floor(rank)
-    above = min(below + 1, len(ordered) - 1)
-    return ordered[below] + (rank - below) * (ordered[above] - ordered[below])
+    reached = list(accumulate(weight for _, weight in ordered))
+    rank, fraction = divmod(quantile * (reached[-1] - 1), 1)
+    below, above = (
+        ordered[bisect_right(reached, at + RANK_TOLERANCE, hi=len(reached) - 1)][0]
+        for at in (rank, rank + 1)
+    )
+    return below + fraction * (above - below)
 
 
 def _compare(compare: Compare, steps: Sequence[Sequence[Row]]) -> SeriesByLabels:
-    counts: defaultdict[tuple[str, str], defaultdict[str | float, Counter[int]]]
-    counts = defaultdict(lambda: defaultdict(Counter))
+    counts: defaultdict[tuple[str, str], defaultdict[str | float, list[float]]]
+    counts = defaultdict(lambda: defaultdict(lambda: [0.0] * len(steps)))
     for number, rows in enumerate(steps):
-        for row, tree in rows:
+        for row, tree, weight in rows:
             group = SELECTION if _is_selected(compare, row, tree) else BASELINE
             for name, value in _field_values(row, tree):
-                counts[group, name][value][number] += 1
+                counts[group, name][value][number] += weight
     series: dict[Labels, Points] = {}
     for (group, name), by_value in counts.items():
-        ordered = sorted(by_value, key=lambda key: (-by_value[key].total(), str(key)))
+        ordered = sorted(by_value, key=lambda key: (-sum(by_value[key]), str(key)))
         for value in ordered[: compare.top]:
             labels: Labels = ((META, group), (name, value))
-            series[labels] = _points(by_value[value], len(steps))
-        total = sum(by_value.values(), Counter[int]())
-        series[(META, group + TOTAL), (name, None)] = _points(total, len(steps))
+            series[labels] = tuple(by_value[value])
+        total = tuple(map(math.fsum, zip(*by_value.values(), strict=True)))
+        series[(META, group + TOTAL), (name, None)] = total
     return series
-
-
-def _points(counted: Counter[int], steps: int) -> Points:
-    return tuple(float(counted[number]) for number in range(steps))
 
 
 def _is_selected(compare: Compare, row: StoredSpan, tree: TraceTree) -> bool:

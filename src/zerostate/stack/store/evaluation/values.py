@@ -19,6 +19,7 @@ from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
 from zerostate.stack.patterns import full_match
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.records import Label, StoredSpan
+from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -282,6 +283,8 @@ def _intrinsic(  # noqa: C901, PLR0912  # a table
             yield StatusCode(
                 span.status.code if span.status.code in tuple(StatusCode) else 0
             )
+        case Intrinsic.WEIGHT:
+            yield weight_of(span.trace_state)
         case Intrinsic.STATUS_MESSAGE:
             yield span.status.message
         case Intrinsic.TRACE_DURATION:

@@ -13,13 +13,14 @@ from zerostate.stack.store.queries.points import (
     group_by_ordinals,
     label_columns,
     pop_label,
+    span_count,
     step_start,
+    weight_columns,
 )
 from zerostate.stack.store.records import SeriesQuery
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
 
 _SELECTED: Final = exp.column("selected")
-_COUNT: Final = exp.Count(this=exp.Star())
 
 
 def compare_points(
@@ -37,6 +38,7 @@ def compare_points(
     ]
     # Use the same columns in every statement, so that selections can cache them.
     columns = {_SELECTED.name: Column(compare.selection.condition, Type.BOOLEAN)}
+    columns |= weight_columns(query)
     for group in field_columns:
         columns |= group
     for field, names in zip(fields, field_columns, strict=True):
@@ -68,7 +70,7 @@ def _statement(
             exp.alias_(step_start(query), "step"),
             exp.alias_(exp.and_(*selected), "chosen"),
             *values,
-            exp.alias_(_COUNT, "spans"),
+            exp.alias_(span_count(query), "spans"),
         )
         .from_(SPANS)
         .where(exp.or_(*map(not_null, values)))

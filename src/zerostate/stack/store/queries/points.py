@@ -8,12 +8,27 @@ from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.evaluation.values import normalise_number
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.records import Label, Labels, SeriesQuery
-from zerostate.stack.traceql.syntax import Attribute, Field, Type
+from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Type
 
 Point: TypeAlias = tuple[int, Labels, float]
 """A sample: step index, series labels and value."""
 
 _CODES: Final = {Type.KIND: SpanKind, Type.STATUS: StatusCode}
+
+
+WEIGHT: Final = exp.column("span_weight")
+
+
+def weight_columns(query: SeriesQuery) -> dict[str, Column]:
+    weight = Column(Field(Intrinsic.WEIGHT), Type.NUMBER)
+    return {WEIGHT.name: weight} if query.extrapolate else {}
+
+
+def span_count(query: SeriesQuery) -> exp.Expr:
+    """Return the aggregate that counts spans. It needs the `weight_columns`."""
+    return (
+        exp.Sum(this=WEIGHT.copy()) if query.extrapolate else exp.Count(this=exp.Star())
+    )
 
 
 def label_columns(field: Attribute | Field, number: int) -> dict[str, Column]:

@@ -15,6 +15,7 @@ from zerostate.stack.store.evaluation.series import (
     BUCKET,
     COMPARED_INTRINSICS,
     QUANTILE,
+    RANK_TOLERANCE,
     step_width_s,
     to_series_unit,
 )
@@ -25,11 +26,14 @@ from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.links import SqlLinks
 from zerostate.stack.store.queries.planner import select_in_range
 from zerostate.stack.store.queries.points import (
+    WEIGHT,
     Point,
     group_by_ordinals,
     label_columns,
     pop_label,
+    span_count,
     step_start,
+    weight_columns,
 )
 from zerostate.stack.store.records import Labels, SeriesPage, SeriesQuery
 from zerostate.stack.traceql.syntax import (
@@ -151,11 +155,16 @@ def _function_points(
     groups = [step_start(query), *map(exp.column, columns)]
     if measure.function == "histogram_over_time":
         groups.append(_bucket())
-    statement = select(*groups, *_aggregates(measure)).from_(SPANS)
-    statement = statement.group_by(*group_by_ordinals(len(groups)))
+    source = select().from_(SPANS)
+    columns |= weight_columns(query)
     if measure.of is not None:
         columns[_VALUE.name] = Column(measure.of, Type.NUMBER)
-        statement = statement.where(not_null(_VALUE))
+        source = source.where(not_null(_VALUE))
+    if query.extrapolate and measure.function == "quantile_over_time":
+        statement = _weighted_quantiles(source, groups, measure.quantiles)
+    else:
+        statement = source.select(*groups, *_aggregates(measure, query))
+    statement = statement.group_by(*group_by_ordinals(len(groups)))
     for start_ns, *values in spans.rows(statement, columns):
         step = (start_ns - query.start_ns) // query.step_ns
         labels = tuple((str(field), pop_label(field, values)) for field in measure.by)
@@ -163,7 +172,33 @@ def _function_points(
             yield step, labels + extra_labels, value
 
 
-def _aggregates(measure: MetricsFunction) -> list[exp.Expr]:
+def _weighted_quantiles(
+    source: exp.Select, groups: list[exp.Expr], quantiles: Iterable[float]
+) -> exp.Select:
+    """Return the SQL equivalent of `evaluation.series._quantile`, without its GROUP BY."""
+    names = [f"group{number}" for number in range(len(groups))]
+    rows = source.select(*map(exp.alias_, groups, names), _VALUE, WEIGHT)
+    window = f"sum({WEIGHT.name}) OVER (PARTITION BY {', '.join(names)}"
+    ranked = select(
+        "*", f"{window} ORDER BY value) AS reached", f"{window}) - 1 AS last_rank"
+    ).from_(rows.subquery("weighted"))
+    results = []
+    for quantile in quantiles:
+        rank = f"{quantile!r} * last_rank"
+        below, above = (
+            f"coalesce(min(CASE WHEN reached > floor({rank}) + {offset + RANK_TOLERANCE} "
+            "THEN value END), max(value))"
+            for offset in (0, 1)
+        )
+        results.append(f"{below} + max({rank} - floor({rank})) * ({above} - {below})")
+    return select(*names, *results).from_(ranked.subquery("ranked"))
+
+
+def _aggregates(measure: MetricsFunction, query: SeriesQuery) -> list[exp.Expr]:
+    if query.extrapolate and measure.function in ("sum_over_time", "avg_over_time"):
+        total = exp.Sum(this=_VALUE * WEIGHT)
+        is_sum = measure.function == "sum_over_time"
+        return [total if is_sum else total / span_count(query)]
     if measure.function == "quantile_over_time":
         return [
             exp.PercentileCont(this=_VALUE, expression=exp.convert(quantile))
@@ -171,7 +206,7 @@ def _aggregates(measure: MetricsFunction) -> list[exp.Expr]:
         ]
     if aggregate := _AGGREGATES.get(measure.function):
         return [aggregate(this=_VALUE)]
-    return [exp.Count(this=exp.Star())]
+    return [span_count(query)]
 
 
 def _values(

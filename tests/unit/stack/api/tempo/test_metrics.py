@@ -3,6 +3,7 @@
 import pytest
 
 from kit.stack.spans import T0_NS
+from zerostate.stack.api.tempo.params import parse_metrics
 
 T0_S = T0_NS // 10**9
 RANGE = {"start": T0_S, "end": T0_S + 120}
@@ -29,6 +30,18 @@ def test_range_query_has_one_sample_at_end_of_each_step(tempo_get):
         ({"span.items": {"intValue": "1"}}, [(60, 1), (120, 0)]),
         ({"span.items": {"intValue": "2"}}, [(60, 0), (120, 1)]),
     ]
+
+
+@pytest.mark.parametrize(
+    ("hint", "expected"),
+    [
+        ("", False),
+        ("with(extrapolate=false)", False),
+        ("with(sample=true, extrapolate=true)", True),
+    ],
+)
+def test_extrapolate_hint_is_parsed(hint, expected):
+    assert parse_metrics({"q": f"{{ }} | rate() {hint}"})[1] is expected
 
 
 def test_unlabelled_series_is_named_after_function(tempo_get):

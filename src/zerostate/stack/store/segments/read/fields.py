@@ -23,6 +23,7 @@ from zerostate.stack.store.queries.expressions import (
     indexable_unless,
     not_null,
 )
+from zerostate.stack.store.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.segments.format.columns import (
     OVERFLOW,
     attribute_key,
@@ -329,6 +330,7 @@ def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
         Intrinsic.STATUS: _clamp_enum(column("status"), codes),
         Intrinsic.STATUS_MESSAGE: _or_empty(column("status_message")),
         Intrinsic.TRACE_ID: _hex(column("trace_id")),
+        Intrinsic.WEIGHT: exp.condition(DUCKDB_WEIGHT, dialect="duckdb"),
     }[intrinsic]
 
 
