@@ -7,8 +7,9 @@ from hypothesis import strategies as st
 
 from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
 from zerostate.trace_analysis.critical_path import critical_path, time_on_path
+from zerostate.units import NS_PER_MS
 
-_times = st.integers(0, 40)
+_times = st.integers(0, 40).map(lambda ms: ms * NS_PER_MS)
 
 
 @st.composite
@@ -16,15 +17,15 @@ def _traces(draw, clocks=("x", "y", "z")):
     """Draw spans in any order, including missing parents, cycles and duplicate ids."""
     ids = st.integers(0, 12)
     spans = st.builds(
-        lambda span_id, parent, start, length, clock, is_consumer: TimedSpan(
-            span_id, parent, 100 + start, 100 + start + length, clock, is_consumer
+        lambda span_id, parent, start, length, clock, flags: TimedSpan(
+            span_id, parent, 100 + start, 100 + start + length, clock, *flags
         ),
         ids,
         ids | st.none(),
         _times,
         _times,
         st.sampled_from(clocks),
-        st.booleans(),
+        st.sampled_from([(False, False), (True, False), (False, True)]),
     )
     return draw(st.lists(spans, max_size=14))
 
@@ -65,7 +66,7 @@ def test_segment_lies_within_its_span(spans):
 
 @given(_traces(clocks="x"))
 def test_path_has_no_gaps_when_root_covers_trace(spans):
-    root = TimedSpan("root", None, 50, 500, "x")
+    root = TimedSpan("root", None, 50, 500 * NS_PER_MS, "x")
     path = critical_path([root, *spans])
 
     assert time_on_path(path).total() == root.duration_ns

@@ -191,4 +191,5 @@ def _timed(span: TraceSpan) -> TimedSpan:
         span.start_ns + span.duration_ns,
         clock,
         span.kind == "CONSUMER",
+        span.kind == "CLIENT" and span.status != "ERROR",
     )

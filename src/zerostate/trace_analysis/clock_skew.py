@@ -1,9 +1,15 @@
 """Estimation of the clock skew between the hosts of a trace."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
+
+MIN_SKEW_NS: Final = 2_000_000
+"""Smaller inconsistencies are rounding: JavaScript SDKs truncate start times to 1 ms."""
+
+_MIN_SKEW_RATIO: Final = 0.01
+"""Inconsistencies below this fraction of the parent's duration are invisible in a timeline."""
 
 _HOST_KEYS: Final = ("host.id", "host.ip", "host.name")
 """Resource attributes that identify a span's host, in order of preference."""
@@ -22,6 +28,8 @@ class TimedSpan:
     """A key shared by all spans that were timed by the same clock."""
     is_consumer: bool = False
     """Whether the span consumes a message, and so may start after its parent ends."""
+    has_response: bool = False
+    """Whether it is a client span that succeeded, so its server started before it ended."""
 
     @property
     def duration_ns(self) -> int:
@@ -63,41 +71,85 @@ def parents_first(spans: Sequence[TimedSpan]) -> dict[int, int | None]:
 def clock_offsets(
     spans: Sequence[TimedSpan], parents: Mapping[int, int | None]
 ) -> dict[int, int]:
-    """Return the offset that aligns each span with the clock of the first root span.
+    """Return the offset that aligns each span with the clock of the root span.
 
-    A clock is assumed correct unless a span is inconsistent with its parent: it starts
-    before the parent, or it is not a consumer and ends after a longer parent.
+    All spans of a clock get the same offset. It is 0 unless the timestamps violate
+    causality (see `_bounds`) and a single offset resolves every violation. A span that
+    merely ends after its parent is no evidence: it may be asynchronous.
 
     Args:
         spans: The spans of one trace.
         parents: The result of `parents_first`.
     """
-    offsets: dict[int, int] = {}
-    offset_by_clock: dict[Hashable, int] = {}
-    for index, parent in parents.items():
-        span = spans[index]
-        if not offset_by_clock:
-            offset_by_clock[span.clock] = 0
-        if parent is None:
-            offsets[index] = 0
-        elif span.clock == spans[parent].clock:
-            offsets[index] = offsets[parent]
-        elif span.clock in offset_by_clock:
-            offsets[index] = offset_by_clock[span.clock]
-        else:
-            offsets[index] = _offset_ns(span, spans[parent], offsets[parent])
-            if offsets[index]:
-                offset_by_clock[span.clock] = offsets[index]
-    return offsets
+    bounds: defaultdict[Hashable, list[tuple[Hashable, _Bound]]] = defaultdict(list)
+    for index, parent_index in parents.items():
+        if parent_index is None or spans[index].clock == spans[parent_index].clock:
+            continue
+        child, parent = spans[index], spans[parent_index]
+        for bound in _bounds(child, parent):
+            bounds[child.clock].append((parent.clock, bound))
+            bounds[parent.clock].append((child.clock, bound.inverted()))
+    offsets: dict[Hashable, int] = {}
+    # A real root is a better reference than an orphan.
+    for index in sorted(parents, key=lambda index: bool(spans[index].parent_id)):
+        queue = [spans[index].clock]
+        for clock in queue:
+            if clock not in offsets:
+                offsets[clock] = _offset_ns(
+                    [
+                        bound.shifted(offsets[other])
+                        for other, bound in bounds[clock]
+                        if other in offsets
+                    ]
+                )
+                queue += (other for other, _ in bounds[clock])
+    return {index: offsets[spans[index].clock] for index in parents}
 
 
-def _offset_ns(child: TimedSpan, parent: TimedSpan, parent_offset_ns: int) -> int:
-    early_ns = parent.start_ns + parent_offset_ns - child.start_ns
-    spare_ns = parent.duration_ns - child.duration_ns
-    if spare_ns < 0 or child.is_consumer:
-        # The child is asynchronous, so only an early start indicates skew.
-        return max(0, early_ns)
-    if -spare_ns <= early_ns <= 0:
-        return 0
+class _Bound(NamedTuple):
+    """A limit on the offset of one clock relative to another."""
+
+    sign: int
+    """1 for a lower bound, -1 for an upper bound."""
+    limit_ns: int
+    estimate_ns: int
+    tolerance_ns: int
+
+    def inverted(self) -> "_Bound":
+        return _Bound(-self.sign, -self.limit_ns, -self.estimate_ns, self.tolerance_ns)
+
+    def shifted(self, by_ns: int) -> "_Bound":
+        return self._replace(
+            limit_ns=self.limit_ns + by_ns, estimate_ns=self.estimate_ns + by_ns
+        )
+
+    def is_violated_by(self, offset_ns: int) -> bool:
+        return self.sign * (self.limit_ns - offset_ns) > self.tolerance_ns
+
+
+def _bounds(child: TimedSpan, parent: TimedSpan) -> Iterator[_Bound]:
+    """Yield the bounds that causality puts on the child's offset relative to the parent's."""
+    early_ns = parent.start_ns - child.start_ns
+    tolerance_ns = max(MIN_SKEW_NS, int(parent.duration_ns * _MIN_SKEW_RATIO))
+    if child.is_consumer:
+        # A consumer may start polling before the message is sent, but cannot finish.
+        yield _Bound(1, early_ns - child.duration_ns, early_ns, tolerance_ns)
+        return
     # Assume that network latency is symmetric.
-    return early_ns + spare_ns // 2
+    centred_ns = early_ns + max(0, parent.duration_ns - child.duration_ns) // 2
+    yield _Bound(1, early_ns, centred_ns, tolerance_ns)
+    if parent.has_response:
+        yield _Bound(-1, early_ns + parent.duration_ns, centred_ns, tolerance_ns)
+
+
+def _offset_ns(bounds: Sequence[_Bound]) -> int:
+    violated = [bound for bound in bounds if bound.is_violated_by(0)]
+    if not violated:
+        return 0
+    sign, proven_ns, estimate_ns, _ = max(violated, key=lambda b: abs(b.limit_ns))
+    opposite = [bound for bound in bounds if bound.sign != sign]
+    if any(bound.is_violated_by(proven_ns) for bound in opposite):
+        return 0
+    # Centring a short span in a long parent would turn a small skew into a large one.
+    limits = (estimate_ns, 2 * proven_ns, *(bound.limit_ns for bound in opposite))
+    return sign * max(abs(proven_ns), min(sign * limit for limit in limits))

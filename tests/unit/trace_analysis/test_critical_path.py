@@ -4,15 +4,16 @@ import pytest
 
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.critical_path import critical_path, time_on_path
+from zerostate.units import NS_PER_MS
 
 
 def _spans(diagram):
-    """Read lines of ``name<parent start-end [clock] [consumer]``."""
+    """Read lines of ``name<parent start-end [clock] [consumer]``, in milliseconds."""
     spans = []
     for line in diagram.strip().splitlines():
         names, times, *more = line.split()
         name, _, parent = names.partition("<")
-        start, end = map(int, times.split("-"))
+        start, end = (int(ms) * NS_PER_MS for ms in times.split("-"))
         clock = next((word for word in more if word != "consumer"), "x")
         spans.append(
             TimedSpan(name, parent or None, start, end, clock, "consumer" in more)
@@ -23,7 +24,8 @@ def _spans(diagram):
 def _path(diagram):
     spans = _spans(diagram)
     return " ".join(
-        f"{spans[segment.span].span_id}:{segment.start_ns}-{segment.end_ns}"
+        f"{spans[segment.span].span_id}:"
+        f"{segment.start_ns // NS_PER_MS}-{segment.end_ns // NS_PER_MS}"
         for segment in critical_path(spans)
     )
 
@@ -154,14 +156,14 @@ def test_segment_reports_clock_offset():
     spans = _spans("a 1000-1100 x\nb<a 10-90 y")
     [_, segment, _] = critical_path(spans)
 
-    assert segment.start_ns - segment.clock_offset_ns == 10
-    assert segment.end_ns - segment.clock_offset_ns == 90
+    assert segment.start_ns - segment.clock_offset_ns == 10 * NS_PER_MS
+    assert segment.end_ns - segment.clock_offset_ns == 90 * NS_PER_MS
 
 
 def test_time_on_path_sums_segments_per_span():
     spans = _spans("a 0-100\nb<a 10-40")
 
-    assert time_on_path(critical_path(spans)) == {0: 70, 1: 30}
+    assert time_on_path(critical_path(spans)) == {0: 70 * NS_PER_MS, 1: 30 * NS_PER_MS}
 
 
 def test_long_message_chain_is_processed_in_linear_time():

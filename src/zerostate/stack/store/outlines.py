@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 import pyarrow as pa
 
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.dedup import unique_indices
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.store.shared_ids import SpanIds, reassigned_ids
@@ -53,6 +53,7 @@ class SpanOutline(NamedTuple):
             # Identical resources most likely belong to the same process.
             self.host or self.resource,
             self.kind == SpanKind.CONSUMER,
+            self.kind == SpanKind.CLIENT and self.status != StatusCode.ERROR,
         )
 
 

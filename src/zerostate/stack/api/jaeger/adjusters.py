@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from zerostate.stack.otlp import AnyValue, Attributes, SpanKind
+from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
 from zerostate.stack.store import StoredSpan, Trace, separate_shared_ids
 from zerostate.trace_analysis.clock_skew import (
     TimedSpan,
@@ -96,4 +96,5 @@ def timed(stored: StoredSpan) -> TimedSpan:
         # Many SDKs report no host. Identical resources are most likely one process.
         host_of(dict(resource.attributes)) or resource,
         span.kind == SpanKind.CONSUMER,
+        span.kind == SpanKind.CLIENT and span.status.code != StatusCode.ERROR,
     )

@@ -152,7 +152,8 @@ def test_duplicate_span_id_adds_warning():
 )
 def test_clock_skew_adds_warning(start_ms, duration_ms, expected):
     child = span(1, 2, parent=1, start_ms=start_ms, duration_ms=duration_ms)
-    warnings = _warnings(_on("x", span(1, 1, duration_ms=10)), _on("y", child))
+    call = span(1, 1, duration_ms=10, kind=SpanKind.CLIENT)
+    warnings = _warnings(_on("x", call), _on("y", child))
 
     if expected is None:
         assert warnings == {}
@@ -165,7 +166,7 @@ def test_clock_skew_is_reported_per_host():
         _on("x", span(1, 1, duration_ms=10), span(1, 2, parent=1, start_ms=50)),
         _on("y", span(1, 3, parent=1, start_ms=-100, duration_ms=10)),
         _on("y", span(1, 4, parent=3, start_ms=200)),
-        _on("x", span(1, 5, parent=3, start_ms=-98)),
+        _on("x", span(1, 5, parent=3, start_ms=2)),
     )
 
     assert {number: "100 ms behind" in item for number, [item] in warnings.items()} == {
@@ -175,10 +176,10 @@ def test_clock_skew_is_reported_per_host():
 
 
 def test_resource_without_host_counts_as_one_clock():
-    late = span(1, 2, parent=1, start_ms=50)
+    root, early = span(1, 1, duration_ms=10), span(1, 2, parent=1, start_ms=-50)
 
-    assert not _warnings(of_service("a", span(1, 1, duration_ms=10), late))
-    assert _warnings(of_service("a", span(1, 1, duration_ms=10)), of_service("b", late))
+    assert not _warnings(of_service("a", root, early))
+    assert _warnings(of_service("a", root), of_service("b", early))
 
 
 def test_negative_duration_is_clamped_to_zero():

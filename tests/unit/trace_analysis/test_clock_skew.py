@@ -1,0 +1,66 @@
+"""Tests for clock skew estimation."""
+
+import pytest
+
+from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
+from zerostate.units import NS_PER_MS
+
+
+def _offsets_ms(diagram):
+    """Return the non-zero offsets for ``name<parent start_ms end_ms clock [kind]; ...``."""
+    spans = []
+    for entry in diagram.split(";"):
+        names, start, end, clock, *kind = entry.split()
+        name, _, parent = names.partition("<")
+        times = (round(float(ms) * NS_PER_MS) for ms in (start, end))
+        flags = kind == ["consumer"], kind == ["client"]
+        spans.append(TimedSpan(name, parent or None, *times, clock, *flags))
+    offsets = clock_offsets(spans, parents_first(spans))
+    return {spans[i].span_id: ns / NS_PER_MS for i, ns in offsets.items() if ns}
+
+
+_CONSISTENT = {
+    "start truncated to a millisecond": "a 0.9 5 x client; b<a 0 3 y",
+    "server ends after its response": "a 0 100 x client; b<a 30 120 y",
+    "asynchronous child": "a 0 10 x; b<a 500 505 y",
+    "consumer polls before the message": "a 900 901 x; b<a 0 905 y consumer",
+    "negligible for the parent": "a 5 10000 x client; b<a 0 9000 y",
+    "no single offset fits": "a 100 200 x client; b<a 0 10 y; c<a 150 160 y",
+}
+
+_SKEWED = {
+    "behind": ("a 1000 1100 x client; b<a 0 80 y", {"b": 1010}),
+    "ahead": ("a 0 100 x client; b<a 1000 1080 y", {"b": -990}),
+    "at most twice the proven skew": ("a 20 1020 x; b<a 0 10 y", {"b": 40}),
+    "consumer ends before the message": (
+        "a 900 901 x; b<a 0 5 y consumer",
+        {"b": 900},
+    ),
+    "earlier consumer on the same host": (
+        """a 1000 1100 x; m<a 2000 2010 y consumer; n<m 2001 2002 y;
+        call<a 1000 1100 x client; b<call 0 80 y""",
+        dict.fromkeys("mnb", 1010),
+    ),
+    "orphan on the same host": (
+        "o<lost 5 6 y; a 1000 1100 x client; b<a 0 80 y",
+        dict.fromkeys("ob", 1010),
+    ),
+    "proven by a callback": (
+        "a 0 1 x; b<a 5000 5100 y consumer; c<b 10 110 x",
+        {"b": -4990},
+    ),
+    "correct host behind a skewed one": (
+        "a 1000 1100 x client; b<a 0 80 y client; c<b 1020 1080 z",
+        {"b": 1010},
+    ),
+}
+
+
+@pytest.mark.parametrize("diagram", _CONSISTENT.values(), ids=_CONSISTENT)
+def test_unprovable_or_negligible_skew_is_ignored(diagram):
+    assert _offsets_ms(diagram) == {}
+
+
+@pytest.mark.parametrize(("diagram", "expected"), _SKEWED.values(), ids=_SKEWED)
+def test_proven_skew_shifts_all_spans_of_the_clock(diagram, expected):
+    assert _offsets_ms(diagram) == expected
