@@ -11,6 +11,7 @@ import { fieldOf, inputOf, literalOf, readConditions, writeConditions } from "./
 import { recentSearches, remember } from "./static/search/recent.js";
 import { contextAt, suggestions } from "./static/search/suggest.js";
 import { attributeField, isMetrics, spanSelectorOf, tokens, unquoted } from "./static/search/tokens.js";
+import { dateTime, timeZone } from "./static/base/format.js";
 import { startLabel } from "./static/search/traces.js";
 
 const NOW = Date.UTC(2026, 0, 2);
@@ -127,12 +128,25 @@ test("splitComparison separates the scope from the selection", () => {
   for (const query of ["{ }", '{ name = "x" }', "{ traceDuration > 1s }", "{ .a = 1 } >> { }"]) assert.equal(splitComparison(query), null, query);
 });
 
+test("dateTime shows the zone that applies at that time", (t) => {
+  const original = process.env.TZ;
+  t.after(() => (original === undefined ? delete process.env.TZ : (process.env.TZ = original)));
+  const shown = (zone, month) => {
+    process.env.TZ = zone;
+    return dateTime(BigInt(Date.UTC(2026, month, 1, 12)) * 1_000_000n).slice(11);
+  };
+  assert.equal(shown("UTC", 0), "12:00:00.000 UTC");
+  assert.equal(shown("Europe/Berlin", 0), "13:00:00.000 UTC+1");
+  assert.equal(shown("Europe/Berlin", 6), "14:00:00.000 UTC+2");
+  assert.equal(shown("America/St_Johns", 0), "08:30:00.000 UTC-3:30");
+});
+
 test("startLabel is relative for recent times and absolute otherwise", () => {
   const at = new Date(2026, 5, 15, 12, 0, 0).getTime();
   const ns = (ms) => BigInt(ms) * 1_000_000n;
   assert.equal(startLabel(ns(at - 120_000), at), "2 min ago");
-  assert.equal(startLabel(ns(at - 7_200_000), at), "10:00:00");
-  assert.equal(startLabel(ns(at - 86_400_000), at), "2026-06-14 12:00");
+  assert.equal(startLabel(ns(at - 7_200_000), at), `10:00:00 ${timeZone(at)}`);
+  assert.equal(startLabel(ns(at - 86_400_000), at), `2026-06-14 12:00 ${timeZone(at)}`);
 });
 
 test("query history is deduplicated and bounded", (t) => {

@@ -4,6 +4,7 @@
 import uPlot from "../vendor/uplot/uPlot.esm.js";
 import { canvasColour } from "./colours.js";
 import { h, svg } from "./dom.js";
+import { dateTime, timeZone } from "./format.js";
 
 const DAY_S = 86_400;
 
@@ -59,7 +60,7 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
         scales: { y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.08 : 1] } },
         axes: [{ ...axis, values: TIME_FORMATS }, { ...axis, size: 64, values: (_plot, ticks) => ticks.map((tick) => (tick ? format(tick) : "0")) }],
         series: [
-          { value: "{YYYY}-{MM}-{DD} {HH}:{mm}" },
+          { label: `Time (${timeZone((timesS.at(-1) ?? 0) * 1000)})`, value: "{YYYY}-{MM}-{DD} {HH}:{mm}" },
           ...series.map(({ label, colour = "--accent", className }) => {
             const stroke = canvasColour(colour, className);
             const fill = isBars ? stroke : undefined;
@@ -128,7 +129,7 @@ function valuesTable(title, timesS, series, format) {
     const head = h("tr", {}, h("th", { scope: "col" }, "Time"), ...series.map(({ label }) => h("th", { scope: "col" }, label)));
     const rows = timesS.map((atS, index) => {
       const cells = series.map(({ values }) => h("td", {}, values[index] === null ? "–" : format(Number(values[index]))));
-      return h("tr", {}, h("th", { scope: "row" }, new Date(atS * 1000).toLocaleString()), ...cells);
+      return h("tr", {}, h("th", { scope: "row" }, dateTime(BigInt(Math.round(atS * 1000)) * 1_000_000n).replace(".000", "")), ...cells);
     });
     details.append(h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows))));
   });

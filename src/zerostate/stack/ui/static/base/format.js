@@ -75,7 +75,19 @@ export function plural(count, noun) {
 }
 
 /**
- * Format a local date and time with milliseconds.
+ * Name the local time zone by its offset at the given time: "UTC", "UTC+2", "UTC-3:30".
+ *
+ * @param {number} atMs Since the Unix epoch.
+ */
+export function timeZone(atMs) {
+  const west = Math.round(new Date(atMs).getTimezoneOffset());
+  if (!west) return "UTC";
+  const minutes = Math.abs(west) % 60;
+  return `UTC${west < 0 ? "+" : "-"}${Math.floor(Math.abs(west) / 60)}${minutes ? `:${String(minutes).padStart(2, "0")}` : ""}`;
+}
+
+/**
+ * Format a local date and time with milliseconds and the zone.
  *
  * @param {bigint} ns Since the Unix epoch.
  */
@@ -85,16 +97,16 @@ export function dateTime(ns) {
   const two = (/** @type {number} */ n) => String(n).padStart(2, "0");
   const day = `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())}`;
   const time = `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`;
-  return `${day} ${time}.${String(date.getMilliseconds()).padStart(3, "0")}`;
+  return `${day} ${time}.${String(date.getMilliseconds()).padStart(3, "0")} ${timeZone(date.getTime())}`;
 }
 
 /**
- * Format a local date and time to the minute.
+ * Format a local date and time to the minute, with the zone.
  *
  * @param {bigint} ns Since the Unix epoch.
  */
 export function dateMinute(ns) {
-  return dateTime(ns).replace(/:\d\d\.\d+$/, "");
+  return dateTime(ns).replace(/:\d\d\.\d+/, "");
 }
 
 /**

@@ -4,7 +4,7 @@
 /** @import { Colour } from "./traces.js" */
 import { canvasColour } from "../base/colours.js";
 import { h, svg, untrustedText } from "../base/dom.js";
-import { duration } from "../base/format.js";
+import { duration, timeZone } from "../base/format.js";
 import { axesOf, durationTicks, nearest, pixelOf, pointAtPixel, timeTicks } from "./axes.js";
 
 /**
@@ -216,6 +216,8 @@ function drawAxes(context, axes) {
     context.lineTo(LEFT + axes.width, y);
     context.fillText(duration(durationNs), LEFT - 6, y);
   }
+  context.textAlign = "left";
+  context.fillText(timeZone(axes.toMs), 0, HEIGHT + BELOW / 2 + 1);
   context.textAlign = "center";
   for (const { atMs, label } of timeTicks(axes, -new Date(axes.toMs).getTimezoneOffset() * 60_000)) {
     const x = LEFT + Math.round(pixelOf(axes, { atMs, durationNs: axes.minNs })[0]) + 0.5;

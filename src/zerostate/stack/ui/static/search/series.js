@@ -6,7 +6,7 @@
 /** @import { SeriesResult } from "./api.js" */
 import { timeChart } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
-import { duration, plural, shortId } from "../base/format.js";
+import { duration, shortId } from "../base/format.js";
 import { searchUrl } from "./url_state.js";
 import { significantTokens, spanSelectorOf, unquoted } from "./tokens.js";
 
@@ -37,7 +37,7 @@ export function seriesView(page, search, series, problem) {
   }));
   const open = (/** @type {number} */ startMs, /** @type {number} */ endMs) =>
     page.navigate(drillDownUrl(search, [], { startMs, endMs, lookback: "" }));
-  const title = series.length > MAX_LINES ? `Top ${MAX_LINES} of ${series.length} series` : plural(series.length, "series").replace(/s$/, "");
+  const title = series.length > MAX_LINES ? `Top ${MAX_LINES} of ${series.length} series` : `${series.length} series`;
   const chart = timeChart({ title, timesS: times.map((ms) => ms / 1000), series: named, format, heightPx: 260, onSelect: open });
   return h(
     "div",

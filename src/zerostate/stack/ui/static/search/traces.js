@@ -111,7 +111,7 @@ const RECENT_MS = 3_600_000;
 export function startLabel(ns, nowMs) {
   if (nowMs - Number(ns / 1_000_000n) < RECENT_MS) return ago(ns, nowMs);
   const isToday = dateMinute(ns).slice(0, 10) === dateMinute(BigInt(nowMs) * 1_000_000n).slice(0, 10);
-  return isToday ? dateTime(ns).slice(11, 19) : dateMinute(ns);
+  return isToday ? dateTime(ns).slice(11).replace(/\.\d+/, "") : dateMinute(ns);
 }
 
 /**

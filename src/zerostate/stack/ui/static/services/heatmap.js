@@ -6,7 +6,7 @@
 /** @import { Steps } from "./steps.js" */
 import { canvasColour } from "../base/colours.js";
 import { h } from "../base/dom.js";
-import { plural } from "../base/format.js";
+import { plural, timeZone } from "../base/format.js";
 import { formatMicros, formatTimestamp } from "./format.js";
 import { durationTicks, heatOf, regionOf, timeTicks } from "./heat.js";
 
@@ -55,9 +55,10 @@ export function heatMap({ steps, history, selected, onSelect }) {
       context.stroke();
     }
     context.textAlign = "center";
-    for (const atMs of timeTicks(steps, Math.floor(width / 110))) {
+    for (const [index, atMs] of timeTicks(steps, Math.floor(width / 110)).entries()) {
       const x = LEFT_PX + ((atMs - steps.startMs) / stepMs) * cellWidth;
-      context.fillText(tickText(atMs, steps.endMs - steps.startMs), Math.min(x, LEFT_PX + width - 20), height + 14);
+      const label = tickText(atMs, steps.endMs - steps.startMs);
+      context.fillText(index ? label : `${label} ${timeZone(atMs)}`, Math.min(x, LEFT_PX + width - 20), height + 14);
     }
     context.fillStyle = canvasColour("--accent");
     for (const { column, row, count } of heat.cells) {
