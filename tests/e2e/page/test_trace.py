@@ -203,12 +203,19 @@ def test_header_shows_critical_path_summary(page: Page, ui: str) -> None:
     expect(where).to_contain_text("50% (50 ms) in page-requester: task.run")
 
 
+def test_linked_span_details_show_critical_path(page: Page, ui: str) -> None:
+    page.goto(f"{ui}/trace/{TASK_ID}")
+    link = page.get_by_test_id("where-time-went").get_by_role("link")
+    page.goto(f"{ui}{link.get_attribute('href')}")
+    expect(page.get_by_test_id("span-detail")).to_contain_text("Critical path50 ms")
+
+
 def test_header_links_to_error_origin(page: Page, ui: str) -> None:
     page.goto(f"{ui}/trace/{TASK_ID}")
     where = page.get_by_test_id("where-it-failed")
     expect(where).to_have_text(
         "Error origin (root span succeeded) in page-executor: "
-        "execution.wasm.execute \N{EN DASH} out of fuel"
+        "execution.wasm.execute \N{EN DASH} RuntimeError: the fuel ran out"
     )
     where.get_by_role("link").click()
     expect(page.get_by_test_id("span-detail")).to_contain_text("the fuel ran out")

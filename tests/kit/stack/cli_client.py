@@ -11,9 +11,11 @@ from starlette.applications import Starlette
 from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.query import QueryClient
 from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.api.native.error_origin import ErrorOriginApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.otlp import TraceBatch
+from zerostate.stack.store import DurableStore
 
 _Result = TypeVar("_Result")
 
@@ -21,16 +23,22 @@ _Result = TypeVar("_Result")
 @asynccontextmanager
 async def stack_client(*batches: TraceBatch) -> AsyncIterator[QueryClient]:
     """Yield a client of a stack that contains `batches`."""
-    async with async_temporary_store(*batches) as store:
-        routes = [
-            *tempo_routes(store.reader),
-            *AlertsApi(None, store.reader, lambda: 0).routes(),
-            *query_routes(store.reader),
-        ]
-        transport = httpx.ASGITransport(app=Starlette(routes=routes))
-        base_url = "http://127.0.0.1"
-        async with httpx.AsyncClient(transport=transport, base_url=base_url) as client:
-            yield QueryClient(client, base_url)
+    async with async_temporary_store(*batches) as store, store_client(store) as client:
+        yield client
+
+
+@asynccontextmanager
+async def store_client(store: DurableStore) -> AsyncIterator[QueryClient]:
+    routes = [
+        *tempo_routes(store.reader),
+        *AlertsApi(None, store.reader, lambda: 0).routes(),
+        *ErrorOriginApi(store.logs, store.reader).routes(),
+        *query_routes(store.reader),
+    ]
+    transport = httpx.ASGITransport(app=Starlette(routes=routes))
+    base_url = "http://127.0.0.1"
+    async with httpx.AsyncClient(transport=transport, base_url=base_url) as client:
+        yield QueryClient(client, base_url)
 
 
 def asked(

@@ -31,6 +31,7 @@ from zerostate.cli.text import (
     number,
     value_text,
 )
+from zerostate.cli.trace.error_origin import fetch_error_origin, origin_line
 from zerostate.cli.trace.search import Conditions, lines_of, search
 from zerostate.cli.tree import path_shares, render_tree
 from zerostate.errors import InvalidQueryError, ZeroStateError
@@ -137,13 +138,17 @@ class TraceTools:
         return join_truncated(lines, "lower the limit")
 
     async def show_trace(self, trace_id: str) -> str:
-        """Show a trace as a tree of its spans.
+        """Show a trace as a tree of its spans, preceded by the origin of its error, if any.
 
         Each line has a span's name, duration, share of the critical path in percent,
         service, kind and error. trace_id: trace id or unique prefix.
         """
-        trace = await self._trace(trace_id)
-        lines = [f"Trace {trace.trace_id}, {format_count(len(trace.spans), 'span')}"]
+        prefix = trace_prefix(trace_id)
+        async with self._stack() as query:
+            trace = await query.trace(prefix)
+            origin = await fetch_error_origin(query, trace)
+        lines = [origin_line(origin)] if origin else []
+        lines += [f"Trace {trace.trace_id}, {format_count(len(trace.spans), 'span')}"]
         lines += [line for line, _ in render_tree(trace, path_shares(trace))]
         return join_truncated(lines, "use critical_path to find the slowest spans")
 

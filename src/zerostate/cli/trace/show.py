@@ -6,6 +6,7 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
 from zerostate.cli.report import Report, span_json
+from zerostate.cli.trace.error_origin import fetch_error_origin, origin_line
 from zerostate.cli.tree import path_shares
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 
@@ -23,6 +24,7 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
     async with open_query(url) as query:
         trace = await query.trace(prefix)
         linked = await query.linked_traces(trace.trace_id)
+        origin = await fetch_error_origin(query, trace)
         trace_url = query.trace_url(trace.trace_id)
         has_logs = not as_json and await _has_logs(query, trace.trace_id)
     if as_json:
@@ -34,6 +36,7 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
         print_json(
             {
                 "trace_id": trace.trace_id,
+                "error_origin": origin,
                 "spans": spans,
                 "linked_traces": [dataclasses.asdict(link) for link in linked],
                 "url": trace_url,
@@ -46,6 +49,8 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
         urls={"trace": trace_url},
         shows_critical_path=True,
     )
+    if origin:
+        print_lines([(origin_line(origin), True)])
     print_lines(report.lines())
     if has_logs:
         logs = f"Logs for this trace: zerostate logs --trace {trace.trace_id}"

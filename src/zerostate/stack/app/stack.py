@@ -24,6 +24,7 @@ from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
+from zerostate.stack.api.native.error_origin import ErrorOriginApi
 from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
 from zerostate.stack.api.native.status import status_route
@@ -326,6 +327,7 @@ def _ui_app(
             *AlertsApi(
                 alerting, store.reader, lambda: store.counters.oldest_ns
             ).routes(),
+            *ErrorOriginApi(store.logs, store.reader).routes(),
             *LogsApi(store.logs, store.reader).routes(),
             *query_routes(store.reader),
             *tempo_routes(store.reader),

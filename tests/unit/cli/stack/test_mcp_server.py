@@ -82,7 +82,8 @@ def test_find_traces_and_show_trace():
     assert row.split()[2:] == [_ID, "100", "ms", "3", "1", "shop", "GET", "/cart"]
     assert _call_tool("find_traces", traceql='{ name = "x" }') == ["no traces found"]
 
-    title, root, *_ = _call_tool("show_trace", trace_id="ab")
+    origin, title, root, *_ = _call_tool("show_trace", trace_id="ab")
+    assert origin == "Error origin (root span succeeded) in bank: charge"
     assert title == f"Trace {_ID}, 3 spans"
     assert root.split() == ["GET", "/cart", "100", "ms", "20%", "shop"]
 

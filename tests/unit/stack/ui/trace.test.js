@@ -6,7 +6,7 @@ import test from "node:test";
 import { baselineCandidates, defaultBaseline, differencesOf } from "./static/trace/differences.js";
 import { sorted, spanStats } from "./static/trace/span_stats.js";
 import { filterParams, filterSpans, findByName, inTreeOrder, readFilter, withAncestors } from "./static/trace/filters.js";
-import { buildTrace, errorOrigin, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
+import { buildTrace, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
 import { idleNs, readPath, topCriticalOperation } from "./static/trace/critical_path.js";
 import { selfNs } from "./static/trace/self_time.js";
@@ -197,15 +197,6 @@ test("differencesOf uses span durations when children overlap", () => {
   const current = operationsOf(trace(span("a", "", 0, 100), span("b", "a", 0, 90), span("c", "a", 0, 90)));
   const [root] = differencesOf(current, operationsOf(trace(span("a", "", 0, 100))));
   assert.deepEqual([root.current.durationNs, root.deltaNs, root.change], [100, 0, "alike"]);
-});
-
-test("errorOrigin follows the last failed child of the topmost error", () => {
-  const bad = { status: 2 };
-  const origin = (...spans) => short(errorOrigin(trace(...spans))?.spanId ?? "-");
-  assert.equal(origin(span("a")), "-");
-  assert.equal(origin(span("a", "", 0, 9, bad), span("b", "a", 0, 3, bad), span("c", "a", 3, 8, bad), span("d", "c", 4, 7, bad)), "d");
-  assert.equal(origin(span("a"), span("b", "a", 0, 3, bad), span("c", "a", 3, 9), span("d", "c", 4, 7, bad)), "b");
-  assert.equal(origin(span("a", "", 0, 9, bad), span("b", "a"), span("c", "b", 1, 2, bad)), "a");
 });
 
 test("baselineCandidates returns traces with the same root, shortest first", () => {

@@ -65,6 +65,13 @@ export const getPath = (traceId, signal) => getJson(traceApiUrl(traceId, "critic
 
 /**
  * @param {string} traceId
+ * @param {AbortSignal} signal
+ * @returns {Promise<{spanId: string, headline: string, operation: string, message: string} | null>}
+ */
+export const getErrorOrigin = async (traceId, signal) => (await getJson(traceApiUrl(traceId, "error-origin"), signal)).origin;
+
+/**
+ * @param {string} traceId
  * @param {string} text
  * @param {AbortSignal} signal
  * @returns {Promise<string[]>} IDs of the spans that contain `text` in any field.

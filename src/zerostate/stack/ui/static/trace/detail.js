@@ -7,7 +7,7 @@
 /** @import { Log } from "../logs/params.js" */
 /** @import { Contents } from "./api.js" */
 /** @import { Span, Trace } from "./model.js" */
-/** @import { Segment } from "./critical_path.js" */
+/** @import { CriticalPath } from "./critical_path.js" */
 import { copyButton, h, untrustedText } from "../base/dom.js";
 import { dateTime, duration, escapeValue, percent, plural, shortId, signedDuration } from "../base/format.js";
 import { attribute, displayValue, nanos } from "../base/otlp.js";
@@ -25,7 +25,7 @@ const WARNINGS_KEY = "@jaeger@warnings";
  * @property {Trace} trace
  * @property {Span} span
  * @property {string} colour
- * @property {Segment[] | undefined} path The span's critical path segments.
+ * @property {Promise<CriticalPath>} path
  * @property {Promise<TraceLink[]>} links Links between this trace and others.
  * @property {Promise<Contents>} contents
  * @property {Promise<LogPage>} logs The span's log records.
@@ -113,8 +113,12 @@ function facts({ trace, span, path }, onSelect) {
   if (span.clockOffsetNs) add("Clock skew", clockText(trace, span));
   add("Duration", duration(span.durationNs));
   if (span.children.length) add("Self time", duration(selfNs(span)), h("small", {}, "excluding children"));
-  const onPathNs = lengthNs(path);
-  if (onPathNs) add("Critical path", duration(onPathNs), h("small", {}, percent(onPathNs / trace.durationNs)));
+  const preceding = list.lastElementChild;
+  // The path loads after the first paint, so possibly after these details.
+  path.then((segments) => {
+    const ns = lengthNs(segments.get(span));
+    if (ns) preceding?.after(h("dt", {}, "Critical path"), h("dd", {}, duration(ns), h("small", {}, percent(ns / trace.durationNs))));
+  }, () => {});
   add("Span ID", h("span", { class: "mono" }, span.spanId), copyButton(span.spanId, "span ID"));
   if (span.parentSpanId) add("Parent", parentLink(trace, span.parentSpanId, onSelect));
   return list;

@@ -4,12 +4,12 @@
 /** @import { TraceLink } from "../base/api.js" */
 /** @import { Span, Trace } from "./model.js" */
 /** @import { TraceContext } from "./trace.js" */
-import { copyButton, h, untrustedText } from "../base/dom.js";
+import { afterPaint, copyButton, h, untrustedText } from "../base/dom.js";
 import { dateTime, duration, escapeName, number, percent, plural, shortId, truncate } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
-import { getContents } from "./api.js";
-import { errorOrigin, titleSpan } from "./model.js";
+import { getErrorOrigin } from "./api.js";
+import { titleSpan } from "./model.js";
 import { idleNs, topCriticalOperation } from "./critical_path.js";
 
 /** Maximum linked traces listed; a settlement may link to thousands of tasks. */
@@ -26,9 +26,6 @@ const TOTAL_DURATION_SHARE = 0.05;
 
 /** Length limit for the document title. */
 const MAX_TITLE_CHARS = 80;
-
-/** Length limit for the error message in the header. */
-const MAX_MESSAGE_CHARS = 160;
 
 /** Name of the root span of a peer network task. */
 const TASK_SPAN = "task.run";
@@ -51,8 +48,8 @@ export function head(traceContext) {
     "header",
     { class: "trace-head", "data-trace-id": trace.traceId },
     h("div", { class: "head-top" }, named, facts(trace, root)),
-    criticalPathSummary(traceContext),
     errorSummary(traceContext),
+    criticalPathSummary(traceContext),
     clocks(traceContext),
     linkedTraces(traceContext),
   );
@@ -127,23 +124,23 @@ function criticalPathSummary({ trace, path }) {
 }
 
 /** @param {TraceContext} traceContext */
-function errorSummary({ page, trace, path }) {
-  const span = errorOrigin(trace);
-  if (!span) return null;
-  const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
-  const ending = h("span");
-  // Fetch after the critical path so that the first paint of a large trace is not delayed.
-  path
-    .then(() => getContents(trace, span, page.signal))
-    .then(({ raw }) => {
-      if (raw.status?.message) ending.replaceChildren(" – ", untrustedText(truncate(raw.status.message, MAX_MESSAGE_CHARS)));
+function errorSummary({ page, trace }) {
+  if (!trace.errorCount) return null;
+  const line = h("p", { class: "where failed", "data-testid": "where-it-failed" });
+  // Fetch after the first paint, so that a large trace is not delayed.
+  afterPaint()
+    .then(() => getErrorOrigin(trace.traceId, page.signal))
+    .then((origin) => {
+      if (!origin) return;
+      const href = buildUrl(`/trace/${trace.traceId}`, { span: origin.spanId });
+      const name = h("a", { href, "data-nav": true }, untrustedText(truncate(origin.operation, MAX_TITLE_CHARS)));
+      line.append(h("b", {}, untrustedText(origin.headline)), ": ", name);
+      if (origin.message) line.append(" – ", untrustedText(origin.message));
     })
-    // The message is optional.
-    .catch(() => {});
-  const name = h("a", { href, "data-nav": true }, untrustedText(truncate(span.name, MAX_TITLE_CHARS)));
-  const root = titleSpan(trace);
-  const note = root && !root.parentSpanId && root.status !== "ERROR" ? " (root span succeeded)" : "";
-  return h("p", { class: "where failed", "data-testid": "where-it-failed" }, h("b", {}, "Error origin"), `${note} in `, untrustedText(span.service), ": ", name, ending);
+    .catch((error) => {
+      if (!page.signal.aborted) line.append(`Failed to load the error origin: ${error.message}`);
+    });
+  return line;
 }
 
 /** @param {TraceContext} traceContext */

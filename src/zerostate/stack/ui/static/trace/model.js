@@ -271,20 +271,3 @@ export function rowsOf(roots, collapsed, kept = null) {
 export function titleSpan(trace) {
   return trace.spans.find((span) => !span.parentSpanId) ?? trace.spans[0] ?? null;
 }
-
-/**
- * Return the origin of the error closest to the root. The search follows the last failed child,
- * because earlier failures may have been retried.
- *
- * @param {Trace} trace
- * @returns {Span | null}
- */
-export function errorOrigin(trace) {
-  /** @type {Span | null} */
-  let origin = null;
-  for (let among = trace.spans; ; among = origin.children) {
-    const failed = among.filter(({ status }) => status === "ERROR");
-    if (!failed.length) return origin;
-    origin = failed.reduce((a, b) => ((a.depth - b.depth || b.offsetNs + b.durationNs - a.offsetNs - a.durationNs) > 0 ? b : a));
-  }
-}

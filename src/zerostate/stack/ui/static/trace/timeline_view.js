@@ -38,7 +38,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   /** @param {Span} span */
   function open(span) {
     const detail = spanDetail(
-      { trace, span, colour: colour(span.service), path: path.get(span), links, contents: getContents(trace, span, signal), logs: getLogs(trace, span, signal) },
+      { trace, span, colour: colour(span.service), path: whenPath, links, contents: getContents(trace, span, signal), logs: getLogs(trace, span, signal) },
       { onClose: close, onSelect: jump },
     );
     side.replaceChildren(detail);

@@ -1,0 +1,257 @@
+"""Error origin endpoint: the diagnosis that the web UI, the CLI and MCP present."""
+
+import asyncio
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final, final
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+
+from zerostate.errors import TraceNotFoundError
+from zerostate.stack.api.responses import json_response, v3_errors
+from zerostate.stack.api.trace_ids import find_trace_id
+from zerostate.stack.otlp import AnyValue, Attributes, Span, SpanKind, StatusCode
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import (
+    LogQuery,
+    LogReader,
+    Reader,
+    SpanOutline,
+    TraceQuery,
+    separate_outlines,
+)
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Binary,
+    Expression,
+    Field,
+    Filter,
+    Intrinsic,
+    Literal,
+    Relation,
+    Scope,
+    Structural,
+    StructuralMode,
+    Type,
+)
+from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
+from zerostate.units import NS_PER_S
+
+MAX_LOGS: Final = 10_000
+"""Maximum log records of a trace that are searched for exceptions, newest first."""
+
+MAX_MESSAGE_CHARS: Final = 200
+"""Length limit of the message; the span's details have the full text."""
+
+_PEER_LOOKBACK_NS: Final = 3600 * NS_PER_S
+"""How long before a failed call its address is searched for in other calls."""
+
+_PEER_TIMEOUT_S: Final = 2.0
+"""After this time, the peer is named by its address."""
+
+_URL_KEYS: Final = ("url.full", "http.url")
+_URL: Final = re.compile(
+    r"(?P<origin>https?://(?:[\w:]{0,200}@)?(?P<host>[\w.:\[\]-]{1,260}))(?P<path>/[^?#]*)?",
+    re.ASCII,
+)
+_HTTP_STATUS_KEYS: Final = ("http.response.status_code", "http.status_code")
+_GRPC_NO_RESPONSE: Final = (4, 14)
+"""DEADLINE_EXCEEDED and UNAVAILABLE."""
+
+
+@final
+class ErrorOriginApi:
+    """``/api/zs/traces/{trace_id}/error-origin``, with errors in the v3 envelope."""
+
+    def __init__(self, logs: LogReader, reader: Reader) -> None:
+        self._logs = logs
+        self._reader = reader
+
+    def routes(self) -> list[BaseRoute]:
+        path = "/api/zs/traces/{trace_id}/error-origin"
+        return [Route(path, v3_errors(self._origin))]
+
+    async def _origin(self, request: Request) -> Response:
+        trace_id = await find_trace_id(
+            self._reader, "traceId", request.path_params["trace_id"]
+        )
+        is_exception = _condition(
+            Field(Intrinsic.EVENT_NAME), "=", Literal("exception", Type.STRING)
+        )
+        outlines = await self._reader.outlines(trace_id, is_exception)
+        if not outlines:
+            raise TraceNotFoundError("No traces found")
+        origin = None
+        if any(span.status == StatusCode.ERROR for span in outlines):
+            origin = await self._diagnose(trace_id, outlines)
+        return json_response({"traceId": trace_id.hex(), "origin": origin})
+
+    async def _diagnose(
+        self, trace_id: bytes, outlines: Sequence[SpanOutline]
+    ) -> dict[str, object] | None:
+        page = await self._logs.find(LogQuery(trace_id=trace_id, limit=MAX_LOGS))
+        logged = {
+            (log.record.span_id, log.origin.service_name): text
+            for log in reversed(page.logs)
+            if (text := _exception_text(log.record.attributes))
+        }
+        spans, origin = await asyncio.to_thread(_locate, outlines, logged)
+        if origin is None:
+            return None
+        stored = await self._reader.spans(trace_id, origin.stored_id)
+        span = next((row.span for row in stored if row.span.kind == origin.kind), None)
+        if span is None:
+            raise TraceNotFoundError("No traces found")
+        roots = [root for root in spans if not root.parent_id]
+        has_succeeded = roots and all(root.status != StatusCode.ERROR for root in roots)
+        note = " (root span succeeded)" if has_succeeded else ""
+        service, headline = origin.service, f"Error origin{note} in {origin.service}"
+        attributes = dict(span.attributes)
+        if _has_no_response(origin, attributes, spans):
+            orphaned = _orphaned_services(origin, spans)
+            peer = await self._peer(origin, attributes, orphaned)
+            service = peer or "an unknown peer"
+            headline = f"No response from {service} to {origin.service}{note}"
+            if peer in orphaned:
+                headline = (
+                    f"{peer} may have crashed during a call from {origin.service}{note}"
+                )
+        url = _url(attributes)
+        # HTTP client spans are named after the method alone.
+        is_method = origin.kind == SpanKind.CLIENT and " " not in origin.name
+        path = url["path"] if url and is_method else None
+        return {
+            "spanId": origin.span_id.hex(),
+            "service": service,
+            "headline": headline,
+            "operation": f"{origin.name} {path}" if path else origin.name,
+            "message": _message(span, logged.get((origin.stored_id, origin.service))),
+        }
+
+    async def _peer(
+        self, call: SpanOutline, attributes: Mapping[str, AnyValue], orphaned: set[str]
+    ) -> str | None:
+        """Name the callee: as declared, as last seen at its address, or by that address."""
+        if declared := _first(attributes, "service.peer.name", "peer.service"):
+            return str(declared)
+        address = _address(attributes)
+        if address is None:
+            return min(orphaned) if len(orphaned) == 1 else None
+        text, same_address = address
+        is_server = _condition(
+            Field(Intrinsic.KIND), "=", Literal(SpanKind.SERVER, Type.KIND)
+        )
+        is_client = _condition(
+            Field(Intrinsic.KIND), "=", Literal(SpanKind.CLIENT, Type.KIND)
+        )
+        calls = Filter(_condition(is_client, "&&", same_address))
+        page = await self._reader.find_spans(
+            TraceQuery(
+                traceql=Structural(
+                    Relation.CHILD, StructuralMode.RIGHT, calls, Filter(is_server)
+                ),
+                start_min_ns=max(0, call.start_ns - _PEER_LOOKBACK_NS),
+                start_max_ns=call.start_ns,
+                limit=1,
+                timeout_s=_PEER_TIMEOUT_S,
+            )
+        )
+        return page.spans[0].origin.service_name if page.spans else text
+
+
+def _address(attributes: Mapping[str, AnyValue]) -> tuple[str, Expression] | None:
+    """Return a client span's server address, and a condition for calls to the same one."""
+    host, port = attributes.get("server.address"), attributes.get("server.port")
+    if isinstance(host, str) and isinstance(port, int):
+        return f"{host}:{port}", _condition(
+            _condition(
+                Attribute(Scope.SPAN, "server.address"), "=", Literal(host, Type.STRING)
+            ),
+            "&&",
+            _condition(
+                Attribute(Scope.SPAN, "server.port"), "=", Literal(port, Type.NUMBER)
+            ),
+        )
+    for key in _URL_KEYS:
+        if url := _URL.match(str(attributes.get(key))):
+            pattern = Literal(re.escape(url["origin"]) + "([/?].*)?", Type.STRING)
+            return url["host"], _condition(Attribute(Scope.SPAN, key), "=~", pattern)
+    return None
+
+
+def _condition(left: Expression, operator: str, right: Expression) -> Binary:
+    return Binary(operator, left, right, Type.BOOLEAN)
+
+
+def _locate(
+    outlines: Sequence[SpanOutline], logged: Mapping[tuple[bytes, str], str]
+) -> tuple[list[SpanOutline], SpanOutline | None]:
+    with CPU_LIMITER:
+        spans = separate_outlines(outlines)
+        index = error_origin(
+            [
+                SpanOutcome(
+                    span.timed,
+                    span.service,
+                    span.kind == SpanKind.CLIENT,
+                    span.status == StatusCode.ERROR,
+                    span.value == "true" or (span.stored_id, span.service) in logged,
+                )
+                for span in spans
+            ]
+        )
+    return spans, None if index is None else spans[index]
+
+
+def _has_no_response(
+    call: SpanOutline, attributes: Mapping[str, AnyValue], spans: Sequence[SpanOutline]
+) -> bool:
+    """Return whether `call` is an HTTP or gRPC request of which the server left no span."""
+    if call.kind != SpanKind.CLIENT or any(
+        span.parent_id == call.span_id and span.service != call.service
+        for span in spans
+    ):
+        return False
+    if _url(attributes):
+        return not _first(attributes, *_HTTP_STATUS_KEYS)
+    return attributes.get("rpc.grpc.status_code") in _GRPC_NO_RESPONSE
+
+
+def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[str]:
+    """Return the other services that worked during `call` below a span that never arrived."""
+    ids = {b"", *(span.span_id for span in spans)}
+    return {
+        span.service
+        for span in spans
+        if span.parent_id not in ids
+        and 0 <= span.start_ns - call.start_ns <= call.duration_ns
+    } - {call.service}
+
+
+def _message(span: Span, logged: str | None) -> str:
+    events = (event for event in reversed(span.events) if event.name == "exception")
+    text = next((_exception_text(event.attributes) for event in events), "")
+    attributes = dict(span.attributes)
+    status = _first(attributes, *_HTTP_STATUS_KEYS)
+    fallback = f"HTTP {status}" if status else _first(attributes, "error.type") or ""
+    text = text or logged or span.status.message or str(fallback)
+    text = text.strip().partition("\n")[0]
+    return (
+        text if len(text) <= MAX_MESSAGE_CHARS else text[: MAX_MESSAGE_CHARS - 1] + "…"
+    )
+
+
+def _exception_text(attributes: Attributes) -> str:
+    values = dict(attributes)
+    parts = (values.get(key) for key in ("exception.type", "exception.message"))
+    return ": ".join(part for part in parts if isinstance(part, str) and part)
+
+
+def _url(attributes: Mapping[str, AnyValue]) -> re.Match[str] | None:
+    return _URL.match(str(_first(attributes, *_URL_KEYS)))
+
+
+def _first(attributes: Mapping[str, AnyValue], *keys: str) -> AnyValue:
+    return next(filter(None, map(attributes.get, keys)), None)

@@ -1,0 +1,75 @@
+"""Tests for ``/api/zs/traces/{trace_id}/error-origin``."""
+
+import asyncio
+
+import pytest
+
+from kit.stack.cli_client import store_client
+from kit.stack.logs import log_request, text_record
+from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
+from kit.stack.temp_store import async_temporary_store
+from zerostate.cli.trace.error_origin import fetch_error_origin, origin_line
+from zerostate.stack.otlp import SpanKind
+
+
+def _line(*groups, logs=None):
+    async def run():
+        async with async_temporary_store(batch(*groups)) as store:
+            if logs:
+                await store.logs.write_protobuf(logs)
+            async with store_client(store) as query:
+                trace = await query.trace(trace_id(1).hex())
+                return origin_line(await fetch_error_origin(query, trace))
+
+    return asyncio.run(run())
+
+
+def _call(trace, attributes, **fields):
+    attributes = tuple(attributes.items())
+    return span(trace, 1, "GET", kind=SpanKind.CLIENT, attributes=attributes, **fields)
+
+
+def test_exception_in_log_record_locates_origin():
+    exception = [
+        {"key": f"exception.{key}", "value": {"string_value": value}}
+        for key, value in (("type", "KeyError"), ("message", "sku\nmore"))
+    ]
+    record = text_record(
+        "failed", T0_NS, trace_id=trace_id(1), span_id=span_id(2), attributes=exception
+    )
+    spans = span(1, 1, error=True), span(1, 2, "handler", parent=1)
+
+    line = _line(of_service("shop", *spans), logs=log_request(record))
+
+    assert line == "Error origin in shop: handler \N{EN DASH} KeyError: sku"
+
+
+@pytest.mark.parametrize(
+    ("attributes", "expected"),
+    [
+        ({"url.full": "http://pay:80/a?b"}, "No response from payments to web: GET /a"),
+        ({"url.full": "http://pay:8/a"}, "No response from pay:8 to web: GET /a"),
+        (
+            {"rpc.grpc.status_code": 14, "server.address": "pay", "server.port": 80},
+            "No response from payments to web: GET",
+        ),
+        (
+            {"http.url": "http://pay:80", "peer.service": "bank"},
+            "No response from bank to web: GET",
+        ),
+        (
+            {"url.full": "http://pay:80/a", "http.response.status_code": 500},
+            "Error origin in web: GET /a \N{EN DASH} HTTP 500",
+        ),
+    ],
+)
+def test_call_without_response_names_the_peer(attributes, expected):
+    known = {"url.full": "http://pay:80/x", "server.address": "pay", "server.port": 80}
+    failed = _call(1, attributes, start_ms=100, error=True)
+    served = span(2, 2, parent=1, kind=SpanKind.SERVER)
+
+    line = _line(
+        of_service("web", _call(2, known), failed), of_service("payments", served)
+    )
+
+    assert line == expected
