@@ -98,7 +98,7 @@ def test_documented_commands_work(peers):
     assert output.splitlines()[1].split()[:3] == [task_id, "done", "sha256"]
     code, output, errors = on_alice(*status, cwd=peers)
     assert (code, output.splitlines()[0]) == (0, f"{task_id}  done")
-    assert "the receipt proves the task" in output
+    assert "receipt verified" in output
 
     code, output, errors = on_alice(*verify, cwd=peers)
     assert code == 0, errors

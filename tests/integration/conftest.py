@@ -9,33 +9,33 @@ import pytest
 def record(directory, *module):
     import trio
 
-    from kit.stack.recorded_task import record_story
+    from kit.stack.recorded_task import record_task_trace
 
-    return trio.run(record_story, directory, *module)
+    return trio.run(record_task_trace, directory, *module)
 
 
 @pytest.fixture(scope="session")
-def story(tmp_path_factory):
+def recording(tmp_path_factory):
     """The trace of a task that was run, receipted and paid."""
-    story, report = record(tmp_path_factory.mktemp("story"))
+    recording, report = record(tmp_path_factory.mktemp("recording"))
     assert report.error_code is None, report.error_message
-    return story
+    return recording
 
 
 @pytest.fixture(scope="session")
-def other_story(tmp_path_factory):
+def other_recording(tmp_path_factory):
     """The trace of another task between the same peers."""
-    story, report = record(tmp_path_factory.mktemp("story"))
+    recording, report = record(tmp_path_factory.mktemp("recording"))
     assert report.error_code is None, report.error_message
-    return story
+    return recording
 
 
 @pytest.fixture(scope="session")
-def failed_story(tmp_path_factory):
+def failed_recording(tmp_path_factory):
     """The trace of a task whose module trapped and that was not charged."""
     from kit.node.task_world import TASKS
 
     module = (TASKS / "trap.wasm").read_bytes()
-    story, report = record(tmp_path_factory.mktemp("story"), module)
+    recording, report = record(tmp_path_factory.mktemp("recording"), module)
     assert (report.error_code, report.receipt.price) == ("trap", 0)
-    return story
+    return recording

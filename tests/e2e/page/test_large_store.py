@@ -18,7 +18,7 @@ from kit.processes.requirements import require
 from kit.processes.stack import StackProcess
 from kit.stack.logs import log_request, text_record
 from kit.stack.peers import compared, peer
-from kit.stack.recorded_task import Story, record_story
+from kit.stack.recorded_task import TaskRecording, record_task_trace
 
 pytestmark = [
     pytest.mark.slow,
@@ -48,13 +48,13 @@ groups:
 
 
 @pytest.fixture(scope="module")
-def task(tmp_path_factory: pytest.TempPathFactory) -> Story:
-    return trio.run(record_story, tmp_path_factory.mktemp("task"))[0]
+def task(tmp_path_factory: pytest.TempPathFactory) -> TaskRecording:
+    return trio.run(record_task_trace, tmp_path_factory.mktemp("task"))[0]
 
 
 @pytest.fixture(scope="module")
 def stack(
-    task: Story, tmp_path_factory: pytest.TempPathFactory
+    task: TaskRecording, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[StackProcess]:
     """Start a stack with the benchmark spans plus a task, peers and logs."""
     require("chromium")
@@ -103,7 +103,7 @@ def assert_lists_all_services(table: Locator) -> None:
 
 
 def test_overview_lists_services_errors_and_tasks(
-    screen: Page, ui: str, task: Story
+    screen: Page, ui: str, task: TaskRecording
 ) -> None:
     screen.goto(f"{ui}/?{ALL}")
     assert_lists_all_services(screen.get_by_role("table").first)
@@ -181,7 +181,9 @@ def test_service_map_links_to_service_and_operation(screen: Page, ui: str) -> No
     assert_loaded(screen)
 
 
-def test_task_is_listed_and_confirmed(screen: Page, ui: str, task: Story) -> None:
+def test_task_is_listed_and_confirmed(
+    screen: Page, ui: str, task: TaskRecording
+) -> None:
     screen.goto(f"{ui}/tasks?{ALL}")
     link = screen.locator(f"[data-trace='{task.trace_id}']").get_by_role("link")
     expect(link).to_be_visible()

@@ -10,7 +10,7 @@ from playwright.sync_api import Page, expect
 from kit.page.access import accessible
 from kit.page.spans import LONG_NAME, MARKUP_NAME, RIGHT_TO_LEFT, send
 from kit.processes.stack import StackProcess
-from kit.stack.recorded_task import Story, record_story
+from kit.stack.recorded_task import TaskRecording, record_task_trace
 from kit.stack.spans import of_service, span, trace_id
 from zerostate.semconv import attributes as attr
 
@@ -22,14 +22,18 @@ HOSTILE = 0xBAD1
 @pytest.fixture(scope="module")
 def paid(stack: StackProcess, tmp_path_factory: pytest.TempPathFactory) -> str:
     """Store a successful, paid task and return its trace ID."""
-    return stored(stack, trio.run(record_story, tmp_path_factory.mktemp("paid"))[0])
+    return stored(
+        stack, trio.run(record_task_trace, tmp_path_factory.mktemp("paid"))[0]
+    )
 
 
 @pytest.fixture(scope="module")
 def forged(stack: StackProcess, tmp_path_factory: pytest.TempPathFactory) -> str:
     """Store a task whose spans report more fuel than its receipt; return its trace ID."""
-    story, _ = trio.run(record_story, tmp_path_factory.mktemp("forged"))
-    claimed = story.claiming("execution.resources.measure", wasm__fuel__used=999_999)
+    recording, _ = trio.run(record_task_trace, tmp_path_factory.mktemp("forged"))
+    claimed = recording.claiming(
+        "execution.resources.measure", wasm__fuel__used=999_999
+    )
     return stored(stack, claimed)
 
 
@@ -56,12 +60,12 @@ def hostile(stack: StackProcess) -> str:
     return trace_id(HOSTILE).hex()
 
 
-def stored(stack: StackProcess, story: Story) -> str:
+def stored(stack: StackProcess, recording: TaskRecording) -> str:
     url = f"{stack.ready['otlp_http']}/v1/traces"
     headers = {"Content-Type": "application/x-protobuf"}
-    response = httpx.post(url, content=story.payload(), headers=headers)
+    response = httpx.post(url, content=recording.payload(), headers=headers)
     assert response.status_code == httpx.codes.OK, response.text
-    return story.trace_id
+    return recording.trace_id
 
 
 def test_task_list_shows_verdicts(page: Page, ui: str, paid: str, forged: str) -> None:

@@ -25,27 +25,27 @@ RECEIPT, STATE = attr.EVENT_RECEIPT_ISSUED, attr.EVENT_PAYMENT_STATE
 EXECUTOR = IDENTITIES["executor"]
 
 
-def verdict(story, *more):
-    return story.verify(*more).result.verdict
+def verdict(recording, *more):
+    return recording.verify(*more).result.verdict
 
 
 def rows(result):
     return {row.name: row for row in result.rows}
 
 
-def resigned(story, **changed):
+def resigned(recording, **changed):
     """Return the receipt with other contents, signed by the same executor."""
-    return seal_receipt(EXECUTOR, replace(story.receipt, **changed))
+    return seal_receipt(EXECUTOR, replace(recording.receipt, **changed))
 
 
-def test_unmodified_trace_is_verified(story):
-    result = story.verify().result
+def test_unmodified_trace_is_verified(recording):
+    result = recording.verify().result
 
     assert (result.verdict, result.reasons) == ("verified", ())
-    assert result.receipt.receipt == story.receipt
-    assert result.payment.update == story.state.update
+    assert result.receipt.receipt == recording.receipt
+    assert result.payment.update == recording.state.update
     by_name = rows(result)
-    price = str(story.receipt.price)
+    price = str(recording.receipt.price)
     assert by_name["price"].claimed == (price,)
     assert (by_name["price"].signed, by_name["price"].paid) == (price, price)
     assert {row.verdict for row in by_name.values()} == {"agrees"}
@@ -66,8 +66,8 @@ def test_unmodified_trace_is_verified(story):
     } <= by_name.keys()
 
 
-def test_failed_task_is_verified_by_receipt_alone(failed_story):
-    result = failed_story.verify().result
+def test_failed_task_is_verified_by_receipt_alone(failed_recording):
+    result = failed_recording.verify().result
 
     assert (result.verdict, result.reasons) == ("verified", ())
     assert rows(result)["trap"].signed == "unreachable"
@@ -91,8 +91,8 @@ def test_failed_task_is_verified_by_receipt_alone(failed_story):
     ],
     ids=lambda value: value if isinstance(value, str) else next(iter(value.values())),
 )
-def test_altered_attribute_differs(story, span, claim, row):
-    result = story.claiming(span, **claim).verify().result
+def test_altered_attribute_differs(recording, span, claim, row):
+    result = recording.claiming(span, **claim).verify().result
 
     assert result.verdict == "differs"
     assert rows(result)[row].verdict == "differs"
@@ -100,8 +100,8 @@ def test_altered_attribute_differs(story, span, claim, row):
     assert any(row in reason and str(value) in reason for reason in result.reasons)
 
 
-def with_rejection(story, key, *, is_payer, is_failed):
-    """Return the story with one party's verification attribute set to false."""
+def with_rejection(recording, key, *, is_payer, is_failed):
+    """Return the recording with one party's verification attribute set to false."""
 
     def change(span):
         attributes = dict(span.attributes)
@@ -115,17 +115,19 @@ def with_rejection(story, key, *, is_payer, is_failed):
         claimed = tuple((attributes | {key: False}).items())
         return replace(span, attributes=claimed, status=status)
 
-    return story.map(change)
+    return recording.map(change)
 
 
 @pytest.mark.parametrize("is_failed", [True, False])
 @pytest.mark.parametrize("key", [attr.PAYMENT_VERIFIED, attr.RECEIPT_VERIFIED])
-def test_payer_rejecting_valid_evidence_differs(story, key, is_failed):
+def test_payer_rejecting_valid_evidence_differs(recording, key, is_failed):
     name = key.replace(".", "_")
-    assert rows(story.verify().result)[name].claimed == ("true",)
+    assert rows(recording.verify().result)[name].claimed == ("true",)
 
     result = (
-        with_rejection(story, key, is_payer=True, is_failed=is_failed).verify().result
+        with_rejection(recording, key, is_payer=True, is_failed=is_failed)
+        .verify()
+        .result
     )
 
     assert result.verdict == "differs"
@@ -135,16 +137,16 @@ def test_payer_rejecting_valid_evidence_differs(story, key, is_failed):
 
 
 @pytest.mark.parametrize("is_failed", [True, False])
-def test_payee_rejection_is_allowed_only_on_failed_span(story, is_failed):
+def test_payee_rejection_is_allowed_only_on_failed_span(recording, is_failed):
     rejected = with_rejection(
-        story, attr.PAYMENT_VERIFIED, is_payer=False, is_failed=is_failed
+        recording, attr.PAYMENT_VERIFIED, is_payer=False, is_failed=is_failed
     )
 
     assert verdict(rejected) == ("verified" if is_failed else "differs")
 
 
-def test_verified_attributes_without_evidence_are_not_signed(story):
-    result = story.without_events(RECEIPT, STATE).verify().result
+def test_verified_attributes_without_evidence_are_not_signed(recording):
+    result = recording.without_events(RECEIPT, STATE).verify().result
 
     for name in ("payment_verified", "receipt_verified"):
         row = rows(result)[name]
@@ -152,14 +154,14 @@ def test_verified_attributes_without_evidence_are_not_signed(story):
 
 
 @pytest.mark.parametrize("span", ["payment.transaction", "payment.channel.update"])
-def test_altered_nonce_differs_from_attached_state(story, span):
-    result = story.claiming(span, payment__nonce=7).verify().result
+def test_altered_nonce_differs_from_attached_state(recording, span):
+    result = recording.claiming(span, payment__nonce=7).verify().result
 
     assert result.verdict == "differs"
     assert any("nonce" in reason and "7" in reason for reason in result.reasons)
 
 
-def test_shifted_execution_time_differs(story):
+def test_shifted_execution_time_differs(recording):
     def later(span):
         if span.name != "execution.task":
             return span
@@ -168,15 +170,15 @@ def test_shifted_execution_time_differs(story):
             span, start_ns=span.start_ns + shift_ns, end_ns=span.end_ns + shift_ns
         )
 
-    result = story.map(later).verify().result
+    result = recording.map(later).verify().result
 
     assert result.verdict == "differs"
     assert rows(result)["run_unix_ns"].verdict == "differs"
 
 
-def test_missing_spans_do_not_invalidate_evidence(story):
+def test_missing_spans_do_not_invalidate_evidence(recording):
     """Sampling and crashes lose spans, but the signatures remain valid."""
-    sampled = story.map(
+    sampled = recording.map(
         lambda span: (
             span if any(e.name in {RECEIPT, STATE} for e in span.events) else None
         )
@@ -188,8 +190,8 @@ def test_missing_spans_do_not_invalidate_evidence(story):
     assert rows(result)["fuel_used"].verdict == "not claimed"
 
 
-def test_trace_without_receipt_has_no_evidence(story):
-    result = story.without_events(RECEIPT, STATE).verify().result
+def test_trace_without_receipt_has_no_evidence(recording):
+    result = recording.without_events(RECEIPT, STATE).verify().result
 
     assert result.verdict == "no evidence"
     by_name = rows(result)
@@ -197,27 +199,27 @@ def test_trace_without_receipt_has_no_evidence(story):
     assert {row.verdict for row in result.rows} == {"not signed"}
 
 
-def test_payment_without_receipt_has_no_evidence(story):
-    result = story.without_events(RECEIPT).verify().result
+def test_payment_without_receipt_has_no_evidence(recording):
+    result = recording.without_events(RECEIPT).verify().result
 
     assert result.verdict == "no evidence"
     assert result.payment is not None
 
 
-def test_receipt_without_payment_is_unpaid(story):
-    result = story.without_events(STATE).verify().result
+def test_receipt_without_payment_is_unpaid(recording):
+    result = recording.without_events(STATE).verify().result
 
     assert result.verdict == "unpaid"
     assert rows(result)["nonce"].verdict == "not signed"
 
 
-def test_receipt_for_other_trace_differs(story):
-    data = resigned(story, trace_id="ab" * 16)
-    update = replace(story.state.update, receipt_sha256=receipt_sha256(data))
+def test_receipt_for_other_trace_differs(recording):
+    data = resigned(recording, trace_id="ab" * 16)
+    update = replace(recording.state.update, receipt_sha256=receipt_sha256(data))
 
     result = (
-        story.with_evidence(RECEIPT, data)
-        .with_evidence(STATE, story.signed(update))
+        recording.with_evidence(RECEIPT, data)
+        .with_evidence(STATE, recording.signed(update))
         .claiming("execution.receipt.generate", receipt__sha256=receipt_sha256(data))
         .verify()
         .result
@@ -227,104 +229,108 @@ def test_receipt_for_other_trace_differs(story):
     assert [row.name for row in result.rows if row.verdict == "differs"] == ["trace_id"]
 
 
-def test_two_receipts_for_one_task_conflict(story):
+def test_two_receipts_for_one_task_conflict(recording):
     result = (
-        story.and_evidence(RECEIPT, resigned(story, price=Minor(1))).verify().result
+        recording.and_evidence(RECEIPT, resigned(recording, price=Minor(1)))
+        .verify()
+        .result
     )
 
     assert result.verdict == "conflicting"
     assert "2 different receipts" in result.reasons[0]
 
 
-def test_extra_receipt_for_other_task_differs(story):
-    other = resigned(story, task_id=new_task_id())
+def test_extra_receipt_for_other_task_differs(recording):
+    other = resigned(recording, task_id=new_task_id())
 
-    assert verdict(story.and_evidence(RECEIPT, other)) == "differs"
+    assert verdict(recording.and_evidence(RECEIPT, other)) == "differs"
 
 
-def test_foreign_receipt_differs_and_bad_signature_is_forged(story):
+def test_foreign_receipt_differs_and_bad_signature_is_forged(recording):
     outsider = Identity.generate()
-    sealed = seal_receipt(outsider, replace(story.receipt, executor=outsider.peer_id))
+    sealed = seal_receipt(
+        outsider, replace(recording.receipt, executor=outsider.peer_id)
+    )
     # The signature is valid, but the signer is not the executor in this trace.
-    assert verdict(story.with_evidence(RECEIPT, sealed)) == "differs"
+    assert verdict(recording.with_evidence(RECEIPT, sealed)) == "differs"
 
-    broken = bytearray(story.sealed_receipt)
-    broken[broken.index(story.receipt.task_id.encode()) + 8] ^= 1
-    result = story.with_evidence(RECEIPT, bytes(broken)).verify().result
+    broken = bytearray(recording.sealed_receipt)
+    broken[broken.index(recording.receipt.task_id.encode()) + 8] ^= 1
+    result = recording.with_evidence(RECEIPT, bytes(broken)).verify().result
     assert result.verdict == "forged"
     assert "signature" in result.reasons[0]
 
 
 @pytest.mark.parametrize("role", ["requester", "executor"])
-def test_state_signed_by_other_key_is_forged(story, role):
-    signed = story.signed(story.state.update, **{role: EthKey.generate()})
+def test_state_signed_by_other_key_is_forged(recording, role):
+    signed = recording.signed(recording.state.update, **{role: EthKey.generate()})
 
-    result = story.with_evidence(STATE, signed).verify().result
+    result = recording.with_evidence(STATE, signed).verify().result
 
     assert result.verdict == "forged"
     assert "did not sign this state" in result.reasons[0]
 
 
-def test_state_with_one_signature_is_forged(story):
-    signed = encode_state(replace(story.state, payee_signature=b""))
+def test_state_with_one_signature_is_forged(recording):
+    signed = encode_state(replace(recording.state, payee_signature=b""))
 
-    assert verdict(story.with_evidence(STATE, signed)) == "forged"
+    assert verdict(recording.with_evidence(STATE, signed)) == "forged"
 
 
-def test_payment_for_other_task_differs(story):
-    update = replace(story.state.update, task_id=new_task_id())
+def test_payment_for_other_task_differs(recording):
+    update = replace(recording.state.update, task_id=new_task_id())
 
-    result = story.with_evidence(STATE, story.signed(update)).verify().result
+    result = recording.with_evidence(STATE, recording.signed(update)).verify().result
 
     assert result.verdict == "differs"
     assert any("pays for another task" in reason for reason in result.reasons)
 
 
-def test_payment_for_other_receipt_differs(story):
-    update = replace(story.state.update, receipt_sha256="1" * 64)
+def test_payment_for_other_receipt_differs(recording):
+    update = replace(recording.state.update, receipt_sha256="1" * 64)
 
-    result = story.with_evidence(STATE, story.signed(update)).verify().result
+    result = recording.with_evidence(STATE, recording.signed(update)).verify().result
 
     assert result.verdict == "differs"
     assert rows(result)["receipt_sha256"].paid == "1" * 64
 
 
-def test_underpayment_differs(story):
-    update = replace(story.state.update, net=Minor(1), amount=Minor(1))
+def test_underpayment_differs(recording):
+    update = replace(recording.state.update, net=Minor(1), amount=Minor(1))
 
-    result = story.with_evidence(STATE, story.signed(update)).verify().result
+    result = recording.with_evidence(STATE, recording.signed(update)).verify().result
 
     assert result.verdict == "differs"
     assert rows(result)["price"].paid == "1"
 
 
-def test_payment_to_other_peer_differs(story):
+def test_payment_to_other_peer_differs(recording):
     thief, key = Identity.generate(), EthKey.generate()
-    terms = replace(story.terms, payee=thief.peer_id, payee_address=None)
+    terms = replace(recording.terms, payee=thief.peer_id, payee_address=None)
     terms = with_payee(terms, make_binding(thief, key))
-    signed = story.signed(story.state.update, terms, executor=key)
+    signed = recording.signed(recording.state.update, terms, executor=key)
 
-    result = story.with_evidence(STATE, signed).verify().result
+    result = recording.with_evidence(STATE, signed).verify().result
 
     assert result.verdict == "differs"
     assert rows(result)["executor"].paid == thief.peer_id
 
 
 @pytest.fixture(scope="module")
-def stack(story, tmp_path_factory):
-    """A real stack that has received the story."""
+def stack(recording, tmp_path_factory):
+    """A real stack that has received the recording."""
     with StackProcess(tmp_path_factory.mktemp("stack")) as stack:
         httpx.post(
             f"{stack.ready['otlp_http']}/v1/traces",
-            content=story.payload(),
+            content=recording.payload(),
             headers={"Content-Type": "application/x-protobuf"},
         ).raise_for_status()
         yield stack
 
 
-def test_free_task_is_not_reported_as_paid(story):
+def test_free_task_is_not_reported_as_paid(recording):
     free = (
-        story.with_evidence(RECEIPT, resigned(story, price=Minor(0)))
+        recording.with_evidence(RECEIPT, resigned(recording, price=Minor(0)))
         .without_events(STATE)
         .map(lambda span: replace(span, attributes=()))
     )
@@ -334,14 +340,14 @@ def test_free_task_is_not_reported_as_paid(story):
     assert lines[-1] == "The trace is verified: signed as claimed, with nothing to pay."
 
 
-def test_command_prints_table_and_exits_0(story, stack, capsys):
-    code = main(["trace", "verify", story.trace_id, "--url", stack.ready["ui"]])
+def test_command_prints_table_and_exits_0(recording, stack, capsys):
+    code = main(["trace", "verify", recording.trace_id, "--url", stack.ready["ui"]])
 
     captured = capsys.readouterr()
     assert (code, captured.err) == (0, "")
     lines = captured.out.splitlines()
-    assert lines[0] == f"Trace {story.trace_id}"
-    price = str(story.receipt.price)
+    assert lines[0] == f"Trace {recording.trace_id}"
+    price = str(recording.receipt.price)
     assert [line.split() for line in lines if line.startswith("  price ")] == [
         ["price", price, price, price, "agrees"]
     ]
@@ -349,19 +355,19 @@ def test_command_prints_table_and_exits_0(story, stack, capsys):
 
 
 @pytest.mark.parametrize("command", ["verify", "show"])
-def test_command_accepts_trace_id_prefix(story, stack, capsys, command):
-    typed = f" {story.trace_id[:10].upper()} "
+def test_command_accepts_trace_id_prefix(recording, stack, capsys, command):
+    typed = f" {recording.trace_id[:10].upper()} "
 
     assert main(["trace", command, typed, "--url", stack.ready["ui"]]) == 0
 
-    assert f"Trace {story.trace_id}" in capsys.readouterr().out.splitlines()
+    assert f"Trace {recording.trace_id}" in capsys.readouterr().out.splitlines()
 
 
-def test_command_prints_json_verdict(story, stack, capsys):
+def test_command_prints_json_verdict(recording, stack, capsys):
     arguments = [
         "trace",
         "verify",
-        story.trace_id,
+        recording.trace_id,
         "--url",
         stack.ready["ui"],
         "--json",
@@ -370,10 +376,13 @@ def test_command_prints_json_verdict(story, stack, capsys):
     assert main(arguments) == 0
 
     document = json.loads(capsys.readouterr().out)
-    assert (document["trace_id"], document["verdict"]) == (story.trace_id, "verified")
-    assert document["receipt"]["task_id"] == story.receipt.task_id
-    assert document["payment"]["channel_id"] == story.terms.channel_id
-    assert document["payment"]["amount"] == story.receipt.price
+    assert (document["trace_id"], document["verdict"]) == (
+        recording.trace_id,
+        "verified",
+    )
+    assert document["receipt"]["task_id"] == recording.receipt.task_id
+    assert document["payment"]["channel_id"] == recording.terms.channel_id
+    assert document["payment"]["amount"] == recording.receipt.price
 
 
 def test_missing_trace_is_reported_as_json(stack, capsys):
@@ -384,9 +393,17 @@ def test_missing_trace_is_reported_as_json(stack, capsys):
     assert json.loads(capsys.readouterr().out)["error"]["code"] == "trace_not_found"
 
 
-def test_chain_option_is_rejected_for_unfunded_channel(story, stack, capsys):
+def test_chain_option_is_rejected_for_unfunded_channel(recording, stack, capsys):
     ui = stack.ready["ui"]
-    arguments = ["trace", "verify", story.trace_id, "--url", ui, "--chain", "http://x"]
+    arguments = [
+        "trace",
+        "verify",
+        recording.trace_id,
+        "--url",
+        ui,
+        "--chain",
+        "http://x",
+    ]
 
     assert main(arguments) == 2
 

@@ -11,7 +11,7 @@ from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.node.task_world import IDENTITIES
 from kit.payment.chain_backends import running_backend
 from kit.payment.chain_world import WINDOW_S, config
-from kit.stack.recorded_task import Story
+from kit.stack.recorded_task import TaskRecording
 from kit.stack.spans import of_service
 from zerostate.errors import ChainUnreachableError, InvalidQueryError
 from zerostate.evidence.binding import make_binding
@@ -45,7 +45,7 @@ def backend(tmp_path_factory):
 class PaidChannel:
     """A task paid on an on-chain channel, with the channel's settlement if any."""
 
-    story: Story
+    recording: TaskRecording
     url: str
     tx_hash: TxHash | None
     block_number: int | None
@@ -53,12 +53,12 @@ class PaidChannel:
     def settlement(self, **changed: object) -> ResourceSpans:
         """Return the requester's settlement trace."""
         attributes = {
-            attr.CHANNEL_ID: self.story.terms.channel_id,
+            attr.CHANNEL_ID: self.recording.terms.channel_id,
             attr.PAYMENT_TX_HASH: self.tx_hash,
             attr.PAYMENT_BLOCK_NUMBER: self.block_number,
-            attr.PAYMENT_NONCE: self.story.state.update.nonce + 1,
+            attr.PAYMENT_NONCE: self.recording.state.update.nonce + 1,
         } | {key.replace("__", "."): value for key, value in changed.items()}
-        paid = self.story.named("payment.transaction")
+        paid = self.recording.named("payment.transaction")
         root = Span(
             trace_id=SETTLEMENT_TRACE.to_bytes(16),
             span_id=b"\1" * 8,
@@ -71,15 +71,15 @@ class PaidChannel:
         return of_service("requester", root)
 
     def verify(self, *more: ResourceSpans):
-        return self.story.verify(*more, chain=self.url).result
+        return self.recording.verify(*more, chain=self.url).result
 
 
 @pytest.fixture
-def make_channel(backend, story, tmp_path):
+def make_channel(backend, recording, tmp_path):
     """Return a factory that opens a channel, pays the task and closes it as specified."""
 
     def end(mode: str) -> PaidChannel:
-        return trio.run(_end, backend, story, tmp_path, mode)
+        return trio.run(_end, backend, recording, tmp_path, mode)
 
     return end
 
@@ -103,21 +103,21 @@ async def _end(backend, recorded, folder, mode):
         await payer.use_contract(backend.contract)
 
         terms = _terms(payer, payer_key, payee_key)
-        story = replace(recorded, keys=keys)
-        paid = story.signed(recorded.state.update, terms)
-        story = story.with_evidence(STATE, paid)
+        recording = replace(recorded, keys=keys)
+        paid = recording.signed(recorded.state.update, terms)
+        recording = recording.with_evidence(STATE, paid)
         for name in ("payment.transaction", "payment.verify", "payment.channel.update"):
-            story = story.claiming(name, channel__id=terms.channel_id)
+            recording = recording.claiming(name, channel__id=terms.channel_id)
         receipt = None
         if mode != "never opened":
             await _open(payer, terms)
         if mode == "together":
-            receipt = await _close(payer, story)
+            receipt = await _close(payer, recording)
         elif mode == "stale":
             receipt = await _close_stale(payer, terms, backend)
         tx_hash = receipt and receipt.tx_hash
         return PaidChannel(
-            story, backend.url, tx_hash, receipt and receipt.block.number
+            recording, backend.url, tx_hash, receipt and receipt.block.number
         )
 
 
@@ -148,15 +148,15 @@ async def _open(chain, terms):
     await chain.confirm(await sending)
 
 
-async def _close(chain, story):
-    terms, update = story.terms, story.state.update
+async def _close(chain, recording):
+    terms, update = recording.terms, recording.state.update
     final = FinalState(update.nonce + 1, update.net)
     digest = close_digest(terms.chain_id, terms.contract, terms.channel_id, final)
     sending = chain.close(
         terms.channel_id,
         final,
-        payer_signature=story.keys["requester"].sign(digest).signature,
-        payee_signature=story.keys["executor"].sign(digest).signature,
+        payer_signature=recording.keys["requester"].sign(digest).signature,
+        payee_signature=recording.keys["executor"].sign(digest).signature,
     )
     return await chain.confirm(await sending)
 
@@ -183,7 +183,7 @@ def test_cooperative_close_is_verified(make_channel):
     assert by_name["settlement_tx"].claimed == (channel.tx_hash,)
     assert by_name["settlement_tx"].settled == channel.tx_hash
     assert by_name["settlement_block"].settled == str(channel.block_number)
-    assert by_name["settled_net"].settled == str(channel.story.state.update.net)
+    assert by_name["settled_net"].settled == str(channel.recording.state.update.net)
     assert {by_name[name].verdict for name in by_name if "settle" in name} == {"agrees"}
     assert result.settlement.answer.status == "settled"
     assert result.settlement.trace_ids == (f"{SETTLEMENT_TRACE:032x}",)
@@ -192,7 +192,7 @@ def test_cooperative_close_is_verified(make_channel):
 def test_settlement_is_unchecked_without_chain_option(make_channel):
     channel = make_channel("together")
 
-    verified = channel.story.verify(channel.settlement())
+    verified = channel.recording.verify(channel.settlement())
 
     assert verified.result.verdict == "verified"
     assert rows(verified.result)["settlement_tx"].verdict == "not signed"
@@ -218,11 +218,13 @@ def test_open_channel_report_shows_deposit_and_close_command(make_channel):
     channel = make_channel("left open")
 
     *_, state, advice = (
-        line for line, _ in channel.story.verify(chain=channel.url).lines()
+        line for line, _ in channel.recording.verify(chain=channel.url).lines()
     )
 
     assert f"still open on the chain, with a deposit of {DEPOSIT}" in state
-    assert advice.endswith(f"zerostate channel close {channel.story.terms.channel_id}")
+    assert advice.endswith(
+        f"zerostate channel close {channel.recording.terms.channel_id}"
+    )
 
 
 def test_settlement_with_stale_state_differs(make_channel):
@@ -278,7 +280,7 @@ def test_settlement_of_other_channel_differs(make_channel):
     channel = make_channel("together")
     other = channel.settlement(channel__id="0x" + "1" * 64)
 
-    result = channel.story.verify(other).result
+    result = channel.recording.verify(other).result
 
     assert result.verdict == "differs"
     assert "another channel" in result.reasons[0]
@@ -288,14 +290,14 @@ def test_unreachable_chain_raises(make_channel):
     channel = make_channel("left open")
 
     with pytest.raises(ChainUnreachableError):
-        channel.story.verify(chain=f"http://{UNREACHABLE_ADDRESS}")
+        channel.recording.verify(chain=f"http://{UNREACHABLE_ADDRESS}")
 
 
 def test_unreachable_chain_error_omits_credentials(make_channel):
     channel = make_channel("left open")
 
     with pytest.raises(ChainUnreachableError) as caught:
-        channel.story.verify(
+        channel.recording.verify(
             chain=f"http://ann:secret@{UNREACHABLE_ADDRESS}/secret?key=secret"
         )
 
@@ -305,15 +307,17 @@ def test_unreachable_chain_error_omits_credentials(make_channel):
 
 def test_channel_on_other_chain_is_rejected(make_channel):
     channel = make_channel("left open")
-    terms = replace(channel.story.terms, chain_id=1)
-    signed = channel.story.signed(channel.story.state.update, terms)
+    terms = replace(channel.recording.terms, chain_id=1)
+    signed = channel.recording.signed(channel.recording.state.update, terms)
 
     with pytest.raises(InvalidQueryError, match="the channel is on 1"):
-        channel.story.with_evidence(STATE, signed).verify(chain=channel.url)
+        channel.recording.with_evidence(STATE, signed).verify(chain=channel.url)
 
 
-def test_trace_without_signed_state_skips_chain_query(story):
-    verified = story.without_events(STATE).verify(chain=f"http://{UNREACHABLE_ADDRESS}")
+def test_trace_without_signed_state_skips_chain_query(recording):
+    verified = recording.without_events(STATE).verify(
+        chain=f"http://{UNREACHABLE_ADDRESS}"
+    )
 
     assert (verified.result.verdict, verified.exit_code) == ("unpaid", 6)
     assert "Chain not queried" in [line for line, _ in verified.lines()][-1]

@@ -15,11 +15,11 @@ STATE = attr.EVENT_PAYMENT_STATE
 PRICE = attr.PAYMENT_AMOUNT.replace(".", "__")
 
 
-def entry_for(story, **changes):
-    """Return the correct payment entry for a story's task, with `changes` applied."""
-    receipt = story.receipt
+def entry_for(recording, **changes):
+    """Return the correct payment entry for a recording's task, with `changes` applied."""
+    receipt = recording.receipt
     part = TaskPayment(
-        receipt.task_id, receipt_sha256(story.sealed_receipt), receipt.price
+        receipt.task_id, receipt_sha256(recording.sealed_receipt), receipt.price
     )
     return replace(part, **changes)
 
@@ -42,9 +42,9 @@ def shared(*parts, nonce=1, before=0):
     )
 
 
-def paid_by(story, *parts):
-    """Return the story with its state replaced by one that pays for `parts`."""
-    return story.with_evidence(STATE, story.signed(shared(*parts)))
+def paid_by(recording, *parts):
+    """Return the recording with its state replaced by one that pays for `parts`."""
+    return recording.with_evidence(STATE, recording.signed(shared(*parts)))
 
 
 def rows(result):
@@ -52,43 +52,43 @@ def rows(result):
 
 
 @pytest.mark.parametrize("index", [0, 1, 2])
-def test_shared_state_verifies_at_any_position(story, index):
+def test_shared_state_verifies_at_any_position(recording, index):
     parts = [unrelated_entry(), unrelated_entry(9)]
-    parts.insert(index, entry_for(story))
+    parts.insert(index, entry_for(recording))
 
-    verified = paid_by(story, *parts).verify()
+    verified = paid_by(recording, *parts).verify()
 
     result = verified.result
     assert (result.verdict, result.reasons) == ("verified", ())
-    price = str(story.receipt.price)
+    price = str(recording.receipt.price)
     assert (rows(result)["price"].claimed, rows(result)["price"].paid) == (
         (price,),
         price,
     )
-    assert rows(result)["task_id"].paid == story.receipt.task_id
+    assert rows(result)["task_id"].paid == recording.receipt.task_id
     payment = verified.as_json()["payment"]
     assert (payment["amount"], payment["net"]) == (
-        story.receipt.price,
-        story.receipt.price + 16,
+        recording.receipt.price,
+        recording.receipt.price + 16,
     )
 
 
-def test_tasks_sharing_a_state_verify_separately(story, other_story):
-    both = story.signed(shared(entry_for(story), entry_for(other_story)))
-    channel_id = story.terms.channel_id
+def test_tasks_sharing_a_state_verify_separately(recording, other_recording):
+    both = recording.signed(shared(entry_for(recording), entry_for(other_recording)))
+    channel_id = recording.terms.channel_id
     # The other task's spans, as if it had been paid on the same channel.
-    other = other_story.with_evidence(STATE, both)
+    other = other_recording.with_evidence(STATE, both)
     for name in ("payment.transaction", "payment.channel.update", "payment.verify"):
         other = other.claiming(name, channel__id=channel_id)
 
     result = [
-        item.verify().result for item in (story.with_evidence(STATE, both), other)
+        item.verify().result for item in (recording.with_evidence(STATE, both), other)
     ]
 
     assert [(item.verdict, item.reasons) for item in result] == [("verified", ())] * 2
     assert {item.payment.update.task_id for item in result} == {
-        story.receipt.task_id,
-        other_story.receipt.task_id,
+        recording.receipt.task_id,
+        other_recording.receipt.task_id,
     }
 
 
@@ -102,20 +102,20 @@ def test_tasks_sharing_a_state_verify_separately(story, other_story):
     ],
     ids=["another receipt", "too little", "too much"],
 )
-def test_mismatched_payment_entry_differs(story, changes, row, is_first):
-    parts = [entry_for(story, **changes), unrelated_entry()]
+def test_mismatched_payment_entry_differs(recording, changes, row, is_first):
+    parts = [entry_for(recording, **changes), unrelated_entry()]
 
-    result = paid_by(story, *parts[:: 1 if is_first else -1]).verify().result
+    result = paid_by(recording, *parts[:: 1 if is_first else -1]).verify().result
 
     assert result.verdict == "differs"
     assert rows(result)[row].paid == str(next(iter(changes.values())))
     assert rows(result)[row].verdict == "differs"
 
 
-def test_entry_with_other_task_id_does_not_pay_for_task(story):
-    moved = entry_for(story, task_id=new_task_id())
+def test_entry_with_other_task_id_does_not_pay_for_task(recording):
+    moved = entry_for(recording, task_id=new_task_id())
 
-    result = paid_by(story, unrelated_entry(), moved).verify().result
+    result = paid_by(recording, unrelated_entry(), moved).verify().result
 
     assert result.verdict == "differs"
     assert result.payment is None
@@ -123,11 +123,11 @@ def test_entry_with_other_task_id_does_not_pay_for_task(story):
     assert any("signed states pay 0" in reason for reason in result.reasons)
 
 
-def test_extra_state_for_unrelated_tasks_differs(story):
+def test_extra_state_for_unrelated_tasks_differs(recording):
     later = shared(
-        unrelated_entry(), unrelated_entry(), nonce=2, before=story.state.update.net
+        unrelated_entry(), unrelated_entry(), nonce=2, before=recording.state.update.net
     )
-    added = story.and_evidence(STATE, story.signed(later), payment__nonce=2)
+    added = recording.and_evidence(STATE, recording.signed(later), payment__nonce=2)
 
     result = added.verify().result
 
@@ -147,13 +147,13 @@ def test_extra_state_for_unrelated_tasks_differs(story):
     ],
     ids=["dropped", "reversed", "added", "amount", "receipt", "task"],
 )
-def test_entries_modified_after_signing_are_forged(story, tamper):
-    parts = entry_for(story), unrelated_entry(), unrelated_entry(9)
-    state = decode_state(story.signed(shared(*parts)))
+def test_entries_modified_after_signing_are_forged(recording, tamper):
+    parts = entry_for(recording), unrelated_entry(), unrelated_entry(9)
+    state = decode_state(recording.signed(shared(*parts)))
     changed = replace(state.update, others=tamper(state.update.others))
     forged = encode_state(replace(state, update=changed))
 
-    result = story.with_evidence(STATE, forged).verify().result
+    result = recording.with_evidence(STATE, forged).verify().result
 
     assert result.verdict == "forged"
     assert result.payment is None
@@ -163,10 +163,12 @@ def test_entries_modified_after_signing_are_forged(story, tamper):
     ("claim", "value"),
     [("payment__amount", "sum"), ("task__id", "other")],
 )
-def test_span_claiming_total_or_other_entry_differs(story, claim, value):
-    parts = unrelated_entry(), entry_for(story)
+def test_span_claiming_total_or_other_entry_differs(recording, claim, value):
+    parts = unrelated_entry(), entry_for(recording)
     claimed = {"sum": shared(*parts).total, "other": parts[0].task_id}[value]
-    altered = paid_by(story, *parts).claiming("payment.transaction", **{claim: claimed})
+    altered = paid_by(recording, *parts).claiming(
+        "payment.transaction", **{claim: claimed}
+    )
 
     result = altered.verify().result
 
@@ -177,29 +179,38 @@ def test_span_claiming_total_or_other_entry_differs(story, claim, value):
     )
 
 
-def test_states_with_same_nonce_conflict_despite_equal_entry(story):
-    entry = entry_for(story)
-    first, second = (story.signed(shared(entry, unrelated_entry())) for _ in range(2))
+def test_states_with_same_nonce_conflict_despite_equal_entry(recording):
+    entry = entry_for(recording)
+    first, second = (
+        recording.signed(shared(entry, unrelated_entry())) for _ in range(2)
+    )
 
     result = (
-        story.with_evidence(STATE, first).and_evidence(STATE, second).verify().result
+        recording.with_evidence(STATE, first)
+        .and_evidence(STATE, second)
+        .verify()
+        .result
     )
 
     assert result.verdict == "conflicting"
     assert "two states with nonce 1" in result.reasons[0]
 
 
-def test_consecutive_state_must_move_sum_of_entries(story):
-    entry = entry_for(story)
+def test_consecutive_state_must_move_sum_of_entries(recording):
+    entry = entry_for(recording)
     before = ChannelUpdate(
-        1, Minor(50), story.receipt.task_id, story.receipt.manifest_sha256, Minor(50)
+        1,
+        Minor(50),
+        recording.receipt.task_id,
+        recording.receipt.manifest_sha256,
+        Minor(50),
     )
 
     def followed_by(moved):
         after = shared(entry, unrelated_entry(7), nonce=2)
         last = replace(after, net=Minor(50 + moved))
-        added = story.with_evidence(STATE, story.signed(before))
-        return added.and_evidence(STATE, story.signed(last), payment__nonce=2)
+        added = recording.with_evidence(STATE, recording.signed(before))
+        return added.and_evidence(STATE, recording.signed(last), payment__nonce=2)
 
     expected = entry.amount - 50 + 7
     result = followed_by(expected).verify().result

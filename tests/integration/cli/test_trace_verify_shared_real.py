@@ -9,7 +9,7 @@ from opentelemetry import trace as otel
 from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans
 
 from kit.payment.parties import PAYEE, open_pair, sealed_receipt
-from kit.stack.recorded_task import Story
+from kit.stack.recorded_task import TaskRecording
 from zerostate.errors import PeerUnreachableError
 from zerostate.evidence.receipt import open_receipt, receipt_sha256, seal_receipt
 from zerostate.ids import TaskId, TraceIdHex, new_task_id
@@ -97,7 +97,7 @@ def verified(pair, task, *, is_recorded=lambda _span: True):
     ]
     encoded = encode_spans(spans).SerializeToString()
     groups = tuple(decode_protobuf(encoded).batch.resource_spans)
-    return Story(task.trace_id, groups, {}).verify().result
+    return TaskRecording(task.trace_id, groups, {}).verify().result
 
 
 async def paid_together(directory, again=()):

@@ -16,7 +16,7 @@ def _stringify_span(span):
     return replace(span, attributes=_stringify(span.attributes), events=tuple(events))
 
 
-def test_trace_with_stringified_attributes_is_verified(story):
-    result = story.map(_stringify_span).verify().result
+def test_trace_with_stringified_attributes_is_verified(recording):
+    result = recording.map(_stringify_span).verify().result
 
     assert (result.verdict, result.reasons) == ("verified", ())

@@ -3,7 +3,7 @@
 import trio
 
 from kit.node.task_world import IDENTITIES, open_world
-from kit.stack.recorded_task import story_of
+from kit.stack.recorded_task import recording_of
 from zerostate.execution.examples import sha256_module
 from zerostate.node.storage.earnings import UnpaidSummary
 
@@ -18,7 +18,7 @@ FIRST, SECOND = (IDENTITIES[name].peer_id for name in TWO_EXECUTORS)
 
 def assert_verified(world, report):
     """Assert that the first executor's spans do not contradict the final receipt."""
-    verification = story_of(world, report).verify().result
+    verification = recording_of(world, report).verify().result
     assert (verification.verdict, verification.reasons) == ("verified", ())
     assert verification.receipt.receipt.executor == report.executor
 

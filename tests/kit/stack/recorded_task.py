@@ -57,7 +57,7 @@ Change = Callable[[Span], Span | None]
 
 
 @dataclass(frozen=True)
-class Story:
+class TaskRecording:
     """The spans of one task, and the signing keys of its parties."""
 
     trace_id: str
@@ -212,16 +212,16 @@ class Story:
         )
 
 
-async def record_story(
+async def record_task_trace(
     directory: Path, module: bytes | None = None, **fields: object
-) -> tuple[Story, TaskReport]:
+) -> tuple[TaskRecording, TaskReport]:
     """Run one task on three full nodes and record its trace."""
     async with open_world(directory) as world:
         report = await world.run(module or sha256_module(), **fields)
-        return story_of(world, report), report
+        return recording_of(world, report), report
 
 
-def story_of(world: World, report: TaskReport) -> Story:
+def recording_of(world: World, report: TaskReport) -> TaskRecording:
     """Collect a task's trace from the recorders of all peers."""
     groups: list[ResourceSpans] = []
     for name, recorder in world.recorders.items():
@@ -244,7 +244,7 @@ def story_of(world: World, report: TaskReport) -> Story:
         for name in ("requester", "executor")
         for path in (world.directory / name).rglob(KEY_FILE)
     }
-    return Story(report.trace_id, tuple(groups), keys)
+    return TaskRecording(report.trace_id, tuple(groups), keys)
 
 
 def _mapped(group: ResourceSpans, change: Change) -> ResourceSpans:

@@ -24,7 +24,7 @@ def load_tool():
 tool = load_tool()
 # The excluded source needs network access to download its dependency.
 OWN_C_SOURCES = [
-    path for path in sorted(TASKS.glob("*.c")) if path.stem != tool.FETCHES
+    path for path in sorted(TASKS.glob("*.c")) if path.stem != tool.QUICKJS_TASK
 ]
 
 

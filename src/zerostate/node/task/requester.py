@@ -201,7 +201,7 @@ class Requester:
         finally:
             # The executor is now free for the next task.
             self.queue.call()
-        await progress("receipt.verified", "the receipt proves the task")
+        await progress("receipt.verified", "receipt verified")
         try:
             await self._pay(task)
         finally:
@@ -299,4 +299,6 @@ class Requester:
         statement, parsed = witnessed
         report.witness = parsed.witness
         await self._parts.archive.add(report.task_id, WITNESS_NAME, statement)
-        await task.progress("receipt.witnessed", f"{parsed.witness} saw the receipt")
+        await task.progress(
+            "receipt.witnessed", f"{parsed.witness} witnessed the receipt"
+        )

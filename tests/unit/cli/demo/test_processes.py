@@ -47,7 +47,7 @@ def make_spec(tmp_path):
 
 
 def supervised(scenario, program="fake_process", **options):
-    """Run `story(supervisor)` and stop everything after it, as the demo does."""
+    """Run `recording(supervisor)` and stop everything after it, as the demo does."""
 
     async def run(forks):
         supervisor = Supervisor(forks, **options)
