@@ -87,7 +87,6 @@ class DhtHost(Protocol):
         Returns:
             `value` and its replica count, or the existing value if the rules prefer it,
                 in which case nothing is changed.
-            rules prefer that. Nothing was changed then.
         """
 
     async def get(self, key: str) -> StoredValue | None:

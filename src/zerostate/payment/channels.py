@@ -183,7 +183,6 @@ class ChannelManager(ChannelHandlers):
             The settlement (the same on repeated calls), or None if the challenge window
                 is still open, in which case `watch` or `settle` settles the channel
                 later.
-            is still open: `watch` or `settle` settles the channel afterwards.
 
         Raises:
             ChannelNotFoundError: There is no such channel.

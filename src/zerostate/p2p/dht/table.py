@@ -155,7 +155,6 @@ class Dht:
         Returns:
             The outcome. If no other peer stored the record, it is stored locally and
                 replicated on the next refresh.
-            the next refresh.
 
         Raises:
             ValueError: `name` or `ttl_s` is invalid.

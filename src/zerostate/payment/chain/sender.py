@@ -208,7 +208,6 @@ class TransactionSender:
         Returns:
             Whether there was a gap, which blocks `sent` regardless of its fee. If not,
                 nothing was sent.
-            fee gets `sent` into a block.
 
         Raises:
             ChainUnreachableError: The node does not respond.

@@ -203,7 +203,6 @@ class ChannelContext:
         Returns:
             The receipt, or None if another transaction got there first (from the
                 counterparty, a watchtower, or this peer before a crash).
-            watchtower, or our own from before a crash.
 
         Raises:
             ChainError: The transaction failed or was rejected.

@@ -48,7 +48,6 @@ class PaymentStream:
         Returns:
             The payment that covers `total`. Its amount is higher if it was coalesced
                 with a larger request.
-            more.
 
         Raises:
             PriceError: More has already been paid, or the final payment has been made.

@@ -35,7 +35,6 @@ async def compare(
     Returns:
         The newer of the two states (persisted), and whether the payee has stopped
             signing.
-        signing.
 
     Raises:
         P2PError: The payee did not respond.
