@@ -82,14 +82,10 @@ class Committer:
         make_all: ApplyBatch = apply_each,
         weigh: Weigh = _one_row,
     ) -> None:
-        """Create an empty queue.
+        """Create an empty queue for a `connection` in autocommit mode.
 
-        Args:
-            connection: A connection in autocommit mode.
-            lock: Held while a batch is written.
-            name: The name of the database in error messages.
-            make_all: Applies a batch; may be faster than applying each change.
-            weigh: Estimates the size of a change.
+        `lock` is held while a batch is written. `name` identifies the database in error
+        messages.
         """
         self._connection = connection
         self._make_all = make_all

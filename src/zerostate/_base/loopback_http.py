@@ -23,7 +23,6 @@ MAX_CONNECTIONS: Final = 64
 IDLE_CONNECTION_S: Final = 30.0
 
 _POLL_INTERVAL_S: Final = 0.1
-"""Interval at which a waiting connection checks for shutdown."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -56,7 +55,6 @@ class LoopbackServer(ThreadingHTTPServer):
 
     @property
     def url(self) -> str:
-        """The server's base URL."""
         host, port = self.server_address[:2]
         url_host = f"[{host!s}]" if ":" in str(host) else str(host)
         return f"http://{url_host}:{port}"
@@ -120,7 +118,6 @@ class LoopbackHandler(BaseHTTPRequestHandler):
         return None
 
     def has_loopback_host(self) -> bool:
-        """Return whether the ``Host`` header is a loopback host."""
         host = self.headers.get("Host", "").rpartition(":")[0].strip("[]")
         return is_loopback(host)
 

@@ -35,14 +35,10 @@ _DAYS_BEFORE_1970: Final = 719_163
 
 
 def parse_retry_after(text: str, now: "datetime | None" = None) -> float | None:
-    """Return the delay in a ``Retry-After`` header, in seconds.
+    """Return the delay in a ``Retry-After`` header in seconds, or None if it is invalid.
 
-    Args:
-        text: A number of seconds, or an HTTP date (RFC 9110, section 10.2.3).
-        now: The reference time for a date; the current time by default.
-
-    Returns:
-        The delay, clamped to 0..`MAX_RETRY_AFTER_S`, or None if `text` is invalid.
+    `text` is a number of seconds, or an HTTP date relative to `now` (RFC 9110, section
+    10.2.3). The delay is clamped to 0..`MAX_RETRY_AFTER_S`.
     """
     text = text.strip()
     if text.isascii() and text.isdigit():

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from pydantic import BaseModel, ValidationError
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
-"""Default size limit for a settings file."""
 
 _STRING: Final = r'"[^"\\\r\n]*(?:\\.[^"\\\r\n]*)*"?'
 _COMMENT: Final = re.compile(

@@ -32,8 +32,6 @@ page, so a small WAL is expensive. Replaying 32 MiB takes well under a second.""
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """A database schema, defined by its migrations."""
-
     name: str
     """The name of the database in error messages."""
 
@@ -184,7 +182,6 @@ def translate_errors(name: str, path: Path | None = None) -> Iterator[None]:
 
 
 def translate_error(exc: sqlite3.Error, where: str) -> ZeroStateError:
-    """Translate an SQLite error to a `ZeroStateError`."""
     code = getattr(exc, "sqlite_errorcode", 0) & 0xFF
     if code in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:
         return StoreLockedError(

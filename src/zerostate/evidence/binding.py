@@ -23,10 +23,8 @@ from zerostate.evidence.identity import Identity
 from zerostate.ids import PeerId
 
 BINDING_DOMAIN: Final = "zerostate-address-binding"
-"""Domain of the envelope's signature."""
 
 BINDING_TYPE: Final = b"/zerostate/address-binding/1"
-"""Payload type of the envelope."""
 
 MAX_BINDING_BYTES: Final = 512
 """Maximum size of a binding; a typical one has about 290 bytes."""

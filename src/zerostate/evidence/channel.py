@@ -60,10 +60,8 @@ SALT_BYTES: Final = 32
 """Length of the random salt that makes channel ids unique."""
 
 EIP712_NAME: Final = "ZeroState Channel"
-"""Name in the signed domain."""
 
 EIP712_VERSION: Final = "1"
-"""Version in the signed domain."""
 
 _DOMAIN_TYPE: Final = keccak256(
     b"EIP712Domain(string name,string version,"
@@ -154,12 +152,10 @@ class ChannelStateEvidence:
 
     @property
     def balance_payer(self) -> Minor:
-        """The payer's remaining balance."""
         return Minor(self.terms.deposit - self.update.net)
 
     @property
     def balance_payee(self) -> Minor:
-        """The payee's earnings."""
         return self.update.net
 
 

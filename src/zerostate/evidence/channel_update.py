@@ -32,7 +32,6 @@ MAX_BATCH_TASKS: Final = 16
 """Maximum number of tasks per state. Each adds 85 bytes, and every task stores a copy."""
 
 RECEIPT_HASH_BYTES: Final = 32
-"""Length of a SHA-256."""
 
 PAYMENT_FIELDS: Final = b"Payment(string taskId,bytes32 receiptHash,uint256 amount)"
 """The struct's EIP-712 type."""
@@ -44,8 +43,6 @@ _ZERO: Final = Minor(0)
 
 @dataclass(frozen=True, slots=True)
 class TaskPayment:
-    """A state's payment for one task."""
-
     task_id: TaskId
     receipt_sha256: str
     """SHA-256 of the task's signed receipt, hex."""
@@ -92,14 +89,12 @@ class ChannelUpdate:
         return Minor(self.amount + sum(payment.amount for payment in self.others))
 
     def payment_of(self, task_id: TaskId) -> TaskPayment | None:
-        """Return the payment for `task_id`, or None."""
         return next(
             (payment for payment in self.payments if payment.task_id == task_id), None
         )
 
 
 OPENING: Final = ChannelUpdate(nonce=0, net=_ZERO)
-"""The state that opens every channel."""
 
 
 def payment_hash(update: ChannelUpdate) -> bytes:

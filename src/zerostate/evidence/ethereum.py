@@ -26,13 +26,10 @@ EthAddress = NewType("EthAddress", str)
 """``0x`` and 40 lower-case hex digits: the account of a secp256k1 key."""
 
 ADDRESS_BYTES: Final = 20
-"""Length of an address."""
 
 SECRET_BYTES: Final = 32
-"""Length of a secret key."""
 
 DIGEST_BYTES: Final = 32
-"""Length of a signed digest."""
 
 SIGNATURE_BYTES: Final = 65
 """Length of a signature: r (32), s (32), v (1)."""
@@ -78,7 +75,6 @@ class EthKey:
 
     @classmethod
     def generate(cls) -> Self:
-        """Return a fresh random key."""
         from coincurve import PrivateKey  # noqa: PLC0415  # only peers install it
 
         return cls(PrivateKey().secret)
@@ -135,7 +131,6 @@ def recover(digest: bytes, signature: bytes) -> RecoveredSignature:
 
 
 def address_bytes(address: EthAddress) -> bytes:
-    """Return the 20 bytes of `address`."""
     return bytes.fromhex(address[2:])
 
 

@@ -78,10 +78,8 @@ class Receipt:
     task_id: TaskId
 
     trace_id: TraceIdHex
-    """The task's trace."""
 
     guild_id: GuildId
-    """The guild in which the task was requested."""
 
     requester: PeerId
 
@@ -129,7 +127,6 @@ class Receipt:
     """Hash of the engine settings and host function version, which must also match."""
 
     price: Minor
-    """The amount that the executor charges."""
 
     trap: str = ""
     """The engine's name for the trap; empty if there was none."""

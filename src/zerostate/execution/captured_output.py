@@ -10,8 +10,6 @@ MAX_SHOWN_BYTES: Final = 16 << 10
 @final
 @dataclass(frozen=True, slots=True)
 class CapturedOutput:
-    """Diagnostic output captured separately from the task's result."""
-
     stderr: bytes = b""
     """The tail of standard error."""
 

@@ -13,7 +13,6 @@ from zerostate.execution.manifest import (
 )
 
 MAX_WORKERS: Final = 64
-"""Maximum number of worker processes per node."""
 
 MIN_TIMEOUT_S: Final = 0.1
 """Minimum for the worker timeouts; a worker cannot respond faster."""
@@ -25,7 +24,6 @@ The largest module takes several minutes to compile on a slow machine.
 """
 
 MIN_TASK_WALL_S: Final = 0.1
-"""Minimum `ExecutionConfig.max_task_wall_s`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

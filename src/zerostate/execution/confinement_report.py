@@ -33,13 +33,10 @@ TIMEOUT_S: Final = 20.0
 """Timeout for the probe process, which takes about 0.1 s."""
 
 MAX_REPORT_BYTES: Final = 16 << 10
-"""Maximum number of bytes read from the probe's output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """The status of one sandbox restriction."""
-
     name: str
     is_in_force: bool
     finding: str

@@ -28,10 +28,8 @@ from zerostate.execution.worker import work
 from zerostate.units import NS_PER_S
 
 MAX_REQUEST_BYTES: Final = 64
-"""Maximum size of a request, which is the name of a role."""
 
 STREAMS: Final = 3
-"""Number of standard streams."""
 
 _MAX_DESCRIPTORS: Final = 1 << 20
 """Upper bound on file descriptor numbers under the default Linux limit."""
@@ -50,8 +48,6 @@ def main() -> None:
 
 @final
 class _ForkLoop:
-    """Event loop that forks, kills and reaps workers."""
-
     def __init__(self, requests: socket.socket) -> None:
         self._requests = requests
         self._callbacks: dict[int, Callable[[], None]] = {}

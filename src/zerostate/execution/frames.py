@@ -53,7 +53,6 @@ def decode_prefix(prefix: bytes) -> tuple[int, int]:
 
 
 def decode_header(data: bytes) -> dict[str, Any]:
-    """Decode a frame header; raise `FrameError` unless it is a JSON object."""
     try:
         header = json.loads(data)
     except (RecursionError, ValueError) as exc:

@@ -2,7 +2,6 @@
 
 
 def limit_hint(limit: str) -> str:
-    """Return a hint on how to raise `limit` in the manifest."""
     return f'raise the limit with {{"limits": {{"{limit}": …}}}} in the manifest'
 
 

@@ -51,8 +51,6 @@ _log: Final = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class CacheCounts:
-    """Module cache counters since the node started."""
-
     hits: int = 0
     misses: int = 0
     refused: int = 0
@@ -258,8 +256,6 @@ class FailedModules:
 
 @dataclass(frozen=True, slots=True)
 class NativeCode:
-    """A compiled module."""
-
     code: bytes
     was_cached: bool
     """Whether a concurrent task had already compiled the module."""

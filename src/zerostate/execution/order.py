@@ -19,7 +19,6 @@ WARNING_RATIO: Final = 0.8
 """Fraction of a limit at which a warning event is recorded."""
 
 LimitName = Literal["fuel", "memory", "wall", "output"]
-"""The limits that have warning events."""
 
 LOCAL_TASK_NAME: Final = "own"
 """Manifest name of a task that the node submits to itself."""
@@ -83,8 +82,6 @@ def seconds_until_warning(limits: Limits, *, wall_ns: int) -> float:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskOrder:
-    """A request to execute one task."""
-
     task_id: TaskId
     guild_id: GuildId
     requester: PeerId
@@ -107,8 +104,6 @@ class TaskOrder:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskExecution:
-    """The result of a successful task."""
-
     output: bytes
     usage: Usage
     receipt: bytes
@@ -116,7 +111,6 @@ class TaskExecution:
 
     price: Minor
     stderr: bytes = b""
-    """The tail of the module's standard error."""
 
 
 def check_order(order: TaskOrder, config: ExecutionConfig) -> Manifest:

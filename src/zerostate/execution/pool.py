@@ -45,7 +45,6 @@ class WorkerPool:
         self._workers: set[WorkerProcess] = set()
         self._is_closed = False
         self.replaced: int = 0
-        """Number of workers replaced after being lost or killed."""
 
     async def start(self) -> None:
         """Start all workers without waiting for readiness; see `wait_ready`."""
@@ -154,7 +153,6 @@ class WorkerLease:
         self._cpu_started_ns = 0
         self._cpu_before_ns = 0
         self.waited_ns: int = 0
-        """Total time spent waiting for a worker."""
 
     async def __aenter__(self) -> Self:
         return self

@@ -14,8 +14,6 @@ _EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 
 @dataclass(frozen=True, slots=True)
 class ReceiptCheck:
-    """A decoded receipt and the problems found in it."""
-
     receipt: Receipt
     """The receipt, whose executor signature is valid."""
 
@@ -27,7 +25,6 @@ class ReceiptCheck:
 
     @property
     def is_proven(self) -> bool:
-        """Whether no problems were found."""
         return not self.problems
 
 

@@ -40,8 +40,6 @@ the deadline, which is never compared.
 
 @dataclass(frozen=True, slots=True)
 class RerunVerdict:
-    """The result of re-executing a task."""
-
     verdict: Verdict
     reasons: tuple[str, ...]
     """Why the receipt is not confirmed, each formatted as ``field: problem``."""

@@ -55,7 +55,6 @@ class TaskRun:
     stdout: bytes = b""
     """Standard output of a failed module; otherwise empty."""
     stderr: bytes = b""
-    """The tail of the module's standard error."""
     exit_code: int
     trap: str
     usage: Usage
@@ -71,8 +70,6 @@ class TaskRun:
 
 @final
 class TaskRunner:
-    """Runs tasks on a pool of worker processes; see `open_runner`."""
-
     def __init__(
         self,
         config: ExecutionConfig,
@@ -93,7 +90,6 @@ class TaskRunner:
 
     @property
     def cache_counts(self) -> CacheCounts:
-        """Counters of the module cache."""
         return self._modules.counts
 
     @property

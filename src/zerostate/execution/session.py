@@ -80,7 +80,6 @@ class TaskSession:
         """Standard output of a failed module."""
 
         self.stderr = b""
-        """The tail of the module's standard error."""
 
         self.run_time_ns = 0
         """Duration of instantiation and execution, measured by the node."""

@@ -94,11 +94,9 @@ class ExecutionTracer(LayerTracer):
         )
 
     def trace_resource_measurement(self) -> AbstractContextManager[Span]:
-        """Trace measuring the task's resource usage and freeing its memory."""
         return self.span(spans.EXECUTION_MEASURE, {})
 
     def trace_receipt_generation(self, *, outcome: str) -> AbstractContextManager[Span]:
-        """Trace building and signing the receipt."""
         return self.span(spans.EXECUTION_RECEIPT, {attr.OUTCOME: outcome})
 
 
@@ -155,7 +153,6 @@ def record_usage(span: Span, usage: Usage) -> None:
 
 
 def record_outcome(span: Span, *, outcome: str, output_sha256: str, size: int) -> None:
-    """Record the outcome, the output hash and the output size in bytes."""
     span.set_attributes(
         {
             attr.OUTCOME: outcome,

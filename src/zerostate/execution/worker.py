@@ -49,7 +49,6 @@ MAX_LOADED_BYTES: Final = 128 << 20
 """Maximum total size of their native code; a single module has up to 64 MiB."""
 
 COMPILE_ROLE: Final = "compile"
-"""Role of a worker that only compiles."""
 
 _PR_SET_NAME: Final = 15
 """The ``prctl`` option that sets the process name (linux/prctl.h)."""
@@ -61,16 +60,12 @@ _OK: Final[dict[str, Any]] = {"outcome": "ok"}
 
 
 class CommandHandler(Protocol):
-    """The command handler of a worker role."""
-
     def handle(self, header: dict[str, Any], body: bytes) -> Reply:
         """Execute one command; raise `NotRunnableError` if the module is invalid."""
 
 
 @final
 class CompileHandler:
-    """Handles the ``compile`` command."""
-
     def handle(self, header: dict[str, Any], body: bytes) -> Reply:
         if header["command"] != "compile":
             raise RuntimeError(
@@ -150,7 +145,6 @@ class RunHandler:
 
 
 def serve(source: BinaryIO, sink: BinaryIO, handler: CommandHandler) -> None:
-    """Handle commands until `source` reaches EOF."""
     while len(prefix := source.read(PREFIX_BYTES)) == PREFIX_BYTES:
         header_bytes, body_bytes = decode_prefix(prefix)
         header = decode_header(source.read(header_bytes))
@@ -171,10 +165,9 @@ def serve(source: BinaryIO, sink: BinaryIO, handler: CommandHandler) -> None:
 def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
     """Confine this process, then serve commands on its standard streams.
 
-    Args:
-        role: ``run`` or ``compile``.
-        parent_pid: The pid of the fork server.
-        artefact: The result of `zerostate.execution._wasmtime.warm_up.prepare`.
+    `role` is ``run`` or ``compile``. `parent_pid` is the fork server's, and `artefact`
+    is the
+    result of `zerostate.execution._wasmtime.warm_up.prepare`.
     """
     os.setsid()
     confine(parent_pid)

@@ -35,7 +35,6 @@ MAX_LOADED_KNOWN: Final = 8
 """Number of loaded modules tracked per worker; equal to the worker's capacity."""
 
 MAX_MESSAGE_CHARS: Final = 500
-"""Maximum length of an error message forwarded from a worker."""
 
 _MAX_NUMBER: Final = 2**63 - 1
 _CHUNK_BYTES: Final = 256 << 10
@@ -204,7 +203,6 @@ class WorkerProcess:
         return self._cpu_time_ns
 
     def mark_loaded(self, key: str) -> None:
-        """Record `key` as the most recently loaded module."""
         if key in self._loaded:
             self._loaded.remove(key)
         self._loaded.append(key)

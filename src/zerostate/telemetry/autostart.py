@@ -24,11 +24,7 @@ class Configurator:
     """
 
     def configure(self, auto_instrumentation_version: str | None = None) -> None:
-        """Start tracing. Called once, before the instrumentations are loaded.
-
-        Args:
-            auto_instrumentation_version: Value of ``telemetry.auto.version``.
-        """
+        """Start tracing. Called once, before the instrumentations are loaded."""
         resource = {}
         if auto_instrumentation_version:
             resource["telemetry.auto.version"] = auto_instrumentation_version

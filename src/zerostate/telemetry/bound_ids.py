@@ -57,7 +57,6 @@ def bound_ids() -> Mapping[str, str]:
 
 
 def ids_in(attributes: Mapping[str, object]) -> dict[str, str]:
-    """Return the domain ids among `attributes`."""
     return {
         key: value
         for key, value in attributes.items()

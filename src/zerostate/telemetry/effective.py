@@ -64,7 +64,6 @@ _LIMITS: Final = {
     "OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT": str(DEFAULT_COUNT),
     "OTEL_LINK_ATTRIBUTE_COUNT_LIMIT": str(DEFAULT_COUNT),
 }
-"""Span limit variables and their defaults."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,7 +95,6 @@ class EffectiveConfig:
     exporters: tuple[str, ...] = ("otlp",)
     """Used if `destinations` is None."""
     is_insecure: bool = True
-    """Whether the connection is unencrypted."""
     log_level: int | None = None
     """Level to set on `logger`; None leaves it unchanged."""
     ignored: tuple[VariableProblem, ...] = ()

@@ -22,7 +22,6 @@ CONTEXT_VARIABLES: Final = {
     TRACESTATE: "TRACESTATE",
     BAGGAGE: "BAGGAGE",
 }
-"""Environment variable for each header."""
 
 
 def child_environment(

@@ -73,14 +73,12 @@ class ExportSettings:
     traces_url: str
     """A URL, or a gRPC target such as ``dns:///host:port``."""
     is_insecure: bool
-    """Whether the connection is unencrypted."""
     headers: Mapping[str, str]
     compression: str
     tls_files: TlsFiles
 
 
 def export_settings(config: TelemetryConfig, settings: Settings) -> ExportSettings:
-    """Resolve the export settings, recording any problems in `settings`."""
     exporters = _exporters(config, settings)
     protocol = _protocol(config, settings)
     is_grpc = protocol == "grpc"

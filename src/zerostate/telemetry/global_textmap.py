@@ -8,7 +8,6 @@ import os
 from typing import Final
 
 PROPAGATORS_VARIABLE: Final = "OTEL_PROPAGATORS"
-"""Comma-separated propagator names."""
 
 try:
     from opentelemetry import propagate

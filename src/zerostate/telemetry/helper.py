@@ -120,7 +120,6 @@ def with_message_type(message_type: str) -> SpanOption:
 
 
 def merged(options: Sequence[SpanOption]) -> dict[str, AttributeValue]:
-    """Merge `options` into one dictionary; later options override earlier ones."""
     attributes: dict[str, AttributeValue] = {}
     for option in options:
         attributes.update(option)

@@ -54,14 +54,13 @@ def shorten_json(text: str, max_chars: int, *, keeps_ends: bool = False) -> str 
     """Return valid JSON of at most `max_chars`; None if `text` is not JSON or none fits.
 
     Long strings are shortened first. If that is not enough, arrays lose their first
-    elements and objects their last members. The last element of an array, which is the
-    newest message of a conversation, stays complete if it fits.
+    elements and
+    objects their last members. The last element of an array, which is the newest
+    message of a
+    conversation, stays complete if it fits.
 
-    Args:
-        text: String to shorten.
-        max_chars: Maximum length of the result.
-        keeps_ends: Remove the middle of a string instead of its end. Only for redacted
-            text: the end could hold a secret whose name was in the middle.
+    `keeps_ends` removes the middle of a string instead of its end. Use it only for redacted
+    text: the end could hold a secret whose name was in the middle.
     """
     return _Shortener(keeps_ends=keeps_ends).document(text, max_chars, 0)
 

@@ -23,7 +23,6 @@ class ForkSafeLock:
         _alive.add(self)
 
     def renew(self) -> None:
-        """Reset the lock to the unlocked state."""
         self._lock = threading.Lock()
 
     def __enter__(self) -> None:

@@ -76,7 +76,6 @@ class Cleaner:
     def __init__(self, sanitise: Sanitise | None = None) -> None:
         self._sanitise = sanitise
         self.failed_values = 0
-        """Number of values whose conversion or sanitisation raised."""
 
     def field(self, key: str, value: object, depth: int = 0) -> JsonValue:
         """Return `value` as a JSON value, or None if it should be dropped."""
@@ -225,7 +224,6 @@ class JsonLineFormatter(logging.Formatter):
 
     @property
     def failed_values(self) -> int:
-        """Number of values that could not be formatted."""
         return self._cleaner.failed_values
 
     @override

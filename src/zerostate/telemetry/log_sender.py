@@ -27,8 +27,6 @@ from zerostate.units import NS_PER_S
 
 @dataclass(frozen=True, slots=True)
 class _Limits:
-    """The `BatchLimits` of log records."""
-
     max_queue_spans: int = 2048
     max_batch_spans: int = 512
     delay_s: float = 1.0
@@ -107,11 +105,9 @@ def _is_from_export_thread(record: logging.LogRecord) -> bool:
 
 
 def encode_request(resource: bytes, batch: Sequence[tuple[str, bytes]]) -> bytes:
-    """Return an ``ExportLogsServiceRequest``.
+    """Return an ``ExportLogsServiceRequest`` for pairs of logger name and encoded record.
 
-    Args:
-        resource: Encoded ``ResourceLogs.resource`` field.
-        batch: Pairs of logger name and encoded record.
+    `resource` is the encoded ``ResourceLogs.resource`` field.
     """
     by_logger: dict[str, list[bytes]] = {}
     for name, record in batch:

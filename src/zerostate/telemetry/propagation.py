@@ -159,7 +159,6 @@ class W3CPropagator(TextMapPropagator):
     @property
     @override
     def fields(self) -> set[str]:
-        """The headers that `inject` writes."""
         span = {TRACEPARENT, TRACESTATE} if self._carries_span else set()
         return span | {BAGGAGE} if self._carries_baggage else span
 
@@ -170,7 +169,6 @@ PROPAGATOR: Final = W3CPropagator()
 
 
 def install_propagator() -> None:
-    """Install the W3C propagator globally."""
     propagate.set_global_textmap(PROPAGATOR)
 
 

@@ -199,7 +199,6 @@ def install(provider: TracerProvider) -> bool:
 
 
 def uninstall(provider: TracerProvider) -> None:
-    """Uninstall `provider` if it is the current global provider."""
     with _LOCK:
         if _SWITCH.current is provider:
             _SWITCH.switch_off()

@@ -58,7 +58,6 @@ def parse_spool_dir(text: str) -> Path:
 
 
 def is_http_url(url: str) -> bool:
-    """Whether `url` is an http or https URL with a host."""
     try:
         parts = urlsplit(url)
         port_is_valid = parts.port is None or parts.port > 0
@@ -101,7 +100,6 @@ def parse_log_level(text: str) -> int:
 
 
 def parse_count(text: str) -> int:
-    """Parse a positive integer; raise `ValueError` for anything else."""
     count = parse_integer(text, "a positive integer")
     if count < 1:
         raise ValueError(f"{quoted(text)} is not a positive integer")

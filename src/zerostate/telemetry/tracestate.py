@@ -135,7 +135,6 @@ def trim(members: dict[str, str]) -> dict[str, str]:
 
 
 def render(members: dict[str, str]) -> str:
-    """Return `members` as a header value."""
     return ",".join([f"{key}={value}" for key, value in members.items()])
 
 

@@ -28,8 +28,6 @@ class TruncatedStr(str):
 
 @final
 class TruncatedBytes(bytes):
-    """A truncated byte string."""
-
     __slots__ = ()
 
 
@@ -53,7 +51,6 @@ TRUNCATED_TYPES: Final = frozenset(
 
 
 def mark_truncated(value: AnyValue) -> AnyValue:
-    """Wrap `value` in the matching truncation marker type."""
     match value:
         case str():
             return TruncatedStr(value)

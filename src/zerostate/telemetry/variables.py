@@ -65,7 +65,6 @@ class Settings:
         return self.environ.get(variable, "").strip()
 
     def ignore(self, variable: str, reason: str, instead: str) -> None:
-        """Record a problem with `variable`."""
         self.ignored.append(VariableProblem(variable, reason, instead))
 
     def pick(
@@ -82,16 +81,9 @@ class Settings:
     ) -> _T:
         """Return `argument`, the first valid variable, or `default`, in that order.
 
-        Args:
-            name: Display name of the setting.
-            argument: Returned as it is; the caller validates it.
-            variables: Tried in this order.
-            parse: Converts a variable's text; raises `ValueError` or `ConfigError` if it
-                is invalid.
-            default: Used when nothing else is set.
-            show: Formats a value the way a variable would hold it.
-            is_secret: Whether to mask the value.
-            default_source: Where `default` comes from.
+        `argument` is not validated. `parse` raises `ValueError` or `ConfigError` for an
+        invalid
+        variable, and `show` formats a value the way a variable would hold it.
         """
         value, source = default, default_source
         unusable: list[tuple[str, str]] = []
@@ -155,7 +147,6 @@ def warn_once(problems: Iterable[object], logger: Logger) -> None:
 
 
 def reset_warnings() -> None:
-    """Allow `warn_once` to log everything again."""
     _logged.clear()
 
 

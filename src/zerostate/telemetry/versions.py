@@ -14,8 +14,6 @@ from zerostate.errors import ConfigError
 
 
 class Supported(NamedTuple):
-    """Supported version range of one package."""
-
     package: str
     oldest: str
     below: str | None = None
@@ -37,12 +35,10 @@ SUPPORTED: Final = {
 
 
 def check_opentelemetry() -> None:
-    """Raise `ConfigError` if the installed OpenTelemetry version is unsupported."""
     check_version("opentelemetry", opentelemetry_version)
 
 
 def check_version(module: str, installed: str) -> None:
-    """Raise `ConfigError` if version `installed` of `module` is unsupported."""
     wanted = SUPPORTED[module]
     is_too_new = wanted.below is not None and _parts(installed) >= _parts(wanted.below)
     if is_too_new or _parts(installed) < _parts(wanted.oldest):

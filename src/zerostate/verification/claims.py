@@ -67,8 +67,6 @@ class PaidClaim:
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """All claims of one trace."""
-
     values: Mapping[str, tuple[str, ...]]
     """The distinct values of each claim, as strings."""
 
@@ -78,7 +76,6 @@ class Claims:
     """The spans that time the task's execution."""
 
     def of(self, name: str) -> tuple[str, ...]:
-        """Return the distinct values claimed for `name`."""
         return self.values.get(name, ())
 
 

@@ -61,8 +61,6 @@ class StateHolder:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """All evidence in one trace."""
-
     receipts: tuple[ProvenReceipt, ...]
     """Deduplicated, in order of appearance."""
 
@@ -114,8 +112,6 @@ def extract_evidence(trace: Trace) -> Evidence:
 
 
 class _Failures:
-    """A bounded list of verification failures."""
-
     def __init__(self) -> None:
         self._messages: list[str] = []
         self._omitted = 0

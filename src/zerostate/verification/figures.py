@@ -49,7 +49,6 @@ class Figure:
 
 
 def judgement_of(result: TraceVerdict) -> Judgement:
-    """Map the verdict on a trace to a judgement."""
     return _JUDGEMENT_BY_VERDICT[result.verdict]
 
 

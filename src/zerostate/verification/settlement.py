@@ -10,7 +10,6 @@ from zerostate.semconv import spans
 from zerostate.verification.traces import Trace, TraceSpan
 
 SETTLED: Final = "settled"
-"""The `OnChainState` status of a settled channel."""
 
 UNKNOWN: Final = "unknown"
 """The status of a channel that does not exist in the contract."""
@@ -32,7 +31,6 @@ class OnChainState:
     payer: str
     payee: str
     deposit: int
-    """The payer's deposit."""
 
     nonce: int
     """Nonce of the latest state submitted to the contract."""
@@ -70,7 +68,6 @@ class Settlement:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the channel is settled on chain."""
         return self.answer is not None and self.answer.status == SETTLED
 
 

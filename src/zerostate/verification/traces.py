@@ -66,7 +66,6 @@ class Trace:
     spans: tuple[TraceSpan, ...]
 
     def roots(self) -> list[TraceSpan]:
-        """Return the spans that have no parent span id."""
         return [span for span in self.spans if span.parent_span_id is None]
 
     def missing_parents(self) -> Counter[str]:
@@ -84,15 +83,11 @@ class Trace:
 
 
 def parse_trace(document: object, trace_id: str) -> Trace:
-    """Parse a response from ``/api/v3/traces/{id}``.
-
-    Args:
-        document: The decoded JSON body.
-        trace_id: The requested id; an id in the response takes precedence.
+    """Parse a response from ``/api/v3/traces/{id}``; an id in it overrides `trace_id`.
 
     Raises:
-        QueryError: `document` is not ``{"result": {"resourceSpans": [...]}}`` with
-            spans in OTLP's "JSON Protobuf Encoding".
+        QueryError: `document` is not ``{"result": {"resourceSpans": [...]}}`` with spans in
+            OTLP's "JSON Protobuf Encoding".
     """
     try:
         resource_spans = _dict(_dict(document)["result"]).get("resourceSpans", [])

@@ -27,13 +27,10 @@ Verdict = Literal[
 """
 
 MAX_REASONS: Final = 50
-"""Maximum number of reasons reported per trace."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TraceVerdict:
-    """A verdict with its reasons and the underlying evidence."""
-
     trace_id: str
     verdict: Verdict
     reasons: tuple[str, ...]
@@ -59,7 +56,6 @@ def judge(
     evidence: Evidence,
     settlement: Settlement | None = None,
 ) -> TraceVerdict:
-    """Compare `claims` with `evidence` and return the verdict."""
     receipt = _receipt_of(trace_id, evidence)
     task_id = _task_of(receipt, claims, evidence)
     payment = _payment_of(task_id, receipt, evidence)

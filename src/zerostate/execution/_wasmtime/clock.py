@@ -27,10 +27,8 @@ CLOCKS: Final = 4
 """Number of clocks: realtime, monotonic, and process and thread CPU time (both monotonic)."""
 
 SUBSCRIPTION_BYTES: Final = 48
-"""Size of a ``poll_oneoff`` subscription."""
 
 EVENT_BYTES: Final = 32
-"""Size of a ``poll_oneoff`` event."""
 
 # WASI preview 1, witx: clockid, eventtype, subclockflags, eventrwflags, errno.
 _REALTIME: Final = 0

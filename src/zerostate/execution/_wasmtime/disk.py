@@ -61,7 +61,6 @@ MAX_FILES: Final = 16_384
 STDERR_CAPACITY_BYTES: Final = 2 * MAX_STDERR_BYTES
 
 PAGE_BYTES: Final = 64 << 10
-"""The WebAssembly page size."""
 
 _ERROR_AT: Final = FILES_AT + MAX_FILES * FILE_BYTES
 _STRINGS_AT: Final = _ERROR_AT + STDERR_CAPACITY_BYTES
@@ -82,11 +81,7 @@ class OutputFullError(Exception):
 class DiskPlan:
     """The layout and size of a run's disk, computed before its memory is allocated.
 
-    Args:
-        arguments: The program's argv.
-        environment: Strings of the form ``NAME=value``.
-        input_bytes: Size of the input, which is stored verbatim.
-        output_bytes: The output limit.
+    `environment` holds ``NAME=value`` strings, and `output_bytes` is the output limit.
     """
 
     def __init__(
@@ -157,7 +152,6 @@ class Disk:
 
     @property
     def now_ns(self) -> int:
-        """The monotonic clock."""
         return self._get(NOW_AT)
 
     @now_ns.setter
@@ -203,7 +197,6 @@ class Disk:
         return self._add(_ERROR_AT, STDERR_CAPACITY_BYTES, 0)
 
     def add(self) -> int:
-        """Create an empty file."""
         file = self._add(0, 0, 0)
         self._written.add(file)
         return file
@@ -219,7 +212,6 @@ class Disk:
 
     @property
     def is_full(self) -> bool:
-        """Whether the file table is full."""
         return not self._free and self._next_file == FILES_AT + MAX_FILES * FILE_BYTES
 
     def remove(self, file: int) -> None:
@@ -235,7 +227,6 @@ class Disk:
         return size, changed_ns
 
     def touch(self, file: int, changed_ns: int) -> None:
-        """Set the modification time."""
         self._set(file + FILE_CHANGED, changed_ns)
 
     def is_written(self, file: int) -> bool:

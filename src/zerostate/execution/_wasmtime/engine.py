@@ -18,16 +18,10 @@ from zerostate.execution._wasmtime.segments import merge_segments
 from zerostate.execution.frames import MAX_BODY_BYTES
 
 MAX_TEXT_CHARS: Final = 400
-"""Maximum length of a forwarded engine error message."""
 
 
 class NotRunnableError(Exception):
-    """The module cannot be compiled or linked.
-
-    Args:
-        code: The code of the matching `zerostate.errors` class.
-        message: A human-readable description.
-    """
+    """The module cannot be compiled or linked. `code` is a `zerostate.errors` code."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)

@@ -127,7 +127,6 @@ class Files:
         return max(0, self.disk.stat(file)[0] - position)
 
     def stat(self, node: File | Directory) -> bytes:
-        """Return a ``filestat``."""
         if isinstance(node, File):
             size, changed_ns = self.disk.stat(node.on_disk)
             kind, links = _REGULAR_FILE, int(node.is_linked)

@@ -36,8 +36,6 @@ INITIAL_STDOUT_BYTES: Final = 4096
 
 
 class ExitedError(Exception):
-    """The module called ``proc_exit``."""
-
     def __init__(self, exit_code: int) -> None:
         super().__init__(exit_code)
         self.exit_code = exit_code
@@ -45,10 +43,7 @@ class ExitedError(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunInputs:
-    """The inputs of one run."""
-
     arguments: Sequence[str]
-    """The program's argv."""
 
     environment: Mapping[str, str] = field(default_factory=dict)
     data: bytes = b""
@@ -58,10 +53,8 @@ class RunInputs:
     """Whether input and output are bundles."""
 
     seed: bytes
-    """Seed of the random number generator."""
 
     def plan(self, output_bytes: int) -> DiskPlan:
-        """Compute the disk layout for these inputs."""
         return DiskPlan(
             self.arguments,
             [f"{name}={value}" for name, value in sorted(self.environment.items())],
@@ -137,7 +130,6 @@ class Guest:
 
     @property
     def stderr(self) -> bytes:
-        """The tail of standard error."""
         return bytes(self.disk.content(self._stderr)[-MAX_STDERR_BYTES:])
 
     @property

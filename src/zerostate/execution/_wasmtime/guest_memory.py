@@ -29,7 +29,6 @@ class GuestMemory:
             raise WasiError(FAULT)
 
     def read(self, start: int, count: int) -> bytes:
-        """Return a copy of `count` bytes at `start`."""
         with self._ledger.in_use:
             self.check(start, count)
             return ctypes.string_at(self._ledger.address + start, count)

@@ -18,7 +18,6 @@ INTERNAL_MODULE: Final = "zerostate"
 """Name of the internal import module, which tasks may not use."""
 
 TASK_MEMORY: Final = "task"
-"""Import name of the task's memory."""
 
 _EXPORTS: Final = 7
 _TYPES: Final = 1

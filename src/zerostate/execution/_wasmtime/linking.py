@@ -105,7 +105,6 @@ class HostDispatcher:
         return self.active
 
     def ensure_capacity(self, file: int, end: int) -> None:
-        """See `Disk.ensure_capacity`."""
         self.guest.disk.ensure_capacity(file & _MASKS["i"], end & _MASKS["I"])
 
     def function(self, name: str, signature: str) -> Callable[..., int]:
@@ -235,7 +234,6 @@ class LinkedModule:
         return guest
 
     def instantiate(self, store: Store) -> Instance:
-        """Instantiate the module, which runs its start function."""
         return self._module_linker.instantiate(store, self._module)
 
     def close(self) -> None:

@@ -97,7 +97,6 @@ class MemoryCreator:
         )
 
     def install(self, config: Config) -> None:
-        """Register this allocator in `config`."""
         ffi.wasmtime_config_host_memory_creator_set(
             config.ptr(), ctypes.byref(self._creator)
         )

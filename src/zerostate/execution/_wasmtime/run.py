@@ -52,8 +52,6 @@ class RunLimits:
 
 @dataclass(frozen=True, slots=True)
 class RunResult:
-    """The result of running module code."""
-
     outcome: str
     """``ok`` or an error code."""
 
@@ -71,8 +69,6 @@ _INTERRUPTED: Final = RunResult(
 
 @dataclass(frozen=True, slots=True)
 class Measurement:
-    """The resource usage of a run."""
-
     fuel_used: int
     memory_peak_bytes: int
     output_bytes: int
@@ -164,7 +160,6 @@ class Run:
         )
 
     def close(self) -> None:
-        """Free the module's memory."""
         self._compiled.links.close()
         self._guest = None
         self._store.close()

@@ -19,7 +19,6 @@ class Section(NamedTuple):
 
 
 def sections(wasm: bytes) -> Iterator[Section]:
-    """Yield the sections of a valid module."""
     offset = len(PREAMBLE)
     while offset < len(wasm):
         length, start = decode_uleb128(wasm, offset + 1)
@@ -29,7 +28,6 @@ def sections(wasm: bytes) -> Iterator[Section]:
 
 
 def section(kind: int, body: bytes) -> bytes:
-    """Encode a section."""
     return bytes((kind,)) + encode_uleb128(len(body)) + body
 
 
@@ -46,7 +44,6 @@ def decode_uleb128(data: bytes, offset: int) -> tuple[int, int]:
 
 
 def encode_uleb128(number: int) -> bytes:
-    """Encode a non-negative integer as LEB128."""
     groups = bytearray()
     while number >= LEB128_CONTINUE:
         groups.append(number & LEB128_MASK | LEB128_CONTINUE)

@@ -19,7 +19,6 @@ ENGINE_SETTINGS: Final[dict[str, bool | int | str]] = {
     # A task has one slot and should not use the node's other cores.
     "parallel_compilation": False,
 }
-"""wasmtime ``Config`` properties, by name."""
 
 HOST_FUNCTIONS_VERSION: Final = 7
 """Version of the host functions and module rewriting (``linking``, ``segments``).
@@ -29,7 +28,6 @@ Increment it for any change that a module can observe or that affects fuel consu
 
 
 MAX_KNOWN_STACKS: Final = 64
-"""Number of stack sizes for which the configuration hash is cached."""
 
 
 @cache

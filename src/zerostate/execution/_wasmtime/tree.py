@@ -156,7 +156,6 @@ class Tree:
         return resolved.node
 
     def make_file(self, start: Directory, path: str) -> File:
-        """Create an empty file at a path for which `find` returned None."""
         resolved = _ResolvedPath(start, path)
         resolved.check_name("")
         if self._files == MAX_FILES or self._disk.is_full:
@@ -186,7 +185,6 @@ class Tree:
         self._unlink(resolved)
 
     def remove_directory(self, start: Directory, path: str) -> None:
-        """Remove an empty directory."""
         resolved = _ResolvedPath(start, path)
         if resolved.node is None:
             raise WasiError(NOENT)
@@ -229,7 +227,6 @@ class Tree:
         self._link(new, node)
 
     def close(self, file: File) -> None:
-        """Decrement a file's open count."""
         file.open_count -= 1
         self._free_if_unused(file)
 
@@ -298,7 +295,6 @@ def _check_replaceable(node: Node, old: _ResolvedPath, new: _ResolvedPath) -> No
 
 
 def _is_within(directory: Directory, node: Node) -> bool:
-    """Return whether `directory` is `node` or one of its descendants."""
     current: Directory | None = directory
     while current and current is not node and current.parent is not current:
         current = current.parent

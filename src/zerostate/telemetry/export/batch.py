@@ -9,8 +9,6 @@ if TYPE_CHECKING:
 
 
 class Encoded(NamedTuple):
-    """Result of encoding a batch of spans."""
-
     payload: bytes
     """One ``ExportTraceServiceRequest``."""
     skipped_spans: int = 0
@@ -18,8 +16,6 @@ class Encoded(NamedTuple):
 
 
 class BatchState(Enum):
-    """Accounting state of a batch."""
-
     QUEUED = auto()
     SPOOLED = auto()
     RECOVERED = auto()
@@ -28,8 +24,6 @@ class BatchState(Enum):
 
 
 class Batch:
-    """Encoded spans for one destination."""
-
     __slots__ = (
         "body",
         "entry",

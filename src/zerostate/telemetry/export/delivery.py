@@ -152,7 +152,6 @@ class Delivery:
         self.changed.notify_all()
 
     def run(self) -> None:
-        """Run the worker loop until stopped."""
         while not self.is_stopped:
             try:
                 wait_s = self.step()

@@ -99,7 +99,6 @@ class DestinationStats:
             self._waiting += spans
 
     def sending(self, batch: Batch) -> None:
-        """Count `batch` as in flight."""
         with self._lock:
             if not batch.inflight and batch.state is not BatchState.SETTLED:
                 batch.inflight = True
@@ -112,7 +111,6 @@ class DestinationStats:
             batch.state = BatchState.SETTLED
 
     def add_pending_bytes(self, change: int) -> None:
-        """Adjust the number of encoded bytes in memory by `change`."""
         with self._lock:
             self._queued_bytes += change
 

@@ -32,7 +32,6 @@ def parse_endpoint(url: str, *, example: str) -> SplitResult:
 
 
 def has_invalid_chars(url: str) -> bool:
-    """Whether `url` contains spaces, control characters or non-ASCII characters."""
     return not url.isascii() or any(c.isspace() or c < " " for c in url)
 
 

@@ -256,7 +256,6 @@ class _Reader:
         return data
 
     def exactly(self, size: int) -> bytes:
-        """Return `size` bytes."""
         while len(self.buffer) < size:
             if not self._fill():
                 raise ConnectionResetError(

@@ -61,7 +61,6 @@ class SpanLedger:
         self._encoding = 0
 
     def truncated(self, values: int) -> None:
-        """Count values that were truncated while encoding a span."""
         self.truncated_values += values
 
     def watch(self, queue: "deque[object]", capacity: int) -> None:
@@ -132,7 +131,6 @@ class SpanLedger:
             self._dropped[DropReason.SHUTDOWN] += 1
 
     def snapshot(self) -> LedgerSnapshot:
-        """Return a snapshot of all counters."""
         with self.lock:
             if self._is_closed:
                 self._drop_queued()

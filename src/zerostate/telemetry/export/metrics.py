@@ -32,8 +32,6 @@ Attributes = Mapping[str, str | int]
 
 @dataclass(frozen=True, slots=True)
 class MetricKind:
-    """Definition of one SDK metric."""
-
     name: str
     unit: str
     instrument: str
@@ -42,8 +40,6 @@ class MetricKind:
 
 
 class MetricPoint(NamedTuple):
-    """One value of one metric."""
-
     name: str
     attributes: Attributes
     value: int | Histogram
@@ -101,12 +97,7 @@ KINDS: Final = (
 def metric_points(
     snapshot: LedgerSnapshot, before_export: Mapping[str, int]
 ) -> Iterator[MetricPoint]:
-    """Yield every metric of `snapshot`.
-
-    Args:
-        snapshot: Ledger counters.
-        before_export: Drops before spans reach a destination, by reason.
-    """
+    """Yield every metric of `snapshot`; `before_export` counts earlier drops by reason."""
     recorded: Attributes = {"otel.span.sampling_result": "RECORD_AND_SAMPLE"}
     yield MetricPoint(STARTED.name, recorded, snapshot.started)
     if snapshot.sampled_out:

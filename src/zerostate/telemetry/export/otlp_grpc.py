@@ -117,7 +117,6 @@ class GrpcTarget(Target):
 
     @property
     def is_encrypted(self) -> bool:
-        """Whether TLS is used."""
         if is_grpc_name(self.url):
             return not self.is_insecure
         return urlsplit(self.url).scheme == "https"

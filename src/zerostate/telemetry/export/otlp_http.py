@@ -38,8 +38,6 @@ _RETRYABLE: Final = frozenset({429, 502, 503, 504})
 
 @dataclass(frozen=True, slots=True)
 class _Format:
-    """Request encoder and response decoders of one content type."""
-
     content_type: str
     write: Callable[[bytes], bytes]
     read_response: Callable[[bytes], Delivered]

@@ -126,7 +126,6 @@ class Overflow:
             self.forget_missing()
 
     def close(self) -> None:
-        """Release the spool slot."""
         if self._spool is not None:
             self._spool.close()
 

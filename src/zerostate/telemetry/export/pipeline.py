@@ -35,7 +35,6 @@ from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.units import NS_PER_S
 
 DEFAULT_TIMEOUT_S: Final = 30.0
-"""Default timeout of a flush or shutdown."""
 
 DEFAULT_EXIT_TIMEOUT_S: Final = 5.0
 """Maximum time that exporting may delay process exit."""
@@ -415,7 +414,6 @@ class ExportPipeline(Generic[SpanT]):
         self._reset()
 
     def exit(self) -> None:
-        """Shut down using the exit timeout."""
         self.shutdown(self._exit_timeout_s)
 
 

@@ -34,8 +34,6 @@ _DEFAULT_PORT: Final = 80
 
 @dataclass(frozen=True, slots=True)
 class Proxy:
-    """An HTTP proxy."""
-
     host: str
     port: int
     user: str = field(default="", repr=False)

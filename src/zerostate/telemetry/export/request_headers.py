@@ -41,7 +41,6 @@ _RESERVED_HEADERS: Final = frozenset(
 
 
 def user_agent() -> str:
-    """Return the User-Agent header: exporter, version and language."""
     version = "{}.{}.{}".format(*sys.version_info)
     return f"zerostate-telemetry/{zerostate.__version__} Python/{version}"
 

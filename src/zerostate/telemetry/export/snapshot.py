@@ -41,8 +41,6 @@ DURATION_BOUNDS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5,
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """Histogram of durations."""
-
     bounds: tuple[float, ...]
     counts: tuple[int, ...]
     """One count per bound, plus the overflow bucket."""
@@ -50,7 +48,6 @@ class Histogram:
 
     @property
     def count(self) -> int:
-        """Total number of observations."""
         return sum(self.counts)
 
 

@@ -22,8 +22,6 @@ HEADER_BYTES: Final = _HEADER.size
 
 @final
 class SpoolEntry:
-    """One batch on disk."""
-
     __slots__ = ("is_in_use", "is_recovered", "path", "size_bytes", "spans")
 
     def __init__(
@@ -69,7 +67,6 @@ def write(path: Path, payload: bytes, spans: int) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Flush a directory's entries to disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

@@ -107,7 +107,6 @@ class RecorderCore:
         return self.sdk_resource
 
     def on_start(self, span: Snapshotable, parent_context: Context | None) -> None:
-        """Call each processor's ``on_start`` with the live span; log exceptions once."""
         span.name = self.redactor.text(span.name)
         for processor in self.processors:
             try:

@@ -7,8 +7,6 @@ from opentelemetry.util.types import AnyValue
 
 
 class SpanEvent(NamedTuple):
-    """An event with normalised attributes."""
-
     name: str
     time_ns: int
     attributes: dict[str, AnyValue]
@@ -16,8 +14,6 @@ class SpanEvent(NamedTuple):
 
 
 class SpanLink(NamedTuple):
-    """A link with normalised attributes."""
-
     context: SpanContext
     attributes: dict[str, AnyValue]
     dropped_attributes: int

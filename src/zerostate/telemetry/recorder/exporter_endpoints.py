@@ -28,7 +28,6 @@ class Endpoint(NamedTuple):
 
 
 def parse_endpoint(url: object) -> Endpoint | None:
-    """Return the endpoint of a URL or of ``host:port``; None for anything else."""
     if not isinstance(url, str):
         return None
     try:

@@ -38,7 +38,6 @@ class Processors:
         self._at_exit: Callable[[], None] | None = None
 
     def add(self, processor: "SpanProcessor") -> None:
-        """Register `processor` for spans that start from now on."""
         endpoints = set(endpoints_of(processor))
         with self._lock:
             duplicates = endpoints & self._endpoints
@@ -119,8 +118,6 @@ def _run_all(
 
 @final
 class _ThreadedCall:
-    """A processor call running in a dedicated thread."""
-
     def __init__(self, core: "RecorderCore", work: Callable[[], object]) -> None:
         self._core: Final = core
         self._work: Final = work

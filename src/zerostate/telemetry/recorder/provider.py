@@ -42,8 +42,6 @@ _Key = tuple[str, str, str, tuple[tuple[str, str], ...]]
 
 
 class SpanSink(Protocol):
-    """Consumer of ended spans."""
-
     def put(self, span: RecordedSpan) -> None:
         """Accept `span` on the thread that ended it. Must not raise or block."""
 
@@ -114,7 +112,6 @@ class RecorderProvider(TracerProvider):
         return self._core.resource_attributes
 
     def describe(self, resource: Mapping[str, AnyValue]) -> None:
-        """Replace the resource attributes."""
         self._core.resource_attributes = _cleaned(resource)
         self._core.sdk_resource = None
 

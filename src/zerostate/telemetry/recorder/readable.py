@@ -98,7 +98,6 @@ class ReadableView:
 
     @property
     def redactor(self) -> Redactor:
-        """The redactor applied to values read from this span."""
         core = self.origin.core
         return core.redactor if core.is_observed else NO_REDACTION
 

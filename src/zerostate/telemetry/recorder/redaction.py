@@ -64,7 +64,6 @@ class Redactor:
         return redacted
 
     def scope(self, scope: Scope) -> Scope:
-        """Return a redacted copy of `scope`."""
         if self._sanitiser is None:
             return scope
         redacted = self._scopes.get(scope)

@@ -45,11 +45,9 @@ class RewritableView(ReadableView):
     __slots__ = ()
 
     def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> bool:
-        """Adopt the changes to `snapshot`; return whether any text was changed.
+        """Adopt a processor's changes to `snapshot`; return whether any text was changed.
 
-        Args:
-            snapshot: The span that a processor received.
-            before: ``vars(snapshot)`` before the processor ran.
+        `before` is ``vars(snapshot)`` before the processor ran.
         """
         after, text_fields = vars(snapshot), self._text_fields()
         for name in _REPLACED:

@@ -26,8 +26,6 @@ _BOOLEANS: Final = (True, False)
 
 
 class SamplingOutcome(NamedTuple):
-    """Sampling result and trace identity of a new span."""
-
     is_recorded: bool
     parent: SpanContext | None
     trace_id: int

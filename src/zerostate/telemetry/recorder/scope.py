@@ -12,8 +12,6 @@ if TYPE_CHECKING:
 
 @final
 class Scope:
-    """Name, version, schema URL and attributes of an instrumentation library."""
-
     def __init__(
         self,
         name: str,

@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from zerostate.telemetry.recorder.initial_links import InitialLinks
 
 BACKEND: Final = "python"
-"""Name of the hot path implementation."""
 
 EXCEPTION_EVENT: Final = "exception"
 """Name of the event (OpenTelemetry semantic conventions, "Exceptions")."""
@@ -85,7 +84,6 @@ class RecordedSpan(RewritableView, Span):
             self._ensure_detail().dropped_attributes += dropped
 
     def begin_with_links(self, links: "InitialLinks") -> None:
-        """Add the initial links; uninspected links count as dropped."""
         for link in links:
             self.add_link(link.context, link.attributes)
         if links.unread:

@@ -44,7 +44,6 @@ DEFAULT_RATE: Final = 0.001
 """Sampling rate until the first response, as in Jaeger's clients."""
 
 MIN_POLL_S: Final = 1.0
-"""Minimum polling interval."""
 
 TIMEOUT_S: Final = 5.0
 _MAX_RESPONSE_BYTES: Final = 4 * 1024 * 1024

@@ -17,7 +17,6 @@ from opentelemetry.trace import SpanContext, TraceState
 from zerostate.telemetry.tracestate import MAX_TRACESTATE_MEMBERS, W3CTraceState
 
 OTEL_KEY: Final = "ot"
-"""OpenTelemetry's tracestate key."""
 
 MAX_OTEL_VALUE_CHARS: Final = 256
 """Maximum length of the ``ot`` value ("TraceState Handling")."""
@@ -44,8 +43,6 @@ _IS_MEMBER: Final = re.compile(r"[a-z][a-z0-9]*:[A-Za-z0-9._-]*").fullmatch
 
 
 class OtelState(NamedTuple):
-    """A parsed ``ot`` member."""
-
     threshold: int | None = None
     """T, where 0 samples everything; None if the probability is unknown."""
 
@@ -144,7 +141,6 @@ def threshold_of(probability: float) -> int | None:
 
 
 def probability_of(threshold: int) -> float:
-    """Return the sampling probability of `threshold`."""
     return (MAX_THRESHOLD - threshold) / MAX_THRESHOLD
 
 

@@ -22,8 +22,6 @@ MAX_OPERATIONS: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Strategy:
-    """Sampling strategy of one service."""
-
     sampler: ComposableSampler
 
     least_per_second: float = 0.0

@@ -84,11 +84,8 @@ def redact_assignments(
 ) -> str:
     """Return `text` with the secret values after the matches of `pattern` replaced.
 
-    Args:
-        pattern: A compiled `assignment_pattern`.
-        text: The text to redact.
-        folded: `text` in lower case.
-        to_line_end: An unquoted value may contain spaces, as that of a header does.
+    `pattern` is a compiled `assignment_pattern`, and `folded` is `text` in lower case. With
+    `to_line_end`, an unquoted value may contain spaces, as that of a header does.
     """
     scanner = _Scanner(text, folded, _LINE if to_line_end else _BARE)
     parts, end = [], 0

@@ -20,7 +20,6 @@ MAX_PATTERNS: Final = 32
 MAX_PATTERN_CHARS: Final = 512
 
 DEFAULT_VALUE_CHARS: Final = 16_384
-"""Default maximum length of an exported string."""
 
 MAX_VALUE_CHARS: Final = 1 << 20
 """Upper limit of `SanitiseConfig.max_value_chars`.

@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from typing import Final
 
 REDACTED: Final = "[redacted]"
-"""Replaces a secret."""
 
 NAMES: Final = (
     r"(?:pass(?:word|wd|phrase)|pwd|credentials?|mnemonic|seed[_-]?phrase"

@@ -27,8 +27,6 @@ _ASCII_LOWER: Final = {upper: upper + 32 for upper in range(ord("A"), ord("Z") +
 
 @dataclass(frozen=True, slots=True)
 class SecretPattern:
-    """Detector for one kind of secret."""
-
     name: str
     """Name under which redactions are counted."""
 
