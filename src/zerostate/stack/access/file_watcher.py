@@ -8,13 +8,10 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.units import NS_PER_S
 
 POLL_INTERVAL_S: Final = 1.0
-"""Default minimum interval between polls."""
 
 
 @final
 class FileWatcher:
-    """A file watcher that calls ``stat`` at most once per interval."""
-
     def __init__(
         self,
         *paths: Path,

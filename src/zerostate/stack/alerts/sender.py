@@ -52,11 +52,9 @@ class Sender:
         self._wakeup = asyncio.Event()
 
     def wake(self) -> None:
-        """Signal that the queue may have new notifications."""
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Deliver notifications until cancelled."""
         backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         while True:
             await self._wakeup.wait()

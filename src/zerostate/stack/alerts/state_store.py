@@ -26,7 +26,6 @@ MAX_QUEUED_NOTIFICATIONS: Final = 10_000
 """Maximum number of queued notifications. The oldest are dropped first."""
 
 FORMAT: Final = 1
-"""The file format version."""
 
 _SCHEMA: Final = """
 create table alert(rule text, series text, body text, primary key(rule, series));

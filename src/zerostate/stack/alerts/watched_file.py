@@ -22,11 +22,6 @@ class WatchedRules:
     """
 
     def __init__(self, path: Path) -> None:
-        """Load the rules file.
-
-        Raises:
-            ConfigError: The file is unreadable or invalid.
-        """
         self.path: Final = path
         self._stamp = self._seen = file_stamp(path)
         self.rules: RulesFile = read_rules(path)

@@ -158,7 +158,6 @@ def attribute_of(message: common_pb2.KeyValue) -> KeyValue:
 
 
 def value_of(message: common_pb2.AnyValue) -> AnyValue:
-    """Decode a standalone ``AnyValue``, such as a log body."""
     return _value(message, 0)
 
 

@@ -13,7 +13,6 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.pipelines.disk_space import DiskSpaceGuard, FreeBytes
 
 _PAGE_BYTES: Final = 65_536
-"""Large pages suit the large request blobs."""
 
 _Result = TypeVar("_Result")
 
@@ -74,7 +73,6 @@ class RequestFile:
             self._disk_space = DiskSpaceGuard(path, self._db, free)
 
     def read(self, work: Callable[[sqlite3.Connection], _Result]) -> _Result:
-        """Run the read-only function `work` and return its result."""
         with self._lock, self._translate_errors():
             return work(self._db)
 

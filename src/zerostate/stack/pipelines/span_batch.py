@@ -71,7 +71,6 @@ class SpanBatch:
 
     @classmethod
     def join(cls, parts: Sequence["SpanBatch"]) -> "SpanBatch":
-        """Concatenate one or more batches."""
         if len(parts) == 1:
             return parts[0]
         # Concatenated protobuf requests form one valid request.
@@ -176,7 +175,6 @@ class SpanBatch:
         )
 
     def encode(self) -> bytes:
-        """Return an ``ExportTraceServiceRequest`` with these spans."""
         if isinstance(self._source, bytes):
             return self._source
         if self._request is None:

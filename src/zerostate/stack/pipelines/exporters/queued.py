@@ -46,8 +46,6 @@ _log: Final = logging.getLogger(__name__)
 
 @dataclass(slots=True, eq=False)
 class _PendingWrite:
-    """A request that is waiting to be written to the queue file."""
-
     span_count: int
     body: bytes
     is_written: bool = False
@@ -124,7 +122,6 @@ class QueuedExporter:
             raise
 
     async def run(self) -> None:
-        """Run ``num_consumers`` send loops until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(self._settings.num_consumers):
@@ -232,7 +229,6 @@ class QueuedExporter:
             return group
 
     async def _refill_cache(self) -> None:
-        """Load the metadata of the next requests from the queue file."""
         window = self._last_cached_id, self._max_cached
         requests = await asyncio.to_thread(self._file.waiting, *window)
         self._waiting.extend(requests)
@@ -334,7 +330,6 @@ class DirectExporter:
 
 
 def size_by(sizer: str, request: QueuedRequest) -> int:
-    """Return the size of a request in the unit of a ``sizer`` setting."""
     match sizer:
         case "bytes":
             return request.size_bytes
@@ -345,7 +340,6 @@ def size_by(sizer: str, request: QueuedRequest) -> int:
 
 
 def _split(spans: Batch, batch: BatchSettings | None) -> Iterator[Batch]:
-    """Split `spans` into parts that do not exceed the batch ``max_size``."""
     max_size = batch.max_size if batch else 0
     size = len(spans) if batch and batch.sizer == "items" else len(spans.encode())
     if not max_size or size <= max_size or len(spans) == 1:

@@ -15,8 +15,6 @@ _FLUSH_TIMEOUT: Final = Duration(NS_PER_S // 5)
 
 
 class Sender(Protocol):
-    """Transport for export requests to one destination."""
-
     async def send(self, request: bytes) -> int:
         """Send a serialized export request and return the number of rejected items.
 
