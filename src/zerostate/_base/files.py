@@ -138,7 +138,7 @@ def ensure_private(path: Path, *suffixes: str) -> None:
 
     Args:
         path: The file; symlinks are followed.
-        endings: Suffixes of sibling files, which are also made private if they exist.
+        suffixes: Identify sibling files, which are also made private if they exist.
     """
     real = path.resolve()
     with suppress(OSError):  # opening the file will report the cause

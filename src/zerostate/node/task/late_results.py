@@ -56,7 +56,7 @@ class LateResults:
     """Verifies, archives and schedules payment for a requester's late results.
 
     Attributes:
-        came: Called with each task's report, before payment.
+        on_late_result: Called with each task's report, before payment.
     """
 
     def __init__(

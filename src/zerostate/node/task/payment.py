@@ -184,7 +184,7 @@ class Debts:
     A debt is persisted atomically with its receipt, and removed when it is paid.
 
     Attributes:
-        paid_later: Called for each payment that `run` makes.
+        on_deferred_payment: Called for each payment that `run` makes.
     """
 
     def __init__(

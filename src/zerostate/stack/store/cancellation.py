@@ -17,8 +17,7 @@ class CancelToken:
     """A token that signals to a worker thread that its result is no longer needed.
 
     Attributes:
-        has_left: Whether the caller has cancelled the query.
-        on_leaving: Called on cancellation. The worker sets it to interrupt its query.
+        on_cancel: Called on cancellation. The worker sets it to interrupt its query.
     """
 
     def __init__(self) -> None:
