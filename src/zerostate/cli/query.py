@@ -13,6 +13,7 @@ from zerostate._base.backoff import Backoff
 from zerostate.cli.failures import one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_notes
+from zerostate.cli.responses import parse_response
 from zerostate.errors import (
     ConfigError,
     InvalidQueryError,
@@ -21,6 +22,7 @@ from zerostate.errors import (
 )
 from zerostate.ids import parse_trace_prefix
 from zerostate.stack.access.variables import TOKEN_VARIABLE
+from zerostate.stack.api.native.schemas import Links
 from zerostate.verification.traces import Trace, parse_trace
 
 if TYPE_CHECKING:
@@ -361,36 +363,12 @@ def _losses(counters: object) -> list[str]:
 
 
 def _parse_links(response: object) -> tuple[LinkedTrace, ...]:
-    match response:
-        case {"links": list(links)}:
-            parsed = [_parse_link(raw) for raw in links]
-        case _:
-            raise QueryError(
-                "invalid response from the stack: expected a list of links"
-            )
     merged: dict[str, LinkedTrace] = {}
-    for link in parsed:
-        first = merged.setdefault(link.trace_id, link)
-        names = dict.fromkeys(first.span_names + link.span_names)
-        merged[link.trace_id] = LinkedTrace(
-            first.trace_id, first.root, first.service, tuple(names)
+    for link in parse_response(Links, response, "a list of links", "stack")["links"]:
+        trace_id = link["traceId"]
+        known = merged[trace_id].span_names if trace_id in merged else ()
+        names = tuple(dict.fromkeys([*known, *link["spanNames"]]))
+        merged[trace_id] = LinkedTrace(
+            trace_id, link["rootOperationName"], link["rootServiceName"], names
         )
     return tuple(merged.values())
-
-
-def _parse_link(raw: object) -> LinkedTrace:
-    match raw:
-        case {"traceId": str(trace_id), **rest}:
-            names = rest.get("spanNames") or []
-            if isinstance(names, list):
-                root, service = (
-                    rest.get("rootOperationName"),
-                    rest.get("rootServiceName"),
-                )
-                return LinkedTrace(
-                    trace_id,
-                    str(root or ""),
-                    str(service or ""),
-                    tuple(map(str, names)),
-                )
-    raise QueryError("invalid response from the stack: expected a list of links")

@@ -11,12 +11,12 @@ from zerostate.cli.node.client import (
     RESPONSE_TIMEOUT_S,
     NodeOption,
     call_node,
-    parse_response,
     show_from_node,
 )
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import Response, print_notes, print_response
 from zerostate.cli.progress import Progress
+from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, format_age
 from zerostate.units import NS_PER_S
 

@@ -5,21 +5,12 @@ import stat
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from types import NoneType
-from typing import (
-    TYPE_CHECKING,
-    Annotated,
-    Final,
-    TypeVar,
-    get_args,
-    get_origin,
-    get_type_hints,
-)
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from zerostate.cli.output import Lines, print_response
-from zerostate.errors import ConfigError, NodeNotRunningError, ProcessError
+from zerostate.errors import ConfigError, NodeNotRunningError
 from zerostate.node.storage.data_dir import SOCKET_NAME
 
 if TYPE_CHECKING:
@@ -34,7 +25,6 @@ RESPONSE_TIMEOUT_S: Final = 15.0
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
 
-T = TypeVar("T")
 
 NodeOption = Annotated[
     Path | None,
@@ -101,30 +91,6 @@ def show_from_node(
     return print_response(call, lines, as_json=as_json)
 
 
-def parse_response(kind: type[T], response: object, expected: str) -> T:
-    """Validate a decoded JSON value and convert it to the named tuple `kind`.
-
-    Unknown keys are ignored, since a newer node may report more. Named tuples are used
-    because they are seven times faster to define than dataclasses, and ``--help``
-    imports them all.
-
-    Args:
-        kind: Named tuple whose fields are strings, numbers, booleans, nested named
-            tuples, variable-length tuples or optionals of these.
-        response: The decoded JSON value.
-        expected: Description for the error message, such as ``a channel``.
-
-    Raises:
-        ProcessError: The value does not match `kind`.
-    """
-    try:
-        return _object(kind, response)
-    except TypeError as exc:
-        raise ProcessError(
-            f"invalid response from the node: expected {expected}"
-        ) from exc
-
-
 def control_socket(node: Path | None, environ: Mapping[str, str] = os.environ) -> Path:
     """Return the path of a node's control socket.
 
@@ -188,23 +154,3 @@ def _from_settings(settings: Path) -> NodePaths:
                 Path(passphrase_file) if isinstance(passphrase_file, str) else None,
             )
     raise ConfigError(f"--node: {settings}: settings file has no data_dir")
-
-
-def _object(kind: type[T], raw: object) -> T:
-    hints = get_type_hints(kind)
-    if not isinstance(raw, Mapping) or not hints.keys() <= raw.keys():
-        raise TypeError(kind)
-    return kind(**{name: _value(hint, raw[name]) for name, hint in hints.items()})
-
-
-def _value(hint: type, raw: object) -> object:
-    if get_origin(hint) is tuple and isinstance(raw, list):
-        return tuple(_value(get_args(hint)[0], item) for item in raw)
-    if NoneType in get_args(hint):
-        [inner] = (item for item in get_args(hint) if item is not NoneType)
-        return None if raw is None else _value(inner, raw)
-    if hasattr(hint, "_fields"):
-        return _object(hint, raw)
-    if not isinstance(raw, int | float if hint is float else hint):
-        raise TypeError(hint)
-    return raw

@@ -10,11 +10,11 @@ from zerostate.cli.failures import one_line
 from zerostate.cli.node.client import (
     RESPONSE_TIMEOUT_S,
     NodeOption,
-    parse_response,
     show_from_node,
 )
 from zerostate.cli.options import Json, Verbose, parse_seconds
 from zerostate.cli.output import Response, print_notes
+from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, format_age
 from zerostate.units import NS_PER_S
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line, require_linux
-from zerostate.cli.node.client import NodeOption, parse_response, show_from_node
+from zerostate.cli.node.client import NodeOption, show_from_node
 from zerostate.cli.options import Json, JsonLines, Verbose, parse_seconds
 from zerostate.cli.output import (
     Response,
@@ -19,6 +19,7 @@ from zerostate.cli.output import (
     print_notes,
     print_text,
 )
+from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, format_age
 from zerostate.errors import ConfigError
 from zerostate.units import NS_PER_S

@@ -5,20 +5,23 @@ import dataclasses
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import groupby
-from typing import Final
+from itertools import chain, groupby
+from typing import Any, Final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
+from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, display_name, number
 from zerostate.errors import QueryError, TraceNotFoundError
+from zerostate.stack.api.native.schemas import Operations, RedMetrics, ServiceGraph
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
 """Maximum number of operations per service, busiest first, when listing several services."""
 
+_HEADERS: Final = ("SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P50", "P95")
 _MAX_NAME_COLUMNS: Final = 50
 _MAX_CONCURRENT: Final = 4
 """Maximum number of concurrent requests for operation names."""
@@ -54,13 +57,8 @@ async def show_services(service: str, *, url: str, since: str, as_json: bool) ->
         print_text(lines_of(rows))
         print_notes([_PERIOD.format(since)])
     else:
-        print_notes(
-            [
-                f"no spans found for {service}"
-                if service
-                else "no service has sent spans yet"
-            ]
-        )
+        empty = "no service has sent spans yet"
+        print_notes([f"no spans found for {service}" if service else empty])
     return EXIT_OK
 
 
@@ -93,8 +91,7 @@ async def operations(
         )
     listings = await asyncio.gather(*map(list_operations, names))
     measured = await _operation_metrics(query, service, since_s)
-    merged = {_key(operation): operation for listed in listings for operation in listed}
-    merged |= {_key(operation): operation for operation in measured}
+    merged = {(op.service, op.name, op.kind): op for op in chain(*listings, measured)}
     return sorted(
         merged.values(),
         key=lambda operation: (operation.service, -operation.calls, operation.name),
@@ -103,7 +100,7 @@ async def operations(
 
 def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
     """Yield a table of operations, grouped by service."""
-    rows = [("SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P50", "P95")]
+    rows: list[tuple[str, ...]] = [_HEADERS]
     by_service = {
         service: list(group)
         for service, group in groupby(operations, lambda operation: operation.service)
@@ -119,13 +116,13 @@ def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
     return columns(rows)
 
 
-def measured_cells(
-    calls_per_second: float, error_ratio: float, p50_us: float, p95_us: float
-) -> tuple[str, str, str, str]:
+def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, str, str, str]:
     """Format the rate, error ratio, median and 95th percentile as table cells."""
-    median, p95 = (format_duration(round(us * NS_PER_US)) for us in (p50_us, p95_us))
-    errors = f"{error_ratio:.1%}" if error_ratio else ""
-    rate = number(calls_per_second).rjust(7)
+    median, p95 = (
+        format_duration(round(us * NS_PER_US)) for us in (row.p50_us, row.p95_us)
+    )
+    errors = f"{row.error_ratio:.1%}" if row.error_ratio else ""
+    rate = number(row.calls_per_second).rjust(7)
     return rate, errors.rjust(6), median.rjust(7), p95.rjust(7)
 
 
@@ -174,51 +171,33 @@ async def service_calls(
         )
     except TraceNotFoundError as exc:
         raise QueryError("this version of the stack has no service graph") from exc
-    match response:
-        case {"calls": list(calls)}:
-            edges = [_parse_edge(raw) for raw in calls]
-            return sorted(edges, key=lambda edge: (edge.client, edge.server))
-    raise QueryError("invalid response from the stack: expected a list of calls")
+    graph = parse_response(ServiceGraph, response, "a list of calls", "stack")
+    return [
+        ServiceCalls(
+            client=row["client"],
+            server=row["server"],
+            connection=row["connection"],
+            **_metric_fields(row),
+        )
+        for row in sorted(
+            graph["calls"], key=lambda row: (row["client"], row["server"])
+        )
+    ]
 
 
 def service_graph_table(edges: Sequence[ServiceCalls]) -> Iterator[str]:
     """Yield a table with one row per service graph edge."""
-    headers = ("CLIENT", "SERVER", "TYPE", "CALLS/S", "ERRORS", "P50", "P95")
-    return columns(
-        [
-            headers,
-            *(
-                (
-                    display_name(edge.client, _MAX_NAME_COLUMNS),
-                    display_name(edge.server, _MAX_NAME_COLUMNS),
-                    edge.connection,
-                    *measured_cells(
-                        edge.calls_per_second,
-                        edge.error_ratio,
-                        edge.p50_us,
-                        edge.p95_us,
-                    ),
-                )
-                for edge in edges
-            ),
-        ]
-    )
+    rows = [("CLIENT", "SERVER", "TYPE", "CALLS/S", "ERRORS", "P50", "P95")]
+    for edge in edges:
+        client = display_name(edge.client, _MAX_NAME_COLUMNS)
+        server = display_name(edge.server, _MAX_NAME_COLUMNS)
+        rows.append((client, server, edge.connection, *_metric_cells(edge)))
+    return columns(rows)
 
 
-def _cells(operation: Operation) -> tuple[str, str, str, str, str, str]:
-    name = display_name(operation.name, _MAX_NAME_COLUMNS)
-    if not operation.calls:
-        return name, operation.kind, "", "", "", ""
-    return (
-        name,
-        operation.kind,
-        *measured_cells(
-            operation.calls_per_second,
-            operation.error_ratio,
-            operation.p50_us,
-            operation.p95_us,
-        ),
-    )
+def _cells(operation: Operation) -> tuple[str, ...]:
+    metrics = _metric_cells(operation) if operation.calls else ("",) * 4
+    return display_name(operation.name, _MAX_NAME_COLUMNS), operation.kind, *metrics
 
 
 async def _operation_metrics(
@@ -228,7 +207,16 @@ async def _operation_metrics(
         response = await query.request("/api/zs/operations", _params(service, since_s))
     except TraceNotFoundError:
         return []
-    return [_parse_operation(raw) for raw in _list(response, "operations")]
+    metrics = parse_response(Operations, response, "a list of operations", "stack")
+    return [
+        Operation(
+            service=row["service"],
+            name=row["operation"],
+            kind=row["kind"],
+            **_metric_fields(row),
+        )
+        for row in metrics["operations"]
+    ]
 
 
 def _params(service: str, since_s: int) -> dict[str, str]:
@@ -236,33 +224,14 @@ def _params(service: str, since_s: int) -> dict[str, str]:
     return {"start": str(start_us)} | ({"service": service} if service else {})
 
 
-def _parse_operation(raw: object) -> Operation:
-    match raw:
-        case {
-            "service": str(service),
-            "operation": str(name),
-            "kind": str(kind),
-            "calls": int(calls),
-            "callsPerSecond": int() | float() as rate,
-            "errorRatio": int() | float() as error_ratio,
-            "p50": int() | float() as p50_us,
-            "p95": int() | float() as p95_us,
-        }:
-            return Operation(
-                service=service,
-                name=name,
-                kind=kind,
-                calls=calls,
-                calls_per_second=rate,
-                error_ratio=error_ratio,
-                p50_us=p50_us,
-                p95_us=p95_us,
-            )
-    raise QueryError("invalid response from the stack: expected a list of operations")
-
-
-def _key(operation: Operation) -> tuple[str, str, str]:
-    return operation.service, operation.name, operation.kind
+def _metric_fields(row: RedMetrics) -> dict[str, Any]:
+    return {
+        "calls": row["calls"],
+        "calls_per_second": row["callsPerSecond"],
+        "error_ratio": row["errorRatio"],
+        "p50_us": row["p50"],
+        "p95_us": row["p95"],
+    }
 
 
 def _list(response: object, key: str) -> list[object]:
@@ -270,28 +239,3 @@ def _list(response: object, key: str) -> list[object]:
     if not isinstance(items, list):
         raise QueryError(f"invalid response from the stack: expected a list of {key}")
     return items
-
-
-def _parse_edge(raw: object) -> ServiceCalls:
-    match raw:
-        case {
-            "client": str(client),
-            "server": str(server),
-            "connection": str(connection),
-            "calls": int(calls),
-            "callsPerSecond": int() | float() as rate,
-            "errorRatio": int() | float() as error_ratio,
-            "p50": int() | float() as p50_us,
-            "p95": int() | float() as p95_us,
-        }:
-            return ServiceCalls(
-                client=client,
-                server=server,
-                connection=connection,
-                calls=calls,
-                calls_per_second=rate,
-                error_ratio=error_ratio,
-                p50_us=p50_us,
-                p95_us=p95_us,
-            )
-    raise QueryError("invalid response from the stack: expected a list of calls")

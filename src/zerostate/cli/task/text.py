@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.node.client import parse_response
 from zerostate.cli.output import Response, object_field
 from zerostate.cli.report import Report, printed_lines
+from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns
 from zerostate.errors import ProcessError
 from zerostate.units import NS_PER_S

@@ -42,7 +42,16 @@ PAID = {
 }
 SETTLEMENT = "cd" * 16
 CLAIM = "ef" * 16
-LINKS = [{"traceId": SETTLEMENT, "spanNames": ["payment.channel.settle"]}]
+LINKS = [
+    {
+        "traceId": SETTLEMENT,
+        "spanId": "01",
+        "direction": "in",
+        "rootServiceName": "",
+        "rootOperationName": "",
+        "spanNames": ["payment.channel.settle"],
+    }
+]
 
 
 def settled(trace_id):

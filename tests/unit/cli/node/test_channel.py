@@ -11,7 +11,7 @@ import trio
 from kit.payment.one_channel import CHANNEL, SETTLEMENT, VIEW, OneChannel
 from zerostate.cli.main import main
 from zerostate.cli.node.channel import ChannelEntry, details, table, transaction
-from zerostate.cli.node.client import parse_response
+from zerostate.cli.responses import parse_response
 from zerostate.errors import ChainUnreachableError, InsufficientGasError, ProcessError
 from zerostate.node.control.channels import ChannelCommands
 from zerostate.node.control.server import ControlServer

@@ -2,8 +2,8 @@
 
 import pytest
 
-from zerostate.cli.node.client import parse_response
 from zerostate.cli.node.guild import GuildEntry, details, table
+from zerostate.cli.responses import parse_response
 from zerostate.cli.text import format_age
 from zerostate.errors import ProcessError
 from zerostate.units import NS_PER_S

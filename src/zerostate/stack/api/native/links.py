@@ -6,9 +6,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
+from zerostate.stack.api.native.schemas import Link, Links
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
-from zerostate.stack.store import Reader, Trace, root_of
+from zerostate.stack.store import Reader, root_of
 
 MAX_SPAN_NAMES: Final = 50
 """Maximum span names reported per linked trace."""
@@ -37,28 +38,20 @@ class LinksApi:
         for link in links:
             end = link.direction, link.trace_id, link.span_id
             ends.setdefault(end, []).append(link.own_span_id.hex())
-        return json_response(
-            {
-                "links": [
-                    {
-                        "traceId": other.hex(),
-                        "spanId": span_id.hex(),
-                        "direction": direction,
-                        "ownSpanIds": own_span_ids,
-                        **_trace_fields(traces.get(other)),
-                    }
-                    for (direction, other, span_id), own_span_ids in ends.items()
-                ]
-            }
-        )
-
-
-def _trace_fields(trace: Trace | None) -> dict[str, object]:
-    """Return the root and span names of a linked trace; empty if it is not stored."""
-    root = None if trace is None else root_of(trace)
-    names = () if trace is None else (stored.span.name for stored in trace.spans)
-    return {
-        "rootServiceName": "" if root is None else root.origin.service_name,
-        "rootOperationName": "" if root is None else root.span.name,
-        "spanNames": list(dict.fromkeys(names))[:MAX_SPAN_NAMES],
-    }
+        rows: list[Link] = []
+        for (direction, other, span_id), own_span_ids in ends.items():
+            trace = traces.get(other)
+            root = None if trace is None else root_of(trace)
+            names = () if trace is None else (item.span.name for item in trace.spans)
+            rows.append(
+                {
+                    "traceId": other.hex(),
+                    "spanId": span_id.hex(),
+                    "direction": direction,
+                    "ownSpanIds": own_span_ids,
+                    "rootServiceName": "" if root is None else root.origin.service_name,
+                    "rootOperationName": "" if root is None else root.span.name,
+                    "spanNames": list(dict.fromkeys(names))[:MAX_SPAN_NAMES],
+                }
+            )
+        return json_response(Links(links=rows))

@@ -13,6 +13,15 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.jaeger.v1 import kind_name
+from zerostate.stack.api.native.schemas import (
+    OperationRow,
+    Operations,
+    Point,
+    Quantiles,
+    RedMetrics,
+    SlowestSpan,
+    TimeRange,
+)
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import bounds_ns
@@ -23,8 +32,6 @@ from zerostate.units import NS_PER_S, NS_PER_US
 
 MAX_POINTS: Final = 1_500
 """Maximum points per series: about a day at one-minute resolution."""
-
-QUANTILES: Final = {"p50": 0.5, "p95": 0.95, "p99": 0.99}
 
 
 @final
@@ -80,7 +87,7 @@ def _step_minutes(params: QueryParams) -> int | None:
     return step
 
 
-def time_fields(query: MetricsQuery) -> dict[str, int]:
+def time_fields(query: MetricsQuery) -> TimeRange:
     """Return the effective time range, widened to the whole minutes of the rollups."""
     return {
         "start": query.first_minute * MINUTE_NS // NS_PER_US,
@@ -88,7 +95,7 @@ def time_fields(query: MetricsQuery) -> dict[str, int]:
     }
 
 
-def red_fields(calls: Durations, errors: int, minutes: int) -> dict[str, object]:
+def red_fields(calls: Durations, errors: int, minutes: int) -> RedMetrics:
     """Return the rate, error and duration fields; durations are in microseconds."""
     count = calls.span_count
     return {
@@ -101,18 +108,14 @@ def red_fields(calls: Durations, errors: int, minutes: int) -> dict[str, object]
     }
 
 
-def quantiles(durations: Durations) -> dict[str, float]:
-    """Return `QUANTILES` in microseconds."""
-    values_ns = durations.quantiles_ns(QUANTILES.values())
-    return {
-        name: round(value_ns / NS_PER_US, 3)
-        for name, value_ns in zip(QUANTILES, values_ns, strict=True)
-    }
+def quantiles(durations: Durations) -> Quantiles:
+    """Return the quantiles in microseconds."""
+    values_ns = durations.quantiles_ns((0.5, 0.95, 0.99))
+    p50, p95, p99 = (round(value_ns / NS_PER_US, 3) for value_ns in values_ns)
+    return {"p50": p50, "p95": p95, "p99": p99}
 
 
-def aggregate_red_fields(
-    rows: Iterable[OperationMetrics], minutes: int
-) -> dict[str, object]:
+def aggregate_red_fields(rows: Iterable[OperationMetrics], minutes: int) -> RedMetrics:
     """Aggregate `rows` and return their `red_fields`."""
     group = list(rows)
     failed = (row.durations for row in group if row.status == StatusCode.ERROR)
@@ -130,7 +133,7 @@ def _operations_response(
     minutes = query.last_minute - query.first_minute + 1
     results = []
     for (service, operation, kind), group in sorted(operations.items()):
-        fields: dict[str, object] = {
+        fields: OperationRow = {
             "service": service,
             "operation": operation,
             "kind": kind_name(kind),
@@ -140,10 +143,10 @@ def _operations_response(
         if query.step_minutes:
             fields["points"] = points_of(group, query.step_minutes)
         results.append(fields)
-    return json_response({**time_fields(query), "operations": results})
+    return json_response(Operations(**time_fields(query), operations=results))
 
 
-def slowest_of(rows: Iterable[OperationMetrics]) -> dict[str, object]:
+def slowest_of(rows: Iterable[OperationMetrics]) -> SlowestSpan:
     """Return the ids and duration of the slowest span."""
     slowest = max(row.slowest for row in rows)
     return {
@@ -153,9 +156,7 @@ def slowest_of(rows: Iterable[OperationMetrics]) -> dict[str, object]:
     }
 
 
-def points_of(
-    rows: Iterable[OperationMetrics], minutes: int
-) -> list[dict[str, object]]:
+def points_of(rows: Iterable[OperationMetrics], minutes: int) -> list[Point]:
     """Return the aggregate of each non-empty step; `minutes` is the step length."""
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
     for row in rows:

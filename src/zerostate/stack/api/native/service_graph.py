@@ -19,6 +19,7 @@ from zerostate.stack.api.native.operations import (
     red_fields,
     time_fields,
 )
+from zerostate.stack.api.native.schemas import Edge, ServiceGraph, ServiceRow, Services
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.store import CallMetrics, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.call_metrics import RECEIVERS
@@ -43,7 +44,9 @@ class ServiceGraphApi:
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         spans = await self._reader.operation_metrics(query)
         return await build_in_thread(
-            lambda: json_response(_services(query, spans) | _calls(query, calls))
+            lambda: json_response(
+                ServiceGraph(**_services(query, spans), calls=_edges(query, calls))
+            )
         )
 
     async def _services(self, request: Request) -> Response:
@@ -52,9 +55,7 @@ class ServiceGraphApi:
         return await build_in_thread(lambda: json_response(_services(query, spans)))
 
 
-def _services(
-    query: MetricsQuery, spans: Iterable[OperationMetrics]
-) -> dict[str, object]:
+def _services(query: MetricsQuery, spans: Iterable[OperationMetrics]) -> Services:
     by_service: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
     for row in spans:
         by_service[row.service].append(row)
@@ -67,30 +68,28 @@ def _services(
     }
 
 
-def _calls(query: MetricsQuery, calls: Iterable[CallMetrics]) -> dict[str, object]:
+def _edges(query: MetricsQuery, calls: Iterable[CallMetrics]) -> list[Edge]:
     minutes = query.last_minute - query.first_minute + 1
-    return {
-        "calls": [
-            {
-                "client": edge.client,
-                "server": edge.server,
-                "connection": edge.connection.name.lower(),
-                **red_fields(edge.client_durations, edge.failed, minutes),
-                "atServer": quantiles(edge.server_durations),
-            }
-            for edge in calls
-        ]
-    }
+    return [
+        {
+            "client": edge.client,
+            "server": edge.server,
+            "connection": edge.connection.name.lower(),
+            **red_fields(edge.client_durations, edge.failed, minutes),
+            "atServer": quantiles(edge.server_durations),
+        }
+        for edge in calls
+    ]
 
 
 def _service(
     service: str, spans: Iterable[OperationMetrics], query: MetricsQuery
-) -> dict[str, object]:
+) -> ServiceRow:
     """Return a service's inbound call metrics, plus its span metrics if it has no calls."""
     minutes = query.last_minute - query.first_minute + 1
     measured = inbound_calls(spans)
     received = [row for row in measured if row.kind in RECEIVERS]
-    fields: dict[str, object] = {
+    fields: ServiceRow = {
         "service": service,
         **aggregate_red_fields(received, minutes),
     }
