@@ -125,9 +125,11 @@ def test_repair_recovers_intact_files_and_reports_every_loss(
         assert records == sorted(STORED - lost)
         assert lost <= (at_risk if name == store else set())
         assert report.records == len(records)
-        assert [f"lost {len(lost)} " in loss for loss in report.losses] == [
-            True
-        ] * bool(lost)
+        definite = [loss for loss in report.losses if "may be lost" not in loss]
+        assert [f"lost {len(lost)} " in loss for loss in definite] == [True] * bool(
+            lost
+        )
+        assert definite == report.losses or (name, path.stem) == (store, "catalog")
     shutil.rmtree(data)
 
 

@@ -1,11 +1,18 @@
-"""Reconstruction of segment metadata from a segment's table."""
+"""Reconstruction of segment metadata and record identities from a segment's table."""
 
 import json
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.store.segments.format.columns import OVERFLOW
+from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
+from zerostate.stack.store.segments.format.json_text import (
+    attributes_from_text,
+    key_text,
+    member_text,
+    value_text,
+)
 from zerostate.stack.store.segments.format.log_table import log_segment_of
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.table import SpanTable
@@ -21,6 +28,21 @@ def reindex_spans(table: pa.Table) -> Segment:
 
 def reindex_logs(table: pa.Table) -> Segment:
     return log_segment_of(table, _keys(table[OVERFLOW]))
+
+
+def row_identity(row: dict[str, Any]) -> str:
+    """Return a record's entire content, regardless of which attributes have a column."""
+    overflow = attributes_from_text(row[OVERFLOW] or "{}")
+    parts = [member_text(key, value) for key, value in overflow]
+    for name, value in row.items():
+        if value is None or name == OVERFLOW:
+            continue
+        if ":" in name:
+            text = value if name.endswith(":j") else value_text(value)
+            parts.append(f"{key_text(attribute_key(name))}:{text}")
+        else:
+            parts.append(f"{name}={value!r}")
+    return "\n".join(sorted(parts))
 
 
 def _keys(objects: pa.ChunkedArray) -> frozenset[str]:

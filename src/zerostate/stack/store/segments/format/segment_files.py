@@ -14,6 +14,7 @@ from weakref import WeakKeyDictionary
 
 import pyarrow as pa
 
+from zerostate._base.files import replace_atomically
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
 
@@ -90,13 +91,29 @@ class SegmentFiles:
         """Return the time since `read` last verified `segment`, or infinity."""
         return self._clock_ns() - self._verified_ns.get(segment, -math.inf)
 
-    def mark_disposable(self, number: int) -> None:
-        """Allow recovery to delete a segment's file if the catalog does not list it.
+    def mark_disposable(self, number: int, merged_into: int = 0) -> None:
+        """Allow the deletion of a segment's file once the catalog does not list it.
 
-        Best effort: without the marker, such a file is quarantined.
+        Best effort: without the marker, recovery quarantines such a file.
+
+        Args:
+            number: The segment.
+            merged_into: The compaction output, which must be verified first.
         """
         with suppress(OSError):
-            self._marker(number).touch(_PRIVATE_FILE)
+            if merged_into:
+                replace_atomically(self._marker(number), b"%d" % merged_into)
+            else:
+                self._marker(number).touch(_PRIVATE_FILE)
+
+    def merged_into(self, number: int) -> int:
+        """Return the compaction output that a segment's marker names, or 0."""
+        try:
+            return int(self._marker(number).read_bytes() or 0)
+        except (FileNotFoundError, ValueError):
+            return 0
+        except OSError as error:
+            raise _io_error(self._marker(number), "read", error) from error
 
     def unmark_disposable(self, number: int) -> None:
         with suppress(OSError):

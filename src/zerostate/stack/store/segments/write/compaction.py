@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import cache
 from threading import Event
 from types import MappingProxyType
 from typing import Final, TypeVar, final
@@ -52,7 +53,7 @@ class Compactor:
 
     A file is live only while the catalog lists it. It is marked as disposable before it
     is added and again before it is removed. An expired file is deleted as soon as no
-    query reads it; a compacted one in the next round.
+    query reads it; a compacted one in the next round, if its replacement is intact.
     """
 
     def __init__(  # noqa: PLR0917  # collaborators
@@ -89,7 +90,9 @@ class Compactor:
         self._expired_ns: int | None = 0
         """`stored_ns` of the newest expired segment whose data the catalog file may still
         hold. Initially set, because the previous process may not have erased it."""
-        self._obsolete: list[int] = []
+        version = segment_set.current
+        listed = {segment.number for segment in (*version.segments, *version.damaged)}
+        self._obsolete = [] if catalog.read_only else list(files.disposable() - listed)
         self._unrecorded: list[int] = []
         """Expired segments that the catalog still lists."""
         self._evicted_spans = 0
@@ -101,6 +104,13 @@ class Compactor:
         Raises:
             StoreUnavailableError: The store is closing; the spans remain in the WAL.
         """
+        self._retry(lambda: self._quarantine_undecodable(memtable))
+        if not memtable.span_count:
+            now = self._time.now()
+            self._retry(lambda: self._catalog.replace(now, logged=memtable.logged))
+            self._segment_set.replace([memtable])
+            self._is_manifest_stale = True
+            return
         segment = memtable.to_segment()
         contents = to_parquet(segment.table)
 
@@ -115,6 +125,17 @@ class Compactor:
         sums = self._rollups(segment.table)
         new = self._retry(write)
         self._commit(new, [memtable], sums, logged=memtable.logged)
+
+    def _quarantine_undecodable(self, memtable: Memtable) -> None:
+        while bodies := memtable.undecodable:
+            now_ns = self._time.now().store_ns
+            try:
+                path = self._quarantine.write("request.otlp", bodies[-1], now_ns)
+            except StoreUnavailableError:
+                self._expire()
+                raise
+            bodies.pop()
+            _log.error("moved an undecodable request to %s", path)
 
     def adopt(self, memtable: Memtable, digest: bytes) -> None:
         """Write a segment for the imported format 1 file with this `digest`.
@@ -206,12 +227,27 @@ class Compactor:
                 self._erased_ns = self._time.now().store_ns
 
     def delete_obsolete_files(self) -> None:
-        """Delete the files of merged and expired segments that no query reads."""
-        pinned = self._segment_set.pinned()
-        for number in self._obsolete[:]:
-            if number not in pinned:
+        """Delete the files of merged and expired segments that no query reads.
+
+        The inputs of a damaged compaction output remain, for repair to adopt, until the
+        output is restored or expires.
+        """
+        pinned, version = self._segment_set.pinned(), self._segment_set.current
+        listed = {s.number: s for s in (*version.segments, *version.damaged)}
+        is_intact = cache(self._is_intact)
+        for number in set(self._obsolete).difference(pinned):
+            output = listed.get(self._files.merged_into(number))
+            if output is None or is_intact(output):
                 self._files.remove(number)
                 self._obsolete.remove(number)
+
+    def _is_intact(self, segment: Segment) -> bool:
+        try:
+            self._files.read(segment)
+        except StoreCorruptError as error:
+            self._segment_set.mark_damaged(segment, error)
+            return False
+        return True
 
     def _merge(self, segments: Sequence[Segment]) -> None:
         tables = {}
@@ -269,7 +305,7 @@ class Compactor:
         # transaction was committed after all.
         numbers = [segment.number for segment in old if isinstance(segment, Segment)]
         for number in numbers:
-            self._files.mark_disposable(number)
+            self._files.mark_disposable(number, merged_into=new.number)
 
         def commit() -> None:
             now = self._time.now()

@@ -37,6 +37,9 @@ class Memtable:
         self.first_start_ns = END_OF_TIME_NS
         """The earliest start time of a published span."""
 
+        self.undecodable: list[bytes] = []
+        """Replayed requests that failed to decode; sealing quarantines them."""
+
         self._published: list[Any] = []
         self._staged: list[Any] = []
         self._converted: list[_Converted] = []

@@ -4,41 +4,57 @@ import re
 from pathlib import Path
 from typing import Final, final
 
+from zerostate._base.files import create_private
 from zerostate.errors import StoreUnavailableError
 
-_NAME: Final = re.compile(r"([0-9]+)-.+")
+_NAME: Final = re.compile(r"\.?([0-9]+)-.+")
+"""A leading dot marks the draft of an interrupted `Quarantine.write`."""
+
 _PRIVATE_DIRECTORY: Final = 0o700
 
 
 @final
 class Quarantine:
-    """The ``quarantine`` directory. File names start with the store time of the move."""
+    """The ``quarantine`` directory. File names start with the store time of their data."""
 
     def __init__(self, data_directory: Path) -> None:
         self.directory: Final = data_directory / "quarantine"
 
-    def add(self, path: Path, now_ns: int, suffix: str = "") -> Path:
+    def add(self, path: Path, stored_ns: int, suffix: str = "") -> Path:
         """Quarantine a file and return its new path. A `suffix` excludes it from `pending`.
 
         Raises:
             StoreUnavailableError: The file cannot be moved.
         """
         try:
-            self.directory.mkdir(_PRIVATE_DIRECTORY, exist_ok=True)
-            while (target := self.directory / f"{now_ns}-{path.name}{suffix}").exists():
-                now_ns += 1
-            return path.rename(target)
+            return path.rename(self._unused_path(f"{path.name}{suffix}", stored_ns))
         except OSError as error:
             raise StoreUnavailableError(
                 f"cannot move {path} to {self.directory}: {error.strerror}"
             ) from error
+
+    def write(self, name: str, contents: bytes, stored_ns: int) -> Path:
+        """Durably quarantine `contents`, or raise `StoreUnavailableError`."""
+        try:
+            create_private(path := self._unused_path(name, stored_ns), contents)
+        except OSError as error:
+            raise StoreUnavailableError(
+                f"cannot write to {self.directory}: {error.strerror}"
+            ) from error
+        return path
+
+    def _unused_path(self, name: str, stored_ns: int) -> Path:
+        self.directory.mkdir(_PRIVATE_DIRECTORY, exist_ok=True)
+        while (path := self.directory / f"{stored_ns}-{name}").exists():
+            stored_ns += 1
+        return path
 
     def pending(self) -> list[Path]:
         """Return the segments that may hold acknowledged data and await a repair."""
         return sorted(self.directory.glob("*.parquet"))
 
     def expire(self, oldest_ns: int) -> None:
-        """Delete files quarantined before `oldest_ns`, whose data is older still.
+        """Delete the files whose data was stored before `oldest_ns`.
 
         Raises:
             StoreUnavailableError: A file cannot be deleted.

@@ -115,13 +115,21 @@ def recover(
 def clear_unlisted(
     catalog: Catalog, files: SegmentFiles, version: SegmentSetVersion, now_ns: int
 ) -> int:
-    """Delete unlisted segments that are marked as disposable, and quarantine the others.
+    """Quarantine the unlisted segments, except those that the compactor may delete.
 
     Returns:
         The number of unlisted files left in place that may hold acknowledged data.
     """
     listed = {segment.number for segment in (*version.segments, *version.damaged)}
-    disposable = files.disposable()
+    marked, last_number = files.disposable(), catalog.position().last_number
+    disposable = {
+        number
+        for number in marked - listed
+        # An uncommitted compaction output replaces nothing, and may be the only intact
+        # copy of a damaged input.
+        if files.merged_into(number) <= last_number
+        and (number <= last_number or not version.damaged)
+    }
     unknown = files.numbers() - listed - disposable
     retired: set[int] = set()
     if not catalog.position().generation:
@@ -131,8 +139,8 @@ def clear_unlisted(
     if catalog.read_only:
         return len(unknown - retired)
     shutil.rmtree(files.temporary, ignore_errors=True)
-    for number in disposable:
-        (files.unmark_disposable if number in listed else files.remove)(number)
+    for number in marked - disposable:
+        files.unmark_disposable(number)
     quarantine = Quarantine(files.directory)
     for number in sorted(unknown):
         path, remedy = files.path(number), repair_command(files.directory)
@@ -175,8 +183,9 @@ def _replay_wal(
             else:
                 counters.corrupt_regions += 1
                 counters.corrupt_bytes += len(body)
+                memtables[-1].undecodable.append(body)
                 _log.error(
-                    "dropped an undecodable request of %d bytes: %s", len(body), outcome
+                    "skipped an undecodable request of %d bytes: %s", len(body), outcome
                 )
         memtables[-1].publish(bodies, range(numbers[0], numbers[-1] + 1))
     return memtables

@@ -1,5 +1,6 @@
 """Reconstruction of a catalog from the segment files, manifest and salvaged rows."""
 
+import logging
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Final, final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from zerostate._base.files import remove_durably
 from zerostate._base.sqlite import ensure_temporary_directory
@@ -17,6 +19,7 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.directory import DataDirectory
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet
+from zerostate.stack.store.segments.format.reindex import row_identity
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
@@ -28,7 +31,6 @@ from zerostate.stack.store.segments.write.catalog_file import (
 from zerostate.stack.store.segments.write.manifest import (
     ACKNOWLEDGED,
     MANIFEST,
-    Entry,
     Manifest,
     Position,
     read_acknowledged,
@@ -47,6 +49,11 @@ REPAIRED: Final = f"{CATALOG}.repaired"
 """A complete new catalog. Renaming the draft to this name commits a repair."""
 
 _DRAFT: Final = f"{CATALOG}.draft"
+
+_UNREADABLE: Final = ".unreadable"
+"""Quarantine suffix after an I/O error, which may be transient: each repair retries."""
+
+_log: Final = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
@@ -115,20 +122,22 @@ def repair_store(
         ) from error
 
 
-def install_repaired(directory: Path, keep_old_at_ns: int | None = None) -> None:
+def install_repaired(directory: Path) -> None:
     """Replace the catalog with the result of a committed repair, if there is one.
 
-    Args:
-        directory: The store's directory.
-        keep_old_at_ns: If given, the old catalog is quarantined at this store time.
+    The old catalog is always quarantined. Nothing proves that all its requests were
+    salvaged, because SQLite ignores a damaged tail of its log and ACKNOWLEDGED may lag.
     """
     if not (directory / REPAIRED).exists():
         return
+    with closing(Catalog(directory / REPAIRED, read_only=True)) as catalog:
+        moment = catalog.moment()
+    now_ns = moment.store_ns if moment else BootTimeClock().wall_ns()
     try:
         for suffix in ("-shm", "-wal", ""):
             old = directory / f"{CATALOG}{suffix}"
-            if keep_old_at_ns is not None and suffix != "-shm" and old.exists():
-                Quarantine(directory).add(old, keep_old_at_ns)
+            if suffix != "-shm" and old.exists():
+                Quarantine(directory).add(old, now_ns)
             remove_durably(old)
         (directory / REPAIRED).rename(directory / CATALOG)
     except OSError as error:
@@ -170,7 +179,7 @@ class _Repair:
             [self._newest.position.last_number, *self._files.numbers()]
         )
         self._segments: list[Segment] = []
-        self._damaged: list[Path] = []
+        self._to_quarantine: list[tuple[Path, int, str]] = []
         self._redundant: list[Path] = []
 
     def run(self, on_loss: Callable[[str], None]) -> RepairReport:
@@ -194,14 +203,13 @@ class _Repair:
         for loss in self._report.losses:
             on_loss(loss)
         draft.rename(self._directory / REPAIRED)
-        now_ns = self._moment.store_ns
-        install_repaired(self._directory, now_ns if self._report.losses else None)
+        install_repaired(self._directory)
         remove_durably(self._directory / MANIFEST)
         manifest.write(self._directory)
         remove_durably(self._directory / ACKNOWLEDGED)
         write_acknowledged(self._directory, last_log_id)
-        for path in self._damaged:
-            self._quarantine.add(path, now_ns, ".damaged")
+        for path, stored_ns, suffix in self._to_quarantine:
+            self._quarantine.add(path, stored_ns, suffix)
         for path in self._redundant:
             path.unlink()
         for number in self._files.disposable():
@@ -227,14 +235,15 @@ class _Repair:
         lost |= {log_id for log_id in old.damaged_ids if log_id > sealed_id}
         path = self._directory / CATALOG
         if count := len(lost - set(ids)) + len(bodies) - len(valid):
+            bound = "" if old.is_complete else " or more"
             self._report.losses.append(
-                f"{path}: lost {count:,} acknowledged request(s) with "
+                f"{path}: lost {count:,}{bound} acknowledged request(s) with "
                 f"{self._signal.unit} that were not in a segment yet"
             )
-        elif not old.is_complete and self._acknowledged_id is None:
+        elif not old.is_complete:
             self._report.losses.append(
-                f"{path}: unreadable; any {self._signal.unit} that were not in a "
-                "segment yet are lost"
+                f"{path}: missing or damaged; any {self._signal.unit} that were not "
+                "in a segment yet may be lost"
             )
         # New ids, so that the next repair finds no gaps to report.
         catalog.skip_log_ids(max([last_id, *ids]))
@@ -247,88 +256,112 @@ class _Repair:
         checksums = {(e.number, e.checksum) for m in self._manifests for e in m.entries}
         for entry in self._newest.entries:
             path = self._files.path(entry.number)
-            try:
-                data = self._files.read_unverified(path)
-            except StoreCorruptError:
-                data = b""
-            if (entry.number, zlib.crc32(data)) in checksums:
+            data = self._read(path)
+            if data is not None and (entry.number, zlib.crc32(data)) in checksums:
                 segment = self._signal.reindex(from_parquet(data))
                 segment = replace(segment, request_bytes=entry.request_bytes)
                 yield _stored(segment, entry.number, entry.stored_ns, data)
             else:
-                self._record_loss(path, entry)
+                self._record_loss(path, data, entry.stored_ns, f"{entry.span_count:,}")
 
-    def _record_loss(self, path: Path, entry: Entry | None = None) -> None:
-        state = "missing"
-        if path.exists():
-            state = f"damaged, moved to {self._quarantine.directory}"
-            self._damaged.append(path)
-        count = f"{entry.span_count:,}" if entry else "an unknown number of"
+    def _read(self, path: Path) -> bytes | None:
+        try:
+            return self._files.read_unverified(path)
+        except StoreCorruptError:
+            return None
+
+    def _record_loss(
+        self, path: Path, data: bytes | None, stored_ns: int, count: str
+    ) -> None:
+        moved = f"moved to {self._quarantine.directory}"
+        if data is not None:
+            state = f"damaged, {moved}"
+            self._to_quarantine.append((path, stored_ns, ".damaged"))
+        elif path.exists():
+            state = f"I/O error, {moved}, where the next repair retries it"
+            self._to_quarantine.append((path, stored_ns, _UNREADABLE))
+        else:
+            state = "missing"
         self._report.losses.append(f"{path}: {state}; lost {count} {self._signal.unit}")
 
     def _unlisted(self, logged: list[Segment]) -> Iterator[Segment]:
         """Yield the rows of unlisted and quarantined files that are stored nowhere else."""
         present = self._files.numbers()
-        unlisted = present - {entry.number for entry in self._newest.entries}
-        last_number = self._newest.position.last_number
-        retired = {n for n in unlisted & self._files.disposable() if n <= last_number}
+        listed = {entry.number for entry in self._newest.entries}
+        lost = listed - {segment.number for segment in self._segments}
+        retired = {
+            number
+            for number in (present - listed) & self._files.disposable()
+            if (output := self._files.merged_into(number)) not in lost
+            and max(number, output) <= self._newest.position.last_number
+        }
         self._redundant += map(self._files.path, retired)
-        paths = [*map(self._files.path, sorted(unlisted - retired))]
+        paths = [*map(self._files.path, sorted(present - listed - retired))]
         paths += self._quarantine.pending()
+        paths += sorted(self._quarantine.directory.glob(f"*{_UNREADABLE}"))
         # Measure ages from the newest file, so that downtime does not count.
         all_paths = (*paths, *map(self._files.path, present))
         newest_ns = max((path.stat().st_mtime_ns for path in all_paths), default=0)
         for path in paths:
-            try:
-                data = self._files.read_unverified(path)
-                table = from_parquet(data, verify=True)
-                segment = self._signal.reindex(table)
-                new_rows = self._new_rows(segment, logged)
-            except (
-                StoreCorruptError,
-                pa.ArrowException,
-                OSError,
-                KeyError,
-                ValueError,
-            ):
-                self._record_loss(path)
-                continue
             age_ns = newest_ns - path.stat().st_mtime_ns
             stored_ns = max(1, self._moment.store_ns - age_ns)
-            if len(new_rows) == len(table) and path.parent == self._directory:
+            data = self._read(path)
+            try:
+                table = from_parquet(data or b"", verify=True)
+                segment = self._signal.reindex(table)
+            except (pa.ArrowException, OSError, KeyError, ValueError):
+                if data is not None or path.suffix != _UNREADABLE:
+                    self._record_loss(path, data, stored_ns, "an unknown number of")
+                continue
+            new_rows = self._new_rows(segment, logged)
+            if duplicates := len(table) - len(new_rows):
+                # Equal records may still be distinct events.
+                self._to_quarantine.append((path, stored_ns, ".duplicate"))
+                _log.warning(
+                    "%s: skipping %d duplicate %s; moving the file to %s",
+                    path,
+                    duplicates,
+                    self._signal.unit,
+                    self._quarantine.directory,
+                )
+            elif data and path.parent == self._directory:
                 yield _stored(segment, int(path.stem), stored_ns, data)
                 continue
-            self._redundant.append(path)
+            else:
+                self._redundant.append(path)
             if new_rows:
                 segment = self._signal.reindex(table.take(new_rows))
-                data = to_parquet(segment.table)
+                contents = to_parquet(segment.table)
                 self._last_number += 1
-                segment = _stored(segment, self._last_number, stored_ns, data)
+                segment = _stored(segment, self._last_number, stored_ns, contents)
                 self._files.mark_disposable(segment.number)
-                self._files.write(segment, data)
+                self._files.write(segment, contents)
                 yield segment
 
     def _new_rows(self, segment: Segment, logged: list[Segment]) -> list[int]:
         """Return the rows of `segment` that neither another segment nor the log holds."""
-        stored = Counter[tuple[object, ...]]()
+        stored, duplicates = Counter[str](), set[int]()
+        candidates: dict[int, str] = {}
         for other in (*self._segments, *logged):
             if (
                 other.first_start_ns <= segment.last_start_ns
                 and other.last_start_ns >= segment.first_start_ns
             ):
                 table = other.table or from_parquet(self._files.read(other))
-                stored.update(self._identities(table))
-        rows = []
-        for row, identity in enumerate(self._identities(segment.table)):
+                stored.update(self._identities(table, segment.table).values())
+                candidates |= self._identities(segment.table, table)
+        for row, identity in candidates.items():
             if stored[identity]:
                 stored[identity] -= 1
-            else:
-                rows.append(row)
-        return rows
+                duplicates.add(row)
+        return [row for row in range(segment.span_count) if row not in duplicates]
 
-    def _identities(self, table: pa.Table) -> Iterator[tuple[object, ...]]:
-        columns = (table[name].to_pylist() for name in self._signal.identity)
-        return zip(*columns, strict=True)
+    def _identities(self, table: pa.Table, other: pa.Table) -> dict[int, str]:
+        """Return the identity of each row of `table` whose timestamp occurs in `other`."""
+        name = self._signal.time_column
+        rows = pc.indices_nonzero(pc.is_in(table[name], other[name]))
+        identities = map(row_identity, table.take(rows).to_pylist())
+        return dict(zip(rows.to_pylist(), identities, strict=True))
 
     def _add(self, catalog: Catalog, segment: Segment) -> None:
         sums = self._signal.sums and self._signal.sums(segment.table, None)

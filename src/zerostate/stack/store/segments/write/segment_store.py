@@ -115,6 +115,7 @@ class SegmentStore:
 
     def _record_start(self) -> None:
         try:
+            self.compactor.delete_obsolete_files()
             self.catalog.replace(self._time.now())
         except StoreUnavailableError as error:
             # Queries work on a full disk, and expiry may free it.
@@ -254,7 +255,7 @@ class SegmentStore:
         version = self.segment_set.current
         age_ns = self._time.now().store_ns - self._first_write_ns
         if (
-            version.memtables[-1].span_count
+            version.memtables[-1].logged
             and age_ns >= min(_SEAL_AFTER_NS, self._bounds.keep_s * NS_PER_S / 10)
             and len(version.memtables) < _MAX_MEMTABLES
             and not self.compactor.failures.error

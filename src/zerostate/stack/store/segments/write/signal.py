@@ -12,7 +12,6 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
-from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, OVERFLOW
 from zerostate.stack.store.segments.format.log_table import log_segment
 from zerostate.stack.store.segments.format.reindex import reindex_logs, reindex_spans
 from zerostate.stack.store.segments.format.segment import Segment
@@ -29,7 +28,7 @@ class Signal:
         decode: Decodes requests to columns, and returns the outcome of each request.
         segment: Builds an in-memory segment from decoded columns.
         reindex: Builds an in-memory segment from the table of a segment file.
-        identity: The columns that identify a record, for deduplication.
+        time_column: The column with a record's timestamp.
         unit: The plural name of the records, for messages.
         sums: Computes a table's rollups, reusing its service graph if given. None if
             the signal has no rollups.
@@ -40,7 +39,7 @@ class Signal:
     ]
     segment: Callable[[Sequence[Any]], Segment]
     reindex: Callable[[pa.Table], Segment]
-    identity: tuple[str, ...]
+    time_column: str
     unit: str
     sums: Callable[[pa.Table, ServiceGraph | None], EncodedRollups] | None = None
 
@@ -57,7 +56,7 @@ SPANS: Final = Signal(
     decode_requests,
     _span_segment,
     reindex_spans,
-    ("trace_id", "span_id", "kind", "start_ns"),
+    "start_ns",
     "spans",
     EncodedRollups.of_spans,
 )
@@ -65,7 +64,6 @@ LOG_RECORDS: Final = Signal(
     decode_logs,
     _log_segment,
     reindex_logs,
-    # Which attributes are in `OVERFLOW` varies from segment to segment.
-    tuple(name for name in LOG_SCHEMA.names if name != OVERFLOW),
+    "time_ns",
     "log records",
 )

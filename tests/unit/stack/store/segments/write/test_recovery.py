@@ -70,7 +70,7 @@ def test_repair_with_nothing_but_segments_drops_duplicates(data):
 
     [report] = repair(data)
 
-    assert "not in a segment yet are lost" in report.losses[0]
+    assert "not in a segment yet may be lost" in report.losses[0]
     assert with_store(data, state) == (ALL[:12], 0)
 
 
