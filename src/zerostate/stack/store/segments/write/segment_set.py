@@ -20,7 +20,7 @@ class SegmentSetVersion:
 
     Attributes:
         segments: The readable segments on disk.
-        unsealed: The memtables; the last one is active.
+        memtables: The memtables; the last one is active.
         damaged: The unreadable segments on disk.
     """
 
