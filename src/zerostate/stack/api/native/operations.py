@@ -137,7 +137,7 @@ def _operations_response(
             "service": service,
             "operation": operation,
             "kind": kind_name(kind),
-            **aggregate_red_fields(group, minutes),
+            **aggregate_red_fields(group, minutes),  # type: ignore[typeddict-item]  # optional keys follow
             "slowest": slowest_of(group),
         }
         if query.step_minutes:

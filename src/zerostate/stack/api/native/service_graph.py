@@ -91,7 +91,7 @@ def _service(
     received = [row for row in measured if row.kind in RECEIVERS]
     fields: ServiceRow = {
         "service": service,
-        **aggregate_red_fields(received, minutes),
+        **aggregate_red_fields(received, minutes),  # type: ignore[typeddict-item]  # optional keys follow
     }
     if not received:
         fields["spans"] = aggregate_red_fields(measured, minutes)
