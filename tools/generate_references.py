@@ -1,4 +1,4 @@
-"""Generator of the configuration, CLI, environment and Python API references.
+"""Generator of the configuration, CLI, environment, Python API and HTTP API references.
 
 python tools/generate_references.py            write the files
 python tools/generate_references.py --check    exit 1 if one of them is stale
@@ -8,6 +8,7 @@ import ast
 import dataclasses
 import enum
 import inspect
+import json
 import os
 import re
 import sys
@@ -20,6 +21,7 @@ from typing import Any
 import typer
 import yaml
 from generate_semconv import ROOT, table, write_or_check
+from http_reference import http_page, openapi
 
 from zerostate.cli.main import app
 from zerostate.telemetry.known_variables import KNOWN_VARIABLES
@@ -39,8 +41,11 @@ def render() -> dict[Path, str]:
         DOCS / "reference" / "cli.md": ("Command-line reference", cli_page()),
         DOCS / "reference" / "environment.md": ("Environment variables", env_page()),
         DOCS / "reference" / "api.md": ("Python API", api_page()),
+        DOCS / "reference" / "http-api.md": ("HTTP API", http_page()),
     }
-    files = {}
+    files = {
+        DOCS / "reference" / "openapi.json": json.dumps(openapi(), indent=1) + "\n"
+    }
     for path, (title, body) in pages.items():
         generator = os.path.relpath(Path(__file__).resolve(), path.parent)
         notice = f"[Generated]({generator}) by `make docs`; do not edit."

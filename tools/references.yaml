@@ -6,6 +6,9 @@ introductions:
   cli: |
     Every command and option of `zerostate`. `zerostate COMMAND --help` prints the same text.
     An option takes precedence over its [environment variable](environment.md).
+  http-api: |
+    Every route of the UI port (16686 by default) and the OTLP/HTTP port (4318).
+    [openapi.json](openapi.json) describes the API routes in OpenAPI 3.1.
   environment: |
     Every `ZEROSTATE_*` and `OTEL_*` variable that ZeroState reads. Command-line options and
     arguments in code take precedence over variables. The tracing library ignores an invalid

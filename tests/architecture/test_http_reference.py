@@ -1,0 +1,72 @@
+"""The OpenAPI description matches a running stack; test_references.py checks staleness."""
+
+import json
+import re
+import time
+
+import httpx
+import pytest
+from jsonschema import validate
+
+from architecture.repository import ROOT, package_files
+from kit.processes.stack import StackProcess
+
+SPEC = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text())
+TRACE, LINKED, SPAN = "ab" * 16, "cd" * 16, "01" * 8
+VALUES = {"trace_id": TRACE, "span_id": SPAN, "service": "web", "step": "1m"}
+
+
+def resource(service, **span):
+    now_ns = time.time_ns() - 10**9
+    times = {"startTimeUnixNano": str(now_ns), "endTimeUnixNano": str(now_ns + 10**6)}
+    name = {"key": "service.name", "value": {"stringValue": service}}
+    return {
+        "resource": {"attributes": [name]},
+        "scopeSpans": [{"spans": [{"traceId": TRACE, "name": "op", **times, **span}]}],
+    }
+
+
+def check(response, expected):
+    if schema := expected.get("content", {}).get("application/json", {}).get("schema"):
+        validate(response.json(), schema | {"components": SPEC["components"]})
+
+
+def test_every_native_route_in_the_source_is_documented():
+    # The generator lists the routes that the running stack adds to its application.
+    paths = {
+        path
+        for file in package_files()
+        for path in re.findall(r'Route\(\s*"(/api/zs/[^"]+)"', file.read_text())
+    }
+
+    assert paths
+    assert paths <= SPEC["paths"].keys()
+
+
+@pytest.mark.slow
+def test_native_responses_match_their_schemas(tmp_path):
+    links = [{"traceId": LINKED, "spanId": SPAN}]
+    spans = [
+        resource("web", spanId=SPAN, kind=3, links=links),
+        resource("bank", spanId="02" * 8, parentSpanId=SPAN, kind=2),
+    ]
+    with (
+        StackProcess(tmp_path) as stack,
+        httpx.Client(base_url=stack.ready["ui"]) as client,
+    ):
+        client.post("/api/zs/import", json={"resourceSpans": spans}).raise_for_status()
+        statuses = set()
+        for path, item in SPEC["paths"].items():
+            if not path.startswith("/api/zs/") or "get" not in item:
+                continue
+            names = {parameter["name"] for parameter in item["get"]["parameters"]}
+            params = {name: VALUES[name] for name in names & {"service", "step"}}
+            response = client.get(path.format(message_id="m", **VALUES), params=params)
+            responses = item["get"]["responses"]
+            check(response, responses["200" if response.is_success else "default"])
+            statuses.add(response.status_code)
+            if "schema" in responses["200"]["content"]["application/json"]:
+                assert response.is_success, path
+                assert all(response.json().values()), f"{path}: empty list"
+
+    assert statuses == {200, 400, 404}

@@ -1,0 +1,233 @@
+# The parts of the HTTP API reference that the route table does not provide.
+
+conventions: |
+  ## Authentication
+
+  On loopback, no token is needed by default. With `--host`, send `Authorization: Bearer TOKEN`; see
+  [Access](../guides/operations.md#access). `/v1/*` and `/api/zs/import` require the write permission,
+  and the other routes of the UI port the read permission. The UI port rejects cross-origin requests.
+
+  ## Errors
+
+  | status | cause |
+  |---|---|
+  | 400 | invalid parameter or body, ambiguous trace ID prefix, or a comparison that timed out |
+  | 401 | missing or unknown token |
+  | 403 | missing permission, or a rejected `Host` or `Origin` header |
+  | 404 | unknown route, trace, span or message |
+  | 503 | the store is unavailable, or too many requests are in flight |
+
+  | API | error body |
+  |---|---|
+  | `/api/zs`, `/api/v3` | `{"error": {"httpCode": 400, "message": "…"}}` |
+  | Jaeger v1, and unknown paths under `/api` | `{"data": null, "errors": [{"code": 400, "msg": "…"}]}` |
+  | Tempo; authentication and request limit errors on the UI port | plain text |
+
+  In both JSON forms, `position` is the offset of a TraceQL syntax error, and `candidates` lists the
+  trace IDs that match an ambiguous prefix. `prettyPrint=true` indents the responses of query routes
+  under `/api`.
+
+  ## Time ranges
+
+  On `/api/zs`, a time is RFC 3339 or a Unix timestamp in s, ms, µs or ns; the unit is inferred from the
+  magnitude. `end` defaults to now, and `start` to `since` (default `1h`) before `end`. Jaeger and Tempo
+  routes use the time formats of those APIs.
+
+  ## Partial results
+
+  `"partial": true` marks an incomplete result: the search timed out, or segment files are damaged. In the
+  second case the body also has `warnings`, and every query response has the `ZeroState-Partial` header; see
+  [Damage and repair](../guides/storage.md#damage-and-repair). Paginated responses contain
+  `nextPageToken` if there may be more results. Clients must ignore unknown response fields.
+
+# A route refers to these by name. `name!` is required; `name@variant` selects another description.
+parameters:
+  trace_id: trace ID in hex, or a unique prefix
+  span_id: span ID in hex
+  message_id: gossip message ID
+  tag: attribute name
+  start: start of the time range
+  end: end of the time range
+  since: length of the time range without `start`, such as `15m`
+  since@backtest: period to evaluate; `24h` by default
+  service: service name
+  step: interval of the time series in `points`, in whole minutes, such as `5m`
+  operation: span name
+  kind: span kind, such as `server`
+  pageToken: "`nextPageToken` of the previous response"
+  limit@logs: page size; 100 by default, at most 1,000
+  limit@tasks: page size; 50 by default, at most 200
+  words: up to 16 case-insensitive substrings of the body; quote a phrase
+  severity: minimum severity, as a name such as `warn` or an OTLP number
+  attributes: JSON object of attributes that must match
+  traceId: trace ID; without a time range, all time is searched
+  spanId: span ID
+  order: "`newest` (default) or `oldest`"
+  q: TraceQL query for the spans to consider; all by default
+  selection: TraceQL span filter; required without a baseline range
+  selectionStart: start of the selection within the time range
+  selectionEnd: end of the selection within the time range
+  baselineStart: start of the baseline range; excludes `selection`
+  baselineEnd: end of the baseline range
+  form: "`segments` (default) or `columns`"
+  text: text to search for
+  of: attribute name, optionally prefixed with `span.` or `resource.`
+  rule: "`id` of an active rule"
+  query.serviceName: service name
+  query.operationName: span name
+  query.attributes: JSON object of attributes that must match
+  query.traceql: TraceQL query, combined with the other conditions
+  query.durationMin: minimum duration, such as `5ms`
+  query.durationMax: maximum duration
+  query.startTimeMin: RFC 3339; overrides `start`
+  query.startTimeMax: RFC 3339; overrides `end`
+  query.searchDepth: page size; 100 by default
+  query.order: "`newest` (default), or `longest`, which returns a single page"
+  query.pageToken: "`nextPageToken` of the previous response"
+
+# Fields of the types in zerostate.stack.api.native.schemas.
+fields:
+  p50: median duration in µs, estimated from a histogram
+  p95: 95th percentile in µs, estimated
+  p99: 99th percentile in µs, estimated
+  calls: number of calls
+  ServiceGraph.calls: edges; durations are measured by the client
+  errors: number of failed calls
+  callsPerSecond: mean rate
+  errorRatio: "`errors` divided by `calls`"
+  total: sum of the durations in µs
+  start: Unix time in µs, rounded down to a minute
+  end: Unix time in µs, rounded up to a minute
+  duration: in µs
+  kind: span kind in lower case
+  points: non-empty steps; only with `step`
+  spans: metrics of all spans; only for a service without incoming calls
+  connection: "`request`, `messaging`, `database` or `external`"
+  atServer: durations measured by the server
+  direction: "`in` or `out`"
+  ownSpanIds: the spans of the requested trace that have this link
+  rootServiceName: empty if the linked trace is not stored
+  spanNames: up to 50 distinct names
+
+# A route is a summary, or a mapping with `summary` and optional `query`, `body`, `returns` (a type name)
+# and `media` (if the response is not JSON).
+sections:
+  Native API:
+    /api/zs/about: Version, ports, settings, disk usage, and the reason why spans cannot be stored, if any.
+    /api/zs/ledger: Counts of received, stored, queued and dropped spans, in total and per pipeline and exporter.
+    /api/zs/dropped-spans: Recently dropped `spans`, each with the `component` and `reason`.
+    /api/zs/import:
+      summary: Stores a trace file of up to 64 MiB after decompression. Returns `format`, `spanCount`, `leftOut`, `traceCount` and up to 100 `traceIds`.
+      body: [application/octet-stream]
+    /api/zs/spans:
+      summary: Matching spans as OTLP JSON, paginated.
+      query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.searchDepth query.order query.pageToken
+    /api/zs/traces/{trace_id}/outline: The spans of a trace without attributes, as one array per field.
+    /api/zs/traces/{trace_id}/spans/{span_id}: The spans with this ID as OTLP JSON.
+    /api/zs/traces/{trace_id}/mentions:
+      summary: The spans that contain a text. `spanIds` is the concatenation of their IDs.
+      query: text!
+    /api/zs/traces/{trace_id}/values:
+      summary: One attribute of every span. `value` holds an index into `values` for each ID in `spanIds`.
+      query: of!
+    /api/zs/traces/{trace_id}/critical-path:
+      summary: The critical path of a trace.
+      query: form
+    /api/zs/links/{trace_id}:
+      summary: Incoming and outgoing span links of a trace.
+      returns: Links
+    /api/zs/operations:
+      summary: Rate, error and duration metrics per operation.
+      query: start end since service step
+      returns: Operations
+    /api/zs/services:
+      summary: Metrics of each service's incoming calls.
+      query: start end since service step
+      returns: Services
+    /api/zs/service-graph:
+      summary: Metrics of services and of the calls between them.
+      query: start end since service step
+      returns: ServiceGraph
+    /api/zs/durations:
+      summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
+      query: service! start end since step operation kind
+    /api/zs/compare:
+      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range, also the changes of up to 100 `operations`.
+      query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd
+    /api/zs/logs:
+      summary: Matching `logs` as OTLP JSON records, each with its `service`, `resource` and `scope`; paginated.
+      query: start end since service words severity attributes traceId spanId order limit@logs pageToken
+    /api/zs/logs/volume:
+      summary: Record `counts` by severity, in steps of `stepNanos` from `startTimeUnixNano`. `traceId` requires a time range here.
+      query: start end since service words severity attributes traceId spanId
+    /api/zs/logs/services: The `services` that have logs.
+    /api/zs/alerts: The loaded `rules` with their states and alerts, and any reload or webhook `problem`.
+    /api/zs/alerts/check:
+      summary: Backtests a rules file against stored spans. Each of `rules` has an `error` or the periods in which it would have `fired`.
+      query: since@backtest
+      body: [application/yaml]
+    /api/zs/alerts/history:
+      summary: The values of a rule over time (`points`) and the periods in which it would have `fired`.
+      query: rule! since@backtest
+    /api/zs/tasks:
+      summary: Recent `tasks` of the peer network, newest first; paginated.
+      query: start end since limit@tasks pageToken
+    /api/zs/tasks/{trace_id}: One task, checked against its signed receipts and payments.
+    /api/zs/network:
+      summary: The `peers` and their `connections`.
+      query: start end since
+    /api/zs/network/messages:
+      summary: The latest 100 gossip `messages`.
+      query: start end since
+    /api/zs/network/messages/{message_id}:
+      summary: The arrival time of a gossip message at each peer.
+      query: start end since
+  Jaeger API:
+    /api/services: Service names.
+    /api/services/{service}/operations: Operation names of a service.
+    /api/operations: Operations of `service`, with their span kinds.
+    /api/traces: Trace search, in Jaeger JSON.
+    /api/traces/{trace_id}: One trace in Jaeger JSON.
+    /api/dependencies: Call counts between services.
+    /api/transform:
+      summary: Converts OTLP JSON to Jaeger JSON without storing it.
+      body: [application/json]
+    /api/metrics/latencies: Latency quantiles over time.
+    /api/metrics/calls: Call rates over time.
+    /api/metrics/errors: Error ratios over time.
+    /api/metrics/minstep: The minimum step of these series.
+    /api/v3/services: Service names.
+    /api/v3/operations: Operations of `service`, with their span kinds.
+    /api/v3/traces: Trace search, in OTLP JSON.
+    /api/v3/traces/{trace_id}: One trace in OTLP JSON.
+    /api/v3/trace-summaries: Trace search that returns one summary per trace.
+  Tempo API:
+    /tempo/ready: {summary: Readiness check., media: text/plain}
+    /tempo/api/echo: {summary: Connection test., media: text/plain}
+    /tempo/api/status/buildinfo: Build information.
+    /tempo/api/traces/{trace_id}: One trace, in JSON or protobuf.
+    /tempo/api/v2/traces/{trace_id}: One trace in the v2 envelope, in JSON or protobuf.
+    /tempo/api/search: Trace search by TraceQL or tags.
+    /tempo/api/search/tags: Attribute names.
+    /tempo/api/v2/search/tags: Attribute names by scope.
+    /tempo/api/search/tag/{tag}/values: Values of an attribute.
+    /tempo/api/v2/search/tag/{tag}/values: Values of an attribute, with their types.
+    /tempo/api/metrics/query_range: TraceQL metrics over time.
+    /tempo/api/metrics/query: TraceQL metrics as one value per series.
+  Monitoring:
+    /metrics: {summary: Span metrics and the stack's own metrics for Prometheus., media: text/plain}
+    /healthz: 503 if spans cannot be stored, otherwise 200 with `status` `ok` or `degraded`.
+    /readyz: 503 if spans cannot be stored, otherwise 200.
+  OTLP/HTTP:
+    /v1/traces:
+      summary: Stores spans, and responds once they are stored.
+      body: &otlp [application/x-protobuf, application/json]
+    /v1/logs: {summary: Stores log records., body: *otlp}
+    /v1/metrics: {summary: Accepts and discards metrics., body: *otlp}
+
+introductions:
+  Native API: Served on the UI port. The web UI and the CLI use these routes.
+  Jaeger API: See [Search API](../guides/tracing.md#search-api) for parameters.
+  Tempo API: See [Tempo API](../guides/query.md#tempo-api).
+  Monitoring: See [Monitoring](../guides/operations.md#monitoring).
+  OTLP/HTTP: See [OTLP ingestion](../guides/tracing.md#otlp-ingestion) for limits and backpressure.
