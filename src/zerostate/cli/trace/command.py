@@ -90,21 +90,35 @@ def trace_import(
             f" {DEFAULT_OTLP_URL}.",
         ),
     ] = None,
+    shift_to_now: Annotated[
+        bool,
+        typer.Option(
+            "--shift-to-now",
+            help="Shift all timestamps by one offset, so that the latest is now.",
+        ),
+    ] = False,
     url: StackUrl = "",
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
     """Import trace files into a running stack.
 
-    Accepts OTLP (JSON or protobuf), OpenTelemetry Collector file exports, Jaeger JSON
-    and Zipkin v2 JSON, optionally compressed with gzip or zstd.
+    Accepts OTLP (JSON or protobuf), OpenTelemetry Collector file exports, Grafana
+    downloads, Jaeger JSON and Zipkin v2 JSON, optionally compressed with gzip or zstd.
+    Log records in OTLP JSON are imported too.
     """
     from zerostate.cli.trace.importer import discover_receiver, import_files
 
     with json_errors(as_json=as_json):
         if endpoint is None:
             endpoint = discover_receiver(url) if url else DEFAULT_OTLP_URL
-        return import_files(files, endpoint=endpoint, as_json=as_json, url=url)
+        return import_files(
+            files,
+            endpoint=endpoint,
+            as_json=as_json,
+            url=url,
+            shift_to_now=shift_to_now,
+        )
 
 
 TraceQl = Annotated[

@@ -2,13 +2,21 @@
 
 import asyncio
 import shlex
+import shutil
 import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import IO, Final, final
 from urllib.parse import urlsplit
 
@@ -21,9 +29,22 @@ from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import connection_error, open_query
 from zerostate.cli.text import format_count
-from zerostate.errors import ConfigError, InputFileError, QueryError, TraceNotFoundError
+from zerostate.errors import (
+    ConfigError,
+    InputFileError,
+    QueryError,
+    TraceFileError,
+    TraceNotFoundError,
+)
 from zerostate.stack.otlp import TraceBatch, read_export_response, read_status
-from zerostate.stack.trace_files import Portion, read_trace_file, requests_of
+from zerostate.stack.otlp.editable_logs import LogEntry, decode_entries, encode_entries
+from zerostate.stack.trace_files import (
+    Portion,
+    latest_time_ns,
+    read_trace_file,
+    requests_of,
+    shifted,
+)
 from zerostate.telemetry import TelemetryConfig
 from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export.tls import TlsConfig
@@ -45,7 +66,12 @@ MAX_ATTEMPTS: Final = 60
 MAX_RETRY_DELAY_S: Final = 10
 """Upper limit for the receiver's ``Retry-After``."""
 
+_LOG_BATCH_BYTES: Final = 1 << 20
+_LOG_BATCH_RECORDS: Final = 500
+"""With their resources, log batches of this size stay below the request limit of 4 MiB."""
+
 _PATH: Final = "/v1/traces"
+_LOGS_PATH: Final = "/v1/logs"
 _OK: Final = 200
 _RETRYABLE: Final = (429, 502, 503, 504)
 """Retryable response codes from the OTLP specification."""
@@ -58,6 +84,7 @@ class ImportedFile:
     path: Path
     format: str = ""
     span_count: int = 0
+    log_count: int = 0
     trace_ids: dict[str, None] = field(default_factory=dict)
     """In order of appearance, at most `MAX_COUNTED_TRACES`."""
     left_out: Counter[tuple[str, str]] = field(default_factory=Counter)
@@ -66,8 +93,9 @@ class ImportedFile:
 
     def add(self, portion: Portion) -> None:
         """Record the format, skipped items and trace ids of a decoded portion."""
-        self.format = self.format or portion.format
-        if portion.left_out or portion.because:
+        if not self.trace_ids:
+            self.format = portion.format
+        if (portion.left_out or portion.because) and not portion.logs:
             self.left_out[portion.what, portion.because] += portion.left_out
         for resource in portion.batch.resource_spans:
             for scope in resource.scope_spans:
@@ -75,11 +103,15 @@ class ImportedFile:
                     if len(self.trace_ids) < MAX_COUNTED_TRACES:
                         self.trace_ids[span.trace_id.hex()] = None
 
+    def fail(self, error: InputFileError) -> None:
+        self.failure = replace(failure_of(error), message=f"{self.path}: {error}")
+
     def as_json(self) -> dict[str, object]:
         document: dict[str, object] = {
             "file": str(self.path),
             "format": self.format,
             "spans": self.span_count,
+            "logs": self.log_count,
             "trace_ids": list(self.trace_ids),
             "left_out": [
                 {"count": count, "what": kind, "because": reason}
@@ -92,9 +124,11 @@ class ImportedFile:
 
     def lines(self, url: str = "") -> Iterator[tuple[str, bool]]:
         """Yield the text report as ``(line, is_error)`` pairs."""
-        if self.failure is None or self.span_count:
+        if self.failure is None or self.span_count or self.log_count:
             is_capped = len(self.trace_ids) == MAX_COUNTED_TRACES
             traces = format_count(len(self.trace_ids), "trace") + " or more" * is_capped
+            if self.log_count:
+                traces += f", {format_count(self.log_count, 'log record')}"
             format_note = f" ({self.format})" if self.format else ""
             yield (
                 f"{self.path}: {format_count(self.span_count, 'span')}, {traces}{format_note}",
@@ -122,37 +156,39 @@ class SpanSender:
         self._url = url
         self._sleep = sleep
 
-    def send(self, request: bytes) -> tuple[int, str]:
-        """Send an ``ExportTraceServiceRequest``, retrying while the receiver is busy.
+    def send(self, request: bytes, path: str = _PATH) -> tuple[int, str]:
+        """Send an export request to `path`, retrying while the receiver is busy.
 
         Returns:
-            The number of spans that the receiver rejected, and its reason.
+            The number of items that the receiver rejected, and its reason.
 
         Raises:
             QueryError: The receiver is unreachable or rejected the request.
         """
         attempts = 1
-        response = self._post(request)
+        url = self._url.removesuffix(_PATH) + path
+        response = self._post(url, request)
         while response.status_code in _RETRYABLE and attempts < MAX_ATTEMPTS:
             self._sleep(_retry_delay_s(response))
             attempts += 1
-            response = self._post(request)
+            response = self._post(url, request)
         if response.status_code == _OK:
+            # The responses of all signals have the same wire format.
             return read_export_response(response.content)
         detail = one_line(read_status(response.content)[:200].strip())
-        raise QueryError(f"{self._url} returned HTTP {response.status_code}: {detail}")
+        raise QueryError(f"{url} returned HTTP {response.status_code}: {detail}")
 
-    def _post(self, request: bytes) -> httpx.Response:
+    def _post(self, url: str, request: bytes) -> httpx.Response:
         headers = {"Content-Type": "application/x-protobuf"}
         try:
-            return self._client.post(self._url, content=request, headers=headers)
+            return self._client.post(url, content=request, headers=headers)
         except (httpx.ConnectError, httpx.ConnectTimeout) as exc:
             raise connection_error(
-                self._url, exc, f"cannot connect to an OTLP receiver at {self._url}"
+                url, exc, f"cannot connect to an OTLP receiver at {url}"
             ) from exc
         except httpx.HTTPError as exc:
             reason = str(exc) or type(exc).__name__
-            raise QueryError(f"request to {self._url} failed: {reason}") from exc
+            raise QueryError(f"request to {url} failed: {reason}") from exc
 
 
 @contextmanager
@@ -226,22 +262,46 @@ def receiver_from_about(about: object, ui_url: str) -> str:
 
 
 def import_files(
-    files: Sequence[Path], *, endpoint: str, as_json: bool, url: str = ""
+    files: Sequence[Path],
+    *,
+    endpoint: str,
+    as_json: bool,
+    url: str = "",
+    shift_to_now: bool = False,
 ) -> int:
     """Import `files`, print a result for each, and return the exit code.
 
     An invalid file does not stop the remaining imports. `url` is the value of
-    ``--url``, if set.
+    ``--url``, if set. `shift_to_now` adds one offset to the timestamps of all files, so
+    that the latest becomes the current time.
     """
     progress = Progress()
     results: list[ImportedFile] = []
-    with open_sender(endpoint) as sender, progress.shown():
+    offset_ns = 0
+    with open_sender(endpoint) as sender, progress.shown(), ExitStack() as cleanup:
+        copies: dict[Path, IO[bytes]] = {}
+        if shift_to_now:
+            # Finding the offset takes an extra pass, but a pipe can be read only once.
+            for path in dict.fromkeys(files):
+                with suppress(InputFileError), _open_input(path) as stream:
+                    if path == STANDARD_INPUT or not stream.seekable():
+                        copies[path] = cleanup.enter_context(TemporaryFile())
+                        shutil.copyfileobj(stream, copies[path])
+            latest_ns = max(_latest_time_ns(path, copies.get(path)) for path in files)
+            offset_ns = time.time_ns() - latest_ns if latest_ns else 0
         for path in files:
             results.append(ImportedFile(path))
-            if not import_file(results[-1], sender, progress):
+            if not import_file(
+                results[-1],
+                sender,
+                progress,
+                offset_ns=offset_ns,
+                copy=copies.get(path),
+            ):
                 break
     if as_json:
-        print_json({"files": [result.as_json() for result in results]})
+        shift = {"shift_ns": offset_ns} if shift_to_now else {}
+        print_json({"files": [result.as_json() for result in results], **shift})
     else:
         print_lines(line for result in results for line in result.lines(url))
     failures = [result.failure for result in results if result.failure is not None]
@@ -250,10 +310,32 @@ def import_files(
     return failures[0].exit_code if failures else EXIT_OK
 
 
-def import_file(imported: ImportedFile, sender: SpanSender, progress: Progress) -> bool:
-    """Send one file and record the result in `imported`; return False if the receiver failed."""
+def import_file(
+    imported: ImportedFile,
+    sender: SpanSender,
+    progress: Progress,
+    *,
+    offset_ns: int = 0,
+    copy: IO[bytes] | None = None,
+) -> bool:
+    """Send one file and record the result in `imported`; return False if the receiver failed.
+
+    `copy`, if given, is read instead of the file.
+    """
+    logs = _LogImport(imported, sender)
+
+    def batches() -> Iterator[TraceBatch]:
+        try:
+            for original in _read(imported.path, copy):
+                portion = shifted(original, offset_ns)
+                imported.add(portion)
+                logs.add(portion.logs)
+                yield portion.batch
+        except InputFileError as exc:
+            imported.fail(exc)
+
     try:
-        for request, span_count in requests_of(_batches(imported)):
+        for request, span_count in requests_of(batches()):
             rejected, reason = sender.send(request)
             if rejected:
                 imported.left_out["span", reason] += rejected
@@ -262,19 +344,66 @@ def import_file(imported: ImportedFile, sender: SpanSender, progress: Progress) 
     except QueryError as exc:
         imported.failure = failure_of(exc)
         return False
+    logs.flush()
+    if imported.failure is None and not imported.span_count and not imported.log_count:
+        if logs.error is not None:
+            imported.failure = failure_of(logs.error)
+        else:
+            imported.fail(TraceFileError("no spans or log records were imported"))
     return True
 
 
-def _batches(imported: ImportedFile) -> Iterator[TraceBatch]:
-    """Yield the file's batches up to the first read error, which is recorded in `imported`."""
-    try:
-        with _open_input(imported.path) as stream:
-            for portion in read_trace_file(stream):
-                imported.add(portion)
-                yield portion.batch
-    except InputFileError as exc:
-        failure = failure_of(exc)
-        imported.failure = replace(failure, message=f"{imported.path}: {exc}")
+@dataclass(slots=True)
+class _LogImport:
+    """Batching of a file's log records. They are skipped if the receiver only accepts traces."""
+
+    imported: ImportedFile
+    sender: SpanSender
+    error: QueryError | None = None
+    _entries: list[LogEntry] = field(default_factory=list)
+    _size_bytes: int = 0
+
+    def add(self, request: bytes) -> None:
+        for entry in decode_entries(request):
+            self._entries.append(entry)
+            self._size_bytes += entry.message.ByteSize()
+            if (
+                self._size_bytes >= _LOG_BATCH_BYTES
+                or len(self._entries) >= _LOG_BATCH_RECORDS
+            ):
+                self.flush()
+
+    def flush(self) -> None:
+        entries, self._entries, self._size_bytes = self._entries, [], 0
+        if not entries:
+            return
+        rejected, reason = len(entries), ""
+        if self.error is None:
+            try:
+                rejected, reason = self.sender.send(encode_entries(entries), _LOGS_PATH)
+            except QueryError as exc:
+                self.error = exc
+        if rejected:
+            self.imported.left_out[
+                "log record", reason or str(self.error or "rejected")
+            ] += rejected
+        self.imported.log_count += len(entries) - rejected
+
+
+def _latest_time_ns(path: Path, copy: IO[bytes] | None) -> int:
+    latest_ns = 0
+    # The import itself reports the error.
+    with suppress(InputFileError):
+        for portion in _read(path, copy):
+            latest_ns = max(latest_ns, latest_time_ns(portion))
+    return latest_ns
+
+
+def _read(path: Path, copy: IO[bytes] | None) -> Iterator[Portion]:
+    if copy is not None:
+        copy.seek(0)
+    with _open_input(path) if copy is None else nullcontext(copy) as stream:
+        yield from read_trace_file(stream)
 
 
 def _open_input(path: Path) -> AbstractContextManager[IO[bytes]]:

@@ -1,13 +1,15 @@
 """Format detection and decoding for JSON trace documents."""
 
+import json
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from zerostate.errors import TraceFileError
-from zerostate.stack.otlp import DecodedRequest, TraceBatch
+from zerostate.stack.otlp import DecodedRequest, TraceBatch, logs_from_json
 from zerostate.stack.otlp.json_decode import decode_json_objects
 from zerostate.stack.otlp.json_fields import JsonObject, as_list, field
+from zerostate.stack.trace_files.grafana import upgrade_resource_spans
 from zerostate.stack.trace_files.jaeger import decode_jaeger
 from zerostate.stack.trace_files.zipkin import decode_zipkin
 
@@ -21,7 +23,6 @@ _CHUNK_SIZE: Final = 1_000
 
 _OTHER_SIGNALS: Final = {
     "resourceMetrics": "metrics",
-    "resourceLogs": "logs",
     "resourceProfiles": "profiles",
 }
 _MAX_NAMED_KEYS: Final = 5
@@ -38,6 +39,8 @@ class Portion:
     because: str = ""
     what: str = "span"
     """Singular noun for the skipped items."""
+    logs: bytes = b""
+    """The skipped request in protobuf if it contains logs, for callers that import them."""
 
 
 NO_SPANS: Final = TraceBatch((), b"", 0)
@@ -74,11 +77,15 @@ def _read_object(document: object) -> Iterator[Portion]:
         yield _zipkin([document])
     elif (request := _otlp_request(document)) is not None:
         for part in _chunks(as_list(request, "resourceSpans")):
-            decoded = decode_json_objects([{"resourceSpans": part}])
+            groups = list(map(upgrade_resource_spans, part))
+            decoded = decode_json_objects([{"resourceSpans": groups}])
             yield _portion(OTLP_JSON, decoded)
     elif (traces := _jaeger_traces(document)) is not None:
         for trace in traces:
             yield _portion(JAEGER_JSON, decode_jaeger(trace))
+    elif field(document, "resourceLogs") is not None:
+        logs = logs_from_json(json.dumps(document).encode(), observed_ns=0)
+        yield Portion(OTLP_JSON, NO_SPANS, 1, "logs, not spans", "request", logs)
     elif signals := [_OTHER_SIGNALS[key] for key in _OTHER_SIGNALS if key in document]:
         reason = f"{signals[0]}, not spans"
         yield Portion(OTLP_JSON, NO_SPANS, 1, reason, "request")
@@ -88,8 +95,8 @@ def _read_object(document: object) -> Iterator[Portion]:
 
 def _otlp_request(document: JsonObject) -> JsonObject | None:
     """Return the object that contains ``resourceSpans``, or None."""
-    # Jaeger's v3 API and Tempo use an envelope; Tempo's v1 API names the list
-    # `batches`.
+    # Jaeger's v3 API and Tempo use an envelope; Tempo's v1 API and Grafana name the
+    # list `batches`.
     for owner in (document, document.get("result"), document.get("trace")):
         if isinstance(owner, dict):
             for key in ("resourceSpans", "batches"):

@@ -8,14 +8,22 @@ import io
 import json
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import chain, islice
 from typing import IO, Final
 
 from zstandard import ZstdError
 
 from zerostate.errors import OtlpDecodeError, TraceFileError
 from zerostate.stack.otlp import decode_protobuf
-from zerostate.stack.trace_files.compression import ZSTD_MAGIC, peek, unpacked
+from zerostate.stack.trace_files.compression import (
+    ZSTD_MAGIC,
+    Rewindable,
+    peek,
+    prepend,
+    unpacked,
+)
 from zerostate.stack.trace_files.documents import (
     NO_SPANS,
     OTLP_JSON,
@@ -37,6 +45,18 @@ _RESOURCE_SPANS: Final = b"\x0a"
 _MIN_BATCH_BYTES: Final = 1 << 20
 """Small protobuf messages are batched up to this size before decoding."""
 
+_MAX_FRAGMENT_BYTES: Final = 32 << 20
+"""How far to search a binary file for its first complete message."""
+_MAX_CANDIDATES: Final = 100
+"""Maximum number of messages without data to try while looking for the first real one."""
+_FRAME_START: Final = re.compile(
+    rb'(?=\x00...(?:\x0a|\{"|' + re.escape(ZSTD_MAGIC) + b"))", re.DOTALL
+)
+"""The length prefix and first bytes of a message below 16 MiB."""
+_HOLE: Final = bytes(8)
+"""Truncating a file under its writer, as logrotate can, leaves leading zero bytes."""
+
+_REQUEST_START: Final = re.compile(r'\{\s*"resource(?:Spans|Logs|Metrics)"')
 _JSON_START: Final = re.compile(r"\s*[\[{]")
 _WIDE_JSON_START: Final = re.compile(r"\s*(\[\s*[\[{\]]|\{\s*[\"}])")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f]")
@@ -62,26 +82,108 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
     with gzip or zstd. Text may be UTF-8, UTF-16 or UTF-32, with or without a byte-order
     mark.
 
+    A file may start or end in the middle of a line or length-prefixed message; the
+    fragment is reported as skipped.
+
     Raises:
-        TraceFileError: The format is unknown, the file is truncated, or a document
-            exceeds `MAX_DOCUMENT_BYTES`. Preceding batches have already been yielded.
+        TraceFileError: The format is unknown, the only document is truncated, or a
+            document is corrupt or exceeds `MAX_DOCUMENT_BYTES`. Preceding batches have
+            already been yielded.
     """
+    file_format = ""
     try:
-        head, stream = peek(unpacked(stream), _HEAD_BYTES)
-        if (encoding := _text_encoding(head)) is not None:
-            yield from _read_text(io.TextIOWrapper(stream, encoding, "replace", "\n"))
-        elif _is_length_prefixed(head):
-            yield from _read_prefixed(stream)
-        elif head.startswith(_RESOURCE_SPANS):
-            yield from _read_protobuf(stream)
-        else:
-            raise _unknown_format_error(head)
+        for portion in _read_or_recover(unpacked(stream)):
+            file_format = portion.format
+            yield portion
     except OtlpDecodeError as error:
         raise TraceFileError(str(error)) from error
     except EOFError as error:
-        raise TraceFileError("file is truncated") from error
+        if not file_format:
+            raise TraceFileError("file is truncated") from error
+        yield Portion(file_format, NO_SPANS, 1, "file is truncated", "fragment")
     except (OSError, ZstdError, zlib.error) as error:
         raise TraceFileError(f"cannot read file: {error}") from error
+
+
+def _read_or_recover(stream: IO[bytes]) -> Iterator[Portion]:
+    """Yield the spans of a file, skipping a leading fragment if it is otherwise invalid."""
+    source = Rewindable(stream)
+    portions = _read_content(io.BufferedReader(source))
+    # A fragment can resemble any format, so hold back results until they contain data.
+    leading = []
+    try:
+        for portion in islice(portions, _MAX_CANDIDATES):
+            leading.append(portion)
+            if _has_data(portion):
+                break
+    except (EOFError, OtlpDecodeError, TraceFileError):
+        portions = _read_after_fragment(source.rewound())
+        if not (leading := list(islice(portions, 1))):
+            raise
+    source.release()
+    yield from chain(leading, portions)
+
+
+def _has_data(portion: Portion) -> bool:
+    return bool(portion.batch.span_count or portion.logs)
+
+
+def _read_content(stream: IO[bytes]) -> Iterator[Portion]:
+    head, stream = peek(stream, _HEAD_BYTES)
+    if head.startswith(_HOLE):
+        while (chunk := stream.read(_MIN_BATCH_BYTES)) and not chunk.strip(b"\0"):
+            pass
+        head, stream = peek(prepend(chunk.lstrip(b"\0"), stream), _HEAD_BYTES)
+    if not head:
+        stream.read(1)  # Raises if a compressed file is truncated.
+    if (encoding := _text_encoding(head)) is not None:
+        yield from _read_text(io.TextIOWrapper(stream, encoding, "replace", "\n"))
+    elif _is_length_prefixed(head):
+        yield from _read_prefixed(stream)
+    elif head.startswith(_RESOURCE_SPANS):
+        yield from _read_protobuf(stream)
+    else:
+        raise _unknown_format_error(head)
+
+
+def _read_after_fragment(stream: IO[bytes]) -> Iterator[Portion]:
+    """Yield the spans after an incomplete line or message, if the file starts with one."""
+    window, stream = peek(stream, _MAX_FRAGMENT_BYTES)
+    if (start := _first_frame(window)) is not None:
+        stream.read(start)
+        portions = _read_prefixed(stream)
+        for first in islice(portions, 1):
+            reason = "file starts in the middle of a message"
+            yield Portion(first.format, NO_SPANS, 1, reason, "fragment")
+            yield first
+        yield from portions
+        return
+    lines = _lines(io.TextIOWrapper(stream, "utf-8", "replace", "\n"))
+    leading = list(islice(lines, 3))
+    if _is_json_lines(leading):
+        yield from _read_lines(chain(leading, lines))
+
+
+def _first_frame(window: bytes) -> int | None:
+    """Return the offset of the first length-prefixed message that contains data."""
+    attempts = 0
+    for match in _FRAME_START.finditer(window):
+        start = match.start()
+        end = (
+            start
+            + _LENGTH_BYTES
+            + int.from_bytes(window[start : start + _LENGTH_BYTES], "big")
+        )
+        is_last = 0 <= len(window) - end < _LENGTH_BYTES + len(ZSTD_MAGIC)
+        if not is_last and not _FRAME_START.match(window, end):
+            continue
+        with suppress(EOFError, OtlpDecodeError, TraceFileError, ZstdError):
+            portions = _read_prefixed(io.BytesIO(window[start:end]))
+            if any(map(_has_data, portions)):
+                return start
+        if (attempts := attempts + 1) == _MAX_CANDIDATES:
+            break
+    return None
 
 
 def _text_encoding(head: bytes) -> str | None:
@@ -97,34 +199,73 @@ def _text_encoding(head: bytes) -> str | None:
 
 
 def _read_text(text: IO[str]) -> Iterator[Portion]:
-    """Yield the spans of JSON Lines or of concatenated multi-line documents.
+    """Yield the spans of JSON Lines or of concatenated multi-line documents."""
+    lines = _lines(text)
+    leading = list(islice(lines, 1))
+    if not leading:
+        return
+    if (document := _parse(leading[0][1])) is None:
+        leading += islice(lines, 2)
+        if _is_json_lines(leading):
+            yield from _read_lines(chain(leading, lines))
+            return
+        # Restore blank lines, so that errors have the right line number.
+        content = ""
+        for number, line in leading:
+            content += "\n" * (number - 1 - content.count("\n")) + line
+        _check_length(len(content))
+        content += text.read(MAX_DOCUMENT_BYTES + 1 - len(content))
+        _check_length(len(content))
+        yield from _read_concatenated(content)
+        return
+    yield from read_document(document)
+    yield from _read_lines(lines)
 
-    If the first line is a complete document, later invalid lines are skipped.
-    """
-    is_first = True
-    for number, line in enumerate(_lines(text), start=1):
-        if not line.strip():
-            continue
+
+def _is_json_lines(leading: list[tuple[int, str]]) -> bool:
+    """Return whether the second of up to three lines is a top-level trace document."""
+    second, third, *_ = [line.lstrip() for _, line in leading[1:]] + ["", ""]
+    if third.startswith((",", "]", "}")):
+        return False
+    try:
+        return any(True for _ in read_document(_parse(second)))
+    except (OtlpDecodeError, TraceFileError):
+        return False
+
+
+def _read_lines(lines: Iterable[tuple[int, str]]) -> Iterator[Portion]:
+    """Yield the spans of JSON Lines, skipping invalid lines."""
+    for number, line in lines:
+        if (document := _parse(line)) is None:
+            # A writer that restarts after a crash appends to the unfinished line.
+            starts = [match.start() for match in _REQUEST_START.finditer(line)]
+            document = _parse(line[starts[-1] :]) if starts else None
+            if document is None:
+                yield _skipped_line(number, "invalid JSON")
+                continue
+            reason = f"line {number}: starts with an incomplete request"
+            yield Portion(OTLP_JSON, NO_SPANS, 1, reason, "fragment")
         try:
-            yield from read_document(_DECODER.decode(line))
+            yield from read_document(document)
         except (OtlpDecodeError, TraceFileError) as error:
-            if is_first:
-                raise
             yield _skipped_line(number, str(error))
-        except (ValueError, RecursionError):
-            if is_first:
-                content = line + text.read(MAX_DOCUMENT_BYTES + 1 - len(line))
-                _check_length(len(content))
-                yield from _read_concatenated(content)
-                return
-            yield _skipped_line(number, "invalid JSON")
-        is_first = False
 
 
-def _lines(text: IO[str]) -> Iterator[str]:
-    while line := text.readline(MAX_DOCUMENT_BYTES + 1):
+def _parse(line: str) -> object:
+    """Return the JSON value in `line`, or None if it is invalid."""
+    try:
+        return _DECODER.decode(line)
+    except (ValueError, RecursionError):
+        return None
+
+
+def _lines(text: IO[str]) -> Iterator[tuple[int, str]]:
+    """Yield the lines that are not blank, with their numbers."""
+    lines = iter(lambda: text.readline(MAX_DOCUMENT_BYTES + 1), "")
+    for number, line in enumerate(lines, start=1):
         _check_length(len(line))
-        yield line
+        if not line.isspace():
+            yield number, line
 
 
 def _skipped_line(number: int, reason: str) -> Portion:
@@ -132,12 +273,18 @@ def _skipped_line(number: int, reason: str) -> Portion:
 
 
 def _read_concatenated(text: str) -> Iterator[Portion]:
-    position = _skip_whitespace(text, 0)
+    first = position = _skip_whitespace(text, 0)
     while position < len(text):
         try:
             document, position = _DECODER.raw_decode(text, position)
         # ValueError also covers integers with thousands of digits.
         except (ValueError, RecursionError) as error:
+            if (
+                position > first
+                and isinstance(error, json.JSONDecodeError)
+                and "\n" not in text[error.pos :].rstrip()
+            ):
+                raise EOFError from error
             raise TraceFileError(f"invalid JSON: {error}") from error
         yield from read_document(document)
         position = _skip_whitespace(text, position)
@@ -168,6 +315,8 @@ def _read_prefixed(stream: IO[bytes]) -> Iterator[Portion]:
     The Collector's file exporter uses this framing and compresses each message separately.
     """
     while prefix := stream.read(_LENGTH_BYTES):
+        if len(prefix) < _LENGTH_BYTES:
+            raise EOFError
         length = int.from_bytes(prefix, "big")
         _check_length(length)
         message = _read_exactly(stream, length)

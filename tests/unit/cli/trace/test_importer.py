@@ -1,15 +1,21 @@
 """``zerostate trace import`` against a mock OTLP receiver."""
 
+import io
 import json
+import sys
+import time
+from contextlib import nullcontext
 from pathlib import Path
 
 import httpx
 import pytest
 
 from kit.closed_port import UNREACHABLE_ADDRESS
+from kit.stack.logs import log_request, text_record
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.main import main
 from zerostate.cli.progress import Progress
+from zerostate.cli.trace import importer
 from zerostate.cli.trace.importer import (
     MAX_ATTEMPTS,
     ImportedFile,
@@ -24,6 +30,7 @@ from zerostate.stack.otlp import (
     resource_spans_to_json,
     status_protobuf,
 )
+from zerostate.stack.otlp.editable_logs import decode_entries, logs_to_json
 
 _SENT = batch(of_service("shop", span(1, 1), span(1, 2), span(2, 1)))
 _LINE = json.dumps(resource_spans_to_json(_SENT.resource_spans))
@@ -34,6 +41,7 @@ class _Receiver:
 
     def __init__(self, *responses):
         self.requests = []
+        self.paths = []
         self.delays = []
         self._responses = list(responses)
         client = httpx.Client(transport=httpx.MockTransport(self._respond))
@@ -42,6 +50,7 @@ class _Receiver:
     def _respond(self, request):
         assert request.headers["content-type"] == "application/x-protobuf"
         self.requests.append(request.content)
+        self.paths.append(request.url.path)
         responses = self._responses
         return responses.pop(0) if len(responses) > 1 else responses[0]
 
@@ -126,7 +135,89 @@ def test_spans_before_truncation_are_sent(tmp_path):
 
     assert import_file(truncated, receiver.sender, Progress())
     assert (imported.span_count, truncated.span_count) == (6, 3)
-    assert truncated.failure.message == f"{damaged}: file is truncated"
+    assert truncated.failure is None
+    assert "skipped 1 fragment: file is truncated" in _report(truncated)
+
+
+def _log_line(time_ns=1):
+    return json.dumps(logs_to_json(log_request(text_record("paid", time_ns))))
+
+
+def test_log_records_are_sent_and_counted(tmp_path):
+    receiver = _Receiver(httpx.Response(200))
+    imported, _ = _imported(
+        tmp_path, receiver, f"{_log_line()}\n{_LINE}\n{_log_line()}"
+    )
+
+    assert receiver.paths == ["/v1/traces", "/v1/logs"]
+    assert [entry.body for entry in decode_entries(receiver.requests[1])] == 2 * [
+        "paid"
+    ]
+    assert _report(imported)[0].endswith("3 spans, 2 traces, 2 log records (OTLP JSON)")
+    assert not imported.left_out
+
+
+def test_log_records_are_skipped_if_receiver_rejects_logs(tmp_path):
+    receiver = _Receiver(httpx.Response(200), httpx.Response(404, text="no logs"))
+    imported, _ = _imported(tmp_path, receiver, f"{_LINE}\n{_log_line()}")
+
+    assert (imported.failure, imported.span_count, imported.log_count) == (None, 3, 0)
+    assert (
+        "skipped 1 log record: http://stack/v1/logs returned HTTP 404: no logs"
+        in _report(imported)
+    )
+    assert "HTTP 404" in _imported(tmp_path, receiver, _log_line())[0].failure.message
+
+
+@pytest.mark.parametrize(
+    "content",
+    ["{}", "[]", '{"data": []}', '{"batches": [{}]}', '{"resourceMetrics": []}', _LINE],
+)
+def test_importing_nothing_is_an_error(tmp_path, content):
+    rejection = httpx.Response(200, content=export_response_protobuf(3, "too old"))
+    imported, can_continue = _imported(tmp_path, _Receiver(rejection), content)
+
+    assert can_continue
+    assert imported.failure.exit_code == 2
+    assert imported.failure.message.endswith("no spans or log records were imported")
+
+
+def test_shift_to_now_applies_one_offset_to_all_inputs(tmp_path, monkeypatch, capsys):
+    receiver = _Receiver(httpx.Response(200))
+    monkeypatch.setattr(importer, "open_sender", lambda _: nullcontext(receiver.sender))
+    original = _SENT.resource_spans[0].scope_spans[0].spans[0]
+    log_ns = original.end_ns + 10**10
+    monkeypatch.setattr(
+        sys, "stdin", io.TextIOWrapper(io.BytesIO(_log_line(log_ns).encode()))
+    )
+    (tmp_path / "spans").write_text(_LINE)
+    before_ns = time.time_ns()
+
+    assert (
+        main(
+            [
+                "trace",
+                "import",
+                "--shift-to-now",
+                "--json",
+                str(tmp_path / "spans"),
+                "-",
+                "--endpoint",
+                UNREACHABLE_ADDRESS,
+            ]
+        )
+        == 0
+    )
+    shift_ns = json.loads(capsys.readouterr().out)["shift_ns"]
+    traces, logs = receiver.requests
+    [record] = [entry.message for entry in decode_entries(logs)]
+    sent = decode_protobuf(traces).batch.resource_spans[0].scope_spans[0].spans[0]
+    assert before_ns <= record.time_unix_nano == log_ns + shift_ns <= time.time_ns()
+    assert record.observed_time_unix_nano == 0
+    assert (sent.start_ns, sent.end_ns) == (
+        original.start_ns + shift_ns,
+        original.end_ns + shift_ns,
+    )
 
 
 def test_each_invalid_file_is_reported(tmp_path, capsys):

@@ -153,7 +153,7 @@ _INVALID_FILES = {
     b"[3]": "expected a JSON object with traces, got '3'",
     b'{"data": null, "errors": [{"msg": "trace not found"}]}': "trace not found",
     b"[" * 5_000 + b"]" * 5_000: "invalid JSON|expected a JSON object with traces",
-    gzip.compress(_LINES.encode())[:-20]: "file is truncated",
+    gzip.compress(_LINES.encode())[:20]: "file is truncated",
     _SENT[0].payload[:-9]: "file is truncated",
     _with_length(_SENT[0].payload)[:-9]: "file is truncated",
     # The length prefix declares 300 MB.
@@ -172,9 +172,7 @@ def test_invalid_file_is_rejected_with_cause(content, message):
 
 
 def test_batches_before_corruption_are_yielded():
-    portions = read_trace_file(
-        io.BytesIO(_VALID_FILES["by the Collector, as protobuf"][:-9])
-    )
+    portions = read_trace_file(io.BytesIO(_SENT[0].payload + b"\x12\x01a"))
 
     assert len(_names([next(portions)])) == 2
     with pytest.raises(TraceFileError):
