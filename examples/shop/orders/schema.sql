@@ -1,0 +1,7 @@
+CREATE TABLE products (id integer PRIMARY KEY, name text NOT NULL);
+CREATE TABLE orders (id serial PRIMARY KEY, customer text NOT NULL);
+CREATE TABLE order_items (order_id integer REFERENCES orders, sku text, qty integer);
+
+INSERT INTO products SELECT n, 'product ' || n FROM generate_series(1, 30) AS n;
+INSERT INTO orders (customer) SELECT 'acme' FROM generate_series(1, 50);
+INSERT INTO order_items SELECT id, sku, 1 FROM orders, unnest(ARRAY['book', 'mug', 'shirt']) AS sku;

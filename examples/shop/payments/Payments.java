@@ -1,0 +1,80 @@
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.util.Map;
+import java.util.concurrent.Executors;
+import java.util.logging.Level;
+import java.util.logging.Logger;
+
+/** The payments service: the JDK's HTTP server in front of the bank. */
+public final class Payments {
+  private static final Logger LOG = Logger.getLogger("payments");
+  private static final HttpClient CLIENT =
+      HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+  private static final Map<String, Integer> TAX_PERCENT = Map.of("book", 7, "mug", 19, "shirt", 19);
+  private static final long REFUND_DURATION_MS = 40_000;
+
+  public static void main(String[] args) throws IOException {
+    int port = Integer.parseInt(System.getenv("PORT"));
+    HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", port), 0);
+    server.createContext("/charge", Payments::charge);
+    server.createContext("/refund", Payments::refund);
+    server.setExecutor(Executors.newCachedThreadPool());
+    server.start();
+    LOG.info("payments listening");
+  }
+
+  private static void charge(HttpExchange exchange) throws IOException {
+    String customer = exchange.getRequestHeaders().getFirst("x-customer");
+    try {
+      int tax = taxPercent(exchange.getRequestURI().getQuery().replaceFirst("^sku=", ""));
+      callBank("/authorize", customer);
+      LOG.info("charged " + customer + " with " + tax + "% tax");
+    } catch (RuntimeException e) {
+      LOG.log(Level.SEVERE, "charge failed", e);
+      respond(exchange, 500);
+      throw e;
+    }
+    respond(exchange, 200);
+  }
+
+  /** Planted problem: exception. Gift cards have no entry, so unboxing throws. */
+  private static int taxPercent(String sku) {
+    return TAX_PERCENT.get(sku);
+  }
+
+  /** Planted problem: crash. The scenario kills the process during the sleep. */
+  private static void refund(HttpExchange exchange) throws IOException {
+    String customer = exchange.getRequestHeaders().getFirst("x-customer");
+    callBank("/lookup", customer);
+    LOG.info("refunding " + customer);
+    try {
+      Thread.sleep(REFUND_DURATION_MS);
+    } catch (InterruptedException e) {
+      throw new IOException(e);
+    }
+    respond(exchange, 200);
+  }
+
+  private static void callBank(String path, String customer) throws IOException {
+    URI uri = URI.create(System.getenv("BANK_URL") + path);
+    HttpRequest request = HttpRequest.newBuilder(uri).header("x-customer", customer).build();
+    try {
+      CLIENT.send(request, HttpResponse.BodyHandlers.discarding());
+    } catch (InterruptedException e) {
+      throw new IOException(e);
+    }
+  }
+
+  private static void respond(HttpExchange exchange, int status) throws IOException {
+    try (exchange) {
+      exchange.sendResponseHeaders(status, 2);
+      exchange.getResponseBody().write(new byte[] {'{', '}'});
+    }
+  }
+}
