@@ -5,7 +5,7 @@ rebuilds attribute values from JavaScript values.
 """
 
 import json
-from typing import Final
+from typing import Any, Final
 
 from zerostate.stack.otlp.json_fields import (
     INT64_MAX,
@@ -36,9 +36,10 @@ def upgrade_resource_spans(group: object) -> object:
 
 
 def _repair_values(root: object) -> None:
-    pending = [root]
+    pending: list[Any] = [root]
     while pending:
-        match node := pending.pop():
+        node = pending.pop()
+        match node:
             case list():
                 pending += node
             case {"stringValue": dict(mapping)}:

@@ -49,10 +49,8 @@ _MAX_FRAGMENT_BYTES: Final = 32 << 20
 """How far to search a binary file for its first complete message."""
 _MAX_CANDIDATES: Final = 100
 """Maximum number of messages without data to try while looking for the first real one."""
-_FRAME_START: Final = re.compile(
-    rb'(?=\x00...(?:\x0a|\{"|' + re.escape(ZSTD_MAGIC) + b"))", re.DOTALL
-)
-"""The length prefix and first bytes of a message below 16 MiB."""
+_FRAME_START: Final = re.compile(rb'(?s)(?=\x00...(?:\x0a|\{"|\x28\xb5\x2f\xfd))')
+"""The length prefix and first bytes of a protobuf, JSON or zstd message below 16 MiB."""
 _HOLE: Final = bytes(8)
 """Truncating a file under its writer, as logrotate can, leaves leading zero bytes."""
 

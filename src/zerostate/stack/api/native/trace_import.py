@@ -4,6 +4,7 @@ import asyncio
 import zlib
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -67,10 +68,7 @@ class ImportApi:
         return Route("/api/zs/import", v3_errors(self._import), methods=["POST"])
 
     async def _import(self, request: Request) -> Response:
-        with (
-            TemporaryFile(dir=self._temporary_dir) as upload,
-            TemporaryFile(dir=self._temporary_dir) as file,
-        ):
+        with TemporaryFile(dir=self._temporary_dir) as upload:
             received_bytes = 0
             async for chunk in request.stream():
                 received_bytes += len(chunk)
@@ -78,7 +76,7 @@ class ImportApi:
                     raise _too_large()
                 await asyncio.to_thread(upload.write, chunk)
             async with self._import_slot:
-                result = await self._store(upload, file)
+                result = await self._store(upload)
         listed_ids = list(result.trace_ids)[:MAX_TRACE_IDS]
         return json_response(
             {
@@ -94,11 +92,11 @@ class ImportApi:
             }
         )
 
-    async def _store(self, upload: IO[bytes], file: IO[bytes]) -> _ImportResult:
+    async def _store(self, upload: IO[bytes]) -> _ImportResult:
         result = _ImportResult()
         try:
-            await asyncio.to_thread(_decompress, upload, file)
-            requests = requests_of(result.batches(file))
+            await asyncio.to_thread(_check_size, upload)
+            requests = requests_of(result.batches(upload))
             while (
                 request := await asyncio.to_thread(next, requests, None)
             ) is not None:
@@ -114,20 +112,29 @@ class ImportApi:
                 else ""
             )
             raise InvalidQueryError(f"{error}{stored}") from error
+        if not result.span_count:
+            reasons = [
+                because for (_, because), count in result.left_out.items() if count
+            ]
+            skipped = f" (skipped: {reasons[0]})" if reasons else ""
+            raise InvalidQueryError(f"no spans were imported{skipped}")
         return result
 
 
-def _decompress(upload: IO[bytes], file: IO[bytes]) -> None:
+def _check_size(upload: IO[bytes]) -> None:
+    """Enforce the limit on the decompressed size before any span is stored."""
     upload.seek(0)
+    size_bytes = 0
     try:
-        with unpacked(upload) as content:
+        # The reader reports truncation, after importing the complete records.
+        with suppress(EOFError), unpacked(upload) as content:
             while chunk := content.read(_CHUNK_BYTES):
-                file.write(chunk)
-                if file.tell() > MAX_FILE_BYTES:
+                size_bytes += len(chunk)
+                if size_bytes > MAX_FILE_BYTES:
                     raise _too_large()
-    except (EOFError, OSError, ZstdError, zlib.error) as error:
+    except (OSError, ZstdError, zlib.error) as error:
         raise TraceFileError(f"cannot decompress the file: {error}") from error
-    file.seek(0)
+    upload.seek(0)
 
 
 def _too_large() -> InvalidQueryError:

@@ -39,6 +39,13 @@ def test_imported_spans_are_stored_and_counted(pack):
     assert ledger.stored_spans == 3
 
 
+def test_spans_of_truncated_gzip_file_are_stored():
+    body = _post(gzip.compress(_OTLP)[:-8])[0].json()
+
+    assert body["spanCount"] == 3
+    assert body["leftOut"][0]["because"] == "file is truncated"
+
+
 def test_skipped_spans_are_reported_with_reason():
     zipkin = [
         {"traceId": "1f", "id": "1", "name": "pay", "timestamp": 1, "duration": 2},
@@ -57,7 +64,10 @@ def test_skipped_spans_are_reported_with_reason():
     [
         (b"", "file is empty"),
         (b"hello", "expected OTLP, Jaeger or Zipkin data"),
-        (gzip.compress(_OTLP)[:-9], "cannot decompress"),
+        (gzip.compress(_OTLP)[:20], "file is truncated"),
+        (gzip.compress(_OTLP)[:-8] + bytes(8), "cannot decompress"),
+        (b'{"batches": []}', "no spans were imported"),
+        (b'{"resourceMetrics": []}', "(skipped: metrics, not spans)"),
         (_OTLP[:-3], "file is truncated"),
     ],
 )
