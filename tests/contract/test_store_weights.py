@@ -168,3 +168,21 @@ def test_operation_metrics_separate_and_filter_namespaces_and_environments(query
         }
 
     assert query_store([batch(*groups)], run_queries) == expected
+
+
+def test_resource_attributes_of_many_pods_are_listed_and_searchable(query_store):
+    def pod(number):
+        attributes = {"service.name": "a", "pod": f"{number:01000}"}
+        attributes |= {"canary": "yes"} if number == 77 else {}
+        group = of_service("a", span(number, 1))
+        return replace(group, resource=Resource(tuple(attributes.items())))
+
+    async def run_queries(reader):
+        text = f'{{ resource.pod = "{99:01000}" }} | count_over_time()'
+        page = await series_of(reader, text, extrapolate=False)
+        return await reader.attributes(), page.series[0].values[0]
+
+    attributes, count = query_store([batch(*map(pod, range(1, 121)))], run_queries)
+
+    assert {attribute.name for attribute in attributes} >= {"pod", "canary"}
+    assert count == 1

@@ -15,6 +15,8 @@ from zerostate.stack.store.segments.format.columns import SPAN_SCHEMA
 from zerostate.stack.store.segments.format.segment_metadata import (
     Listing,
     SegmentLabels,
+    names_in_resource,
+    names_in_scope,
     operations_listing,
     string_listing,
 )
@@ -76,8 +78,12 @@ class Segment:
                 rest_keys=string_listing(part.rest_keys),
                 event_keys=string_listing(part.event_keys),
                 link_keys=string_listing(part.link_keys),
-                resources=string_listing(pc.unique(table["resource"]).to_pylist()),
-                scopes=string_listing(pc.unique(table["scope"]).to_pylist()),
+                resources=string_listing(
+                    pc.unique(table["resource"]).to_pylist(), names_in_resource
+                ),
+                scopes=string_listing(
+                    pc.unique(table["scope"]).to_pylist(), names_in_scope
+                ),
                 operations=operations_listing(
                     {
                         (row["service"], Operation(row["operation"], row["kind"])): (

@@ -1,7 +1,8 @@
 """Per-segment listings of keys, resources, scopes and operations, used for pruning."""
 
 import json
-from collections.abc import Hashable, Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass, fields
 from functools import lru_cache
 from typing import Final, Generic, TypeVar
@@ -77,9 +78,9 @@ class SegmentLabels:
         ):
             keys.update((scope, name) for name in names)
         for text in self.resources.values:
-            keys.update((Scope.RESOURCE, name) for name in _names_in_resource(text))
+            keys.update((Scope.RESOURCE, name) for name in names_in_resource(text))
         for text in self.scopes.values:
-            keys.update((Scope.INSTRUMENTATION, name) for name in _names_in_scope(text))
+            keys.update((Scope.INSTRUMENTATION, name) for name in names_in_scope(text))
         return frozenset(Attribute(scope, name) for scope, name in keys)
 
     def may_have(self, attribute: Attribute) -> bool:
@@ -117,21 +118,36 @@ class SegmentLabels:
 
 
 @lru_cache(_INTERN_CACHE_SIZE)
-def _names_in_resource(text: str) -> frozenset[str]:
+def names_in_resource(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in resource_from_text(text)[0].attributes)
 
 
 @lru_cache(_INTERN_CACHE_SIZE)
-def _names_in_scope(text: str) -> frozenset[str]:
+def names_in_scope(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in scope_from_text(text)[0].attributes)
 
 
-def string_listing(strings: Iterable[str]) -> Listing[str]:
-    """List `strings`, or return an empty, incomplete listing if they are too long."""
+def string_listing(
+    strings: Iterable[str], keys_of: Callable[[str], frozenset[str]] | None = None
+) -> Listing[str]:
+    """List `strings`, truncated to the shortest if they are too long in total.
+
+    With `keys_of`, a truncated listing has just enough values to cover all their keys.
+    """
     values = frozenset(strings)
-    if sum(map(len, values)) > _MAX_CHARS:
-        return Listing(frozenset(), is_complete=False)
-    return _listing(values)
+    if sum(map(len, values)) <= _MAX_CHARS:
+        return _listing(values)
+    listed, free_chars = [], _MAX_CHARS
+    covered: set[str] = set()
+    for text in sorted(values, key=lambda text: (len(text), text)):
+        if len(text) > free_chars:
+            break
+        keys = keys_of(text) if keys_of else {text}
+        if not keys <= covered:
+            listed.append(text)
+            covered |= keys
+            free_chars -= len(text)
+    return _listing(listed, is_complete=False)
 
 
 def operations_listing(
@@ -139,17 +155,24 @@ def operations_listing(
 ) -> Listing[_ServiceOperation]:
     """List operations, given their span counts.
 
-    Above the size limit, only frequent operations and at least one per service are listed.
+    Above the size limit, the services with the most operations lose their rare ones.
     """
     if len(span_counts) <= _MAX_OPERATIONS:
         return _listing(span_counts)
+    complete, free = set(), _MAX_OPERATIONS
+    for service, size in reversed(Counter(key[0] for key in span_counts).most_common()):
+        free -= size
+        if free >= 0:
+            complete.add(service)
     most_used = {
         key[0]: key for key in sorted(span_counts, key=span_counts.__getitem__)
     }
-    recurring = (
-        key for key, count in span_counts.items() if count >= _MIN_FREQUENT_SPANS
+    listed = (
+        key
+        for key, count in span_counts.items()
+        if count >= _MIN_FREQUENT_SPANS or key[0] in complete
     )
-    return _listing((*most_used.values(), *recurring), is_complete=False)
+    return _listing((*most_used.values(), *listed), is_complete=False)
 
 
 def _union(parts: list[Listing[_Value]]) -> Listing[_Value]:
