@@ -1,10 +1,11 @@
 """The batch type of traces pipelines."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cached_property
-from typing import Final, final
+from functools import cache, cached_property
+from typing import Any, Final, final
 
 import numpy as np
+from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import AnyValue, Resource, Scope
@@ -173,6 +174,33 @@ class SpanBatch:
             lambda row: change(tuple(map(pairs.pair, self._attribute_indices(row)))),
             nested,
         )
+
+    def trace_states(self) -> SpanValues:
+        return self.texts("trace_state", "trace_state_end")
+
+    def with_trace_states(
+        self, arguments: Numbers, change: Callable[[str, Any], str]
+    ) -> "SpanBatch":
+        """Apply `change` to the tracestate and the argument of each span."""
+        states, changed = self.trace_states(), cache(change)
+        data, replaced = self.columns.data, {}
+        for row, begin, stop, number, argument in zip(
+            *(
+                values.tolist()
+                for values in (self.rows, self.spans.begin, self.spans.stop)
+            ),
+            states.numbers.tolist(),
+            arguments.tolist(),
+            strict=True,
+        ):
+            before = states.distinct[number]
+            if (after := changed(before, argument)) != before:
+                message = trace_pb2.Span.FromString(data[begin:stop].tobytes())
+                message.trace_state = after
+                replaced[row] = message.SerializeToString()
+        if not replaced:
+            return self
+        return SpanBatch(self._encode_with(replaced), np.arange(len(self)))
 
     def encode(self) -> bytes:
         if isinstance(self._source, bytes):

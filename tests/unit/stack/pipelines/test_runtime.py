@@ -1,6 +1,8 @@
 import os
 from pathlib import Path
 
+import pytest
+
 from zerostate.stack.otlp import Resource, ResourceSpans, Scope, ScopeSpans, Span
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
 from zerostate.stack.pipelines import Pipelines, parse_configuration
@@ -43,6 +45,35 @@ async def test_probabilistic_sampler_uses_trace_id_randomness() -> None:
     assert await store.reader.trace(LOW) is None
     assert len((await store.reader.trace(HIGH)).spans) == 2
     assert runtime.accounts[0].sampled_out == {"probabilistic_sampler": 1}
+
+
+@pytest.mark.parametrize(
+    ("trace_id", "before", "priority", "after"),
+    [
+        (HIGH, "", None, "ot=th:8"),
+        (HIGH, "a=b, ot=th:4;x:y", None, "ot=th:8;x:y,a=b"),
+        (HIGH, "ot=th:b", None, "ot=th:b"),
+        (HIGH, "ot=rv:10000000000000", None, None),
+        (LOW, "ot=rv:90000000000000", None, "ot=th:8;rv:90000000000000"),
+        (HIGH, "", 1, ""),
+    ],
+)
+async def test_probabilistic_sampler_records_threshold(
+    trace_id, before, priority, after
+):
+    store = MemoryStore()
+    span = Span(
+        trace_id,
+        os.urandom(8),
+        trace_state=before,
+        attributes=(("sampling.priority", priority),),
+    )
+    body = encode_protobuf(
+        [ResourceSpans(Resource(), (ScopeSpans(Scope("test"), (span,)),))]
+    )
+    await pipelines(store, "50", "probabilistic_sampler").write_protobuf(body)
+    trace = await store.reader.trace(trace_id)
+    assert (trace and trace.spans[0].span.trace_state) == after
 
 
 async def test_sampling_priority_overrides_probability() -> None:

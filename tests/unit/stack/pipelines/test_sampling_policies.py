@@ -53,7 +53,7 @@ class Decisions:
             due_ns=1,
         )
         traces = held.traces(held.due(1, len(held)))
-        is_kept = self._policies.decide(traces, round(at_s * NS_PER_S))
+        is_kept = self._policies.decide(traces, round(at_s * NS_PER_S)) > 0
         return [
             int.from_bytes(raw_id.tobytes(), "big") for raw_id in traces.ids[is_kept]
         ]

@@ -161,6 +161,44 @@ def test_failed_checkpoint_does_not_duplicate_spans(
     assert (harness.account.queued, harness.account.passed) == (0, 1)
 
 
+QUARTER = "{name: some, type: probabilistic, probabilistic: {sampling_percentage: 25}}"
+RANDOM_TRACES = [Random(seed).getrandbits(120) for seed in range(200)]
+
+
+@pytest.mark.parametrize("more", ["", ", sample_on_first_match: true"])
+def test_probabilistic_policy_weights_traces_that_no_other_policy_keeps(
+    sampling: Make, more: str
+) -> None:
+    harness = sampling(f"{QUARTER}, {ERRORS}", more)
+    harness.send(*(span(n, status=ERROR) for n in RANDOM_TRACES[:40]))
+    harness.send(
+        *(span(n, trace_state="ot=th:8" * (n % 2)) for n in RANDOM_TRACES[40:])
+    )
+    harness.decide()
+    assert {
+        (kept.status == ERROR, kept.trace_state) for kept in harness.sink.spans()
+    } == {(True, ""), (False, "ot=th:c"), (False, "ot=th:e")}
+
+
+def test_late_spans_keep_their_weight_after_restart(sampling: Make) -> None:
+    killed = sampling(QUARTER)
+    killed.send(*(span(n) for n in RANDOM_TRACES))
+    kept = min(killed.decide())
+    harness = sampling(QUARTER)
+    harness.send(span(kept))
+    harness.decide(0)
+    assert [late.trace_state for late in harness.sink.spans()] == ["ot=th:c"]
+
+
+def test_linked_traces_share_the_probability_of_their_group(sampling: Make) -> None:
+    harness = sampling(QUARTER)
+    for n in RANDOM_TRACES:
+        harness.send(span(n), span(n + 1000, links=(Link(trace_id(n), os.urandom(8)),)))
+    harness.decide()
+    # Either of two traces is sampled with probability 7/16.
+    assert {kept.trace_state for kept in harness.sink.spans()} == {"ot=th:9"}
+
+
 def test_linked_traces_are_sampled_together(sampling: Make) -> None:
     harness = sampling()
     to_one, to_two = ((Link(trace_id(number), os.urandom(8)),) for number in (1, 2))

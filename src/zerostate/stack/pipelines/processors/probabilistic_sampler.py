@@ -3,9 +3,12 @@
 from dataclasses import dataclass
 from typing import Final, final
 
+import numpy as np
+
 from zerostate.stack.otlp import AnyValue
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.thresholds import raised_to, randomness_of
 
 _PRIORITY: Final = "sampling.priority"
 """Attribute that overrides the decision: 0 drops the span and any other number keeps it."""
@@ -31,7 +34,7 @@ class ProbabilisticSampler:
 
     Like OpenTelemetry's samplers, it compares a threshold with the random part of the
     trace id. Processes with the same percentage keep the same traces, and a higher
-    percentage keeps a superset.
+    percentage keeps a superset. The threshold is recorded in the tracestate.
     """
 
     def __init__(
@@ -49,14 +52,24 @@ class ProbabilisticSampler:
 
     async def consume(self, spans: SpanBatch) -> None:
         randomness = spans.trace_id_tails(_RANDOM_BYTES)
+        states = spans.trace_states()
+        explicit = [randomness_of(str(state)) for state in states.distinct]
+        own = np.array([-1 if value is None else value for value in explicit])[
+            states.numbers
+        ]
+        randomness = np.where(own < 0, randomness.astype(np.int64), own)
         priority = spans.attribute(_PRIORITY)
-        is_kept = randomness >= self._threshold
-        is_kept |= priority.where(lambda value: _is_number(value) and value != 0)
+        is_forced = priority.where(lambda value: _is_number(value) and value != 0)
+        is_kept = (randomness >= self._threshold) | is_forced
         is_kept &= ~priority.where(lambda value: _is_number(value) and value == 0)
         if not is_kept.all():
             self._accounting.sample_out(self._name, spans.where(~is_kept))
         if is_kept.any():
-            await self._next_consumer.consume(spans.where(is_kept))
+            kept = spans.where(is_kept)
+            if self._threshold:
+                thresholds = np.where(is_forced[is_kept], 0, self._threshold)
+                kept = kept.with_trace_states(thresholds, raised_to)
+            await self._next_consumer.consume(kept)
 
 
 def _is_number(value: AnyValue) -> bool:

@@ -24,6 +24,25 @@ class LinkedTraces:
     def of(self, trace: bytes) -> Iterable[bytes]:
         return self._neighbours.get(trace, ())
 
+    def share_probabilities(self, sampled: dict[bytes, float]) -> dict[bytes, float]:
+        """Return the probability of keeping each linked trace, given those of the policies.
+
+        A group of linked traces is kept if any member is sampled. Members that the policies
+        dropped have probability 0, and are assumed to have had the same chance as the rest.
+        """
+        result: dict[bytes, float] = {}
+        for first in sampled:
+            if first in result or not self.of(first):
+                continue
+            group, frontier = {first}, [first]
+            while frontier:
+                new = {t for t in self.of(frontier.pop()) if t in sampled} - group
+                group |= new
+                frontier += new
+            chance = max(sampled[trace] for trace in group) or 1.0
+            result |= dict.fromkeys(group, 1 - (1 - chance) ** len(group))
+        return result
+
     def forget(self, trace: bytes) -> None:
         """Remove the links from `trace`. Links from other traces to it remain."""
         self._neighbours.pop(trace, None)

@@ -66,7 +66,10 @@ class Traces:
 
 
 _Rule: TypeAlias = Callable[[Traces, int], Numbers]
-"""Function of traces and the current time in nanoseconds that returns which are sampled."""
+"""Function of traces and the current time in nanoseconds that returns which are sampled.
+
+A rule that samples at random returns its probability in place of True.
+"""
 
 
 @final
@@ -86,22 +89,28 @@ class Policies:
         self.predicates: Final[list[SpanPredicate]] = []
         self._stops_at_first = stops_at_first
         self._drops: list[_Rule] = []
-        self._samples: list[_Rule] = []
+        self._samples: list[tuple[_Rule, bool]] = []
+        """Each sampling rule, and whether it has a rate limit."""
         for policy in policies:
-            rules = self._drops if policy.type == "drop" else self._samples
-            rules.append(self._rule(policy))
+            if policy.type == "drop":
+                self._drops.append(self._rule(policy))
+            else:
+                self._samples.append((self._rule(policy), _is_limited(policy)))
 
     def decide(self, traces: Traces, now_ns: int) -> Numbers:
+        """Return the probability with which each trace was kept, or 0 if it is dropped."""
         is_dropped = np.zeros(len(traces), bool)
         for rule in self._drops:
-            is_dropped |= rule(traces, now_ns)
-        is_kept = np.zeros(len(traces), bool)
-        for rule in self._samples:
-            candidates = (
-                ~(is_dropped | is_kept) if self._stops_at_first else ~is_dropped
-            ).nonzero()[0]
-            is_kept[candidates] |= rule(traces[candidates], now_ns)
-        return is_kept
+            is_dropped |= rule(traces, now_ns) > 0
+        kept = np.zeros(len(traces))
+        for rule, is_limited in self._samples:
+            is_open = ~is_dropped
+            if self._stops_at_first:
+                # A later rule may show that a sampled trace would have been kept anyway.
+                is_open &= kept == 0 if is_limited else kept < 1
+            rows = is_open.nonzero()[0]
+            kept[rows] = np.maximum(kept[rows], rule(traces[rows], now_ns))
+        return kept
 
     def _rule(self, policy: Policy) -> _Rule:
         match policy.type:
@@ -109,7 +118,7 @@ class Policies:
                 return self._all_of(policy.drop.drop_sub_policy)
             case "not" if policy.not_:
                 inner = self._simple(policy.not_.not_sub_policy)
-                return lambda traces, now_ns: ~inner(traces, now_ns)
+                return lambda traces, now_ns: inner(traces, now_ns) == 0
             case "composite":
                 return self._composite(policy.composite)
         return self._sub_rule(policy)
@@ -123,12 +132,13 @@ class Policies:
         rules = [self._simple(policy) for policy in policies]
 
         def rule(traces: Traces, now_ns: int) -> Numbers:
-            rows = np.arange(len(traces))
+            kept = np.ones(len(traces))
             for sub_rule in rules:
                 # Short-circuit, so that rate limits are charged only for surviving
                 # traces.
-                rows = rows[sub_rule(traces[rows], now_ns)]
-            return _mask_of(rows, len(traces))
+                rows = kept.nonzero()[0]
+                kept[rows] = np.minimum(kept[rows], sub_rule(traces[rows], now_ns))
+            return kept
 
         return rule
 
@@ -148,17 +158,18 @@ class Policies:
             )
 
         def rule(traces: Traces, now_ns: int) -> Numbers:
-            is_kept = np.zeros(len(traces), bool)
+            kept = np.zeros(len(traces))
             rows = np.arange(len(traces))
             for sub_rule, limit in rules:
-                is_sampled = sub_rule(traces[rows], now_ns)
+                probabilities = sub_rule(traces[rows], now_ns)
+                is_sampled = probabilities > 0
                 sampled_rows = rows[is_sampled]
-                is_kept[sampled_rows] = limit.take(
+                kept[sampled_rows] = probabilities[is_sampled] * limit.take(
                     traces.span_count[sampled_rows], now_ns
                 )
                 # The first sub-policy that samples a trace decides its outcome.
                 rows = rows[~is_sampled]
-            return is_kept
+            return kept
 
         return rule
 
@@ -170,6 +181,13 @@ class Policies:
             expected = not getattr(settings, "invert_match", False)
             return lambda traces, _: traces.matches[:, column] == expected
         return _trace_rule(policy)
+
+
+def _is_limited(policy: Policy) -> bool:
+    parts: list[SimplePolicy] = [policy, *policy.and_.and_sub_policy]
+    parts += [policy.not_.not_sub_policy] if policy.not_ else []
+    limited = ("composite", "rate_limiting", "bytes_limiting")
+    return any(part.type in limited for part in parts)
 
 
 def _trace_rule(policy: SimplePolicy) -> _Rule:
@@ -275,11 +293,4 @@ def _matches_hash(
     for column in traces.ids.T:
         hashes = (hashes ^ column) * np.uint64(_FNV_PRIME)
     threshold = min(int((_HASH_RANGE - 1) * probability), _HASH_RANGE - 1)
-    is_sampled: Numbers = hashes <= np.uint64(threshold)
-    return is_sampled
-
-
-def _mask_of(rows: Numbers, count: int) -> Numbers:
-    mask = np.zeros(count, bool)
-    mask[rows] = True
-    return mask
+    return np.where(hashes <= np.uint64(threshold), min(probability, 1.0), 0.0)

@@ -15,6 +15,7 @@ from zerostate.errors import OtlpDecodeError, StoreError
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.processors.tail_sampling.held_traces import (
     SpoolLocations,
+    ids_as_bytes,
 )
 from zerostate.stack.pipelines.processors.tail_sampling.sampler import (
     DecisionResult,
@@ -26,6 +27,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.settings import (
 from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool
 from zerostate.stack.pipelines.processors.tail_sampling.tasks import failing_traces
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.thresholds import thinned
 from zerostate.stack.store import Accepted
 from zerostate.stack.store.failure_log import FailureLog
 from zerostate.stack.store.group_commit import GroupCommitQueue
@@ -159,7 +161,7 @@ class TailSampling:
 
     async def _forward(self, decided: DecisionResult) -> None:
         """Forward the sampled spans, checkpointing progress after each batch."""
-        batches = self._spans(decided.kept)
+        batches = self._sampled(decided)
         while batch := await asyncio.to_thread(next, batches, None):
             spans, last = batch
             self._accounting.release(len(spans))
@@ -180,6 +182,19 @@ class TailSampling:
                 decided, kept=decided.kept.after(last), dropped_spans=0
             )
             await asyncio.to_thread(self._spool.mark_forwarded, last)
+
+    def _sampled(self, decided: DecisionResult) -> Iterator[tuple[SpanBatch, int]]:
+        """Like `_spans` for the kept traces, with their probability in the tracestate."""
+        decision = decided.decision
+        at_random = decision.is_kept & (decision.probabilities < 1)
+        ids = ids_as_bytes(decision.traces[at_random])
+        known = dict(zip(ids, decision.probabilities[at_random].tolist(), strict=True))
+        for spans, last in self._spans(decided.kept):
+            if known:
+                probabilities = [known.get(key, 1.0) for key in spans.trace_ids()]
+                yield spans.with_trace_states(np.array(probabilities), thinned), last
+            else:
+                yield spans, last
 
     def _spans(
         self, spool_locations: SpoolLocations

@@ -1,8 +1,9 @@
 """Tail sampling state: pending traces, decisions and recovery from the spool."""
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
 from typing import Final, final
 
@@ -87,6 +88,10 @@ class Sampler:
         self._pending = PendingTraces(len(self._predicates))
         max_traces, cache = settings.num_traces, settings.decision_cache
         self._kept = DecisionIdCache(cache.sampled_cache_size or max_traces)
+        self._kept_at_random: defaultdict[float, DecisionIdCache] = defaultdict(
+            partial(DecisionIdCache, cache.sampled_cache_size or max_traces)
+        )
+        """Kept traces by probability, so that their late spans get the same weight."""
         self._dropped = DecisionIdCache(cache.non_sampled_cache_size or max_traces)
         self._cache_size = max(
             max_traces, cache.sampled_cache_size, cache.non_sampled_cache_size
@@ -188,6 +193,7 @@ class Sampler:
         traces = self._pending.traces(rows)
         ids = ids_as_bytes(traces.ids)
         is_kept = self._pending.is_kept[rows]
+        late = {ids[index]: index for index in is_kept.nonzero()[0].tolist()}
         if failing:
             is_kept |= np.fromiter(
                 (trace_id in failing for trace_id in ids), bool, len(ids)
@@ -195,11 +201,23 @@ class Sampler:
         candidates = (~is_kept).nonzero()[0]
         if max_bytes := self._settings.maximum_trace_size_bytes:
             candidates = candidates[traces.size_bytes[candidates] <= max_bytes]
-        candidate_traces = traces[candidates]
-        is_kept[candidates] = self._policies.decide(candidate_traces, now_ns)
-        linked = self._keep_linked(ids, is_kept) if self._links else []
+        probabilities = is_kept.astype(np.float64)
+        for probability, cache in self._kept_at_random.items():
+            probabilities[[late[key] for key in cache.lookup(late)]] = probability
+        probabilities[candidates] = self._policies.decide(traces[candidates], now_ns)
+        is_kept = probabilities > 0
+        linked = []
+        if self._links:
+            linked = self._keep_linked(ids, is_kept)
+            sampled = dict(zip(ids, probabilities.tolist(), strict=True))
+            sampled |= self._links.share_probabilities(sampled)
+            probabilities = np.array(list(sampled.values()))
         decision = Decision(
-            next(self._decision_ids), self._last_request, traces.ids, is_kept
+            next(self._decision_ids),
+            self._last_request,
+            traces.ids,
+            is_kept,
+            probabilities,
         )
         self._spool.decide(decision)
         # Change state only after persisting, so that a failed write can be retried.
@@ -286,6 +304,13 @@ class Sampler:
         )
         held.remove(rows)
         self._kept.add(ids_as_bytes(decision.traces[decision.is_kept]))
+        for probability in set(decision.probabilities[decision.is_kept].tolist()) - {
+            1.0
+        }:
+            is_same = decision.is_kept & (decision.probabilities == probability)
+            self._kept_at_random[probability].add(
+                ids_as_bytes(decision.traces[is_same])
+            )
         self._dropped.add(ids_as_bytes(decision.traces[~decision.is_kept]))
         self._decisions.append((decision.id, len(decision.traces)))
         self._decision_ids = count(decision.id + 1)

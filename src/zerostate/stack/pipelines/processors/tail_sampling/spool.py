@@ -44,6 +44,7 @@ _INSERT: Final = "insert into request(body, sizes, columns) values(?, ?, ?)"
 
 _ID_BYTES: Final = 16
 _SIZE: Final = np.dtype("<u4")
+_FLOAT: Final = np.dtype("<f8")
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +85,7 @@ class Decision:
         last_request: Id of the newest request at the time. Later spans are not covered.
         traces: Trace ids, one byte per column.
         is_kept: Whether each trace is sampled.
+        probabilities: The probability with which each sampled trace was kept.
         forwarded_up_to: Id of the last request whose sampled spans were forwarded.
         is_done: Whether all sampled spans were forwarded.
     """
@@ -92,6 +94,7 @@ class Decision:
     last_request: int
     traces: Numbers
     is_kept: Numbers
+    probabilities: Numbers
     forwarded_up_to: int = 0
     is_done: bool = False
 
@@ -151,7 +154,8 @@ class Spool:
             decision.id,
             decision.last_request,
             decision.traces.tobytes(),
-            decision.is_kept.tobytes(),
+            decision.is_kept.tobytes()
+            + decision.probabilities.astype(_FLOAT).tobytes(),
         )
 
         def insert(db: sqlite3.Connection) -> None:
@@ -167,7 +171,7 @@ class Spool:
                 id_,
                 last_request,
                 np.frombuffer(traces, np.uint8).reshape(-1, _ID_BYTES),
-                np.frombuffer(is_kept, bool),
+                *_outcomes(is_kept, len(traces) // _ID_BYTES),
                 forwarded_up_to if id_ == current else 0,
                 is_done=id_ != current,
             )
@@ -202,6 +206,14 @@ class Spool:
 
     def _read(self, query: str, values: tuple[int, ...]) -> list[Any]:
         return self._file.read(lambda db: db.execute(query, values).fetchall())
+
+
+def _outcomes(data: bytes, count: int) -> tuple[Numbers, Numbers]:
+    """Decode a flag per trace, then the probabilities, which earlier versions omitted."""
+    probabilities = (
+        np.frombuffer(data[count:], _FLOAT) if data[count:] else np.ones(count)
+    )
+    return np.frombuffer(data, bool, count), probabilities
 
 
 def _entry_from_row(

@@ -1,0 +1,44 @@
+"""Sampling thresholds in the tracestate of the spans that a processor keeps."""
+
+import re
+from typing import Final
+
+from zerostate.stack.store.sampling_weight import (
+    THRESHOLD_DIGITS,
+    THRESHOLD_RANGE,
+    threshold_of,
+)
+
+_MAX_MEMBERS: Final = 32
+"""The limit of W3C Trace Context."""
+
+_RANDOMNESS: Final = re.compile(
+    r"(?:^|,)[ \t]*ot=(?:[^,]*;)?rv:([0-9a-f]{14})(?:;|[ \t]*(?:,|$))"
+)
+
+
+def randomness_of(trace_state: str) -> int | None:
+    """Return the explicit randomness, which replaces that of the trace id."""
+    match = _RANDOMNESS.search(trace_state)
+    return int(match[1], 16) if match else None
+
+
+def raised_to(trace_state: str, threshold: int) -> str:
+    """Record a consistent sampling decision, which only the highest threshold affects."""
+    threshold = min(threshold, THRESHOLD_RANGE - 1)
+    if threshold <= threshold_of(trace_state):
+        return trace_state
+    members = [text for member in trace_state.split(",") if (text := member.strip())]
+    own = next((member[3:] for member in members if member.startswith("ot=")), "")
+    fields = [field for field in own.split(";") if field and field[:3] != "th:"]
+    digits = f"{threshold:0{THRESHOLD_DIGITS}x}".rstrip("0")
+    others = [member for member in members if not member.startswith("ot=")]
+    return ",".join([";".join([f"ot=th:{digits}", *fields]), *others][:_MAX_MEMBERS])
+
+
+def thinned(trace_state: str, probability: float) -> str:
+    """Record a decision that is independent of earlier ones, so probabilities multiply."""
+    if probability >= 1:
+        return trace_state
+    kept = round((THRESHOLD_RANGE - threshold_of(trace_state)) * probability)
+    return raised_to(trace_state, THRESHOLD_RANGE - kept)
