@@ -51,6 +51,7 @@ parameters:
   since: length of the time range without `start`, such as `15m`
   since@backtest: period to evaluate; `24h` by default
   service: service name
+  environment: deployment environment, from `deployment.environment.name`
   step: interval of the time series in `points`, in whole minutes, such as `5m`
   operation: span name
   kind: span kind, such as `server`
@@ -95,6 +96,8 @@ fields:
   errors: number of failed calls
   callsPerSecond: mean rate
   errorRatio: "`errors` divided by `calls`"
+  estimated: "`true` if the figures are extrapolated from sampled spans"
+  environments: the deployment environments that have spans, regardless of the filter
   total: sum of the durations in µs
   start: Unix time in µs, rounded down to a minute
   end: Unix time in µs, rounded up to a minute
@@ -124,6 +127,7 @@ sections:
       query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.searchDepth query.order query.pageToken
     /api/zs/traces/{trace_id}/outline: The spans of a trace without attributes, as one array per field.
     /api/zs/traces/{trace_id}/spans/{span_id}: The spans with this ID as OTLP JSON.
+    /api/zs/traces/{trace_id}/error-origin: The span in which the failure of a trace began.
     /api/zs/traces/{trace_id}/mentions:
       summary: The spans that contain a text. `spanIds` is the concatenation of their IDs.
       query: text!
@@ -138,19 +142,19 @@ sections:
       returns: Links
     /api/zs/operations:
       summary: Rate, error and duration metrics per operation.
-      query: start end since service step
+      query: start end since service environment step
       returns: Operations
     /api/zs/services:
       summary: Metrics of each service's incoming calls.
-      query: start end since service step
+      query: start end since service environment step
       returns: Services
     /api/zs/service-graph:
       summary: Metrics of services and of the calls between them.
-      query: start end since service step
+      query: start end since service environment step
       returns: ServiceGraph
     /api/zs/durations:
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
-      query: service! start end since step operation kind
+      query: service! start end since environment step operation kind
     /api/zs/compare:
       summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range, also the changes of up to 100 `operations`.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd

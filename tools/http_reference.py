@@ -25,7 +25,7 @@ Json = dict[str, Any]
 
 SOURCE = yaml.safe_load(Path(__file__).with_name("http_api.yaml").read_text())
 SERVERS = {"UI": "http://127.0.0.1:16686", "OTLP/HTTP": "http://127.0.0.1:4318"}
-SCALARS = {str: "string", int: "integer", float: "number"}
+SCALARS = {bool: "boolean", str: "string", int: "integer", float: "number"}
 TYPES = {name: kind for name, kind in vars(schemas).items() if is_typeddict(kind)}
 ERROR = {
     "type": "object",

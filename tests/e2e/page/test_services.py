@@ -1,6 +1,7 @@
 """Browser tests of the service map and root cause analysis."""
 
 import re
+from dataclasses import replace
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -9,7 +10,7 @@ from kit.page.access import accessible, fits
 from kit.page.spans import LONG_NAME, MARKUP_NAME, RIGHT_TO_LEFT, send
 from kit.processes.stack import StackProcess
 from kit.stack.spans import of_service, span
-from zerostate.stack.otlp import ResourceSpans, SpanKind
+from zerostate.stack.otlp import Resource, ResourceSpans, SpanKind
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -139,3 +140,39 @@ def test_untrusted_service_names_render_as_text(page: Page, ui: str) -> None:
     expect(page.get_by_text("No upstream callers")).to_be_visible()
     fits(page)
     expect(page.locator("main img, main script")).to_have_count(0)
+
+
+def test_services_are_split_by_namespace_and_filtered_by_environment(
+    page: Page, ui: str, stack: StackProcess
+) -> None:
+    groups = []
+    for number, (team, environment) in enumerate(
+        [("shop", "prod"), ("ads", "prod"), ("ads", "test")], 900
+    ):
+        server = span(
+            number * TRACE_IDS % 2**128,
+            1,
+            f"GET /{team}/{environment}",
+            kind=SpanKind.SERVER,
+        )
+        attributes = (
+            ("service.name", "twin"),
+            ("service.namespace", team),
+            ("deployment.environment.name", environment),
+        )
+        group = of_service("twin", replace(server, trace_state="ot=th:c"))
+        groups.append(replace(group, resource=Resource(attributes)))
+    send(stack, *groups)
+
+    page.goto(f"{ui}/services")
+    page.get_by_label("Environment").select_option("prod")
+    services = page.get_by_role("table", name="Services")
+    expect(services.get_by_role("rowheader")).to_have_count(2)
+    expect(page.get_by_text("estimated from sampled spans")).to_be_visible()
+    services.get_by_role("link", name="ads/twin").click()
+    operations = page.get_by_role("table", name="Operations")
+    expect(operations.get_by_role("rowheader")).to_have_text(["GET /ads/prod"])
+    operations.get_by_role("link", name=re.compile("^~")).click()
+    expect(page).to_have_url(re.compile("/search"))
+    expect(page.get_by_text("GET /ads/prod").first).to_be_visible()
+    expect(page.get_by_text(re.compile("GET .(shop|ads.test)"))).to_have_count(0)

@@ -84,6 +84,10 @@ def services(
         str,
         typer.Option(metavar="TIME", help="Lookback period, such as 1d."),
     ] = "1h",
+    environment: Annotated[
+        str,
+        typer.Option(metavar="NAME", help="Deployment environment. Default: all."),
+    ] = "",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
@@ -95,7 +99,8 @@ def services(
         from zerostate.cli.stack.services import show_services as show
 
     return run_async(
-        show(service, url=url, since=since, as_json=as_json), as_json=as_json
+        show(service, url=url, since=since, as_json=as_json, environment=environment),
+        as_json=as_json,
     )
 
 

@@ -42,20 +42,25 @@ class Operation:
     error_ratio: float = 0.0
     p50_us: float = 0.0
     p95_us: float = 0.0
+    estimated: bool = False
 
 
-async def show_services(service: str, *, url: str, since: str, as_json: bool) -> int:
+async def show_services(
+    service: str, *, url: str, since: str, as_json: bool, environment: str = ""
+) -> int:
     """Print the operations of `service`, or of all services, and return the exit code."""
     since_s = seconds_of("--since", since)
     async with open_query(url) as query:
-        rows = await operations(query, service, since_s=since_s)
+        rows = await operations(
+            query, service, since_s=since_s, environment=environment
+        )
     if as_json:
         print_json(
             {"operations": [dataclasses.asdict(operation) for operation in rows]}
         )
     elif rows:
         print_text(lines_of(rows))
-        print_notes([_PERIOD.format(since)])
+        print_notes(_notes(rows, since))
     else:
         empty = "no service has sent spans yet"
         print_notes([f"no spans found for {service}" if service else empty])
@@ -63,7 +68,7 @@ async def show_services(service: str, *, url: str, since: str, as_json: bool) ->
 
 
 async def operations(
-    query: QueryClient, service: str = "", *, since_s: int
+    query: QueryClient, service: str = "", *, since_s: int, environment: str = ""
 ) -> list[Operation]:
     """Return the operations of `service`, or of all services, by service and call count.
 
@@ -90,8 +95,15 @@ async def operations(
             map(str, _list(await query.request("/api/v3/services"), "services"))
         )
     listings = await asyncio.gather(*map(list_operations, names))
-    measured = await _operation_metrics(query, service, since_s)
-    merged = {(op.service, op.name, op.kind): op for op in chain(*listings, measured)}
+    measured = await _operation_metrics(query, _params(service, since_s, environment))
+    # Listings know neither environments nor namespaces, which qualify colliding names.
+    qualified = {
+        op.service.partition("/")[2] for op in measured if op.service not in names
+    }
+    idle = (
+        op for op in chain(*listings) if not environment and op.service not in qualified
+    )
+    merged = {(op.service, op.name, op.kind): op for op in chain(idle, measured)}
     return sorted(
         merged.values(),
         key=lambda operation: (operation.service, -operation.calls, operation.name),
@@ -122,7 +134,7 @@ def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, str, str, str]:
         format_duration(round(us * NS_PER_US)) for us in (row.p50_us, row.p95_us)
     )
     errors = f"{row.error_ratio:.1%}" if row.error_ratio else ""
-    rate = number(row.calls_per_second).rjust(7)
+    rate = ("~" * row.estimated + number(row.calls_per_second)).rjust(7)
     return rate, errors.rjust(6), median.rjust(7), p95.rjust(7)
 
 
@@ -140,25 +152,30 @@ class ServiceCalls:
     p50_us: float
     """Median latency as measured by the client."""
     p95_us: float
+    estimated: bool = False
 
 
-async def show_calls(service: str, *, url: str, since: str, as_json: bool) -> int:
+async def show_calls(
+    service: str, *, url: str, since: str, as_json: bool, environment: str = ""
+) -> int:
     """Print the service graph and return the exit code."""
     since_s = seconds_of("--since", since)
     async with open_query(url) as query:
-        edges = await service_calls(query, service, since_s=since_s)
+        edges = await service_calls(
+            query, service, since_s=since_s, environment=environment
+        )
     if as_json:
         print_json({"calls": [dataclasses.asdict(edge) for edge in edges]})
     elif edges:
         print_text(service_graph_table(edges))
-        print_notes([_PERIOD.format(since)])
+        print_notes(_notes(edges, since))
     else:
         print_notes([f"no calls to or from {service}" if service else "no calls"])
     return EXIT_OK
 
 
 async def service_calls(
-    query: QueryClient, service: str = "", *, since_s: int
+    query: QueryClient, service: str = "", *, since_s: int, environment: str = ""
 ) -> list[ServiceCalls]:
     """Return all service graph edges, or those of `service`, sorted by name.
 
@@ -167,7 +184,7 @@ async def service_calls(
     """
     try:
         response = await query.request(
-            "/api/zs/service-graph", _params(service, since_s)
+            "/api/zs/service-graph", _params(service, since_s, environment)
         )
     except TraceNotFoundError as exc:
         raise QueryError("this version of the stack has no service graph") from exc
@@ -201,10 +218,10 @@ def _cells(operation: Operation) -> tuple[str, ...]:
 
 
 async def _operation_metrics(
-    query: QueryClient, service: str, since_s: int
+    query: QueryClient, params: dict[str, str]
 ) -> list[Operation]:
     try:
-        response = await query.request("/api/zs/operations", _params(service, since_s))
+        response = await query.request("/api/zs/operations", params)
     except TraceNotFoundError:
         return []
     metrics = parse_response(Operations, response, "a list of operations", "stack")
@@ -219,9 +236,15 @@ async def _operation_metrics(
     ]
 
 
-def _params(service: str, since_s: int) -> dict[str, str]:
+def _notes(rows: Sequence[Operation | ServiceCalls], since: str) -> list[str]:
+    is_estimated = any(row.estimated for row in rows)
+    return [_PERIOD.format(since), *["~ estimated from sampled spans"] * is_estimated]
+
+
+def _params(service: str, since_s: int, environment: str) -> dict[str, str]:
     start_us = max(0, time.time_ns() - since_s * NS_PER_S) // NS_PER_US
-    return {"start": str(start_us)} | ({"service": service} if service else {})
+    params = {"start": str(start_us), "service": service, "environment": environment}
+    return {name: value for name, value in params.items() if value}
 
 
 def _metric_fields(row: RedMetrics) -> dict[str, Any]:
@@ -231,6 +254,7 @@ def _metric_fields(row: RedMetrics) -> dict[str, Any]:
         "error_ratio": row["errorRatio"],
         "p50_us": row["p50"],
         "p95_us": row["p95"],
+        "estimated": row.get("estimated", False),
     }
 
 

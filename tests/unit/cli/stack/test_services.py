@@ -1,12 +1,13 @@
 """``zerostate services``."""
 
 import time
+from dataclasses import replace
 
 import kit.stack.spans as kit
 from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span
 from zerostate.cli.stack.services import MAX_SHOWN, Operation, lines_of, operations
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import Resource, SpanKind
 
 _AGO_MS = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 120_000
 _OLD_MS = _AGO_MS - 86_400_000
@@ -41,6 +42,31 @@ def test_operations_include_metrics_and_idle_operations():
 def test_operations_are_filtered_by_service():
     assert {operation.service for operation in _operations("shop")} == {"shop"}
     assert _operations("nobody") == []
+
+
+def test_table_qualifies_names_marks_estimates_and_filters_environments():
+    def api(number, namespace, environment):
+        sampled = replace(span(number, 1, "x", start_ms=_AGO_MS), trace_state="ot=th:8")
+        attributes = (
+            ("service.name", "api"),
+            ("service.namespace", namespace),
+            ("deployment.environment.name", environment),
+        )
+        return replace(of_service("api", sampled), resource=Resource(attributes))
+
+    def table(environment):
+        stored = batch(api(1, "shop", "prod"), api(2, "ads", "test"))
+        rows = asked(
+            lambda query: operations(query, since_s=3_600, environment=environment),
+            stored,
+        )
+        return [line.split() for line in lines_of(rows)][1:]
+
+    assert [(row[0], row[3][0]) for row in table("")] == [
+        ("ads/api", "~"),
+        ("shop/api", "~"),
+    ]
+    assert [row[0] for row in table("test")] == ["api"]
 
 
 def test_table_groups_and_truncates_operations():

@@ -1,6 +1,6 @@
 """Latency time series and heat map of a service, from a single store query."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final, final
@@ -14,6 +14,7 @@ from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.native.operations import (
     aggregate_red_fields,
+    in_environment,
     parse_metrics_query,
     slowest_of,
     time_fields,
@@ -51,9 +52,11 @@ class DurationsApi:
         query = parse_metrics_query(params, self._clock.wall_ns())
         if query.service is None:
             raise InvalidQueryError("parameter 'service' is required")
-        metrics = await self._reader.operation_metrics(query)
+        metrics, environments = await in_environment(self._reader, query)
         selected = _select(metrics, params)
-        return await build_in_thread(partial(_durations_response, query, selected))
+        return await build_in_thread(
+            partial(_durations_response, query, selected, environments)
+        )
 
 
 def inbound_calls(metrics: Iterable[OperationMetrics]) -> list[OperationMetrics]:
@@ -80,7 +83,7 @@ def _select(
 
 
 def _durations_response(
-    query: MetricsQuery, metrics: Sequence[OperationMetrics]
+    query: MetricsQuery, metrics: Sequence[OperationMetrics], environments: list[str]
 ) -> Response:
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
     for item in metrics:
@@ -93,6 +96,7 @@ def _durations_response(
         {
             **time_fields(query),
             **aggregate_red_fields(metrics, minutes),
+            **({"environments": environments} if environments else {}),
             "receivesCalls": any(item.kind in RECEIVERS for item in metrics),
             "slowest": slowest_of(metrics) if metrics else None,
             "bounds": [
@@ -106,7 +110,7 @@ def _durations_response(
                     **aggregate_red_fields(
                         points[minute], query.step_minutes or minutes
                     ),
-                    "counts": [counts[row] for row in row_range],
+                    "counts": [round(counts[row]) for row in row_range],
                 }
                 for minute, counts in rows.items()
             ],
@@ -114,9 +118,9 @@ def _durations_response(
     )
 
 
-def _rows(metrics: Iterable[OperationMetrics]) -> Counter[int]:
+def _rows(metrics: Iterable[OperationMetrics]) -> defaultdict[int, float]:
     """Return the span count of each heat map row."""
-    counts: Counter[int] = Counter()
+    counts: defaultdict[int, float] = defaultdict(int)
     for item in metrics:
         durations = item.durations
         for bucket, count in zip(durations.buckets, durations.counts, strict=True):

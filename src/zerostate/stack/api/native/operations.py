@@ -1,7 +1,8 @@
 """Rate, error and duration (RED) metrics per operation."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final, final
 
@@ -27,6 +28,7 @@ from zerostate.stack.api.responses import build_in_thread, json_response, v3_err
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store.service_identity import display_names
 from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.units import NS_PER_S, NS_PER_US
 
@@ -53,7 +55,7 @@ class OperationsApi:
 
 
 def parse_metrics_query(params: QueryParams, now_ns: int) -> MetricsQuery:
-    """Parse the parameters ``service``, ``start``, ``end``, ``since`` and ``step``.
+    """Parse the parameters ``service``, ``environment``, ``step`` and the time range.
 
     Raises:
         InvalidQueryError: A parameter is malformed, or there are too many points.
@@ -62,6 +64,7 @@ def parse_metrics_query(params: QueryParams, now_ns: int) -> MetricsQuery:
     last = end_ns // MINUTE_NS
     query = MetricsQuery(
         service=params.get("service") or None,
+        environment=params.get("environment") or None,
         first_minute=start_ns // MINUTE_NS,
         last_minute=last,
         step_minutes=_step_minutes(params),
@@ -73,6 +76,15 @@ def parse_metrics_query(params: QueryParams, now_ns: int) -> MetricsQuery:
             f"time range; the limit is {MAX_POINTS} points"
         )
     return query
+
+
+async def in_environment(
+    reader: Reader, query: MetricsQuery
+) -> tuple[list[OperationMetrics], list[str]]:
+    """Return the rows of `query`, and all environments that it could select."""
+    rows = await reader.operation_metrics(replace(query, environment=None))
+    selected = [row for row in rows if query.environment in (None, row.environment)]
+    return selected, sorted({row.environment for row in rows} - {""})
 
 
 def _step_minutes(params: QueryParams) -> int | None:
@@ -95,17 +107,20 @@ def time_fields(query: MetricsQuery) -> TimeRange:
     }
 
 
-def red_fields(calls: Durations, errors: int, minutes: int) -> RedMetrics:
+def red_fields(calls: Durations, errors: float, minutes: int) -> RedMetrics:
     """Return the rate, error and duration fields; durations are in microseconds."""
-    count = calls.span_count
-    return {
-        "calls": count,
-        "errors": errors,
+    count = calls.weight
+    fields: RedMetrics = {
+        "calls": round(count),
+        "errors": round(errors),
         "callsPerSecond": count / (minutes * MINUTE_NS / NS_PER_S),
-        "errorRatio": errors / count if count else 0.0,
+        "errorRatio": min(errors / count, 1.0) if count else 0.0,
         "total": calls.total_ns / NS_PER_US,
-        **quantiles(calls),
+        **quantiles(calls),  # type: ignore[typeddict-item]  # an optional key follows
     }
+    if calls.is_estimate:
+        fields["estimated"] = True
+    return fields
 
 
 def quantiles(durations: Durations) -> Quantiles:
@@ -119,17 +134,18 @@ def aggregate_red_fields(rows: Iterable[OperationMetrics], minutes: int) -> RedM
     """Aggregate `rows` and return their `red_fields`."""
     group = list(rows)
     failed = (row.durations for row in group if row.status == StatusCode.ERROR)
-    errors = sum(durations.span_count for durations in failed)
+    errors = sum(durations.weight for durations in failed)
     return red_fields(Durations.union(row.durations for row in group), errors, minutes)
 
 
 def _operations_response(
-    query: MetricsQuery, rows: Iterable[OperationMetrics]
+    query: MetricsQuery, rows: Sequence[OperationMetrics]
 ) -> Response:
+    names = display_names((row.identity for row in rows), query.service)
     operations: defaultdict[tuple[str, str, int], list[OperationMetrics]]
     operations = defaultdict(list)
     for row in rows:
-        operations[row.service, row.operation, row.kind].append(row)
+        operations[names[row.identity], row.operation, row.kind].append(row)
     minutes = query.last_minute - query.first_minute + 1
     results = []
     for (service, operation, kind), group in sorted(operations.items()):

@@ -19,6 +19,7 @@ class RedMetrics(Quantiles):
     callsPerSecond: float
     errorRatio: float
     total: float
+    estimated: NotRequired[bool]
 
 
 class Point(RedMetrics):
@@ -63,6 +64,7 @@ class Operations(TimeRange):
 
 class Services(TimeRange):
     services: list[ServiceRow]
+    environments: NotRequired[list[str]]
 
 
 class ServiceGraph(Services):

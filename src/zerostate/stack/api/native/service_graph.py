@@ -1,7 +1,7 @@
 """Service graph endpoints, with RED metrics per service and per edge."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import final
 
@@ -13,6 +13,7 @@ from zerostate.clock import Clock
 from zerostate.stack.api.native.durations import inbound_calls
 from zerostate.stack.api.native.operations import (
     aggregate_red_fields,
+    in_environment,
     parse_metrics_query,
     points_of,
     quantiles,
@@ -23,6 +24,7 @@ from zerostate.stack.api.native.schemas import Edge, ServiceGraph, ServiceRow, S
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.store import CallMetrics, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.call_metrics import RECEIVERS
+from zerostate.stack.store.service_identity import display_names
 
 
 @final
@@ -42,30 +44,38 @@ class ServiceGraphApi:
     async def _graph(self, request: Request) -> Response:
         query = parse_metrics_query(request.query_params, self._clock.wall_ns())
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
-        spans = await self._reader.operation_metrics(query)
+        spans, environments = await in_environment(self._reader, query)
         return await build_in_thread(
             lambda: json_response(
-                ServiceGraph(**_services(query, spans), calls=_edges(query, calls))
+                ServiceGraph(
+                    **_services(query, spans, environments), calls=_edges(query, calls)
+                )
             )
         )
 
     async def _services(self, request: Request) -> Response:
         query = parse_metrics_query(request.query_params, self._clock.wall_ns())
-        spans = await self._reader.operation_metrics(query)
-        return await build_in_thread(lambda: json_response(_services(query, spans)))
+        spans, environments = await in_environment(self._reader, query)
+        return await build_in_thread(
+            lambda: json_response(_services(query, spans, environments))
+        )
 
 
-def _services(query: MetricsQuery, spans: Iterable[OperationMetrics]) -> Services:
+def _services(
+    query: MetricsQuery, spans: Sequence[OperationMetrics], environments: list[str]
+) -> Services:
+    names = display_names((row.identity for row in spans), query.service)
     by_service: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
     for row in spans:
-        by_service[row.service].append(row)
-    return {
-        **time_fields(query),
-        "services": [
-            _service(service, rows, query)
-            for service, rows in sorted(by_service.items())
-        ],
-    }
+        by_service[names[row.identity]].append(row)
+    services = [
+        _service(service, rows, query) for service, rows in sorted(by_service.items())
+    ]
+    times = time_fields(query)
+    response = Services(start=times["start"], end=times["end"], services=services)
+    if environments:
+        response["environments"] = environments
+    return response
 
 
 def _edges(query: MetricsQuery, calls: Iterable[CallMetrics]) -> list[Edge]:

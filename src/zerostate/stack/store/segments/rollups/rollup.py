@@ -299,9 +299,9 @@ def _series_of_spans(table: pa.Table) -> tuple[Numbers, tuple[Series, ...]]:
         for rare in _series_to_collapse(series, np.bincount(series_index)):
             service, _, *rest = series[rare]
             series[rare] = (service, OTHER_OPERATIONS, *rest)
-        numbers = {key: number for number, key in enumerate(dict.fromkeys(series))}
-        series_index = np.array([numbers[key] for key in series])[series_index]
-        series = list(numbers)
+        merged = {key: number for number, key in enumerate(dict.fromkeys(series))}
+        series_index = np.array([merged[key] for key in series])[series_index]
+        series = list(merged)
     return series_index, tuple(series)
 
 

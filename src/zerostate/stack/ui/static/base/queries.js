@@ -14,6 +14,23 @@ export function quoted(text) {
 }
 
 /**
+ * Build the condition for the spans of a service.
+ *
+ * @param {string} service As the metrics API names it: `namespace/name` where names collide.
+ * @param {string} [environment]
+ */
+export function ofService(service, environment) {
+  const named = (/** @type {string} */ name) => `resource.service.name = ${quoted(name)}`;
+  // Either part may itself contain slashes.
+  const qualified = [...service.matchAll(/\//g)].map(
+    ({ index = 0 }) => `resource.service.namespace = ${index ? quoted(service.slice(0, index)) : "nil"} && ${named(service.slice(index + 1))}`,
+  );
+  const condition = qualified.length ? `(${[...qualified, named(service)].join(" || ")})` : named(service);
+  if (!environment) return condition;
+  return `${condition} && (resource.deployment.environment.name = ${quoted(environment)} || resource.deployment.environment = ${quoted(environment)})`;
+}
+
+/**
  * Return the search URL for traces with a span that matches all `conditions`.
  *
  * @param {TimeRange} range

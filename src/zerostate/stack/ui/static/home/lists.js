@@ -6,10 +6,11 @@
 /** @import { TaskSummary } from "../tasks/api.js" */
 /** @import { Failure, Operation, TraceGroup } from "./model.js" */
 import { h, untrustedText } from "../base/dom.js";
-import { ago, duration, number, plural, rate } from "../base/format.js";
+import { ago, duration, number, plural } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
-import { quoted, tracesWith } from "../base/queries.js";
+import { ofService, quoted, tracesWith } from "../base/queries.js";
+import { formatRate } from "../services/format.js";
 import { serviceUrl } from "../services/urls.js";
 import { JUDGEMENTS, STATES } from "../tasks/labels.js";
 
@@ -93,14 +94,14 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
  */
 export function drawSlowest(operations, { range, colour }) {
   if (!operations.length) return [h("p", { class: "nothing" }, "No spans in this time range.")];
-  const rows = operations.map(({ service, operation, kind, p95, callsPerSecond }) => {
-    const conditions = [`resource.service.name = ${quoted(service)}`, `name = ${quoted(operation)}`];
+  const rows = operations.map(({ service, operation, kind, p95, callsPerSecond, estimated }) => {
+    const conditions = [ofService(service), `name = ${quoted(operation)}`];
     return h(
       "tr",
       {},
       nameCell(colour(service), link(serviceUrl({ service, operation, kind }, range), untrustedText(operation)), h("small", {}, untrustedText(service))),
       h("td", { class: "n" }, link(tracesWith(range, ...conditions, `duration >= ${Math.floor(p95 * 990)}ns`), duration(p95 * 1000))),
-      h("td", { class: "n" }, link(tracesWith(range, ...conditions), rate(callsPerSecond))),
+      h("td", { class: "n" }, link(tracesWith(range, ...conditions), formatRate({ callsPerSecond, estimated }))),
     );
   });
   const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), h("th", { scope: "col", class: "n" }, "p95"), h("th", { scope: "col", class: "n" }, "Rate"));

@@ -12,6 +12,7 @@ import { quoted } from "../base/queries.js";
  * @property {number} errors
  * @property {number} callsPerSecond
  * @property {number} errorRatio
+ * @property {boolean} [estimated]
  * @property {number} p50
  * @property {number} p95
  *

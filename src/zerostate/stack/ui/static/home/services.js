@@ -6,7 +6,8 @@
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { duration, percent, plural, rate } from "../base/format.js";
-import { quoted, tracesWith } from "../base/queries.js";
+import { ofService, tracesWith } from "../base/queries.js";
+import { ESTIMATE_HINT, formatRate } from "../services/format.js";
 import { serviceUrl } from "../services/urls.js";
 import { nameCell } from "./lists.js";
 import { byUrgency, onGrid } from "./model.js";
@@ -28,6 +29,7 @@ export function drawServices({ start, end, services }, stepMinutes, context) {
   const rest = services.length - rows.length;
   return [
     h("div", { class: "scroll" }, h("table", { class: "data home-services" }, h("thead", {}, h("tr", {}, ...head)), h("tbody", {}, ...rows))),
+    ...(services.some((service) => (service.spans ?? service).estimated) ? [h("p", { class: "hint" }, ESTIMATE_HINT)] : []),
     ...(rest > 0 ? [h("p", { class: "hint" }, `${plural(rest, "more service")} not shown.`)] : []),
   ];
 }
@@ -40,7 +42,7 @@ export function drawServices({ start, end, services }, stepMinutes, context) {
 function row(service, trend, { range, colour }) {
   const metrics = service.spans ?? service;
   const name = service.service;
-  const conditions = [`resource.service.name = ${quoted(name)}`, !service.spans && "(kind = server || kind = consumer)"];
+  const conditions = [ofService(name), !service.spans && "(kind = server || kind = consumer)"];
   const slow = `duration >= ${Math.floor(metrics.p95 * 990)}ns`;
   const top = (/** @type {(number | null)[]} */ values) => Math.max(0, ...values.map((value) => value ?? 0));
   const p95 = (/** @type {number} */ us) => duration(us * 1000);
@@ -48,7 +50,7 @@ function row(service, trend, { range, colour }) {
     "tr",
     {},
     nameCell(colour(name), h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, untrustedText(name))),
-    metricCell(rate(metrics.callsPerSecond), tracesWith(range, ...conditions), trend.rates, `peak ${rate(top(trend.rates))}`),
+    metricCell(formatRate(metrics), tracesWith(range, ...conditions), trend.rates, `peak ${rate(top(trend.rates))}`),
     metricCell(
       metrics.errors ? percent(metrics.errorRatio) : "0%",
       metrics.errors ? tracesWith(range, ...conditions, "status = error") : null,

@@ -12,6 +12,7 @@ import { getJson } from "../base/api.js";
  * @property {number} callsPerSecond
  * @property {number} errorRatio
  * @property {number} total Sum of all durations.
+ * @property {boolean} [estimated] Whether the figures are extrapolated from sampled spans.
  * @property {number} p50
  * @property {number} p95
  * @property {number} p99
@@ -36,6 +37,7 @@ import { getJson } from "../base/api.js";
  * @typedef {object} Graph
  * @property {Service[]} services
  * @property {Call[]} calls
+ * @property {string[]} [environments]
  *
  * @typedef {object} OperationOnly
  * @property {string} service
@@ -50,6 +52,7 @@ import { getJson } from "../base/api.js";
  * @property {number} end
  * @property {boolean} receivesCalls Whether the metrics cover incoming requests only.
  * @property {Slowest | null} slowest
+ * @property {string[]} [environments]
  * @property {number[]} bounds Heatmap bucket boundaries; one more than the number of rows.
  * @property {(Point & {counts: number[]})[]} points Non-empty steps only.
  * @typedef {Metrics & HistoryOnly} History
@@ -62,11 +65,11 @@ import { getJson } from "../base/api.js";
  * @param {AbortSignal} signal
  * @returns {Promise<any>}
  */
-function request(name, { startMs, endMs, stepMin }, params, signal) {
+function request(name, { startMs, endMs, stepMin, environment }, params, signal) {
   // The server includes the entire minute that contains `end`.
   const query = new URLSearchParams({ start: `${startMs * 1000}`, end: `${Math.floor(endMs * 1000) - 1}`, step: `${stepMin}m` });
   // An operation may have an empty name.
-  for (const [key, value] of Object.entries(params)) if (value !== undefined) query.set(key, value);
+  for (const [key, value] of Object.entries({ ...params, environment })) if (value !== undefined) query.set(key, value);
   return getJson(`/api/zs/${name}?${query}`, signal);
 }
 

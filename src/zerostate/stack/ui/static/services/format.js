@@ -1,7 +1,14 @@
 // @ts-check
 // Ratio, duration and timestamp formatting for the service views. Pure.
 
-import { dateMinute, duration } from "../base/format.js";
+import { dateMinute, duration, rate } from "../base/format.js";
+
+export const ESTIMATE_HINT = "Rates marked ~, with their error ratios and percentiles, are estimated from sampled spans.";
+
+/** @param {{callsPerSecond: number, estimated?: boolean}} metrics */
+export function formatRate({ callsPerSecond, estimated }) {
+  return `${estimated ? "~" : ""}${rate(callsPerSecond)}`;
+}
 
 /** @param {number} ratio From 0 to 1. */
 export function formatRatio(ratio) {

@@ -2,7 +2,7 @@
 // TraceQL conditions and search URLs for the service views. Pure.
 
 /** @import { Call } from "./api.js" */
-import { quoted } from "../base/queries.js";
+import { ofService, quoted } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
 
 /** Enum fields, whose values are not quoted. */
@@ -15,6 +15,7 @@ const ENUM_FIELDS = new Set(["status", "kind", "span:status", "span:kind"]);
  * @property {string} service
  * @property {string} [operation]
  * @property {string} [kind] In lower case: "server".
+ * @property {string} [environment]
  */
 
 /**
@@ -26,19 +27,14 @@ export function spansWith(...conditions) {
   return present.length ? `{ ${present.join(" && ")} }` : "{ }";
 }
 
-/** @param {string} service */
-export function ofService(service) {
-  return `resource.service.name = ${quoted(service)}`;
-}
-
 /**
  * @param {Scope} scope
  * @param {boolean} [receives] Whether the service has server or consumer spans. If so, only those
  *   are selected unless an operation is given.
  * @returns {string[]} Conditions, for `spansWith`.
  */
-export function conditionsOf({ service, operation, kind }, receives = true) {
-  const conditions = [ofService(service)];
+export function conditionsOf({ service, operation, kind, environment }, receives = true) {
+  const conditions = [ofService(service, environment)];
   if (operation !== undefined) conditions.push(`name = ${quoted(operation)}`);
   if (kind) conditions.push(`kind = ${kind}`);
   else if (operation === undefined && receives) conditions.push("(kind = server || kind = consumer)");

@@ -7,16 +7,16 @@
 /** @import { Scope } from "./queries.js" */
 /** @import { Steps } from "./steps.js" */
 import { h, notice, untrustedText } from "../base/dom.js";
-import { rate } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
-import { rangeParams, rangePicker, readRange } from "../base/timerange.js";
+import { rangePicker } from "../base/timerange.js";
 import { historyCharts } from "./charts.js";
 import { getHistory, getMeasuredOperations } from "./api.js";
-import { formatMicros, formatRatio } from "./format.js";
+import { environmentPicker } from "./environment.js";
+import { ESTIMATE_HINT, formatMicros, formatRate, formatRatio } from "./format.js";
 import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
-import { serviceUrl, withParams } from "./urls.js";
+import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
 import { conditionsOf, spansWith, tracesUrl } from "./queries.js";
 import { relatedOperations } from "./related.js";
 import { stepsOf } from "./steps.js";
@@ -30,19 +30,25 @@ const TREND_POINTS = 40;
 /** @param {Page} page */
 export function show(page) {
   const params = page.url.searchParams;
+  const range = readView(params);
   /** @type {Scope} */
-  const scope = { service: params.get("name") ?? "", operation: params.get("operation") ?? undefined, kind: params.get("kind") ?? undefined };
+  const scope = { service: params.get("name") ?? "", operation: params.get("operation") ?? undefined, kind: params.get("kind") ?? undefined, environment: range.environment };
   setTitle(scope.operation ? `${scope.operation} · ${scope.service}` : scope.service);
   if (!scope.service) {
     page.view.replaceChildren(notice("error", "No service selected", h("p", {}, "Select one from ", h("a", { href: "/services", "data-nav": true }, "the service list"), ".")));
     return;
   }
-  const range = readRange(params, Date.now());
   const steps = stepsOf(range, CHART_POINTS);
   const isOperation = scope.operation !== undefined;
+  const filters = rangePicker(page, range);
+  /** @param {History} metrics */
+  const draw = (metrics) => {
+    filters.prepend(...environmentPicker(page, metrics.environments ?? []));
+    return drawDetails(page, scope, range, steps, metrics);
+  };
   page.view.replaceChildren(
-    head(page, scope, range),
-    asyncSection(page, getHistory(scope, steps, page.signal), (metrics) => drawDetails(page, scope, range, steps, metrics), "service-part"),
+    head(page, scope, range, filters),
+    asyncSection(page, getHistory(scope, steps, page.signal), draw, "service-part"),
     isOperation ? relatedOperations(page, scope, range) : operations(page, scope, range),
   );
 }
@@ -51,9 +57,10 @@ export function show(page) {
  * @param {Page} page
  * @param {Scope} scope
  * @param {TimeRange} range
+ * @param {HTMLElement} filters
  */
-function head(page, { service, operation }, range) {
-  const path = [h("a", { href: withParams(new URL("/services", page.url), rangeParams(range)), "data-nav": true }, "Services")];
+function head(page, { service, operation }, range, filters) {
+  const path = [h("a", { href: withParams(new URL("/services", page.url), viewParams(range)), "data-nav": true }, "Services")];
   if (operation !== undefined) path.push(h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)));
   return h(
     "div",
@@ -64,7 +71,7 @@ function head(page, { service, operation }, range) {
       h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, ...path.flatMap((link) => [link, " / "])),
       h("h1", {}, untrustedText(operation ?? service)),
     ),
-    rangePicker(page, range),
+    filters,
   );
 }
 
@@ -97,6 +104,7 @@ function drawDetails(page, scope, range, steps, metrics) {
   drawWhy();
   return [
     summaryStats(scope, range, metrics, conditions),
+    ...(metrics.estimated ? [h("p", { class: "service-hint" }, ESTIMATE_HINT)] : []),
     historyCharts(page, steps, metrics, conditions),
     h(
       "section",
@@ -122,14 +130,14 @@ function summaryStats(scope, range, metrics, conditions) {
   return h(
     "dl",
     { class: "service-figures" },
-    stat("Rate", rate(metrics.callsPerSecond), traces()),
+    stat("Rate", formatRate(metrics), traces()),
     stat("Errors", formatRatio(metrics.errorRatio), metrics.errors ? traces("status = error") : undefined, metrics.errors ? "bad" : ""),
     stat("p50", formatMicros(metrics.p50)),
     stat("p95", formatMicros(metrics.p95)),
     stat("p99", formatMicros(metrics.p99)),
     metrics.slowest ? stat("Max", formatMicros(metrics.slowest.duration), `/trace/${metrics.slowest.traceID}?span=${metrics.slowest.spanID}`) : null,
     scope.operation === undefined &&
-      h("div", {}, h("dt", {}, "Dependencies"), h("dd", {}, h("a", { class: "service-figure", href: withParams(new URL("/services", location.href), { focus: nodeId("service", scope.service), ...rangeParams(range) }), "data-nav": true }, "View map"))),
+      h("div", {}, h("dt", {}, "Dependencies"), h("dd", {}, h("a", { class: "service-figure", href: withParams(new URL("/services", location.href), { focus: nodeId("service", scope.service), ...viewParams(range) }), "data-nav": true }, "View map"))),
   );
 }
 
@@ -138,7 +146,7 @@ function summaryStats(scope, range, metrics, conditions) {
  * @param {Scope} scope
  * @param {TimeRange} range
  */
-function operations(page, { service }, range) {
+function operations(page, { service, environment }, range) {
   const steps = stepsOf(range, TREND_POINTS);
   return h(
     "section",
@@ -161,7 +169,7 @@ function operations(page, { service }, range) {
           { key: "kind", title: "Kind", by: ({ kind }) => kind, cell: ({ kind }) => kind },
           ...metricColumns(
             (/** @type {Operation} */ row) => row,
-            ({ operation, kind }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, operation, kind }), ...more), range),
+            ({ operation, kind }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, operation, kind, environment }), ...more), range),
           ),
           { key: "total", title: "Total time", isNumber: true, by: ({ total }) => total, cell: ({ total }) => formatMicros(total) },
           .../** @type {import("./table.js").Column<Operation>[]} */ (trendColumns(steps)),

@@ -8,12 +8,14 @@
 import { h, notice, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
-import { rangeParams, rangePicker, readRange } from "../base/timerange.js";
+import { rangeParams, rangePicker } from "../base/timerange.js";
 import { doctorCommand } from "../home/commands.js";
 import { getGraph } from "./api.js";
-import { graphOf, nameMatches, neighbourhood, nodeId } from "./graph.js";
+import { environmentPicker } from "./environment.js";
+import { ESTIMATE_HINT } from "./format.js";
+import { graphOf, metricsOf, nameMatches, neighbourhood, nodeId } from "./graph.js";
 import { lineStyle, serviceMap } from "./map.js";
-import { serviceUrl, withParams } from "./urls.js";
+import { readView, serviceUrl, withParams } from "./urls.js";
 import { stepsOf } from "./steps.js";
 import { callsTable, servicesTable } from "./tables.js";
 
@@ -23,11 +25,15 @@ const POINTS = 40;
 /** @param {Page} page */
 export function show(page) {
   setTitle("Services");
-  const range = readRange(page.url.searchParams, Date.now());
+  const range = readView(page.url.searchParams);
   const data = getGraph(stepsOf(range, POINTS), page.signal);
+  const filters = rangePicker(page, range);
   page.view.replaceChildren(
-    h("div", { class: "view-head" }, h("h1", {}, "Services"), rangePicker(page, range)),
-    asyncSection(page, data, (graph) => [drawServices(page, range, graph)]),
+    h("div", { class: "view-head" }, h("h1", {}, "Services"), filters),
+    asyncSection(page, data, (graph) => {
+      filters.prepend(...environmentPicker(page, graph.environments ?? []));
+      return [drawServices(page, range, graph)];
+    }),
   );
 }
 
@@ -76,6 +82,7 @@ function drawServices(page, range, response) {
       h("div", { class: "map-head" }, search, focus ? focusHead(page, range, focus) : h("p", { class: "service-hint" }, "Select a service to focus on its callers and dependencies.")),
       map.element,
       legend(graph),
+      [...response.services.map(metricsOf), ...response.calls].some(({ estimated }) => estimated) && h("p", { class: "service-hint" }, ESTIMATE_HINT),
     ),
     h("section", { class: "card", "aria-label": "Tables" }, tables),
   );

@@ -16,22 +16,23 @@ const MIN_PARTIAL_STEP_S = 20;
  * @property {number} startMs Aligned to a minute.
  * @property {number} endMs
  * @property {number} stepMin
+ * @property {string} [environment]
  */
 
 /**
  * Divide a range into steps aligned with its end, so that the last step is complete to within a
  * minute.
  *
- * @param {{startMs: number, endMs: number}} range
+ * @param {{startMs: number, endMs: number, environment?: string}} range
  * @param {number} points Approximate maximum number of steps.
  * @returns {Steps}
  */
-export function stepsOf({ startMs, endMs }, points) {
+export function stepsOf({ startMs, endMs, environment }, points) {
   const minStep = (endMs - startMs) / MINUTE_MS / points;
   const stepMin = LENGTHS_MIN.find((step) => step >= minStep) ?? Math.ceil(minStep / 1440) * 1440;
   const end = Math.ceil(endMs / MINUTE_MS);
   const count = Math.max(1, Math.ceil((end - Math.floor(startMs / MINUTE_MS)) / stepMin - 0.5));
-  return { startMs: (end - count * stepMin) * MINUTE_MS, endMs, stepMin };
+  return { startMs: (end - count * stepMin) * MINUTE_MS, endMs, stepMin, ...(environment ? { environment } : {}) };
 }
 
 /**

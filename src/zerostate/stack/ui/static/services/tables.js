@@ -8,7 +8,7 @@
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { formatMicros, formatRatio } from "./format.js";
+import { formatMicros, formatRate, formatRatio } from "./format.js";
 import { ENDS, durationsOf, metricsOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
 import { callQuery, conditionsOf, spansWith, tracesUrl } from "./queries.js";
@@ -49,7 +49,7 @@ export function metricColumns(metrics, traces) {
       title: "Rate",
       isNumber: true,
       by: (row) => metrics(row).callsPerSecond,
-      cell: (row) => h("a", { class: "service-figure", href: traces(row), "data-nav": true }, rate(metrics(row).callsPerSecond)),
+      cell: (row) => h("a", { class: "service-figure", href: traces(row), "data-nav": true }, formatRate(metrics(row))),
     },
     {
       key: "errors",
@@ -112,7 +112,7 @@ export function servicesTable(services, range, steps) {
         by: ({ service }) => service,
         cell: ({ service }) => h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)),
       },
-      ...metricColumns(metricsOf, ({ service, spans }, ...more) => tracesUrl(spansWith(...conditionsOf({ service }, !spans), ...more), range)),
+      ...metricColumns(metricsOf, ({ service, spans }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, environment: range.environment }, !spans), ...more), range)),
       .../** @type {Column<Service>[]} */ (trendColumns(steps)),
     ],
   });

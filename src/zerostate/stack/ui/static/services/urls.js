@@ -3,7 +3,25 @@
 
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Scope } from "./queries.js" */
-import { rangeParams } from "../base/timerange.js";
+import { rangeParams, readRange } from "../base/timerange.js";
+
+/**
+ * Read the time range and the environment filter.
+ *
+ * @param {URLSearchParams} params
+ * @returns {TimeRange}
+ */
+export function readView(params) {
+  return { ...readRange(params, Date.now()), environment: params.get("environment") || undefined };
+}
+
+/**
+ * @param {TimeRange} range
+ * @returns {Record<string, string>} URL parameters for `readView`.
+ */
+export function viewParams(range) {
+  return range.environment ? { ...rangeParams(range), environment: range.environment } : rangeParams(range);
+}
 
 /**
  * Return the URL of a service or operation.
@@ -16,7 +34,7 @@ export function serviceUrl({ service, operation, kind }, range) {
   // An operation may have an empty name.
   if (operation !== undefined) query.set("operation", operation);
   if (kind) query.set("kind", kind);
-  for (const [name, value] of Object.entries(rangeParams(range))) query.set(name, value);
+  for (const [name, value] of Object.entries(viewParams(range))) query.set(name, value);
   return `/service?${query}`;
 }
 
