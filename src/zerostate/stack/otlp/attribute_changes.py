@@ -187,5 +187,11 @@ def edit_span(
     return message.SerializeToString()
 
 
+def with_trace_state(span: bytes, trace_state: str) -> bytes:
+    message = trace_pb2.Span.FromString(span)
+    message.trace_state = trace_state
+    return message.SerializeToString()
+
+
 def _groups(message: Any, signal: PipelineSignal) -> Any:  # noqa: ANN401  # depends on the signal
     return message.resource_logs if signal == "logs" else message.resource_spans

@@ -5,11 +5,14 @@ from functools import cache, cached_property
 from typing import Any, Final, final
 
 import numpy as np
-from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import AnyValue, Resource, Scope
-from zerostate.stack.otlp.attribute_changes import AttributeEdit, edit_span
+from zerostate.stack.otlp.attribute_changes import (
+    AttributeEdit,
+    edit_span,
+    with_trace_state,
+)
 from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
@@ -195,9 +198,7 @@ class SpanBatch:
         ):
             before = states.distinct[number]
             if (after := changed(before, argument)) != before:
-                message = trace_pb2.Span.FromString(data[begin:stop].tobytes())
-                message.trace_state = after
-                replaced[row] = message.SerializeToString()
+                replaced[row] = with_trace_state(data[begin:stop].tobytes(), after)
         if not replaced:
             return self
         return SpanBatch(self._encode_with(replaced), np.arange(len(self)))
