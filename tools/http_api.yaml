@@ -82,6 +82,7 @@ parameters:
   query.durationMax: maximum duration
   query.startTimeMin: RFC 3339; overrides `start`
   query.startTimeMax: RFC 3339; overrides `end`
+  query.overlap: "`true` also matches spans that were still running at the start of the range"
   query.searchDepth: page size; 100 by default
   query.order: "`newest` (default), or `longest`, which returns a single page"
   query.pageToken: "`nextPageToken` of the previous response"
@@ -124,7 +125,7 @@ sections:
       body: [application/octet-stream]
     /api/zs/spans:
       summary: Matching spans as OTLP JSON, paginated.
-      query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.searchDepth query.order query.pageToken
+      query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken
     /api/zs/traces/{trace_id}/outline: The spans of a trace without attributes, as one array per field.
     /api/zs/traces/{trace_id}/spans/{span_id}: The spans with this ID as OTLP JSON.
     /api/zs/traces/{trace_id}/error-origin: The span in which the failure of a trace began.

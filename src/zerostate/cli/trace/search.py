@@ -78,6 +78,7 @@ class Conditions:
             "durationMax": _go_duration("--max-duration", self.max_duration),
             "startTimeMin": _rfc3339(start_ns),
             "startTimeMax": _END_OF_TIME,
+            "overlap": "true",
             "searchDepth": str(limit),
         }
         return {f"query.{name}": text for name, text in values.items() if text}

@@ -106,8 +106,10 @@ def parse_trace(name: str, text: str) -> bytes:
         return bytes.fromhex(parse_trace_id(text))
     except ValueError:
         pass
+    # Like proto3 JSON, accept both alphabets, with or without padding.
+    padded = text + "=" * (-len(text) % 4)
     try:
-        decoded = base64.b64decode(text, validate=True)
+        decoded = base64.b64decode(padded, altchars="-_", validate=True)
     except (binascii.Error, ValueError):
         decoded = b""
     if len(decoded) != 16 or not any(decoded):  # noqa: PLR2004 - bytes of a trace id

@@ -1,6 +1,7 @@
 """Span matching and sort order for `TraceQuery`, shared by all stores."""
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import reduce
 from typing import Final
 
@@ -21,8 +22,12 @@ from zerostate.stack.traceql.syntax import (
     Value,
 )
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.units import NS_PER_S
 
 SERVICE_NAME: Final = Attribute(Scope.RESOURCE, "service.name")
+
+MAX_OVERLAP_NS: Final = 24 * 3600 * NS_PER_S
+"""How far before its range a search looks for running spans. Stores index start times."""
 
 _ENUM_TAGS: Final[Mapping[str, tuple[Intrinsic, Mapping[Value, str | bool]]]] = {
     "error": (
@@ -40,6 +45,12 @@ _STRING_TAGS: Final = {
     "otel.scope.version": Intrinsic.INSTRUMENTATION_VERSION,
 }
 """Jaeger's pseudo-tags for strings, which are absent if the field is empty."""
+
+
+def overlapping(query: TraceQuery) -> TraceQuery:
+    """Extend `query` to the spans that were still running at the start of its range."""
+    earliest_ns = max(0, query.start_min_ns - MAX_OVERLAP_NS)
+    return replace(query, start_min_ns=earliest_ns, end_min_ns=query.start_min_ns)
 
 
 def span_condition(query: TraceQuery) -> Expression | None:
@@ -95,7 +106,10 @@ def matching_spans(query: TraceQuery, trace: Trace) -> Iterator[StoredSpan]:
     """Yield the spans of `trace` that match every condition of `query`."""
     condition, tree = span_condition(query), TraceTree(trace)
     for row in trace.spans if query.traceql is None else selected(query.traceql, trace):
-        in_range = query.start_min_ns <= row.span.start_ns <= query.start_max_ns
+        in_range = (
+            query.start_min_ns <= row.span.start_ns <= query.start_max_ns
+            and max(row.span.start_ns, row.span.end_ns) >= query.end_min_ns
+        )
         if in_range and span_matches(condition, row, tree):
             yield row
 

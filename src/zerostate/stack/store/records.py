@@ -117,6 +117,7 @@ class TraceQuery:
         tags: Attribute conditions, all of which must match.
         start_min_ns: The earliest span start time, inclusive.
         start_max_ns: The latest span start time, inclusive.
+        end_min_ns: The earliest span end time, inclusive; see `matching.overlapping`.
         duration_min_ns: The minimum span duration, inclusive.
         duration_max_ns: The maximum span duration, inclusive.
         limit: The maximum number of results, at least 1.
@@ -136,6 +137,7 @@ class TraceQuery:
     tags: tuple[TagCondition, ...] = field(default=())
     start_min_ns: int = 0
     start_max_ns: int = END_OF_TIME_NS
+    end_min_ns: int = 0
     duration_min_ns: int | None = None
     duration_max_ns: int | None = None
     limit: int = DEFAULT_SEARCH_TRACES

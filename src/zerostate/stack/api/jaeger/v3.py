@@ -1,9 +1,10 @@
 """Jaeger's v3 HTTP API, used by the Jaeger UI since 2.19 and by the ZeroState UI."""
 
+import re
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
-from typing import final
+from typing import Final, final
 
 from starlette.datastructures import QueryParams
 from starlette.requests import Request
@@ -28,8 +29,20 @@ from zerostate.stack.api.params import (
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace, TraceQuery
+from zerostate.stack.store.matching import overlapping
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import SpansetExpression
+
+_SEARCH_PARAMS: Final = (
+    *("serviceName", "operationName", "attributes", "traceql", "durationMin"),
+    *("durationMax", "startTimeMin", "startTimeMax", "overlap", "searchDepth"),
+    *("numTraces", "order", "pageToken", "rawTraces", "rootDuration"),
+)
+_KNOWN_PARAMS: Final = frozenset(
+    f"query.{spelling}"
+    for name in _SEARCH_PARAMS
+    for spelling in (name, re.sub("([A-Z])", r"_\1", name).lower())
+)
 
 
 @final
@@ -123,6 +136,7 @@ def parse_query(
 
     The time range is required unless `default_range_ns` is set.
     """
+    _reject_unknown(params)
     start_ns, end_ns = default_range_ns or (None, None)
     service = _query_param(params, "serviceName", "service_name")
     operation = _query_param(params, "operationName", "operation_name")
@@ -132,7 +146,7 @@ def parse_query(
     )
     # Not length-checked here: the TraceQL parser has a higher limit.
     traceql = params.get("query.traceql")
-    return TraceQuery(
+    query = TraceQuery(
         traceql=_spans(traceql) if traceql else None,
         service=None if service is None else service[1],
         operation=None if operation is None else operation[1],
@@ -145,6 +159,23 @@ def parse_query(
         longest_first=_is_longest_first(params),
         after=parse_page_token(_query_param(params, "pageToken", "page_token")),
     )
+    if query.after is not None and query.longest_first:
+        raise InvalidQueryError(
+            "parameter 'query.pageToken' cannot be combined with query.order=longest, "
+            "which returns a single page"
+        )
+    overlap = _query_param(params, "overlap")
+    return overlapping(query) if overlap and parse_bool(*overlap) else query
+
+
+def _reject_unknown(params: QueryParams) -> None:
+    """Reject search parameters that would be ignored, which would give wrong results."""
+    for name, value in params.multi_items():
+        if value and name.startswith("query.") and name not in _KNOWN_PARAMS:
+            expected = ", ".join(f"query.{known}" for known in _SEARCH_PARAMS)
+            raise InvalidQueryError(
+                f"parameter {name[:80]!r} is not supported; expected one of {expected}"
+            )
 
 
 def _spans(query: str) -> SpansetExpression:

@@ -18,6 +18,7 @@ from zerostate.stack.api.tempo.params import parse_spans, search_range_ns
 from zerostate.stack.api.tempo.search_results import summary, summary_with_spans
 from zerostate.stack.api.tempo.values import progress
 from zerostate.stack.store import Reader, TraceQuery
+from zerostate.stack.store.matching import overlapping
 
 DEFAULT_TRACES: Final = 20
 """Default search limit, as in Tempo."""
@@ -44,14 +45,13 @@ class SearchApi:
         spans = parse_spans(query) if query else parse_tags(params)
         start_min_ns, start_max_ns = search_range_ns(params)
         limit = _number(params, "limit", 1) or DEFAULT_TRACES
-        page = await self._reader.find_page(
-            TraceQuery(
-                traceql=spans,
-                start_min_ns=start_min_ns,
-                start_max_ns=start_max_ns,
-                limit=min(limit, MAX_SEARCH_TRACES),
-            )
+        search = TraceQuery(
+            traceql=spans,
+            start_min_ns=start_min_ns,
+            start_max_ns=start_max_ns,
+            limit=min(limit, MAX_SEARCH_TRACES),
         )
+        page = await self._reader.find_page(overlapping(search))
         max_spans = _number(params, "spss", 0)
         if max_spans is None:
             max_spans = DEFAULT_SPANS

@@ -52,6 +52,13 @@ def started_between(first_ns: int, last_ns: int) -> exp.Expr:
     return exp.column("Timestamp").between(first, last)
 
 
+def ended_since(at_ns: int) -> exp.Expr:
+    # The duration wraps around for a span that ends before it starts.
+    duration = f"if(Duration >= {2**63}, 0, Duration)"
+    end = f"toUInt64(toUnixTimestamp64Nano(Timestamp)) + {duration}"
+    return exp.condition(f"{end} >= {min(at_ns, _LATEST_NS)}", dialect="clickhouse")
+
+
 def timestamp_sql(at_ns: int) -> exp.Expr:
     return exp.func("fromUnixTimestamp64Nano", exp.convert(at_ns), dialect="clickhouse")
 

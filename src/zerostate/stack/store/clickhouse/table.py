@@ -15,6 +15,7 @@ from zerostate.stack.store.call_metrics import CallMetrics
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import (
     conditions,
+    ended_since,
     started_between,
     timestamp_sql,
 )
@@ -78,6 +79,10 @@ _MAX_INTERVALS: Final = 16
 
 _LINK_LOOKBACK_NS: Final = 24 * 3600 * NS_PER_S
 """How long before a trace's start to search for spans that link to it."""
+
+_EARLIEST: Final = select(
+    "count()", "toUnixTimestamp64Nano(min(Timestamp))", dialect="clickhouse"
+)
 
 _SPANS: Final = f"""
 SELECT unhex(TraceId) AS trace_id, unhex(SpanId) AS span_id,
@@ -299,11 +304,18 @@ class ClickHouseBackend:
         oldest_ns, newest_ns = self._time_range()
         first_ns = max(query.start_min_ns, oldest_ns)
         last_ns = min(query.start_max_ns, newest_ns)
+        running = ended_since(query.end_min_ns)
+        if first_ns < query.end_min_ns:
+            # One scan of two columns saves evaluating the query on empty windows.
+            earlier = started_between(first_ns, query.end_min_ns)
+            [(count, start_ns)] = self._rows(_EARLIEST.where(earlier, running), TRACES)
+            first_ns = start_ns if count else query.end_min_ns
         window_ns = _FIRST_WINDOW_NS
         while last_ns >= first_ns:
             start_ns = max(first_ns, last_ns - window_ns)
             for where in conditions(start_ns, last_ns, condition, self.schema.columns):
-                yield self._spans(where, start_ns, last_ns)
+                exact = where.and_(running) if start_ns < query.end_min_ns else where
+                yield self._spans(exact, start_ns, last_ns)
             last_ns = start_ns - 1
             if not in_memory or window_ns * _GROWTH <= _IN_MEMORY_NS:
                 window_ns *= _GROWTH

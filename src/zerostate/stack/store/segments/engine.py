@@ -23,6 +23,7 @@ from zerostate.stack.store.queries.backend import (
     MAX_LOADED_SPANS,
     SPANS,
     STRUCTURE_COLUMNS,
+    TooManySpansError,
     check_size,
     references_clients,
     with_ctes,
@@ -95,7 +96,7 @@ class Engine:
         self, files: SegmentFiles, *, threads: int = 2, spill: bool = True
     ) -> None:
         """Start DuckDB. With `spill`, it may write temporary files next to the segments."""
-        self._files = files
+        self.files = files
         self._database = duckdb.connect(
             config={
                 "threads": threads,
@@ -136,7 +137,7 @@ class Engine:
         Raises:
             QueryDeadlineError: The deadline was exceeded.
             UnreadableError: A segment cannot be read.
-            StoreUnavailableError: The query ran out of memory, or the engine is closed.
+            StoreUnavailableError: Out of memory (`TooManySpansError`), or closed.
         """
         with self._prepare(
             segments, condition, query, deadline_s, computed, others
@@ -267,7 +268,7 @@ class Engine:
         ).to_arrow_table()
         try:
             linking = pa.concat_tables(
-                read_columns(self._files.path(segment.number), STRUCTURE_COLUMNS)
+                read_columns(self.files.path(segment.number), STRUCTURE_COLUMNS)
                 if segment.table is None
                 else segment.table.select(STRUCTURE_COLUMNS)
                 for segment in _in_scan_order(segments)
@@ -338,7 +339,7 @@ class Engine:
                 raise StoreUnavailableError("the store is closed") from error
             raise QueryDeadlineError("query timed out") from error
         except duckdb.OutOfMemoryException as error:
-            raise StoreUnavailableError(
+            raise TooManySpansError(
                 f"query exceeded the memory limit of {_MEMORY_LIMIT}; narrow the time range"
             ) from error
         except duckdb.Error as error:
@@ -351,13 +352,13 @@ class Engine:
     def _verify(self, segments: Sequence[Segment], deadline_s: float) -> None:
         """Verify the checksums of files that are read for the first time."""
         for segment in segments:
-            if segment.table is None and self._files.unverified_ns(segment) == math.inf:
+            if segment.table is None and self.files.unverified_ns(segment) == math.inf:
                 if self._watchdog.is_closed:
                     raise StoreUnavailableError("the store is closed")
                 if time.monotonic() > deadline_s:
                     raise QueryDeadlineError("query timed out")
                 try:
-                    self._files.read(segment)
+                    self.files.read(segment)
                 except StoreCorruptError as error:
                     raise UnreadableError(str(error), [segment]) from error
 
@@ -383,7 +384,7 @@ class Engine:
         parts = []
         if files := [segment for segment in segments if segment.table is None]:
             paths = ",".join(
-                _literal(str(self._files.path(segment.number))) for segment in files
+                _literal(str(self.files.path(segment.number))) for segment in files
             )
             # A column that a segment lacks is NULL there.
             schema = ",".join(
@@ -410,7 +411,7 @@ class Engine:
 
     def _source(self, cursor: duckdb.DuckDBPyConnection, segment: Segment) -> str:
         if segment.table is None:
-            path = _literal(str(self._files.path(segment.number)))
+            path = _literal(str(self.files.path(segment.number)))
             # Otherwise a directory named "a=b" is a column.
             return f"read_parquet({path},hive_partitioning=false)"
         name = f"memory_{id(segment.table)}"

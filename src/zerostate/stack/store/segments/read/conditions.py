@@ -31,6 +31,7 @@ _SegmentTest = Callable[[Segment], bool]
 class Conditions:
     def __init__(self, query: TraceQuery, expression: Expression | None) -> None:
         self._first_ns, self._last_ns = query.start_min_ns, query.start_max_ns
+        self._end_min_ns = query.end_min_ns
         self._expression = expression
         self._segment_test = _segment_test(expression)
 
@@ -43,7 +44,12 @@ class Conditions:
         )
 
     def over(self, segments: Sequence[Segment]) -> exp.Expr:
-        in_range = exp.column("start_ns").between(self._first_ns, self._last_ns)
+        start = exp.column("start_ns")
+        in_range: exp.Expr = start.between(self._first_ns, self._last_ns)
+        if any(segment.first_start_ns < self._end_min_ns for segment in segments):
+            end = exp.cast(start, "HUGEINT") + exp.column("duration_ns")
+            is_running = exp.or_(start >= self._end_min_ns, end >= self._end_min_ns)
+            in_range = exp.and_(in_range, is_running)
         if self._expression is None:
             return in_range
         matches = condition(self._expression, SegmentFields(segments))

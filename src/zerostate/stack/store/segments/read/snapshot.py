@@ -31,6 +31,7 @@ from zerostate.stack.store.segments.format.segment import Segment, trace_fingerp
 from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.store.segments.read.rollup_cache import Rollups
+from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.read.stored_spans import (
     OUTLINE,
     stored_spans,
@@ -268,8 +269,14 @@ class Snapshot:
         in_memory: bool = False,
     ) -> Iterator[SegmentSpans]:
         conditions = Conditions(query, condition)
+        running = (
+            segment
+            for segment in filter(conditions.may_match, self.segments)
+            if segment.last_start_ns >= query.end_min_ns
+            or last_end_ns(self.engine.files, segment) >= query.end_min_ns
+        )
         candidates = sorted(
-            filter(conditions.may_match, self.segments),
+            running,
             key=lambda segment: -segment.last_start_ns,
         )
         size = 1

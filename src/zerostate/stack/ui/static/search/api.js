@@ -59,6 +59,7 @@ function parameters({ query, range: { startMs, endMs, lookback }, sort }, limit,
   const params = new URLSearchParams({
     "query.startTimeMin": new Date(startMs).toISOString(),
     "query.startTimeMax": new Date(lookback ? endMs + SKEW_MS : endMs).toISOString(),
+    "query.overlap": "true",
     "query.searchDepth": String(limit),
   });
   if (query.trim()) params.set("query.traceql", query);

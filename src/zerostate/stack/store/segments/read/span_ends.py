@@ -1,0 +1,43 @@
+"""Upper bounds on the end times of a segment's spans, which the catalog does not record."""
+
+from typing import Final
+from weakref import WeakKeyDictionary
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from zerostate.stack.store.records import END_OF_TIME_NS
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+
+_DURATION: Final = "duration_ns"
+_cache: Final[WeakKeyDictionary[Segment, int]] = WeakKeyDictionary()
+
+
+def last_end_ns(files: SegmentFiles, segment: Segment) -> int:
+    """Return a time by which every span of `segment` has ended. Reads only the footer."""
+    if (end_ns := _cache.get(segment)) is None:
+        try:
+            longest_ns = _longest_ns(files, segment)
+        except (OSError, pa.ArrowException):
+            # Do not prune the segment, so that the scan reports the damage.
+            return END_OF_TIME_NS
+        end_ns = _cache[segment] = segment.last_start_ns + max(0, longest_ns)
+    return end_ns
+
+
+def _longest_ns(files: SegmentFiles, segment: Segment) -> int:
+    if segment.table is not None:
+        return int(pc.max(segment.table[_DURATION]).as_py())
+    footer = pq.read_metadata(files.path(segment.number))
+    groups = map(footer.row_group, range(footer.num_row_groups))
+    return max(
+        (
+            int(column.statistics.max) if column.is_stats_set else END_OF_TIME_NS
+            for group in groups
+            for column in map(group.column, range(group.num_columns))
+            if column.path_in_schema == _DURATION
+        ),
+        default=END_OF_TIME_NS,
+    )
