@@ -3,8 +3,9 @@
 import pytest
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store import SeriesQuery, TraceQuery
+from zerostate.stack.store.matching import MAX_OVERLAP_NS, overlapping
 from zerostate.stack.traceql import parse
 
 STEP_NS = 1000 * MS_NS
@@ -50,6 +51,14 @@ def shop():
         ("{ status = error } < { name = `order` }", [3]),
         ("{ } | count() > 2", []),
         ("{ trace:rootName = `order` && trace:duration >= 300ms }", [4, 3]),
+        ('{ "all" = "all" || name = "other" }', [4, 3, 2, 1]),
+        ('{ "ann" = "all" || span.user = "ann" }', [3, 1]),
+        ("{ kind = server && (span.items > 1) = false }", [1]),
+        ("{ childCount != nil && status = error }", [3]),
+        ("{ trace:id = `3` && `2` = span:id }", [3]),
+        ("{ link:traceID = `01` }", [2]),
+        ("{ } | by(duration > 150ms) | count() = 2", [1]),
+        ("{ " + " || ".join(f"span.items = {n}" for n in range(4, 64)) + " }", [4]),
         ("{ span.user = `x' or 1=1 --` }", []),
         ("{ span.user = `bob` } ->> { name = `query` }", [1]),
         ("{ status = error } <<- { name = `order` }", []),
@@ -119,6 +128,13 @@ def test_find_spans_with_traceql(query_store, shop):
             "{ } | rate() by (name) | topk(1)",
             {(("name", "order"),): [1, 1, 1, 1]},
         ),
+        ("({ name = `none` } | rate()) / ({ } | rate())", {(): [0, 0, 0, 0]}),
+        ("({ } | rate()) + ({ name = `none` } | rate())", {(): [2, 2, 2, 2]}),
+        ("({ } | rate()) / ({ name = `none` } | rate())", {}),
+        (
+            "({ } | max_over_time(duration)) / (2 * 100ms) < 1 + 1 / 4",
+            {(): [0.5, 1, None, None]},
+        ),
         (
             "({ status = error } | rate()) / ({ } | rate()) > 0.1",
             {(): [None, None, 0.5, None]},
@@ -183,3 +199,60 @@ def test_attributes_are_listed_with_scope(query_store, shop):
         "span.items",
         "span.user",
     ]
+
+
+@pytest.mark.parametrize("query", ["{ }", "{ } | count() > 0"])
+def test_overlapping_search_finds_spans_running_at_range_start(query_store, query):
+    spans = [
+        span(1, 1, start_ms=-1_200_000, duration_ms=1_200_000),
+        span(2, 1, start_ms=-1_200_000, duration_ms=1_199_999),
+        span(3, 1, start_ms=500, duration_ms=-2_000),
+        span(4, 1, start_ms=1_001),
+        span(5, 1, start_ms=-5, duration_ms=-1),
+        span(6, 1, start_ms=-MAX_OVERLAP_NS // MS_NS - 1, duration_ms=10**9),
+    ]
+    search = TraceQuery(
+        traceql=parse(query).root, start_min_ns=T0_NS, start_max_ns=T0_NS + STEP_NS
+    )
+    traces = query_store(
+        [batch(of_service("a", *spans))],
+        lambda reader: reader.find_traces(overlapping(search)),
+    )
+    assert [trace.trace_id[-1] for trace in traces] == [3, 1]
+
+
+def test_conditions_and_labels_apply_to_one_event_or_link(query_store):
+    events = (
+        Event(T0_NS, "retry"),
+        Event(T0_NS + 1, "exception", (("code", 1), ("type", "Timeout"))),
+        Event(T0_NS + 9, "exception", (("code", 2), ("type", "Declined"))),
+    )
+    spans = span(1, 1, events=events, links=((7, 1), (8, 2))), span(2, 1)
+    expected = {
+        "{ event.type = `Timeout` && event.code = 2 }": {},
+        "{ event.code > 1 && name != `` && event.code < 2 }": {},
+        "{ event.type != `Timeout` }": {"Declined": 1},
+        "{ event.type = `Declined` }": {"Declined": 1},
+        "{ event:name = `exception` && event:timeSinceStart > 5ns }": {"Declined": 1},
+        "{ event.code * 2 = 4 || event.code = 3 }": {"Declined": 1},
+        "{ event:name = `retry` && event.type = nil }": {None: 1},
+        "{ event.type = nil && event.code = nil }": {None: 1},
+        "{ event:name = `exception` && !(event.type = `Timeout`) }": {},
+        "{ event.code = 1 } | { event.code = 2 }": {"Declined": 1},
+        "{ link:traceID = `7` && link:spanID = `2` }": {},
+        "{ link:traceID = `8` && link:spanID = `2` }": {"Timeout": 1},
+    }
+
+    async def count(reader):
+        results = {}
+        for query in expected:
+            metrics = parse(f"{query} | count_over_time() by (event.type)").root
+            page = await reader.series(
+                SeriesQuery(
+                    metrics=metrics, start_ns=T0_NS, end_ns=T0_NS + 1, step_ns=1
+                )
+            )
+            results[query] = {s.labels[0][1]: s.values[0] for s in page.series}
+        return results
+
+    assert query_store([batch(of_service("a", *spans))], count) == expected

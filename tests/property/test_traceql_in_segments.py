@@ -74,7 +74,9 @@ def quoted(text):
 
 fields = st.builds(
     lambda scope, key: f"{scope}.{quoted(key)}",
-    st.sampled_from(["span", "resource", "event", "link", "instrumentation", ""]),
+    st.sampled_from(
+        ["span", "resource", "event", "event", "link", "instrumentation", ""]
+    ),
     st.sampled_from(KEYS),
 )
 strings = st.sampled_from(["a", "b", "ab", "", "5", '"', "'", "\\", "e"]).map(

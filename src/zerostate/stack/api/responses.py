@@ -18,6 +18,7 @@ from zerostate.errors import (
     TraceNotFoundError,
 )
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.queries.backend import TooManySpansError
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -176,7 +177,8 @@ def error_status(error: QueryError | StoreUnavailableError) -> int:
     match error:
         case TraceNotFoundError():
             return NOT_FOUND
-        case StoreUnavailableError():
+        # Retrying does not help if the query is too large.
+        case StoreUnavailableError() if not isinstance(error, TooManySpansError):
             return UNAVAILABLE
         case _:
             return BAD_REQUEST

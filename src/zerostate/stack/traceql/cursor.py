@@ -56,12 +56,14 @@ class Cursor:
 
     Attributes:
         token: The next token.
+        previous: The text of the last consumed token.
     """
 
     def __init__(self, query: str) -> None:
         self._query = query
         self._tokens: Iterator[Token] = iter(list(tokens(query)))
         self._depth = 0
+        self.previous = ""
         self.token = next(self._tokens)
 
     @property
@@ -71,6 +73,7 @@ class Cursor:
     def take(self) -> Token:
         """Consume and return the next token. The end token is returned repeatedly."""
         token = self.token
+        self.previous = token.text
         self.token = next(self._tokens, token)
         return token
 
@@ -126,7 +129,31 @@ class Cursor:
             if level < min_level:
                 break
             operator = self.take()
-            # Only exponentiation is right-associative.
-            right = self.binary(operand, combine, level + (level != POWER))
-            left = combine(operator, left, right)
+            if level == POWER:
+                # Only exponentiation is right-associative.
+                with self.nested():
+                    left = combine(operator, left, self.binary(operand, combine, level))
+                continue
+            terms = [left, self.binary(operand, combine, level + 1)]
+            operators = [operator]
+            while level == LOGIC and self.token.text == operator.text:
+                operators.append(self.take())
+                terms.append(self.binary(operand, combine, level + 1))
+            left = _balanced(terms, operators, combine)
         return left
+
+
+def _balanced(
+    terms: list[_Node],
+    operators: list[Token],
+    combine: Callable[[Token, _Node, _Node], _Node],
+) -> _Node:
+    """Build a chain of one associative operator as a tree of logarithmic height."""
+    if not operators:
+        return terms[0]
+    middle = len(operators) // 2
+    return combine(
+        operators[middle],
+        _balanced(terms[: middle + 1], operators[:middle], combine),
+        _balanced(terms[middle + 1 :], operators[middle + 1 :], combine),
+    )

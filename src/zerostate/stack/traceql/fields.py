@@ -1,13 +1,15 @@
 """Parser and type checker for TraceQL field expressions, the contents of ``{ … }``."""
 
 import difflib
-import json
+import math
 import re
 from typing import Final
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.patterns import anchored
+from zerostate.stack.traceql.constants import MAX_INTEGER, MIN_INTEGER, fold
 from zerostate.stack.traceql.cursor import LOGIC, NOT, SUM, Cursor
+from zerostate.stack.traceql.items import per_item
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -20,10 +22,11 @@ from zerostate.stack.traceql.syntax import (
     Unary,
 )
 from zerostate.stack.traceql.tokens import Token, surrogate_error
-from zerostate.units import QUERY_UNITS, parse_duration
+from zerostate.stack.traceql.tree import check_size
+from zerostate.units import RULE_UNITS, parse_duration
 
-MAX_INTEGER: Final = 2**63 - 1
-MIN_INTEGER: Final = -(2**63)
+MAX_QUANTIFIERS: Final = 2_000
+"""Maximum number of quantifiers per pattern. RE2 can take quadratic time to compile them."""
 
 CONSTANTS: Final = {
     "nil": Literal(None, Type.NIL),
@@ -54,6 +57,21 @@ _SELECT_ONLY: Final = (
     Intrinsic.NESTED_SET_RIGHT,
 )
 
+_ID_DIGITS: Final = {
+    Intrinsic.ID: 16,
+    Intrinsic.LINK_SPAN_ID: 16,
+    Intrinsic.LINK_TRACE_ID: 32,
+    Intrinsic.PARENT_ID: 16,
+    Intrinsic.TRACE_ID: 32,
+}
+_MIRRORED: Final = {"=": "=", "!=": "!=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
+
+_ESCAPE: Final = re.compile(
+    rb"\\(?:(?P<hex>x[0-9a-fA-F]{2})|(?P<octal>[0-3][0-7]{2})"
+    rb"|(?P<utf16>u[0-9a-fA-F]{4}(?:\\u[0-9a-fA-F]{4})*)|(?P<utf32>U[0-9a-fA-F]{8})|.)",
+    re.DOTALL,
+)
+_SIMPLE_ESCAPES: Final = dict(zip(b'abfnrtv\\"/', b'\a\b\f\n\r\t\v\\"/', strict=True))
 _ESCAPED: Final = re.compile(r'\\(["\\])')
 _QUOTED: Final = re.compile(r'"((?:[^"\\]|\\["\\])*)"')
 _SERVICE: Final = "resource.service.name"
@@ -63,7 +81,7 @@ _NUMERIC_TYPES: Final = (Type.ANY, Type.NUMBER, Type.DURATION)
 
 
 def parse_expression(cursor: Cursor) -> Expression:
-    return _parse_binary(cursor, LOGIC)
+    return per_item(check_size(_parse_binary(cursor, LOGIC)))
 
 
 def parse_condition(cursor: Cursor) -> Expression:
@@ -109,13 +127,17 @@ def parse_literal(cursor: Cursor) -> Literal | None:
     """
     token = cursor.token
     if token.kind == "number":
-        value = _number(token.text)
-        if not MIN_INTEGER <= value <= MAX_INTEGER and isinstance(value, int):
-            raise cursor.error(token, f"integer {token} does not fit in 64 bits")
+        value = float(token.text)
+        if math.isinf(value):
+            raise cursor.error(token, f"number {token} does not fit in 64 bits")
+        if token.text.isdigit():
+            value = int(token.text.lstrip("0") or "0")
+            if value > MAX_INTEGER + (cursor.previous == "-"):
+                raise cursor.error(token, f"integer {token} does not fit in 64 bits")
         literal = Literal(value, Type.NUMBER)
     elif token.kind == "duration":
         try:
-            total_ns = parse_duration(token.text, QUERY_UNITS)
+            total_ns = parse_duration(token.text, RULE_UNITS)
         except ValueError as error:
             raise cursor.error(token, str(error)) from error
         if total_ns > MAX_INTEGER:
@@ -139,7 +161,7 @@ def _operand(cursor: Cursor) -> Expression:
         if token.kind == "word":
             return _word(cursor, cursor.take())
         if cursor.accept("("):
-            inner = parse_expression(cursor)
+            inner = _parse_binary(cursor, LOGIC)
             cursor.expect(")")
             return inner
         if cursor.accept("!"):
@@ -207,7 +229,33 @@ def _build_binary(
     if not is_valid:
         problem = f"{operator} cannot be applied to {left.type} and {right.type}"
         raise cursor.error(operator, problem)
-    return Binary(sign, left, right, result)
+    return _normalised(cursor, operator, Binary(sign, left, right, result))
+
+
+def _normalised(cursor: Cursor, operator: Token, node: Binary) -> Expression:
+    """Fold constants, and rewrite comparisons to the forms that evaluators implement."""
+    sign, left, right = node.operator, node.left, node.right
+    if isinstance(left, Literal) and isinstance(right, Literal):
+        return fold(sign, left, right, node.type) or node
+    if sign not in _MIRRORED:
+        return node
+    if isinstance(left, Literal):
+        sign, left, right = _MIRRORED[sign], right, left
+    match left, right:
+        case Field(intrinsic), Literal(value=str(text)) if (
+            text and intrinsic in _ID_DIGITS
+        ):
+            # Tempo and Jaeger display ids without leading zeros.
+            right = Literal(text.lower().rjust(_ID_DIGITS[intrinsic], "0"), Type.STRING)
+        case _, Literal(value=bool(value)) if left.type is Type.BOOLEAN:
+            return left if value == (sign == "=") else Unary("!", left, Type.BOOLEAN)
+        case _ if any(
+            side.type is Type.BOOLEAN and not isinstance(side, Literal)
+            for side in (left, right)
+        ):
+            problem = "a condition can only be compared with true or false"
+            raise cursor.error(operator, problem)
+    return Binary(sign, left, right, node.type)
 
 
 def are_comparable(left: Type, right: Type) -> bool:
@@ -231,8 +279,12 @@ def _is_string_literal(operand: Expression) -> bool:
 
 
 def _check_pattern(cursor: Cursor, operator: Token, right: Expression) -> None:
+    pattern = str(right.value) if isinstance(right, Literal) else ""
+    if sum(map(pattern.count, "?*+{")) > MAX_QUANTIFIERS:
+        problem = f"the regular expression has more than {MAX_QUANTIFIERS} quantifiers"
+        raise cursor.error(operator, problem)
     try:
-        anchored(str(right.value) if isinstance(right, Literal) else "")
+        anchored(pattern)
     except ValueError as error:
         problem = f"invalid RE2 regular expression after {operator}: {error!s:.120}"
         raise cursor.error(operator, problem) from error
@@ -264,22 +316,33 @@ def _word(cursor: Cursor, token: Token) -> Expression:
     raise cursor.error(token, f"unknown field “{name}”; did you mean “{suggestion}”?")
 
 
-def _number(text: str) -> float:
-    return int(text) if text.isdigit() else float(text)
-
-
 def _decode_string(cursor: Cursor, token: Token) -> str:
-    """Decode a string literal, with the escape sequences common to JSON and Go."""
+    """Decode a string literal, with the escape sequences of Go and JSON."""
     if token.text.startswith("`"):
         return token.text[1:-1]
     try:
-        # Allow literal newlines and tabs.
-        text = str(json.loads(token.text, strict=False))
-    except ValueError:
-        problem = (
-            'invalid escape sequence; use \\" \\\\ \\n \\r \\t \\b \\f \\/ \\u0000'
-        )
+        encoded = _ESCAPE.sub(_unescape, token.text[1:-1].encode())
+        text = encoded.decode(errors="surrogatepass")
+    except (KeyError, OverflowError, ValueError):
+        problem = 'invalid escape sequence; use \\" \\\\ \\n \\r \\t \\x41 \\u00e9'
         raise cursor.error(token, f"{problem} or a raw string in `…`") from None
     if invalid := surrogate_error(text):
         raise cursor.error(token, invalid)
     return text
+
+
+def _unescape(escape: re.Match[bytes]) -> bytes:
+    digits = escape[0][2:].decode(errors="replace")
+    match escape.lastgroup:
+        case "hex":
+            return bytes.fromhex(digits)
+        case "octal":
+            return bytes([int(escape["octal"], 8)])
+        case "utf16":
+            units = bytes.fromhex(digits.replace("\\u", ""))
+            text = units.decode("utf-16-be", "surrogatepass")
+        case "utf32":
+            text = chr(int(digits, 16))
+        case _:
+            text = chr(_SIMPLE_ESCAPES[escape[0][1]])
+    return text.encode(errors="surrogatepass")

@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from zerostate.stack.traceql.cursor import STRUCTURAL, Cursor
+from zerostate.stack.traceql.constants import fold
+from zerostate.stack.traceql.cursor import LOGIC, STRUCTURAL, SUM, Cursor
 from zerostate.stack.traceql.fields import (
     are_comparable,
     arithmetic_type,
@@ -13,6 +14,7 @@ from zerostate.stack.traceql.fields import (
     parse_literal,
     parse_selected,
 )
+from zerostate.stack.traceql.items import of_matching_items
 from zerostate.stack.traceql.syntax import (
     Aggregate,
     Arithmetic,
@@ -48,9 +50,13 @@ from zerostate.stack.traceql.syntax import (
     is_span_level,
 )
 from zerostate.stack.traceql.tokens import Token
+from zerostate.stack.traceql.tree import check_size
 
 DEFAULT_COMPARE_LIMIT: Final = 10
 """Default number of values per attribute that ``compare()`` returns."""
+
+MAX_QUANTILES: Final = 32
+"""Maximum number of quantiles per function. Each one buffers a copy of the values."""
 
 _AGGREGATES: Final = ("count", "avg", "max", "min", "sum")
 _COUNTING: Final = ("rate", "count_over_time")
@@ -86,7 +92,7 @@ def parse(query: str) -> Query:
         )
     hints = _hints(cursor)
     cursor.expect_end("“|”")
-    return Query(root, hints)
+    return Query(check_size(root), hints)
 
 
 def _pipeline(cursor: Cursor) -> _Node:
@@ -103,8 +109,10 @@ def _pipeline(cursor: Cursor) -> _Node:
         if not isinstance(first, SpansetExpression):
             raise cursor.error(bar, "a scalar cannot be followed by a pipeline stage")
         stage = _stage(cursor)
+        spans = check_size(Pipeline(first, tuple(stages)) if stages else first)
+        if isinstance(stage, MetricsFunction | GroupBy | ScalarFilter):
+            stage = of_matching_items(check_size(stage), spans)
         if isinstance(stage, (MetricsFunction, Compare)):
-            spans = Pipeline(first, tuple(stages)) if stages else first
             first, stages = _thresholds(cursor, Series(spans, stage)), []
         else:
             stages.append(stage)
@@ -117,13 +125,21 @@ def _thresholds(cursor: Cursor, series: Metrics) -> Metrics:
     """Parse any comparisons that directly follow a metrics expression."""
     while cursor.token.text in _COMPARISONS:
         operator = cursor.take()
-        series = _metrics(cursor, operator, series, _literal(cursor))
+        series = _metrics(cursor, operator, series, _constant(cursor))
     return series
 
 
-def _binary_expression(cursor: Cursor) -> _Node:
+def _constant(cursor: Cursor) -> Literal:
+    start = cursor.token
+    constant = _binary_expression(cursor, SUM)
+    if not isinstance(constant, Literal):
+        raise cursor.error(start, "metrics can only be compared with a number")
+    return constant
+
+
+def _binary_expression(cursor: Cursor, level: int = LOGIC) -> _Node:
     return cursor.binary(
-        lambda: _operand(cursor), lambda *parts: _build_binary(cursor, *parts)
+        lambda: _operand(cursor), lambda *parts: _build_binary(cursor, *parts), level
     )
 
 
@@ -205,7 +221,7 @@ def _spans(
 
 def _scalar(
     cursor: Cursor, operator: Token, left: Scalar, right: Scalar
-) -> ScalarFilter | Arithmetic:
+) -> ScalarFilter | Scalar:
     sign = operator.text
     if sign in _COMPARISONS:
         if not are_comparable(left.type, right.type):
@@ -214,6 +230,10 @@ def _scalar(
         return ScalarFilter(sign, left, right)
     if sign in ("+", "-", "*", "/", "%", "^"):
         result = arithmetic_type(sign, left.type, right.type)
+        if isinstance(left, Literal) and isinstance(right, Literal):
+            if constant := fold(sign, left, right, result):
+                return constant
+            raise cursor.error(operator, f"the result of {operator} is not finite")
         return Arithmetic(sign, left, right, result)
     raise cursor.error(
         operator, f"{operator} cannot be applied to scalars; separate stages with “|”"
@@ -225,16 +245,22 @@ def _metrics(
 ) -> MetricsFilter | MetricsArithmetic:
     sign = operator.text
     if sign in ("+", "-", "*", "/"):
-        return MetricsArithmetic(sign, left, right)
-    match right:
-        case Literal(value=int() | float() as value, type=kind) if sign in _COMPARISONS:
-            # Series express durations in seconds.
-            value = value / 1e9 if kind is Type.DURATION else value
+        return MetricsArithmetic(sign, _in_seconds(left), _in_seconds(right))
+    match _in_seconds(right):
+        case Literal(value=int() | float() as value) if sign in _COMPARISONS:
             return MetricsFilter(left, Threshold(sign, value))
     raise cursor.error(
         operator,
         f"invalid use of {operator}: metrics support + - * / and comparison with a number",
     )
+
+
+def _in_seconds(operand: Metrics) -> Metrics:
+    """Convert a duration literal to seconds, the unit of series."""
+    match operand:
+        case Literal(value=int() | float() as value, type=Type.DURATION):
+            return Literal(value / 1e9, Type.NUMBER)
+    return operand
 
 
 def _stage(cursor: Cursor) -> Stage | SpansetExpression | MetricsFunction | Compare:
@@ -272,6 +298,8 @@ def _measure(cursor: Cursor, name: Token) -> MetricsFunction:
     if name.text in _AGGREGATING:
         of = _numeric_expression(cursor)
     while name.text == "quantile_over_time" and cursor.accept(","):
+        if len(quantiles) == MAX_QUANTILES:
+            raise cursor.error(cursor.token, f"more than {MAX_QUANTILES} quantiles")
         quantiles.append(_quantile(cursor))
     if name.text == "quantile_over_time" and not quantiles:
         raise cursor.unexpected("“,” and a quantile such as .95")

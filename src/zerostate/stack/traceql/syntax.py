@@ -9,52 +9,9 @@ from typing_extensions import override
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.stack.traceql.types import Intrinsic as Intrinsic  # noqa: PLC0414
+from zerostate.stack.traceql.types import Scope as Scope  # noqa: PLC0414
 from zerostate.stack.traceql.types import Type as Type  # noqa: PLC0414 - re-exported
-
-
-class Scope(StrEnum):
-    """An attribute scope."""
-
-    ANY = ""
-    """Unscoped: the span attribute if present, otherwise the resource attribute."""
-
-    EVENT = "event"
-    INSTRUMENTATION = "instrumentation"
-    LINK = "link"
-    RESOURCE = "resource"
-    SPAN = "span"
-
-
-class Intrinsic(StrEnum):
-    """A built-in field, as opposed to an attribute."""
-
-    CHILD_COUNT = "span:childCount"
-    DURATION = "span:duration"
-    EVENT_NAME = "event:name"
-    EVENT_TIME = "event:timeSinceStart"
-    ID = "span:id"
-    INSTRUMENTATION_NAME = "instrumentation:name"
-    INSTRUMENTATION_VERSION = "instrumentation:version"
-    KIND = "span:kind"
-    LINK_SPAN_ID = "link:spanID"
-    LINK_TRACE_ID = "link:traceID"
-    NAME = "span:name"
-    NESTED_SET_LEFT = "nestedSetLeft"
-    """The left bound of the nested set interval, which encloses those of all descendants."""
-
-    NESTED_SET_RIGHT = "nestedSetRight"
-    NESTED_SET_PARENT = "nestedSetParent"
-    """Negative for root spans. Only the sign is meaningful."""
-
-    PARENT_ID = "span:parentID"
-    STATUS = "span:status"
-    STATUS_MESSAGE = "span:statusMessage"
-    TRACE_DURATION = "trace:duration"
-    TRACE_ID = "trace:id"
-    WEIGHT = "span:weight"
-    TRACE_ROOT_NAME = "trace:rootName"
-    TRACE_ROOT_SERVICE = "trace:rootService"
-
 
 Value: TypeAlias = str | bool | float | SpanKind | StatusCode
 """The value of a span field. Durations are numbers in nanoseconds."""
@@ -102,6 +59,8 @@ class Attribute:
 
     scope: Scope
     name: str
+    where: "Expression | None" = None
+    """Restricts an event or link attribute to the events or links that satisfy this."""
 
     @property
     def type(self) -> Type:
@@ -119,6 +78,8 @@ class Field:
     """A reference to an intrinsic."""
 
     intrinsic: Intrinsic
+    where: "Expression | None" = None
+    """See `Attribute.where`."""
 
     @property
     def type(self) -> Type:
@@ -152,9 +113,9 @@ class Binary:
 
 @dataclass(frozen=True, slots=True)
 class InSet:
-    """A set membership test. It has no syntax and is produced by link resolution."""
+    """A set membership test. It has no syntax."""
 
-    field: Field
+    field: Attribute | Field
     strings: frozenset[str]
 
     @property

@@ -24,7 +24,8 @@ Arithmetic operators are valid in names, so they must be preceded by whitespace.
 _TOKEN: Final = re.compile(
     rf"""
     (?P<blank> \s+ | //[^\n]* | /\*.*?\*/ )
-    | (?P<duration> (?: [0-9]+(?:\.[0-9]*)? (?:ns|us|µs|μs|ms|s|m|h|d|w) )+ (?!\w) )
+    | (?P<duration>
+        (?: (?: [0-9]++(?:\.[0-9]*+)? | \.[0-9]++ ) (?:ns|us|µs|μs|ms|[smhdwy]) )+ (?!\w) )
     | (?P<number> (?: [0-9]+(?:\.[0-9]*)? | \.[0-9]+ ) (?:[eE][-+]?[0-9]+)? (?!\w) )
     | (?P<attribute>
         (?:span|resource|event|link|instrumentation|parent)? \. {_NAME} )

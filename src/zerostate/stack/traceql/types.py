@@ -1,4 +1,4 @@
-"""The static types of TraceQL expressions."""
+"""The static types, attribute scopes and intrinsics of TraceQL."""
 
 from enum import StrEnum
 
@@ -16,3 +16,47 @@ class Type(StrEnum):
     NUMBER = "a number"
     STATUS = "a status"
     STRING = "a string"
+
+
+class Scope(StrEnum):
+    """An attribute scope."""
+
+    ANY = ""
+    """Unscoped: the span attribute if present, otherwise the resource attribute."""
+
+    EVENT = "event"
+    INSTRUMENTATION = "instrumentation"
+    LINK = "link"
+    RESOURCE = "resource"
+    SPAN = "span"
+
+
+class Intrinsic(StrEnum):
+    """A built-in field, as opposed to an attribute."""
+
+    CHILD_COUNT = "span:childCount"
+    DURATION = "span:duration"
+    EVENT_NAME = "event:name"
+    EVENT_TIME = "event:timeSinceStart"
+    ID = "span:id"
+    INSTRUMENTATION_NAME = "instrumentation:name"
+    INSTRUMENTATION_VERSION = "instrumentation:version"
+    KIND = "span:kind"
+    LINK_SPAN_ID = "link:spanID"
+    LINK_TRACE_ID = "link:traceID"
+    NAME = "span:name"
+    NESTED_SET_LEFT = "nestedSetLeft"
+    """The left bound of the nested set interval, which encloses those of all descendants."""
+
+    NESTED_SET_RIGHT = "nestedSetRight"
+    NESTED_SET_PARENT = "nestedSetParent"
+    """Negative for root spans. Only the sign is meaningful."""
+
+    PARENT_ID = "span:parentID"
+    STATUS = "span:status"
+    STATUS_MESSAGE = "span:statusMessage"
+    TRACE_DURATION = "trace:duration"
+    TRACE_ID = "trace:id"
+    TRACE_ROOT_NAME = "trace:rootName"
+    TRACE_ROOT_SERVICE = "trace:rootService"
+    WEIGHT = "span:weight"

@@ -74,6 +74,14 @@ def test_empty_query_selects_all_spans():
         ("2µs", 2_000, Type.DURATION),
         ('"a \\"b\\" \\u00e9"', 'a "b" é', Type.STRING),
         ("`a\\.b`", "a\\.b", Type.STRING),
+        ("-9223372036854775808", -(2**63), Type.NUMBER),
+        (".5s", 500_000_000, Type.DURATION),
+        ("1y", 365 * 86_400 * 10**9, Type.DURATION),
+        (r'"\x41\101\xc3\xa9\U0001F600\a"', "AAé\U0001f600\a", Type.STRING),
+        ("maxInt - 1", 2**63 - 2, Type.NUMBER),
+        ("7 / 2", 3.5, Type.NUMBER),
+        ("2 * 1m", 120 * 10**9, Type.DURATION),
+        ("(`a` =~ `a|b` && 1 < 2.5)", True, Type.BOOLEAN),
         ("true", True, Type.BOOLEAN),
         ("nil", None, Type.NIL),
     ],
@@ -104,12 +112,12 @@ def test_status_and_kind_constants():
 
 
 def test_operator_precedence():
-    parsed = condition("span.a + 2 * 3 ^ 2 ^ 1 > 1 && !span.b")
+    parsed = condition("span.a + 2 * 3 ^ span.c ^ 1 > 1 && !span.b")
 
     power = Binary(
         "^",
         number(3),
-        Binary("^", number(2), number(1), Type.NUMBER),
+        Binary("^", C, number(1), Type.NUMBER),
         Type.NUMBER,
     )
     product = Binary("*", number(2), power, Type.NUMBER)
@@ -229,6 +237,12 @@ def test_compare_arguments(arguments, rest):
         ("{ span.a = 5xx }", 11, "invalid number or duration"),
         ("{ span.a = 9223372036854775808 }", 11, "does not fit in 64 bits"),
         ("{ span.a = 99999w }", 11, "“99999w” exceeds 292 years"),
+        ("{ span.a = 1e999 }", 11, "does not fit in 64 bits"),
+        (r'{ name = "\xff" }', 9, "invalid escape sequence"),
+        ("{ (.a = 1) = (.b = 1) }", 11, "only be compared with true or false"),
+        ("{ } | rate() > 1 / 0", 17, "the result of “/” is not finite"),
+        ("{ .a" + " + .a" * 50 + " > 1 }", 0, "chains more than 48 operators"),
+        ("{ .a" + " || .a" * 600 + " }", 0, "more than 2000 operators and operands"),
         ("{ duration }", 2, "expected a condition, found a duration"),
         ("{ status > ok }", 9, "cannot be applied to a status and a status"),
         ("{ name >> name }", 7, "“>>” is a spanset operator"),

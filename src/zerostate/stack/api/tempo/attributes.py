@@ -1,6 +1,7 @@
 """Tag name and tag value endpoints, used for autocompletion."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final, final
 from urllib.parse import unquote
 
@@ -19,13 +20,17 @@ from zerostate.stack.api.tempo.params import search_range_ns
 from zerostate.stack.api.tempo.values import progress, typed
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
+from zerostate.stack.store.matching import all_of
+from zerostate.stack.store.records import Label
 from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS, unquote_name
+from zerostate.stack.traceql.items import item_scope, of_matching_items
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
     Compare,
     Field,
     Filter,
+    InSet,
     Intrinsic,
     Metrics,
     MetricsFilter,
@@ -36,11 +41,18 @@ from zerostate.stack.traceql.syntax import (
     SpansetExpression,
     Top,
     Type,
+    Unary,
     Value,
 )
 
 MAX_VALUES: Final = 10_000
 """Maximum names or values per response, most frequent first; twice Grafana's usual limit."""
+
+_MAX_ROUNDS: Final = 8
+"""Maximum queries per request for the values of an event or link field."""
+
+_MAX_EXCLUDED_CHARS: Final = 10_000
+"""Maximum total length of the known values, which a repeated query embeds many times."""
 
 INTRINSIC: Final = "intrinsic"
 
@@ -121,7 +133,14 @@ class AttributesApi:
         page = await self._series(params, Series(parse_incomplete(query), compare))
         names = (name for series in page.series for name, _ in series.labels[1:])
         fields = (_field(name) for name in dict.fromkeys(names))
-        return [field for field in fields if isinstance(field, Attribute)]
+        compared = [field for field in fields if isinstance(field, Attribute)]
+        if not compared:
+            return []
+        # The other scopes are not filtered, which would take one query per name.
+        known = await self._reader.attributes()
+        return compared + [
+            field for field in known if field.scope not in (Scope.SPAN, Scope.RESOURCE)
+        ]
 
     async def _values_v1(self, request: Request) -> Response:
         tag = _tag(request)
@@ -155,17 +174,39 @@ class AttributesApi:
             field.type is not Type.STRING or field.intrinsic in _UNLISTED
         ):
             return [], False
-        measure = MetricsFunction("count_over_time", None, (), (field,))
-        spans = _having(field, parse_incomplete(params.get("q", "")))
-        most_frequent = Top(_limit(params), is_bottom=False)
-        page = await self._series(
-            params, MetricsFilter(Series(spans, measure), most_frequent)
+        spans = parse_incomplete(params.get("q", ""))
+        labels, is_partial = await self._labels(
+            params, of_matching_items(field, spans), spans
         )
-        label_values = (typed(series.labels[0][1]) for series in page.series)
-        values = [value for value in label_values if value not in (None, "")]
-        return sorted(
-            values, key=lambda value: (str(type(value)), value)
-        ), page.is_partial
+        values = [value for value in map(typed, labels) if value not in (None, "")]
+        return sorted(values, key=lambda value: (str(type(value)), value)), is_partial
+
+    async def _labels(
+        self, params: QueryParams, field: Attribute | Field, spans: SpansetExpression
+    ) -> tuple[list[Label], bool]:
+        """Return the distinct values of `field`, and whether some may be missing.
+
+        Grouping sees only the first event or link of a span, so the query is repeated
+        without the strings that are already known.
+        """
+        labels: dict[Label, None] = {}
+        limit, remaining = _limit(params), field
+        for _ in range(_MAX_ROUNDS):
+            measure = MetricsFunction("count_over_time", None, (), (remaining,))
+            counts = Series(_having(remaining, spans), measure)
+            top = MetricsFilter(counts, Top(limit, is_bottom=False))
+            page = await self._series(params, top)
+            previous_count = len(labels)
+            labels |= dict.fromkeys(series.labels[0][1] for series in page.series)
+            is_done = len(labels) == previous_count or len(labels) >= limit
+            if is_done or page.is_partial or item_scope(field) is None:
+                return list(labels)[:limit], page.is_partial
+            known = frozenset(label for label in labels if isinstance(label, str))
+            if sum(map(len, known)) > _MAX_EXCLUDED_CHARS:
+                break
+            is_new = Unary("!", InSet(replace(field, where=None), known), Type.BOOLEAN)
+            remaining = replace(field, where=all_of(field.where, is_new))
+        return list(labels), True
 
     async def _series(self, params: QueryParams, metrics: Metrics) -> SeriesPage:
         start_ns, last_ns = search_range_ns(params)

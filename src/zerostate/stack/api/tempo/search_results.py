@@ -1,26 +1,33 @@
 """Trace summaries and span sets in Tempo's search response format."""
 
+import json
 from collections import Counter
-from collections.abc import Iterator
-from dataclasses import fields, is_dataclass
 from typing import Final
 
-from zerostate.stack.api.tempo.values import JsonDict, attribute, short_name
-from zerostate.stack.otlp import StatusCode
+from zerostate.stack.api.tempo.values import JsonDict, attribute, short_name, typed
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import StoredSpan, Trace
-from zerostate.stack.store.evaluation import TraceTree, span_sets, values
+from zerostate.stack.store.evaluation import SpanSet, TraceTree, span_sets, values
+from zerostate.stack.traceql.items import of_matching_items
 from zerostate.stack.traceql.syntax import (
     Attribute,
+    Binary,
     Coalesce,
     Expression,
     Field,
     GroupBy,
     Intrinsic,
+    Literal,
     Pipeline,
     SpansetExpression,
+    Type,
+    Unary,
+    Value,
 )
-from zerostate.units import NS_PER_MS
+from zerostate.stack.traceql.tree import fields_in
+from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
 
+_UNITS: Final = (("s", NS_PER_S), ("ms", NS_PER_MS), ("µs", NS_PER_US), ("ns", 1))
 _ALWAYS_INCLUDED: Final = (Field(Intrinsic.NAME), Field(Intrinsic.DURATION))
 
 
@@ -35,13 +42,10 @@ def summary_with_spans(
     """Return a trace summary with the matching span sets, of at most `max_spans` spans each.
 
     Each span includes the fields that the query references or selects, and each span
-    set includes its grouping keys.
+    set includes its grouping keys and aggregates.
     """
-    selected = [
-        field
-        for field in dict.fromkeys(_fields(query))
-        if field not in _ALWAYS_INCLUDED
-    ]
+    fields = (field for field in fields_in(query) if field not in _ALWAYS_INCLUDED)
+    selected = of_matching_items(tuple(dict.fromkeys(fields)), query)
     tree, keys = TraceTree(trace), _group_keys(query)
     return _summary(trace, tree) | {
         "spanSets": [
@@ -51,10 +55,7 @@ def summary_with_spans(
                     for stored in span_set.spans[:max_spans]
                 ],
                 "matched": len(span_set.spans),
-                "attributes": [
-                    attribute(f"by({_text(key)})", value)
-                    for key, value in zip(keys, span_set.by, strict=True)
-                ],
+                "attributes": _set_attributes(span_set, keys),
             }
             for span_set in span_sets(query, trace)
         ]
@@ -85,7 +86,7 @@ def _summary(trace: Trace, tree: TraceTree) -> JsonDict:
 
 
 def _span(
-    stored: StoredSpan, tree: TraceTree, selected: list[Attribute | Field]
+    stored: StoredSpan, tree: TraceTree, selected: tuple[Attribute | Field, ...]
 ) -> JsonDict:
     attributes = {
         short_name(field): value
@@ -100,17 +101,6 @@ def _span(
         "durationNanos": str(stored.span.duration_ns),
         "attributes": [attribute(*pair) for pair in reversed(attributes.items())],
     }
-
-
-def _fields(node: object) -> Iterator[Attribute | Field]:
-    if isinstance(node, (Attribute, Field)):
-        yield node
-    elif isinstance(node, tuple):
-        for child in node:
-            yield from _fields(child)
-    elif is_dataclass(node):
-        for member in fields(node):
-            yield from _fields(getattr(node, member.name))
 
 
 def _group_keys(query: SpansetExpression) -> tuple[Expression, ...]:
@@ -129,5 +119,36 @@ def _group_keys(query: SpansetExpression) -> tuple[Expression, ...]:
     return keys
 
 
-def _text(key: Expression) -> str:
-    return str(key) if isinstance(key, (Attribute, Field)) else "…"
+def _set_attributes(span_set: SpanSet, keys: tuple[Expression, ...]) -> list[JsonDict]:
+    by_name: dict[str, Value | None] = {
+        f"by({_text(key)})": value
+        for key, value in zip(keys, span_set.by, strict=False)
+    }
+    for aggregate, value in span_set.aggregates:
+        name = f"{aggregate.function}({_text(aggregate.of)})"
+        is_duration = value is not None and aggregate.type is Type.DURATION
+        by_name[name] = _duration(value or 0) if is_duration else typed(value)
+    return [attribute(*pair) for pair in by_name.items()]
+
+
+def _duration(value_ns: float) -> str:
+    """Format a duration in Go's syntax, because Tempo reports durations as strings."""
+    unit, size_ns = next((u for u in _UNITS if u[1] <= abs(value_ns)), _UNITS[-1])
+    return f"{value_ns / size_ns:.9f}".rstrip("0").rstrip(".") + unit
+
+
+def _text(expression: Expression | None, *, is_operand: bool = False) -> str:
+    match expression:
+        case Literal(value=SpanKind() | StatusCode() as member):
+            return member.name.lower()
+        case Literal(value=int() | float() as value, type=Type.DURATION):
+            return _duration(value)
+        case Literal(value=value):
+            return "nil" if value is None else json.dumps(value, ensure_ascii=False)
+        case Unary(operator=sign, operand=operand):
+            return sign + _text(operand, is_operand=True)
+        case Binary(operator=sign, left=left, right=right):
+            parts = (_text(side, is_operand=True) for side in (left, right))
+            text = f" {sign} ".join(parts)
+            return f"({text})" if is_operand else text
+    return str(expression or "")

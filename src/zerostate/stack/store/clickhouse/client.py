@@ -13,10 +13,18 @@ import clickhouse_connect
 import pyarrow as pa
 from clickhouse_connect.driver.exceptions import ClickHouseError, Error
 
-from zerostate.errors import ConfigError, QueryDeadlineError, StoreUnavailableError
+from zerostate.errors import (
+    ConfigError,
+    InvalidQueryError,
+    QueryDeadlineError,
+    StoreUnavailableError,
+)
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.store.queries.backend import ID_COLUMNS
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S
+
+_TOO_COMPLEX: Final = (167, 168, 306)
+"""The error codes TOO_DEEP_AST, TOO_BIG_AST and TOO_DEEP_RECURSION."""
 
 _TIMEOUT_EXCEEDED: Final = 159
 """ClickHouse's error code for a query that exceeded ``max_execution_time``."""
@@ -130,6 +138,12 @@ class Client:
         except (ClickHouseError, OSError) as error:
             if isinstance(error, Error) and error.code == _TIMEOUT_EXCEEDED:
                 raise QueryDeadlineError("query timed out") from error
+            if isinstance(error, Error) and (
+                error.code in _TOO_COMPLEX or "Max query size exceeded" in str(error)
+            ):
+                raise InvalidQueryError(
+                    "the query is too long or too complex for ClickHouse; simplify it"
+                ) from error
             raise StoreUnavailableError(
                 f"ClickHouse at {self._address}: {_reason(error)}"
             ) from error

@@ -20,6 +20,7 @@ from zerostate.stack.store.queries.expressions import (
     indexable,
     indexable_unless,
     not_null,
+    substitute,
 )
 from zerostate.stack.store.sampling_weight import CLICKHOUSE_WEIGHT
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
@@ -31,6 +32,10 @@ MAPS: Final = {
     Scope.INSTRUMENTATION: "ScopeAttributes",
 }
 LISTS: Final = {Scope.EVENT: "Events", Scope.LINK: "Links"}
+_ITEM_COLUMNS: Final = {
+    Scope.EVENT: ("Attributes", "Name", "Timestamp"),
+    Scope.LINK: ("Attributes", "SpanId", "TraceId"),
+}
 _ITEM: Final = exp.column("one")
 _START: Final = "toUnixTimestamp64Nano(Timestamp)"
 KIND: Final = f"transform(SpanKind, {list(KINDS)}, {list(KINDS.values())}, 0)"
@@ -142,6 +147,20 @@ class ClickHouseFields:
         if text := _STRING_COLUMNS.get(intrinsic):
             return _sql(text if text in self._columns else "''")
         return _sql(_COMPUTED_COLUMNS[intrinsic])
+
+    def of_items(self, sql: exp.Expr, scope: Scope, where: exp.Expr) -> exp.Expr:
+        columns = [exp.column(name, LISTS[scope]) for name in _ITEM_COLUMNS[scope]]
+        items = [exp.to_identifier(f"item{column.name}") for column in columns]
+        singletons: dict[exp.Column, exp.Expr] = {
+            column: exp.Array(expressions=[item])
+            for column, item in zip(columns, items, strict=True)
+        }
+        test = exp.Lambda(
+            this=_null_as_false(substitute(where, singletons)),
+            expressions=[exp.to_identifier("kept"), *items],
+        )
+        kept = {name: _call("arrayFilter", test, name, *columns) for name in columns}
+        return substitute(sql, kept)
 
     def mentions(self, text: str) -> exp.Expr:
         position = _call("positionCaseInsensitiveUTF8", _ITEM, exp.convert(text))

@@ -11,6 +11,7 @@ from zerostate.stack.traceql.syntax import (
     Metrics,
     MetricsArithmetic,
     MetricsFilter,
+    MetricsFunction,
     Series,
     Threshold,
     Top,
@@ -54,10 +55,19 @@ def evaluate_metrics(
             )
         case MetricsArithmetic(operator=sign, left=left, right=right):
             return _apply_operator(
-                sign,
-                evaluate_metrics(left, query, measure),
-                evaluate_metrics(right, query, measure),
+                sign, _operand(left, query, measure), _operand(right, query, measure)
             )
+
+
+def _operand(
+    metrics: Metrics, query: SeriesQuery, measure: Callable[[Series], SeriesByLabels]
+) -> SeriesByLabels:
+    """Evaluate an operand of arithmetic. An ungrouped count of no spans is 0."""
+    series = evaluate_metrics(metrics, query, measure)
+    match metrics:
+        case Series(measure=MetricsFunction(of=None, by=())) if not series:
+            return {(): (0.0,) * query.step_count}
+    return series
 
 
 def _apply_threshold(series: SeriesByLabels, threshold: Threshold) -> SeriesByLabels:

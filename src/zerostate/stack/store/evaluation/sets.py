@@ -37,10 +37,10 @@ from zerostate.stack.traceql.syntax import (
 )
 
 _REDUCERS: Final[dict[str, Callable[[Sequence[float]], float]]] = {
-    "avg": lambda samples: math.fsum(samples) / len(samples),
+    "avg": lambda samples: sum(samples) / len(samples),
     "max": max,
     "min": min,
-    "sum": math.fsum,
+    "sum": sum,
 }
 
 
@@ -51,10 +51,12 @@ class SpanSet:
     Attributes:
         spans: The spans, in trace order.
         by: The group's ``by(…)`` values, with None for a missing value.
+        aggregates: The aggregates that scalar filters computed, with their values.
     """
 
     spans: tuple[StoredSpan, ...]
     by: tuple[Label, ...] = ()
+    aggregates: tuple[tuple[Aggregate, float | None], ...] = ()
 
 
 def span_sets(query: SpansetExpression, trace: Trace) -> tuple[SpanSet, ...]:
@@ -137,9 +139,8 @@ def _apply_stage(
 ) -> tuple[SpanSet, ...]:
     match stage:
         case ScalarFilter():
-            return tuple(
-                span_set for span_set in sets if _passes(stage, span_set, tree)
-            )
+            passing = (item for item in sets if _passes(stage, item, tree))
+            return tuple(_with_aggregates(stage, item, tree) for item in passing)
         case GroupBy(key=key):
             return tuple(
                 group for span_set in sets for group in _groups(key, span_set, tree)
@@ -166,9 +167,21 @@ def _groups(key: Expression, input_set: SpanSet, tree: TraceTree) -> Iterable[Sp
         yield SpanSet(tuple(spans), (*input_set.by, value))
 
 
+def _with_aggregates(
+    node: ScalarFilter | Scalar, span_set: SpanSet, tree: TraceTree
+) -> SpanSet:
+    match node:
+        case Aggregate():
+            result = node, _scalar(node, span_set, tree)
+            return replace(span_set, aggregates=(*span_set.aggregates, result))
+        case ScalarFilter(left=left, right=right) | Arithmetic(left=left, right=right):
+            return _with_aggregates(right, _with_aggregates(left, span_set, tree), tree)
+    return span_set
+
+
 def _passes(stage: ScalarFilter, input_set: SpanSet, tree: TraceTree) -> bool:
     left, right = (_scalar(side, input_set, tree) for side in (stage.left, stage.right))
-    if left is None or right is None or not math.isfinite(left + right):
+    if left is None or right is None or not all(map(math.isfinite, (left, right))):
         return False
     return COMPARISONS[stage.operator](left, right)
 

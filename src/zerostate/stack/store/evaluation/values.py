@@ -11,7 +11,8 @@ import math
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, TypeAlias
+from dataclasses import replace
+from typing import Any, Final, TypeAlias
 
 import numpy as np
 
@@ -20,6 +21,7 @@ from zerostate.stack.patterns import full_match
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.store.sampling_weight import weight_of
+from zerostate.stack.traceql.items import item_scope
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -72,10 +74,12 @@ def span_matches(
     return condition is None or values(condition, row, tree) == (True,)
 
 
-def values(  # noqa: C901, PLR0911  # a table
+def values(  # noqa: C901, PLR0911, PLR0912  # a table
     expression: Expression, one: StoredSpan, tree: TraceTree
 ) -> Values:
     """Evaluate `expression` for a span. The result is empty if a field is missing."""
+    if isinstance(expression, (Attribute, Field)) and expression.where is not None:
+        one = _with_items(one, item_scope(expression), expression.where, tree)
     match expression:
         case Literal(value=value):
             return () if value is None else (value,)
@@ -112,6 +116,20 @@ def values(  # noqa: C901, PLR0911  # a table
             return _apply_binary(
                 sign, values(left, one, tree), values(right, one, tree), (left, right)
             )
+
+
+def _with_items(
+    row: StoredSpan, scope: Scope | None, condition: Expression, tree: TraceTree
+) -> StoredSpan:
+    """Return `row` with only the events or links that satisfy `condition`."""
+    name = "events" if scope is Scope.EVENT else "links"
+
+    def having(*items: object) -> StoredSpan:
+        members: dict[str, Any] = {name: items}
+        return replace(row, span=replace(row.span, **members))
+
+    items = getattr(row.span, name)
+    return having(*(i for i in items if span_matches(condition, having(i), tree)))
 
 
 def _searchable_strings(row: StoredSpan) -> Iterator[str]:

@@ -3,13 +3,14 @@
 `evaluation.values` defines the semantics.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, Protocol
 
 from sqlglot import exp
 
 from zerostate.stack.store.evaluation.values import NUMBER
+from zerostate.stack.traceql.items import item_scope
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -17,6 +18,7 @@ from zerostate.stack.traceql.syntax import (
     Field,
     InSet,
     Literal,
+    Scope,
     TextSearch,
     Type,
     Unary,
@@ -83,6 +85,9 @@ class Fields(Protocol):
     def first_value(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         """Return the field's first value if it has type `kind`, otherwise null."""
 
+    def of_items(self, sql: exp.Expr, scope: Scope, where: exp.Expr) -> exp.Expr:
+        """Restrict `sql` to the events or links that satisfy `where` on their own."""
+
     def mentions(self, text: str) -> exp.Expr:
         """Return a non-null condition that implements `TextSearch`."""
 
@@ -98,9 +103,17 @@ def compile_column(column: Column, fields: Fields) -> exp.Expr:
     if expression is None or column.type is Type.BOOLEAN:
         return condition(expression, fields)
     if column.is_label and isinstance(expression, (Attribute, Field)):
-        return _label(expression, column.type, fields)
+        return _restrict(expression, _label(expression, column.type, fields), fields)
     value = _finite_value(expression, column.type, fields)
     return _double(value) if column.type is Type.NUMBER else value
+
+
+def _restrict(field: Attribute | Field, sql: exp.Expr, fields: Fields) -> exp.Expr:
+    """Apply `field.where` to `sql`, which reads `field`."""
+    scope = item_scope(field)
+    if scope is None or field.where is None:
+        return sql
+    return fields.of_items(sql, scope, condition(field.where, fields))
 
 
 def _label(field: Attribute | Field, kind: Type, fields: Fields) -> exp.Expr:
@@ -174,6 +187,15 @@ def not_null(value: exp.Expr) -> exp.Expr:
     return value.copy().is_(exp.null()).not_()
 
 
+def substitute(sql: exp.Expr, columns: Mapping[exp.Column, exp.Expr]) -> exp.Expr:
+    """Return a copy of `sql` with `columns` replaced."""
+    result = exp.paren(sql)
+    for column in list(result.find_all(exp.Column)):
+        if column in columns:
+            column.replace(columns[column].copy())
+    return result.this if isinstance(sql, exp.Null) else result
+
+
 def indexable(column: exp.Expr, test: Test) -> exp.Expr:
     """Apply `test` to a column without nulls; the result is never null.
 
@@ -206,7 +228,7 @@ def _first_value(expression: Expression, kind: Type, fields: Fields) -> exp.Expr
         case Literal(value=literal, type=own) if kind is _storage_type(own):
             return _constant(literal)
         case Attribute() | Field():
-            return _field(expression, kind, fields)
+            return _restrict(expression, _field(expression, kind, fields), fields)
         case Unary(operand=operand) if kind is Type.NUMBER:
             return exp.Neg(this=exp.paren(_double(_first_value(operand, kind, fields))))
         case Binary(operator=sign, left=left, right=right) if kind is Type.NUMBER:
@@ -245,7 +267,7 @@ def _compare_with_literal(
 ) -> exp.Expr:
     if right.value is None:
         exists = (
-            fields.has(left)
+            _restrict(left, fields.has(left), fields)
             if isinstance(left, (Attribute, Field))
             else not_null(_first_value(left, Type.NUMBER, fields))
         )
@@ -267,12 +289,12 @@ def _compare_with_literal(
                 return _null_as_false(test(value))
             return _null_as_false(exp.and_(_is_finite(value), test(value)))
         matches = fields.any(left, kind, test)
-        if kind not in _COERCIBLE:
-            return matches
-        coerced = fields.any(
-            left, Type.STRING, lambda text: test(_coerce(text, kind, fields))
-        )
-        return exp.or_(matches, coerced, copy=False)
+        if kind in _COERCIBLE:
+            coerced = fields.any(
+                left, Type.STRING, lambda text: test(_coerce(text, kind, fields))
+            )
+            matches = exp.or_(matches, coerced, copy=False)
+        return _restrict(left, matches, fields)
 
     matches = any_value(test)
     return (

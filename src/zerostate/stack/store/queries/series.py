@@ -96,6 +96,9 @@ class _SeriesEvaluator:
             self.is_partial = True
             if isinstance(measure, Compare):
                 first_complete = 0  # Fields processed before the timeout are complete.
+            if not points:
+                # Unknown, as opposed to an empty result, which is 0 in arithmetic.
+                return {(): (None,) * query.step_count}
         is_counted = isinstance(measure, Compare) or measure.function in _COUNTING
         absent = 0.0 if is_counted else None
         return {

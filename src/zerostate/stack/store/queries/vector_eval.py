@@ -152,6 +152,8 @@ class VectorEvaluator:
                 return self._sets(stage, sets)
 
     def _groups(self, key: Expression) -> Numbers:
+        if key.type is Type.BOOLEAN:
+            return encode_values(pa.array(self.condition(key)))
         if not is_span_level(key):
             if key.type is Type.STRING:
                 return encode_values(self._strings(key))
@@ -200,9 +202,15 @@ class VectorEvaluator:
             case Binary(operator=sign, left=left, right=right):
                 if Type.STRING in (left.type, right.type):
                     return self._compare_strings(sign, left, right)
-                a, b = self._numbers(left), self._numbers(right)
-                return _COMPARISONS[sign](a, b) & np.isfinite(a) & np.isfinite(b)
+                return self._compare_numbers(sign, left, right)
         raise TypeError(f"{expression} is not a boolean expression")
+
+    def _compare_numbers(self, sign: str, left: Expression, right: Expression) -> Mask:
+        a = self._numbers(left)
+        if right.type is Type.NIL:
+            return _mask(np.isfinite(a) == (sign == "!="))
+        b = self._numbers(right)
+        return _COMPARISONS[sign](a, b) & np.isfinite(a) & np.isfinite(b)
 
     def _compare_strings(self, sign: str, left: Expression, right: Expression) -> Mask:
         if isinstance(right, Literal) and isinstance(right.value, str | None):

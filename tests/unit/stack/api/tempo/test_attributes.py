@@ -39,6 +39,7 @@ def test_tag_names_are_filtered_by_query(tempo_get):
     body = tempo_get("/api/v2/search/tags", q="{ resource.service.name = `pay` }")
 
     assert scopes(body) == {
+        "event": ["exception.message"],
         "intrinsic": sorted(INTRINSICS),
         "resource": ["service.name"],
     }

@@ -77,13 +77,17 @@ def test_selected_attributes_are_typed_and_unscoped(tempo_get):
     ]
 
 
-def test_span_sets_include_grouping_keys(tempo_get):
-    query = "{ } | by(resource.service.name) | count() = 1"
+def test_span_sets_include_grouping_keys_and_aggregates(tempo_get):
+    query = "{ } | by(resource.service.name) | count() = 1 | max(duration * 2) > 1ms"
     sets = tempo_get("/api/search", q=query)["traces"][0]["spanSets"]
 
     assert [attributes(item) for item in sets] == [
-        {"by(resource.service.name)": "web"},
-        {"by(resource.service.name)": "pay"},
+        {
+            "by(resource.service.name)": name,
+            "count()": "1",
+            "max(duration * 2)": longest,
+        }
+        for name, longest in (("web", "600ms"), ("pay", "120ms"))
     ]
 
 

@@ -22,6 +22,7 @@ from zerostate.stack.store.queries.expressions import (
     indexable,
     indexable_unless,
     not_null,
+    substitute,
 )
 from zerostate.stack.store.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.segments.format.columns import (
@@ -149,6 +150,11 @@ class SegmentFields:
             return exp.func("coalesce", *candidates)
         return candidates[0] if candidates else exp.null()
 
+    def of_items(self, sql: exp.Expr, scope: Scope, where: exp.Expr) -> exp.Expr:
+        column, item = exp.column(f"{scope}s"), exp.to_identifier("item")
+        test = substitute(where, {column: exp.Array(expressions=[item])})
+        return substitute(sql, {column: _for_each(item, item, column, test)})
+
     def mentions(self, text: str) -> exp.Expr:
         needle = text.lower()
         columns = sorted(
@@ -229,7 +235,9 @@ class SegmentFields:
         if field.scope is not Scope.SPAN:
             return []
         return [
-            _finite(column) if suffix == "d" else column
+            exp.case().when(_call("isfinite", column), column)
+            if suffix == "d"
+            else column
             for suffix in _SUFFIXES.get(kind, "")
             for column in self._column(field.name, suffix)
         ]
@@ -424,10 +432,6 @@ def _field(struct: exp.Identifier, name: str) -> exp.Expr:
 
 def _hex(value: exp.Expr) -> exp.Expr:
     return exp.func("lower", _call("hex", value))
-
-
-def _finite(column: exp.Expr) -> exp.Expr:
-    return exp.case().when(_call("isfinite", column), column.copy())
 
 
 def _or_empty(text: exp.Expr) -> exp.Expr:

@@ -1,0 +1,193 @@
+"""Every TraceQL query within the length limit gets a result or status 400."""
+
+import asyncio
+
+import httpx
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from starlette.applications import Starlette
+
+from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.otlp import Event
+from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
+from zerostate.stack.traceql.tokens import MAX_QUERY_CHARS
+from zerostate.stack.traceql.tree import MAX_HEIGHT, MAX_NODES
+
+RANGE = {"start": T0_NS // 10**9, "end": T0_NS // 10**9 + 2, "step": "1s"}
+VALUES = [1, -(2**63), 1.7e308, 1.7e308, float("nan"), "a", "5", True, (1, "a")]
+
+
+def one_of(words):
+    return st.sampled_from(words.split())
+
+
+def text(template, *parts):
+    # A closure keeps the parts out of the strategy's repr, which would grow exponentially.
+    @st.composite
+    def filled(draw):
+        return template.format(*map(draw, parts))
+
+    return filled()
+
+
+def nested(leaves, operators, *templates):
+    return st.recursive(
+        leaves,
+        lambda inner: st.one_of(
+            text("({} {} {})", inner, operators, inner),
+            *(text(template, inner) for template in templates),
+        ),
+        max_leaves=3,
+    )
+
+
+attributes = text(
+    "{}.{}",
+    st.sampled_from(["span", "resource", "event", "link", "instrumentation", ""]),
+    one_of("""k k k absent service.name "" "'" "a\0b" "%s{}" """),
+)
+fields = attributes | st.sampled_from(sorted(INTRINSICS))
+constants = one_of(
+    "0 1 -1 2.5 1e308 5e-324 1ms 200y 9223372036854775807 -9223372036854775808"
+)
+strings = one_of(r""" "" "a" "'" "\\" "\x00" ".*" "%(a)s" "{a:b}" """)
+signs = one_of("+ - * / % ^")
+orders = one_of("= != < <= > >=")
+numbers = nested(
+    attributes
+    | constants
+    | one_of("duration childCount traceDuration event:timeSinceStart nestedSetParent"),
+    signs,
+    "(- {} )",
+)
+operands = fields | strings | numbers | st.sampled_from(sorted(CONSTANTS))
+conditions = nested(
+    attributes
+    | text("{} {} {}", numbers, orders, numbers)
+    | text("{} {} {}", operands, orders, operands)
+    | text("{} {} {}", fields | strings, one_of("= != =~ !~"), strings)
+    | text("{} {} nil", operands, one_of("= !=")),
+    one_of("&& && ||"),
+    "!({} )",
+    "({} ) != false",
+)
+filters = text("{{ {} }}", conditions) | st.just("{ }")
+scalars = nested(
+    constants | st.just("count()") | text("{}({} )", one_of("avg min sum"), numbers),
+    signs,
+)
+stages = st.one_of(
+    filters,
+    text("{} {} {}", scalars, orders, scalars),
+    text("by({} )", operands | conditions),
+    text("select({} )", fields),
+    st.just("coalesce()"),
+)
+spansets = nested(
+    st.builds(
+        lambda first, rest: f"({' | '.join([first, *rest])})",
+        filters,
+        st.lists(stages, max_size=2),
+    ),
+    one_of("&& || > << ~ !>> &< ->> <<-"),
+)
+functions = st.one_of(
+    st.just("rate()"),
+    text("count_over_time() by ({} , {} )", fields, fields),
+    text("{}_over_time({} )", one_of("avg max sum histogram"), numbers),
+    text("quantile_over_time({} , 0, .5) by ({} )", numbers, fields),
+    text(
+        "compare({}{})", filters, st.sampled_from(["", ", 0", f", 1, 0, {2**63 - 1}"])
+    ),
+)
+metrics = nested(
+    text("({} | {})", filters | spansets, functions),
+    one_of("+ - * /"),
+    "({} / (2 * 0.5))",
+    "({} > 1ms | topk(1))",
+)
+
+
+@pytest.fixture(scope="module")
+def get(backend, tmp_path_factory):
+    """Yield a function that sends a query to the Tempo API of each backend."""
+    spans = [
+        span(
+            *(1, number, "a"),
+            parent=number - 1,
+            attributes=(("k", value),),
+            events=(Event(T0_NS, "e", (("k", value),)), Event(T0_NS, "f")),
+            links=((1, 1),),
+        )
+        for number, value in enumerate(VALUES, 1)
+    ]
+    with asyncio.Runner() as runner:
+        opened = backend[1](tmp_path_factory.mktemp("store") / "data")
+        writer, reader = runner.run(opened.__aenter__())
+        runner.run(writer.write(batch(of_service("a", *spans, resource=(("k", 1),)))))
+        app = Starlette(routes=tempo_routes(reader))
+
+        def send(path, query):
+            async def with_query(scope, receive, send):
+                # httpx limits the length of a URL.
+                encoded = str(httpx.QueryParams(RANGE | {"q": query})).encode()
+                await app(scope | {"query_string": encoded}, receive, send)
+
+            client = httpx.AsyncClient(transport=httpx.ASGITransport(with_query))
+            return runner.run(client.get(f"http://stack/tempo/api/{path}"))
+
+        yield send
+        runner.run(opened.__aexit__(None, None, None))
+
+
+@given(query=spansets)
+def test_search_returns_result_or_400(get, query):
+    response = get("search", query)
+    assert response.status_code in (200, 400), response.text
+
+
+@given(query=metrics)
+def test_metrics_query_returns_result_or_400(get, query):
+    response = get("metrics/query_range", query)
+    assert response.status_code in (200, 400), response.text
+
+
+REPEATED = {
+    "alternatives": ("search", "{ span.k = 1", " || span.k = 2", " }"),
+    "events": ("search", "{ event.k = 1", " && event.k != 2", " }"),
+    "mixed logic": ("search", "{ .k = 1", " || .k != 2 && .k != 3", " }"),
+    "sum": ("search", "{ .k", " + .k", " > .k }"),
+    "power": ("search", "{ .k", " ^ .k", " > 1 }"),
+    "negation": ("search", "{ ", "!", ".k }"),
+    "digits": ("search", "{ .k = 1", "0", " }"),
+    "string": ("search", '{ .k != "', "'", '" }'),
+    "pattern": ("search", '{ .k =~ "', "a?", '" }'),
+    "union": ("search", "{ }", " || { }", ""),
+    "children": ("search", "{ }", " > { }", ""),
+    "links": ("search", "{ }", " ->> { }", ""),
+    "stages": ("search", "{ }", " | { .k != 2 }", ""),
+    "groups": ("search", "{ }", " | by(.k)", ""),
+    "labels": ("metrics/query", "{ } | rate() by (name", ", .k", ")"),
+    "quantiles": ("metrics/query", "{ } | quantile_over_time(.k", ", .5", ")"),
+    "series": ("metrics/query", "({ } | rate())", " + ({ } | rate())", ""),
+    "thresholds": ("metrics/query", "{ } | rate()", " > 0", ""),
+}
+
+
+@pytest.mark.parametrize("shape", REPEATED)
+def test_query_at_length_limit_returns_result_or_400(get, shape):
+    path, head, part, tail = REPEATED[shape]
+    count = (MAX_QUERY_CHARS - len(head + tail)) // len(part)
+    response = get(path, head + part * count + tail)
+    assert response.status_code in (200, 400), response.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", REPEATED)
+@pytest.mark.parametrize("count", [MAX_HEIGHT // 2 - 3, MAX_HEIGHT - 5, MAX_NODES // 5])
+def test_query_near_size_limits_returns_result_or_400(get, shape, count):
+    path, head, part, tail = REPEATED[shape]
+    response = get(path, head + part * count + tail)
+    assert response.status_code in (200, 400), response.text
