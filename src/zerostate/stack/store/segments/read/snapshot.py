@@ -28,6 +28,7 @@ from zerostate.stack.store.records import Operation, StoredSpan, Trace, TraceQue
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
+from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.store.segments.read.rollup_cache import Rollups
@@ -52,6 +53,8 @@ _MAX_JOINED_SPANS: Final = 2_000_000
 """Maximum number of spans in a parent-child join, which takes a few seconds."""
 
 _OUTLINES: Final = select(*OUTLINE).from_(SPANS)
+
+_RESOURCES: Final = select("resource").distinct().from_(SPANS)
 
 _FEW_ATTRIBUTES: Final = 20
 """Up to this many attributes are queried individually, without a prefilter."""
@@ -195,9 +198,17 @@ class Snapshot:
         return call_metrics_of(self.rollups.calls(near, query), query)
 
     def attributes(self) -> frozenset[Attribute]:
-        return frozenset().union(
+        known = frozenset().union(
             *(segment.labels.attributes for segment in self.segments)
         )
+        # Earlier versions listed no resources at all if a segment had too many.
+        unlisted = [
+            segment for segment in self.segments if not segment.labels.resources.values
+        ]
+        unlisted.sort(key=lambda segment: -segment.last_start_ns)
+        rows = self._spans(tuple(unlisted[:_MAX_IN_MEMORY_SEGMENTS])).rows(_RESOURCES)
+        names = {name for (text,) in rows for name in names_in_resource(text)}
+        return known | {Attribute(Scope.RESOURCE, name) for name in names}
 
     def traces(
         self,
