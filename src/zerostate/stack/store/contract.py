@@ -82,6 +82,9 @@ class Reader(Protocol):
     async def services(self) -> tuple[str, ...]:
         """Return the names of all services with a stored span, sorted."""
 
+    async def start_range(self) -> tuple[int, int] | None:
+        """Return the earliest and latest span start times, or None without spans."""
+
     async def operations(
         self, service: str, kind: int | None = None
     ) -> tuple[Operation, ...]:
@@ -149,7 +152,8 @@ class Reader(Protocol):
     async def series(self, query: SeriesQuery) -> SeriesPage:
         """Evaluate a TraceQL metrics query and return its series, sorted by label.
 
-        Each span contributes to the step that contains its start time.
+        Each span contributes to the step that contains its start time, or its end time
+        with `SeriesQuery.by_end`.
         """
 
     async def attributes(self) -> tuple[Attribute, ...]:
@@ -172,11 +176,11 @@ class Reader(Protocol):
     async def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
         """Return aggregated metrics for calls between services, sorted.
 
-        There is one entry per time step, client, server and connection type. A call is
-        attributed to both services, and to the minute in which its client or producer
-        span started. That span needs either a child server or consumer span that
-        started within an hour of it, or an attribute that names the peer. If a client
-        span has several server spans, all but one MAY be ignored.
+        There is one entry per time step, client, server and connection type;
+        `call_reference` defines the calls. The two spans of a call must start within an
+        hour of each other. If they are stored far apart, the call MAY be missed when the
+        parent has another callee, or when it is a frequent operation that otherwise
+        calls no service.
 
         A producer or consumer span that names a topic also counts as a call to or from
         that topic.

@@ -81,6 +81,10 @@ class MemoryReader:
             )
         )
 
+    async def start_range(self) -> tuple[int, int] | None:
+        starts = [row.span.start_ns for trace in self._traces() for row in trace.spans]
+        return (min(starts), max(starts)) if starts else None
+
     async def operations(
         self, service: str, kind: int | None = None
     ) -> tuple[Operation, ...]:

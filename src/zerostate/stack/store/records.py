@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
 from zerostate.stack.otlp import Resource, Scope, Span
+from zerostate.stack.store.coverage import Coverage
 from zerostate.stack.traceql.syntax import Metrics, SpansetExpression
 from zerostate.stack.traceql.tags import TagCondition
 
@@ -172,7 +173,9 @@ class SeriesQuery:
     """A TraceQL metrics range query over span start times in [`start_ns`, `end_ns`).
 
     `step_ns` is at least 1. After `timeout_s`, a partial result is returned. With
-    `extrapolate`, each span counts with its sampling weight.
+    `extrapolate`, each span counts with its sampling weight. With `by_end`, the range and
+    the steps apply to end times, which ``compare()`` does not support. ``rate()``
+    divides by the part of each step that is within `coverage`.
     """
 
     metrics: Metrics
@@ -181,6 +184,8 @@ class SeriesQuery:
     step_ns: int
     timeout_s: float = DEFAULT_TIMEOUT_S
     extrapolate: bool = False
+    by_end: bool = False
+    coverage: Coverage = field(default_factory=Coverage)
 
     @property
     def step_count(self) -> int:

@@ -32,6 +32,8 @@ from zerostate.stack.api.responses import (
 )
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store.coverage import Coverage
+from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.units import NS_PER_MS
 
 MAX_POINTS: Final = 11_000
@@ -48,7 +50,8 @@ _KINDS: Final = ("SPAN_KIND_SERVER",)
 _MAX_MS: Final = MAX_TIME_NS // NS_PER_MS
 
 _Labels: TypeAlias = tuple[tuple[str, str], ...]
-_Values: TypeAlias = Callable[[Windows, Windows], Numbers]
+_Values: TypeAlias = Callable[[Windows, Windows, Numbers], Numbers]
+"""A function of the calls, the errors and the covered seconds of each window."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,16 +123,15 @@ class MonitorApi:
             request,
             "latencies",
             f"{ratio:.2f}th quantile latency",
-            lambda calls, _: calls.quantiles_ms(ratio),
+            lambda calls, _errors, _seconds: calls.quantiles_ms(ratio),
         )
 
     async def _calls(self, request: Request) -> Response:
-        rate_per_ms = self._parse_query(request).rate_per_ms
         return await self._family(
             request,
             "call_rate",
             "calls/sec",
-            lambda calls, _: calls.counts * 1e3 / rate_per_ms,
+            lambda calls, _errors, seconds: calls.counts / seconds,
         )
 
     async def _errors(self, request: Request) -> Response:
@@ -137,18 +139,17 @@ class MonitorApi:
             request,
             "error_rate",
             "error rate, computed as a fraction of errors/sec over calls/sec",
-            lambda calls, errors: errors.counts / np.maximum(calls.counts, 1),
+            lambda calls, errors, _seconds: errors.counts / np.maximum(calls.counts, 1),
         )
-
-    def _parse_query(self, request: Request) -> _MonitorQuery:
-        now_ms = self._clock.wall_ns() // NS_PER_MS
-        return _MonitorQuery.parse(request.query_params, now_ms)
 
     async def _family(
         self, request: Request, name: str, help_text: str, values: _Values
     ) -> Response:
-        query = self._parse_query(request)
-        periods = _Periods.of(query)
+        now_ns = self._clock.wall_ns()
+        query = _MonitorQuery.parse(request.query_params, now_ns // NS_PER_MS)
+        starts_ns = await self._reader.start_range()
+        coverage = Coverage.of(starts_ns, query.times_ms[-1] * NS_PER_MS, now_ns)
+        periods = _Periods.of(query, coverage)
         rows = [
             row
             for service in query.services
@@ -175,15 +176,17 @@ class _Periods:
         first_minute: Start of the first period.
         starts: First period of each point's window.
         ends: End of each point's window (exclusive).
+        seconds: Covered time of each point's window.
     """
 
     minutes: int
     first_minute: int
     starts: Numbers
     ends: Numbers
+    seconds: Numbers
 
     @classmethod
-    def of(cls, query: _MonitorQuery) -> "_Periods":
+    def of(cls, query: _MonitorQuery, coverage: Coverage) -> "_Periods":
         """Return the periods that cover the requested points.
 
         Raises:
@@ -203,7 +206,12 @@ class _Periods:
             )
         first_minute = int(last_minutes[0]) - window + 1
         ends = (last_minutes + 1 - first_minute) // length
-        return cls(length, first_minute, ends - window // length, ends)
+        seconds = [
+            coverage.seconds((end - window) * MINUTE_NS, end * MINUTE_NS)
+            for end in (last_minutes + 1).tolist()
+        ]
+        starts = ends - window // length
+        return cls(length, first_minute, starts, ends, np.array(seconds))
 
     def query(self, service: str) -> MetricsQuery:
         return MetricsQuery(
@@ -242,7 +250,9 @@ def _family_response(
         errors = periods.windows(
             row for row in series_rows if row.status == StatusCode.ERROR
         )
-        points = _points(query.times_ms, calls.counts, values(calls, errors))
+        points = _points(
+            query.times_ms, calls.counts, values(calls, errors, periods.seconds)
+        )
         metrics.append(
             {
                 "labels": [{"name": name, "value": value} for name, value in labels],

@@ -32,7 +32,7 @@ from zerostate.stack.store.clickhouse.rows import span_columns, stored_span
 from zerostate.stack.store.clickhouse.schema import TRACE_TIMES, TRACES, Schema
 from zerostate.stack.store.clickhouse.service_graph import calls_sql, parse_calls
 from zerostate.stack.store.clickhouse.stringify import KINDS, stringified_conditions
-from zerostate.stack.store.matching import deduplicate_and_sort
+from zerostate.stack.store.matching import MAX_OVERLAP_NS, deduplicate_and_sort
 from zerostate.stack.store.queries.backend import (
     CLIENTS,
     MATCHED,
@@ -321,10 +321,22 @@ class ClickHouseBackend:
                 window_ns *= _GROWTH
 
     def select_range(
-        self, first_ns: int, last_ns: int, condition: Expression | None
+        self,
+        first_ns: int,
+        last_ns: int,
+        condition: Expression | None,
+        *,
+        overlap: bool = False,
     ) -> ClickHouseSelection:
-        [where] = conditions(first_ns, last_ns, condition, self.schema.columns)
-        return self._spans(where, first_ns, last_ns)
+        start_ns = max(0, first_ns - MAX_OVERLAP_NS) if overlap else first_ns
+        [where] = conditions(start_ns, last_ns, condition, self.schema.columns)
+        if overlap:
+            where = where.and_(ended_since(first_ns))
+        return self._spans(where, start_ns, last_ns)
+
+    def start_range(self) -> tuple[int, int] | None:
+        oldest_ns, newest_ns = self._time_range()
+        return (oldest_ns, newest_ns) if newest_ns else None
 
     def _time_range(self) -> tuple[int, int]:
         # ClickHouse resolves these from part metadata without scanning rows.

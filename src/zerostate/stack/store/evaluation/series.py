@@ -80,8 +80,9 @@ def _evaluate_series(
     for trace in traces:
         tree = TraceTree(trace)
         for row in selected(spans, trace):
-            if query.start_ns <= row.span.start_ns < query.end_ns:
-                step = (row.span.start_ns - query.start_ns) // query.step_ns
+            at_ns = row.span.start_ns + (row.span.duration_ns if query.by_end else 0)
+            if query.start_ns <= at_ns < query.end_ns:
+                step = (at_ns - query.start_ns) // query.step_ns
                 weight = weight_of(row.span.trace_state) if query.extrapolate else 1
                 steps[step].append((row, tree, weight))
     if isinstance(series.measure, Compare):
@@ -174,9 +175,9 @@ _REDUCERS: Final[dict[str, Callable[[_Samples], float]]] = {
 
 
 def step_width_s(query: SeriesQuery, step: int) -> float:
-    """Return the width of a step in seconds. The last step may be truncated."""
+    """Return the covered time of a step in seconds. The last step may be truncated."""
     start_ns = query.start_ns + step * query.step_ns
-    return min(query.step_ns, query.end_ns - start_ns) / NS_PER_S
+    return query.coverage.seconds(start_ns, min(start_ns + query.step_ns, query.end_ns))
 
 
 def _quantile(ordered: _Samples, quantile: float) -> float | None:

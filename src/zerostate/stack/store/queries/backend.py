@@ -158,6 +158,9 @@ class BackendSnapshot(Protocol):
     def with_deadline(self, deadline_s: float) -> Self:
         """Return this snapshot with a query deadline on the monotonic clock."""
 
+    def start_range(self) -> tuple[int, int] | None:
+        """Return the earliest and latest span start times, or None without spans."""
+
     def operations(self) -> frozenset[tuple[str, Operation]]:
         """Return all (service, operation) pairs."""
 
@@ -209,9 +212,17 @@ class BackendSnapshot(Protocol):
         """
 
     def select_range(
-        self, first_ns: int, last_ns: int, condition: Expression | None
+        self,
+        first_ns: int,
+        last_ns: int,
+        condition: Expression | None,
+        *,
+        overlap: bool = False,
     ) -> BackendSelection:
-        """Select exactly the spans that started in the range and match `condition`."""
+        """Select exactly the spans that started in the range and match `condition`.
+
+        `overlap` extends the range as `matching.overlapping` does.
+        """
 
     def of_traces(self, trace_ids: Iterable[bytes]) -> BackendSelection:
         """Select all spans of the given traces."""

@@ -82,12 +82,16 @@ def select_in_range(
     last_ns: int,
     *,
     of_traces: bool,
+    overlap: bool = False,
 ) -> Selection:
     """Select the spans that match `spans` and started in the range.
 
-    Set `of_traces` if trace-level columns will be requested from the result.
+    Set `of_traces` if trace-level columns will be requested from the result, and
+    `overlap` to include the spans that were still running at `first_ns`.
     """
-    candidates = snapshot.select_range(first_ns, last_ns, necessary_condition(spans))
+    candidates = snapshot.select_range(
+        first_ns, last_ns, necessary_condition(spans), overlap=overlap
+    )
     if is_span_level_query(spans) and not of_traces:
         return candidates
     return TraceLevelSelection(candidates, spans)

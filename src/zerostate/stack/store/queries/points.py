@@ -53,10 +53,18 @@ def group_by_ordinals(count: int) -> list[exp.Expr]:
     return [exp.convert(number) for number in range(1, count + 1)]
 
 
+def ended_before(end_ns: int) -> exp.Expr:
+    # This form cannot overflow, whatever the span's times.
+    start = exp.func("least", exp.column("start_ns"), exp.convert(end_ns))
+    return exp.column("duration_ns") < exp.convert(end_ns) - start
+
+
 def step_start(query: SeriesQuery) -> exp.Expr:
-    """Return SQL for the start time of the step that contains a span's start."""
+    """Return SQL for the start time of the step that contains a span."""
     if query.step_count == 1:
         return exp.cast(exp.convert(query.start_ns), "BIGINT")
-    start = exp.cast(exp.column("start_ns"), "BIGINT")
+    start: exp.Expr = exp.cast(exp.column("start_ns"), "BIGINT")
+    if query.by_end:
+        start = exp.paren(start + exp.cast(exp.column("duration_ns"), "BIGINT"))
     since = exp.paren(start - query.start_ns)
     return start - exp.paren(exp.Mod(this=since, expression=exp.convert(query.step_ns)))

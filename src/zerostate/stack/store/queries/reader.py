@@ -55,6 +55,9 @@ class SqlReader:
         operations = await self._run(lambda snapshot: snapshot.operations())
         return tuple(sorted({service for service, _ in operations}))
 
+    async def start_range(self) -> tuple[int, int] | None:
+        return await self._run(lambda snapshot: snapshot.start_range())
+
     async def operations(
         self, service: str, kind: int | None = None
     ) -> tuple[Operation, ...]:

@@ -28,6 +28,7 @@ from zerostate.stack.store.queries.planner import select_in_range
 from zerostate.stack.store.queries.points import (
     WEIGHT,
     Point,
+    ended_before,
     group_by_ordinals,
     label_columns,
     pop_label,
@@ -121,14 +122,19 @@ class _SeriesEvaluator:
         expressions = () if isinstance(measure, Compare) else (measure.of, *measure.by)
         of_traces = not all(map(is_span_level, expressions))
         spans = select_in_range(
-            self._snapshot, series.spans, first_ns, end_ns - 1, of_traces=of_traces
+            self._snapshot,
+            series.spans,
+            first_ns,
+            end_ns - 1,
+            of_traces=of_traces,
+            overlap=query.by_end,
         )
         if isinstance(measure, Compare):
             fields: list[Attribute | Field] = [*map(Field, COMPARED_INTRINSICS)]
             fields += self._comparable_attributes(spans)
             yield from compare_points(spans, measure, fields, query)
         else:
-            yield from _function_points(spans, measure, query)
+            yield from _function_points(spans, measure, query, end_ns)
 
     def _comparable_attributes(self, spans: Selection) -> Iterable[Attribute]:
         known = self._snapshot.attributes()
@@ -150,7 +156,7 @@ def _windows(
 
 
 def _function_points(
-    spans: Selection, measure: MetricsFunction, query: SeriesQuery
+    spans: Selection, measure: MetricsFunction, query: SeriesQuery, end_ns: int
 ) -> Iterator[Point]:
     columns: dict[str, Column] = {}
     for number, field in enumerate(measure.by):
@@ -159,6 +165,8 @@ def _function_points(
     if measure.function == "histogram_over_time":
         groups.append(_bucket())
     source = select().from_(SPANS)
+    if query.by_end:
+        source = source.where(ended_before(end_ns))
     columns |= weight_columns(query)
     if measure.of is not None:
         columns[_VALUE.name] = Column(measure.of, Type.NUMBER)

@@ -22,7 +22,7 @@ def client():
         for n in range(1, 101)
     ]
     spans += [
-        span(n, n, "look", duration_ms=5, start_ms=MINUTE_MS, **SERVER)
+        span(n, n, "look", duration_ms=5, start_ms=(n - 140) * 1000 + 999, **SERVER)
         for n in range(200, 260)
     ]
     clock = FakeClock(wall_ns=T0_NS + 2 * MINUTE_MS * MS_NS)
@@ -77,14 +77,14 @@ def test_call_rate_and_error_ratio(client):
         "service_call_rate",
         "service_error_rate",
     )
-    assert values(calls) == {"shop": [pytest.approx(100 / 60), 1]}
+    assert values(calls) == {"shop": [pytest.approx(100 / 60), pytest.approx(1, 1e-4)]}
     assert values(errors) == {"shop": [0.25, 0]}
 
 
 def test_window_may_exceed_step(client):
     [_, second] = values(get_metrics(client, "calls", ratePer=2 * MINUTE_MS))["shop"]
 
-    assert second == pytest.approx(160 / 120)
+    assert second == pytest.approx(160 / 120, 1e-4)
 
 
 def test_span_kind_parameter_overrides_server_default(client):

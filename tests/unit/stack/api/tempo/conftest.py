@@ -77,6 +77,7 @@ class _TimedOutReader:
 
     def __init__(self, reader):
         self._reader = reader
+        self.start_range = reader.start_range
 
     async def find_page(self, query):
         return replace(await self._reader.find_page(query), is_partial=True)

@@ -11,7 +11,7 @@ from sqlglot import exp, select
 
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.call_metrics import CallMetrics
-from zerostate.stack.store.matching import deduplicate_and_sort
+from zerostate.stack.store.matching import deduplicate_and_sort, overlapping
 from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
     NO_COLUMNS,
@@ -185,6 +185,14 @@ class Snapshot:
     def with_deadline(self, deadline_s: float) -> Self:
         return replace(self, deadline_s=deadline_s)
 
+    def start_range(self) -> tuple[int, int] | None:
+        if not self.segments:
+            return None
+        return (
+            min(segment.first_start_ns for segment in self.segments),
+            max(segment.last_start_ns for segment in self.segments),
+        )
+
     def operations(self) -> frozenset[tuple[str, Operation]]:
         return frozenset().union(
             *(segment.labels.operations.values for segment in self.segments)
@@ -280,14 +288,8 @@ class Snapshot:
         in_memory: bool = False,
     ) -> Iterator[SegmentSpans]:
         conditions = Conditions(query, condition)
-        running = (
-            segment
-            for segment in filter(conditions.may_match, self.segments)
-            if segment.last_start_ns >= query.end_min_ns
-            or last_end_ns(self.engine.files, segment) >= query.end_min_ns
-        )
         candidates = sorted(
-            running,
+            self._candidates(query, conditions),
             key=lambda segment: -segment.last_start_ns,
         )
         size = 1
@@ -298,11 +300,17 @@ class Snapshot:
                 size *= _GROWTH
 
     def select_range(
-        self, first_ns: int, last_ns: int, condition: Expression | None
+        self,
+        first_ns: int,
+        last_ns: int,
+        condition: Expression | None,
+        *,
+        overlap: bool = False,
     ) -> SegmentSpans:
         query = TraceQuery(start_min_ns=first_ns, start_max_ns=last_ns)
+        query = overlapping(query) if overlap else query
         conditions = Conditions(query, condition)
-        candidates = tuple(filter(conditions.may_match, self.segments))
+        candidates = tuple(self._candidates(query, conditions))
         return self._spans(candidates, conditions.over(candidates))
 
     def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]:
@@ -333,15 +341,25 @@ class Snapshot:
         return self._spans(linking)
 
     def select_with_parents(self, first_ns: int, last_ns: int) -> SegmentSpans:
-        overlapping = tuple(
+        near = tuple(
             segment
             for segment in self.segments
             if segment.first_start_ns <= last_ns + MAX_PARENT_GAP_NS
             and segment.last_start_ns >= first_ns - MAX_PARENT_GAP_NS
         )
-        if sum(segment.span_count for segment in overlapping) > _MAX_JOINED_SPANS:
+        if sum(segment.span_count for segment in near) > _MAX_JOINED_SPANS:
             raise TooManySpansError(f"more than {_MAX_JOINED_SPANS:,} spans")
-        return self._spans(overlapping)
+        return self._spans(near)
+
+    def _candidates(
+        self, query: TraceQuery, conditions: Conditions
+    ) -> Iterator[Segment]:
+        return (
+            segment
+            for segment in filter(conditions.may_match, self.segments)
+            if segment.last_start_ns >= query.end_min_ns
+            or last_end_ns(self.engine.files, segment) >= query.end_min_ns
+        )
 
     def _within(self, query: MetricsQuery, margin_minutes: int = 0) -> list[Segment]:
         return [
