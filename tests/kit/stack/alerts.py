@@ -36,6 +36,9 @@ class FakeSeriesReader:
     def __init__(self) -> None:
         self.values: dict[str, float] = {}
 
+    async def start_range(self) -> None:
+        return None
+
     async def series(self, query: SeriesQuery) -> SeriesPage:
         assert query.step_count == 1
         return SeriesPage(
@@ -67,12 +70,12 @@ class FakeWebhook:
 class Stack:
     """The alerting subsystem of a stack, with simulated crashes and restarts."""
 
-    def __init__(self, directory: Path, text: str = RULES) -> None:
+    def __init__(self, directory: Path, text: str = RULES, reader=None) -> None:
         self.directory = directory
         self.file = directory / "alerts.yaml"
         self.file.write_text(text)
         self.clock = FakeClock()
-        self.reader = FakeSeriesReader()
+        self.reader = reader or FakeSeriesReader()
         self.webhook = FakeWebhook()
         self.loop = asyncio.Runner()
         self.start()

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,15 +18,15 @@ from zerostate.stack.alerts.evaluation import (
     state_changes,
     update_alerts,
 )
+from zerostate.stack.alerts.measurement import Measurement
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.sender import Post, Sender
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.alerts.webhook import Webhook
-from zerostate.stack.store import Reader, SeriesQuery
+from zerostate.stack.store import Reader
 from zerostate.stack.store.failure_log import FailureLog
-from zerostate.stack.store.records import Labels
 from zerostate.units import NS_PER_S
 
 POLL_INTERVAL_S: Final = 5.0
@@ -79,6 +79,7 @@ class Alerting:
         self._clock = clock or SystemClock()
         self._started_ns = self._clock.wall_ns()
         self._last_ns: dict[Group, int] = {}
+        self._measurements: dict[str, Measurement] = {}
         self._write_lock = asyncio.Lock()
         self._failure_log = FailureLog("writing alerts")
 
@@ -92,6 +93,7 @@ class Alerting:
         """Evaluate the groups that are due, and return the seconds until the next call."""
         if await asyncio.to_thread(self.watched.look) or not self._last_ns:
             self._last_ns.clear()
+            self._measurements.clear()
             await self._resolve_removed_rules()
             self.sender.url = self.watched.rules.webhook
             self.sender.wake()
@@ -120,8 +122,12 @@ class Alerting:
         self.state_store.close()
 
     async def _evaluate(self, group: Group, rule: Rule, now_ns: int) -> None:
+        if (measurement := self._measurements.get(rule.id)) is None:
+            measurement = Measurement(rule, self._reader, self._started_ns)
+            self._measurements[rule.id] = measurement
         try:
-            values = await self._measure(group, rule, now_ns)
+            [window] = await measurement.windows(now_ns - group.offset_ns)
+            values = measurement.values(window)
         except ZeroStateError as error:
             self._record_failure(rule, now_ns, str(error))
             return
@@ -141,7 +147,7 @@ class Alerting:
             interval_ns=group.interval_ns,
             # Spans sent while the stack was down are missing, so do not resolve on
             # them.
-            may_resolve=self._window(group, rule, now_ns)[0] >= self._started_ns,
+            may_resolve=measurement.is_complete(window),
         )
         is_pending = any(alert.state is State.PENDING for alert in after.values())
         if is_pending or _states(before) != _states(after):
@@ -149,28 +155,6 @@ class Alerting:
         else:
             # Only values changed, and they need not be persisted.
             self.state_store.alerts[rule.id] = after
-
-    async def _measure(
-        self, group: Group, rule: Rule, now_ns: int
-    ) -> Mapping[Labels, float]:
-        start_ns, end_ns = self._window(group, rule, now_ns)
-        query = SeriesQuery(
-            metrics=rule.expression.measured,
-            start_ns=start_ns,
-            end_ns=end_ns,
-            step_ns=rule.range_ns,
-        )
-        series = await rule.expression.values(self._reader, query, self._started_ns)
-        return {
-            labels: points[0]
-            for labels, points in series.items()
-            if points[0] is not None
-        }
-
-    @staticmethod
-    def _window(group: Group, rule: Rule, now_ns: int) -> tuple[int, int]:
-        end_ns = now_ns - group.offset_ns
-        return end_ns - rule.range_ns, end_ns
 
     def _record_failure(self, rule: Rule, now_ns: int, error: str) -> None:
         previous = self.evaluations.get(rule.id)

@@ -14,7 +14,13 @@ from zerostate.errors import ConfigError, InvalidQueryError, QueryError
 from zerostate.stack.alerts.alerting import Alerting, Evaluation
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.expression import Expression
-from zerostate.stack.alerts.history import FiringPeriod, firing_periods, value_history
+from zerostate.stack.alerts.history import (
+    BacktestRange,
+    FiringPeriod,
+    backtest_interval_ns,
+    firing_periods,
+    value_history,
+)
 from zerostate.stack.alerts.rules import Group, Rule, parse_rules
 from zerostate.stack.alerts.search_link import search_query
 from zerostate.stack.alerts.states import Alert, State
@@ -96,10 +102,9 @@ class AlertsApi:
             rules = parse_rules(decode_text(bytes(body), name), name)
         except ConfigError as error:
             raise InvalidQueryError(str(error)) from error
-        now_ns = self._clock.wall_ns()
+        period = await self._backtest_range(since_ns)
         checked = [
-            _rule_json(group, rule)
-            | await self._backtest(group, rule, now_ns, since_ns)
+            _rule_json(group, rule) | await self._backtest(group, rule, period)
             for group, rule in rules.rules()
         ]
         return json_response({"rules": checked})
@@ -112,27 +117,33 @@ class AlertsApi:
         known = self._alerting.watched.rules.rules() if self._alerting else ()
         for group, rule in known:
             if rule.id == params.get("rule"):
-                now_ns = self._clock.wall_ns()
-                start_ns, end_ns = self._backtest_range(group, now_ns, since_ns)
-                points = await value_history(rule, self._reader, start_ns, end_ns)
-                fired = await self._backtest(group, rule, now_ns, since_ns)
+                period = await self._backtest_range(since_ns)
+                points = await value_history(group, rule, self._reader, period)
+                fired = await self._backtest(group, rule, period)
                 return json_response({"points": points, **fired})
         raise InvalidQueryError("parameter 'rule' must be the id of an active rule")
 
-    def _backtest_range(
-        self, group: Group, now_ns: int, since_ns: int
-    ) -> tuple[int, int]:
-        return max(now_ns - since_ns, self._oldest_ns()), now_ns - group.offset_ns
+    async def _backtest_range(self, since_ns: int) -> BacktestRange:
+        now_ns = self._clock.wall_ns()
+        start_ns = now_ns - since_ns
+        # The counters of a shared database do not know its oldest span.
+        stored_ns, _ = await self._reader.start_range() or (start_ns, 0)
+        return BacktestRange(start_ns, now_ns, self._oldest_ns() or stored_ns)
 
     async def _backtest(
-        self, group: Group, rule: Rule, now_ns: int, since_ns: int
+        self, group: Group, rule: Rule, period: BacktestRange
     ) -> dict[str, object]:
-        start_ns, end_ns = self._backtest_range(group, now_ns, since_ns)
         try:
-            periods = await firing_periods(group, rule, self._reader, start_ns, end_ns)
+            periods = await firing_periods(group, rule, self._reader, period)
         except QueryError as error:
             return {"error": str(error), "fired": []}
-        return {"error": None, "fired": [_period_json(period) for period in periods]}
+        result: dict[str, object] = {
+            "error": None,
+            "fired": list(map(_period_json, periods)),
+        }
+        if (interval_ns := backtest_interval_ns(group, rule)) != group.interval_ns:
+            result["widenedIntervalSeconds"] = interval_ns / NS_PER_S
+        return result
 
 
 def _rule_json(group: Group, rule: Rule) -> dict[str, object]:

@@ -4,17 +4,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from zerostate.errors import (
-    InvalidQueryError,
-    QueryDeadlineError,
-    QuerySyntaxError,
-)
-from zerostate.stack.store import Reader, SeriesQuery
-from zerostate.stack.store.evaluation.metrics import (
-    Points,
-    SeriesByLabels,
-    evaluate_metrics,
-)
+from zerostate.errors import QuerySyntaxError
+from zerostate.stack.store import SeriesQuery
+from zerostate.stack.store.evaluation.metrics import SeriesByLabels, evaluate_metrics
 from zerostate.stack.store.evaluation.values import COMPARISONS
 from zerostate.stack.store.records import Labels
 from zerostate.stack.traceql import parse
@@ -28,9 +20,6 @@ from zerostate.stack.traceql.syntax import (
     Threshold,
 )
 
-MAX_SERIES: Final = 1_000
-"""Maximum number of series per rule, to prevent alert floods."""
-
 _COUNTING: Final = ("rate", "count_over_time")
 
 
@@ -41,32 +30,35 @@ class Expression:
     text: str
     measured: Metrics
     threshold: Threshold
+    extrapolate: bool = True
 
     @classmethod
     def parse(cls, text: str) -> "Expression":
-        match parse(text).root:
+        query = parse(text)
+        extrapolate = dict(query.hints).get("extrapolate") is not False
+        match query.root:
             case MetricsFilter(metrics=measured, to=Threshold() as threshold):
-                expression = cls(text, measured, threshold)
+                expression = cls(text, measured, threshold, extrapolate)
             case _:
                 raise QuerySyntaxError(
                     "expected a metrics query with a comparison, such as "
                     "({ status = error } | rate()) > 0.1",
                     start=0,
                 )
-        if any(isinstance(leaf.measure, Compare) for leaf in expression._leaves()):
+        if any(isinstance(leaf.measure, Compare) for leaf in expression.leaves()):
             raise QuerySyntaxError("compare(…) is not supported in alerts", start=0)
         return expression
 
     @property
     def first(self) -> Series:
         """The leftmost metrics function."""
-        return next(self._leaves())
+        return next(self.leaves())
 
     @property
     def label_names(self) -> frozenset[str]:
         """The label names that the resulting series can have."""
         names = set()
-        for leaf in self._leaves():
+        for leaf in self.leaves():
             if isinstance(leaf.measure, Compare):
                 continue
             names |= {label_name(str(field)) for field in leaf.measure.by}
@@ -86,39 +78,43 @@ class Expression:
             values.values(), default=None
         )
 
-    async def values(
-        self, reader: Reader, query: SeriesQuery, known_from_ns: int
-    ) -> SeriesByLabels:
-        """Evaluate the left-hand side for each step of `query`.
+    def evaluate(
+        self, operands: Mapping[Series, Mapping[Labels, float]]
+    ) -> dict[Labels, float]:
+        """Evaluate the left-hand side, given the values of its metrics functions."""
 
-        Counts without ``by`` are 0 for empty steps that start at or after
-        `known_from_ns`. Earlier empty steps have no value, because spans may be
-        missing.
+        def points(leaf: Series) -> SeriesByLabels:
+            series = {labels: (value,) for labels, value in operands[leaf].items()}
+            # Arithmetic would treat a missing ungrouped count as 0.
+            return series if series or grouping(leaf) else {(): (None,)}
 
-        Raises:
-            QueryDeadlineError: The query timed out.
-            InvalidQueryError: The result has more than `MAX_SERIES` series.
+        one_step = SeriesQuery(metrics=self.measured, start_ns=0, end_ns=1, step_ns=1)
+        result = evaluate_metrics(self.measured, one_step, points)
+        return {
+            labels: value for labels, (value,) in result.items() if value is not None
+        }
+
+    def holds_for_silent_group(self) -> bool:
+        """Return whether a group without any spans can satisfy the condition.
+
+        Ungrouped operands may have any value, so this tries a small and a large one.
         """
-        leaf_results: dict[Series, SeriesByLabels] = {}
-        for leaf in self._leaves():
-            if leaf in leaf_results:
-                continue
-            page = await reader.series(_leaf_query(query, leaf))
-            if page.is_partial:
-                raise QueryDeadlineError(
-                    f"query timed out after {query.timeout_s:.0f} s; shorten the rule's range"
-                )
-            by_labels = {series.labels: series.values for series in page.series}
-            leaf_results[leaf] = _with_zeros(leaf, by_labels, query, known_from_ns)
-        result = evaluate_metrics(self.measured, query, leaf_results.__getitem__)
-        if len(result) > MAX_SERIES:
-            raise InvalidQueryError(
-                f"query returned {len(result)} series, the limit is {MAX_SERIES}; "
-                "group by fewer labels or add filters"
+        group: Labels = (("", ""),)
+        silent = {
+            leaf: {group: 0.0} if count_grouping(leaf) else {}
+            for leaf in self.leaves()
+            if grouping(leaf)
+        }
+        return any(
+            self.holds(
+                self.evaluate(
+                    {leaf: silent.get(leaf, {(): level}) for leaf in self.leaves()}
+                ).get(group)
             )
-        return result
+            for level in (1e-18, 1e18)
+        )
 
-    def _leaves(self) -> Iterator[Series]:
+    def leaves(self) -> Iterator[Series]:
         stack = [self.measured]
         while stack:
             match stack.pop():
@@ -152,29 +148,14 @@ def format_number(value: float) -> str:
     return f"{value:.0f}" if value.is_integer() else f"{value:.6g}"
 
 
-def _leaf_query(query: SeriesQuery, leaf: Series) -> SeriesQuery:
-    return SeriesQuery(
-        metrics=leaf,
-        start_ns=query.start_ns,
-        end_ns=query.end_ns,
-        step_ns=query.step_ns,
-        timeout_s=query.timeout_s,
-    )
-
-
-def _with_zeros(
-    leaf: Series, series: SeriesByLabels, query: SeriesQuery, known_from_ns: int
-) -> SeriesByLabels:
+def grouping(leaf: Series) -> tuple[str, ...]:
+    """Return the fields of the ``by`` clause."""
     measure = leaf.measure
-    if isinstance(measure, Compare) or measure.by or measure.function not in _COUNTING:
-        return series
-    points: Points = series.get((), (None,) * query.step_count)
-    return {
-        (): tuple(
-            # The store reports 0 for every empty step, even where spans may be missing.
-            (value or 0.0)
-            if query.start_ns + step * query.step_ns >= known_from_ns
-            else (value or None)
-            for step, value in enumerate(points)
-        )
-    }
+    return () if isinstance(measure, Compare) else tuple(map(str, measure.by))
+
+
+def count_grouping(leaf: Series) -> tuple[str, ...] | None:
+    """Return the `grouping` of a function that counts spans, or None for any other."""
+    measure = leaf.measure
+    is_count = not isinstance(measure, Compare) and measure.function in _COUNTING
+    return grouping(leaf) if is_count else None

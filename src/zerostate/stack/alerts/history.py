@@ -1,20 +1,25 @@
 """Backtesting of alerting rules against stored spans."""
 
-from collections.abc import Iterator
+import asyncio
+import math
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, final
 
 from zerostate.stack.alerts.evaluation import Alerts, update_alerts
+from zerostate.stack.alerts.measurement import Measurement, Window
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.states import Alert, State
-from zerostate.stack.store import Reader, SeriesQuery
-from zerostate.stack.store.records import Labels
+from zerostate.stack.store import Reader
 
 MAX_FIRING_PERIODS: Final = 1_000
 """Maximum number of firing periods returned per rule. The most recent are kept."""
 
-_MAX_PASSES: Final = 12
-"""Maximum number of evaluations per rule range. Each needs a separate query."""
+_MAX_PASSES: Final = 60
+"""Maximum number of window alignments, each of which needs a separate query.
+
+This allows a range of one hour at the default interval.
+"""
 
 _MAX_STEPS: Final = 300
 """Maximum number of steps per query, which limits memory use."""
@@ -31,97 +36,103 @@ class FiringPeriod:
     ended_ns: int | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class BacktestRange:
+    """The evaluation times to report, and the time from which the store has spans."""
+
+    start_ns: int
+    end_ns: int
+    known_from_ns: int
+
+
+def backtest_interval_ns(group: Group, rule: Rule) -> int:
+    """Return the group's interval, or its least multiple that `_MAX_PASSES` allows."""
+    alignments = rule.range_ns // math.gcd(rule.range_ns, group.interval_ns)
+    passes = next(n for n in range(_MAX_PASSES, 0, -1) if alignments % n == 0)
+    return group.interval_ns * (alignments // passes)
+
+
 async def firing_periods(
-    group: Group, rule: Rule, reader: Reader, start_ns: int, end_ns: int
+    group: Group, rule: Rule, reader: Reader, period: BacktestRange
 ) -> tuple[FiringPeriod, ...]:
     """Return the periods in which `rule` would have fired, in chronological order.
-
-    The evaluation interval is widened if there would be more than `_MAX_PASSES` evaluations
-    per rule range.
 
     Raises:
         QueryError: The query timed out or returned too many series.
         StoreUnavailableError: The store is unavailable.
     """
-    passes = max(1, min(_MAX_PASSES, rule.range_ns // group.interval_ns))
-    interval_ns = rule.range_ns // passes
-    before: Alerts = {}
-    firing: dict[str, FiringPeriod] = {}
-    ended: list[FiringPeriod] = []
-    chunk_ns = _MAX_STEPS * rule.range_ns
-    # Live evaluation starts before a full range of spans exists, so start early.
-    for from_ns in range(start_ns - rule.range_ns, end_ns, chunk_ns):
-        results = [
-            await _values(
-                rule, reader, from_ns + number * interval_ns, end_ns, start_ns
-            )
-            for number in range(passes)
-        ]
-        for now_ns, values in _chronological(results):
-            after = update_alerts(
-                rule, before, values, now_ns=now_ns, interval_ns=interval_ns
-            )
-            for key, alert in after.items():
-                if alert.state is State.FIRING and key not in firing:
-                    firing[key] = FiringPeriod(alert)
-                if alert.state is State.RESOLVED and key in firing:
-                    ended.append(FiringPeriod(firing.pop(key).alert, alert.since_ns))
-            before = after
-    periods = [*ended, *firing.values()]
-    periods.sort(key=lambda period: period.alert.fired_ns)
+    interval_ns = backtest_interval_ns(group, rule)
+    measurement = Measurement(rule, reader, period.known_from_ns)
+    replay = _Replay(group, rule, measurement)
+    # Start early, because an alert may already be pending at the start.
+    first_ns = max(period.start_ns - rule.hold_ns - interval_ns, period.known_from_ns)
+    first_ns += -first_ns % interval_ns
+    ends_ns = range(
+        first_ns - group.offset_ns, period.end_ns - group.offset_ns + 1, interval_ns
+    )
+    # Evaluations that are `passes` apart share a grid of windows, and so one query.
+    passes = rule.range_ns // math.gcd(rule.range_ns, interval_ns)
+    stride = passes * interval_ns // rule.range_ns
+    chunk_size = passes * max(1, _MAX_STEPS // stride)
+    for offset in range(0, len(ends_ns), chunk_size):
+        chunk = ends_ns[offset : offset + chunk_size]
+        windows: list[Window] = []
+        for number, end_ns in enumerate(chunk[:passes]):
+            count = (len(chunk[number::passes]) - 1) * stride + 1
+            windows += (await measurement.windows(end_ns, count))[::stride]
+        await asyncio.to_thread(replay.run, windows)
+    periods = [item for item in replay.ended if (item.ended_ns or 0) > period.start_ns]
+    periods += replay.firing.values()
+    periods.sort(key=lambda item: item.alert.fired_ns)
     return tuple(periods[-MAX_FIRING_PERIODS:])
 
 
 async def value_history(
-    rule: Rule, reader: Reader, start_ns: int, end_ns: int
+    group: Group, rule: Rule, reader: Reader, period: BacktestRange
 ) -> list[tuple[int, float | None]]:
-    """Return the rule's most extreme value over time, as (time_ns, value) pairs.
+    """Return the rule's most extreme value in adjacent windows, as (end_ns, value) pairs.
 
     Raises:
         QueryError: The query timed out or returned too many series.
         StoreUnavailableError: The store is unavailable.
     """
+    measurement = Measurement(rule, reader, period.known_from_ns)
+    first_ns = max(period.start_ns, period.known_from_ns) + rule.range_ns
+    ends_ns = range(first_ns, period.end_ns - group.offset_ns + 1, rule.range_ns)
     points: list[tuple[int, float | None]] = []
-    for from_ns in range(start_ns, end_ns, _MAX_STEPS * rule.range_ns):
-        evaluations = await _values(rule, reader, from_ns, end_ns, start_ns)
+    for offset in range(0, len(ends_ns), _MAX_STEPS):
+        chunk = ends_ns[offset : offset + _MAX_STEPS]
         points += [
-            (time_ns, rule.expression.most_extreme(values))
-            for time_ns, values in evaluations
+            (window.end_ns, rule.expression.most_extreme(measurement.values(window)))
+            for window in await measurement.windows(chunk[0], len(chunk))
         ]
     return points
 
 
-_Evaluations = list[tuple[int, dict[Labels, float]]]
-"""Evaluation times, each with the value of every series."""
+@final
+class _Replay:
+    def __init__(self, group: Group, rule: Rule, measurement: Measurement) -> None:
+        self._rule = rule
+        self._offset_ns = group.offset_ns
+        self._interval_ns = backtest_interval_ns(group, rule)
+        self._measurement = measurement
+        self._alerts: Alerts = {}
+        self.firing: dict[str, FiringPeriod] = {}
+        self.ended: list[FiringPeriod] = []
 
-
-async def _values(
-    rule: Rule, reader: Reader, start_ns: int, end_ns: int, known_from_ns: int
-) -> _Evaluations:
-    count = min(_MAX_STEPS, (end_ns - start_ns) // rule.range_ns)
-    if count < 1:
-        return []
-    query = SeriesQuery(
-        metrics=rule.expression.measured,
-        start_ns=start_ns,
-        end_ns=start_ns + count * rule.range_ns,
-        step_ns=rule.range_ns,
-    )
-    series = await rule.expression.values(reader, query, known_from_ns)
-    evaluations: _Evaluations = [
-        (start_ns + (step + 1) * rule.range_ns, {}) for step in range(count)
-    ]
-    for labels, points in series.items():
-        for (_, values), value in zip(evaluations, points, strict=True):
-            if value is not None:
-                values[labels] = value
-    return evaluations
-
-
-def _chronological(
-    passes: list[_Evaluations],
-) -> Iterator[tuple[int, dict[Labels, float]]]:
-    yield from sorted(
-        (entry for evaluations in passes for entry in evaluations),
-        key=lambda entry: entry[0],
-    )
+    def run(self, windows: Iterable[Window]) -> None:
+        for window in sorted(windows, key=lambda window: window.end_ns):
+            self._alerts = update_alerts(
+                self._rule,
+                self._alerts,
+                self._measurement.values(window),
+                now_ns=window.end_ns + self._offset_ns,
+                interval_ns=self._interval_ns,
+                may_resolve=self._measurement.is_complete(window),
+            )
+            for key, alert in self._alerts.items():
+                if alert.state is State.FIRING and key not in self.firing:
+                    self.firing[key] = FiringPeriod(alert)
+                if alert.state is State.RESOLVED and key in self.firing:
+                    started = self.firing.pop(key).alert
+                    self.ended.append(FiringPeriod(started, alert.since_ns))

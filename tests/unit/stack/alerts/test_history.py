@@ -29,8 +29,8 @@ groups:
 def _check(minutes_with_a_failure, *, now_minute, since="24h", rules=_RULES):
     store = MemoryStore()
     spans = [
-        span(minute + 1, 1, start_ms=minute * _MINUTE_MS + 1, error=True)
-        for minute in minutes_with_a_failure
+        span(number, 1, start_ms=minute * _MINUTE_MS + 1, error=True)
+        for number, minute in enumerate(minutes_with_a_failure, 1)
     ]
     asyncio.run(store.write(batch(of_service("shop", *spans))))
     clock = FakeClock(T0_NS)
@@ -78,6 +78,15 @@ def test_rule_fires_before_full_range_is_stored():
     assert _minutes(failures["fired"]) == [("08:05", "08:11")]
 
 
+def test_check_reports_widened_interval():
+    rules = _RULES.replace("5m", "2h")
+
+    failures, silence = _check([1], now_minute=10, rules=rules).json()["rules"]
+
+    assert failures["widenedIntervalSeconds"] == 120
+    assert "widenedIntervalSeconds" not in silence
+
+
 def test_check_rejects_invalid_rules():
     response = _check([1], now_minute=10, rules="groups: 1")
 
@@ -87,7 +96,7 @@ def test_check_rejects_invalid_rules():
 
 def test_failing_rule_does_not_affect_others():
     rules = _RULES.replace("count_over_time()) > 2", "rate() by (trace:id)) > 0")
-    response = _check(range(1_001), now_minute=1_010, rules=rules).json()
+    response = _check([1] * 1_001, now_minute=10, rules=rules).json()
 
     failures, silence = response["rules"]
     assert "the limit is 1000" in failures["error"]
