@@ -128,7 +128,7 @@ sections:
       query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken
     /api/zs/traces/{trace_id}/outline: The spans of a trace without attributes, as one array per field.
     /api/zs/traces/{trace_id}/spans/{span_id}: The spans with this ID as OTLP JSON.
-    /api/zs/traces/{trace_id}/error-origin: The span in which the failure of a trace began.
+    /api/zs/traces/{trace_id}/error-origin: The `origin` of a trace's error, or null. It has a `spanId`, the `service` at fault, a `headline`, an `operation` and a `message`.
     /api/zs/traces/{trace_id}/mentions:
       summary: The spans that contain a text. `spanIds` is the concatenation of their IDs.
       query: text!
@@ -157,8 +157,11 @@ sections:
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
       query: service! start end since environment step operation kind
     /api/zs/compare:
-      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range, also the changes of up to 100 `operations`.
+      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd
+    /api/zs/self-time:
+      summary: The `mean` self time in µs of up to 30 `sampledSpans`, spread over the newest 1,000 that match.
+      query: start end since q
     /api/zs/logs:
       summary: Matching `logs` as OTLP JSON records, each with its `service`, `resource` and `scope`; paginated.
       query: start end since service words severity attributes traceId spanId order limit@logs pageToken

@@ -60,9 +60,9 @@ def format_age(seconds: float) -> str:
 
 
 def format_time(time_ns: int) -> str:
-    """Format a Unix timestamp as local time, to the second."""
+    """Format a Unix timestamp as local time with its zone, to the second."""
     moment = dt.datetime.fromtimestamp(time_ns // NS_PER_S, dt.UTC).astimezone()
-    return moment.strftime("%Y-%m-%d %H:%M:%S")
+    return moment.strftime("%Y-%m-%d %H:%M:%S %Z")
 
 
 def number(value: float) -> str:

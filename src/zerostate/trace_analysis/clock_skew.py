@@ -21,7 +21,7 @@ class TimedSpan:
 
     span_id: Hashable
     parent_id: Hashable
-    """For a root span, any id that is not in the trace."""
+    """For a root span, None or empty."""
     start_ns: int
     end_ns: int
     clock: Hashable
@@ -30,6 +30,10 @@ class TimedSpan:
     """Whether the span consumes a message, and so may start after its parent ends."""
     has_response: bool = False
     """Whether it is a client span that succeeded, so its server started before it ended."""
+
+    @property
+    def is_root(self) -> bool:
+        return self.parent_id in (None, "", b"")
 
     @property
     def duration_ns(self) -> int:
@@ -91,7 +95,7 @@ def clock_offsets(
             bounds[parent.clock].append((child.clock, bound.inverted()))
     offsets: dict[Hashable, int] = {}
     # A real root is a better reference than an orphan.
-    for index in sorted(parents, key=lambda index: bool(spans[index].parent_id)):
+    for index in sorted(parents, key=lambda index: not spans[index].is_root):
         queue = [spans[index].clock]
         for clock in queue:
             if clock not in offsets:

@@ -59,7 +59,7 @@ def error_origin(spans: Sequence[SpanOutcome]) -> int | None:
 
     def rank(index: int) -> tuple[bool, _Evidence, int]:
         end_ns = starts[index] + timed[index].duration_ns
-        return not timed[index].parent_id, evidence[index], end_ns
+        return timed[index].is_root, evidence[index], end_ns
 
     origin = None
     candidates = [index for index in causes[None] if evidence[index].has_failure]

@@ -174,7 +174,7 @@ def report(rules: list[Any], since: str) -> Iterator[str]:
 
 def _format_period(alert: Mapping[str, Any]) -> str:
     start = dt.datetime.fromisoformat(alert["startsAt"])
-    started = f"{start.astimezone():%Y-%m-%d %H:%M:%S}"
+    started = f"{start.astimezone():%Y-%m-%d %H:%M:%S %Z}"
     if not alert["endsAt"]:
         return f"{started}, still firing"
     end = dt.datetime.fromisoformat(alert["endsAt"])

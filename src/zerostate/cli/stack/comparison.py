@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
-from zerostate.cli.failures import EXIT_OK
+from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
@@ -18,6 +18,8 @@ MAX_SHOWN: Final = 20
 _MIN_SPANS: Final = 10
 """Sets with fewer spans are too small for a meaningful comparison."""
 _MAX_COLUMNS: Final = 48
+_MAX_HEADLINE_COLUMNS: Final = 120
+_UNCHANGED: Final = "No operation changed significantly in latency or errors."
 
 
 async def show_comparison(
@@ -76,9 +78,8 @@ async def compare(
 
 
 def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str]:
-    """Yield a table of attribute values and their shares in both sets."""
+    """Yield the main finding, then tables of changed operations and of attribute values."""
     selected, others = (response[side]["spans"] for side in ("selection", "baseline"))
-    yield f"{format_count(selected, 'span')}, compared with {format_count(others, 'other')}"
     attributes = [
         item for item in response["attributes"] if not item["restatesSelection"]
     ]
@@ -87,6 +88,21 @@ def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str
         for item in response["attributes"]
         if item["restatesSelection"]
     ]
+    if operations := response.get("operations"):
+        yield one_line(response.get("summary", _UNCHANGED))
+        yield from columns(_operation_rows(operations[:MAX_SHOWN]))
+        if len(operations) > MAX_SHOWN:
+            more = format_count(len(operations) - MAX_SHOWN, "more operation")
+            yield f"… {more}; use --json to see the first 100"
+        if response.get("estimated"):
+            yield "Figures are estimated from sampled spans."
+        yield ""
+    elif attributes:
+        yield _headline(attributes[0])
+    scope = (
+        " of the same operations" if response["baseline"].get("sameOperations") else ""
+    )
+    yield f"{format_count(selected, 'span')}, compared with {format_count(others, 'other')}{scope}"
     if attributes:
         yield from columns(_rows(attributes[:MAX_SHOWN], headers))
     elif min(selected, others) < _MIN_SPANS:
@@ -100,16 +116,29 @@ def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str
             display_name(name, _MAX_COLUMNS) for name in redundant[:MAX_SHOWN]
         )
         yield f"Redundant attributes: {names}"
-    if operations := response.get("operations"):
-        yield ""
-        yield from columns(_operation_rows(operations[:MAX_SHOWN]))
-        if len(operations) > MAX_SHOWN:
-            more = format_count(len(operations) - MAX_SHOWN, "more operation")
-            yield f"… {more}; use --json to see the first 100"
+
+
+def _headline(attribute: Mapping[str, Any]) -> str:
+    top = attribute["values"][0]
+    name = display_name(attribute["attribute"], _MAX_HEADLINE_COLUMNS)
+    value = display_name(str(top["value"]), _MAX_HEADLINE_COLUMNS, empty="(empty)")
+    return (
+        f"{top['selection']['share']:.1%} of the selected spans have {name} = {value}, "
+        f"compared with {top['baseline']['share']:.1%} of the others."
+    )
 
 
 def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
-    yield "SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P95"
+    first = operations[0]["selection"] or operations[0]["baseline"]
+    volume = "callsPerSecond" if "callsPerSecond" in first else "calls"
+    yield (
+        "SERVICE",
+        "OPERATION",
+        "KIND",
+        "CALLS" if volume == "calls" else "CALLS/S",
+        "ERRORS",
+        "P95",
+    )
     for operation in operations:
         names = (
             display_name(operation[key], _MAX_COLUMNS)
@@ -119,7 +148,7 @@ def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
         yield (
             *names,
             operation["kind"],
-            _changed(before, now, lambda calls: number(calls["callsPerSecond"])),
+            _changed(before, now, lambda calls: number(calls[volume])),
             _changed(before, now, lambda calls: f"{calls['errorRatio']:.1%}"),
             _changed(
                 before,

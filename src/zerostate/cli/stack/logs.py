@@ -59,7 +59,8 @@ def _row(record: Mapping[str, object]) -> tuple[str, ...]:
         severity = _SEVERITIES[(number - 1) // 4]
     trace_id = str(record.get("traceId") or "")
     return (
-        datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3],
+        datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
+        + " UTC",
         severity,
         display_name(str(record.get("service")), 40),
         trace_id[:8],

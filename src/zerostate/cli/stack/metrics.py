@@ -261,7 +261,7 @@ def _axis(times_ms: range, drawn: int, width: int) -> str:
     line = ""
     for column in range(0, drawn, _TICK_COLUMNS):
         moment = dt.datetime.fromtimestamp(times_ms[column * steps] // 1000, dt.UTC)
-        text = moment.astimezone().strftime(form)
+        text = moment.astimezone().strftime(form if line else f"{form} %Z")
         if line and (len(line) >= column or column + len(text) > width):
             continue
         line = line.ljust(column) + text

@@ -151,7 +151,7 @@ def _oldest_trace_lines(oldest_ns: int) -> list[str]:
     if not oldest_ns:
         return []
     oldest = datetime.fromtimestamp(oldest_ns // NS_PER_S, UTC).astimezone()
-    return [f"                 oldest trace: {oldest:%Y-%m-%d %H:%M}"]
+    return [f"                 oldest trace: {oldest:%Y-%m-%d %H:%M %Z}"]
 
 
 def _row(port: Port) -> tuple[str, ...]:

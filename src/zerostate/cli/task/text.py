@@ -90,7 +90,7 @@ def status_lines(response: Response) -> Iterator[Line]:
     yield state_line(response)
     status = parse_response(_Status, response, "a task's status")
     for stage in status.stages:
-        at = time.strftime("%H:%M:%S", time.localtime(stage.at_unix_ns // NS_PER_S))
+        at = time.strftime("%H:%M:%S %Z", time.localtime(stage.at_unix_ns // NS_PER_S))
         yield one_line(f"  {at}  {stage.text}"), False
     if status.error is not None:
         yield one_line(f"  {status.error.code}: {status.error.message}"), True
@@ -132,7 +132,7 @@ def _row(task: _Task) -> tuple[str, ...]:
         task.state,
         task.program or "-",
         "-" if task.price is None else f"{task.price:,}",
-        time.strftime("%Y-%m-%d %H:%M:%S", submitted),
+        time.strftime("%Y-%m-%d %H:%M:%S %Z", submitted),
         task.executor or "-",
     )
 

@@ -51,7 +51,7 @@ class Difference:
         score: Fraction of the difference explained; 1 if the attribute separates the sets.
         values: Overrepresented values, then underrepresented ones, each by descending
             score.
-        restates: Whether the attribute is redundant with the selection condition.
+        restates: Whether the attribute merely accompanies the selection.
     """
 
     attribute: str

@@ -76,7 +76,7 @@ def test_alert_table_shows_states(alerting_stack):
 
     assert head == ["STATE", "SINCE", "VALUE", "ALERT"]
     assert firing[0] == "firing"
-    assert firing[3:] == ["2", "Failures", "a:", "2"]
+    assert firing[3:] == [time.strftime("%Z"), "2", "Failures", "a:", "2"]
 
 
 def test_stack_without_rules_has_no_alerts():

@@ -22,10 +22,12 @@ def test_records_are_aligned_escaped_and_oldest_first():
     first, second = lines_of([newest, oldest])
 
     assert first == (
-        '1970-01-01 00:00:01.000  notice  web             {"intValue": "5"}',
+        '1970-01-01 00:00:01.000 UTC  notice  web             {"intValue": "5"}',
         False,
     )
     text, is_error = second
-    assert text.startswith("1970-01-01 00:00:01.500  ERROR   shop  0a0a0a0a  declined")
+    assert text.startswith(
+        "1970-01-01 00:00:01.500 UTC  ERROR   shop  0a0a0a0a  declined"
+    )
     assert text.isprintable()
     assert is_error

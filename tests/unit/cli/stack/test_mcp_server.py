@@ -79,7 +79,7 @@ def test_list_services_includes_operations():
 
 def test_find_traces_and_show_trace():
     _, row = _call_tool("find_traces", traceql="{ status = error }", since="5m")
-    assert row.split()[2:] == [_ID, "100", "ms", "3", "1", "shop", "GET", "/cart"]
+    assert row.split()[3:] == [_ID, "100", "ms", "3", "1", "shop", "GET", "/cart"]
     assert _call_tool("find_traces", traceql='{ name = "x" }') == ["no traces found"]
 
     origin, title, root, *_ = _call_tool("show_trace", trace_id="ab")
@@ -153,11 +153,11 @@ def test_compare_spans_finds_distinguishing_attribute():
             ),
         )
     )
-    first, _, *rows = _call_tool(
+    first, _, _, *rows = _call_tool(
         "compare_spans", many, selection="{ duration > 500ms }"
     )
 
-    assert first == "30 spans, compared with 30 others"
+    assert first.startswith("100.0% of the selected spans have span.coupon = true")
     assert rows[0].split()[1:] == ["span.coupon", "true", "100.0%", "0.0%"]
 
 

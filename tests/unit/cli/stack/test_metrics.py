@@ -43,7 +43,7 @@ def test_single_series_is_drawn_as_chart():
         "┤██",
         "0 ┤██ █",
     ]
-    assert axis.strip().endswith(":00")
+    assert axis.split()[0].endswith(":00")
     assert _drawn(Series({"p": "0.95"}, _minutes(1)))[0] == "p=0.95"
 
 
@@ -60,10 +60,10 @@ def in_utc(monkeypatch):
 @pytest.mark.parametrize(
     ("step_s", "columns", "axis"),
     [
-        (60, 60, "00:00     00:10     00:20     00:30"),
-        (60, 29, "00:00     00:20"),
-        (1, 60, "00:00:00  00:00:10  00:00:20  00:00:30"),
-        (3_600, 60, "01-01 00:00         01-01 20:00"),
+        (60, 60, "00:00 UTC 00:10     00:20     00:30"),
+        (60, 29, "00:00 UTC 00:20"),
+        (1, 60, "00:00:00 UTC        00:00:20  00:00:30"),
+        (3_600, 60, "01-01 00:00 UTC     01-01 20:00"),
     ],
 )
 def test_axis_labels_align_with_columns(step_s, columns, axis):

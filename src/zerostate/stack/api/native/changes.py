@@ -1,40 +1,54 @@
 """Per-operation changes in latency, error ratio and call rate against a baseline."""
 
 import math
-from collections import Counter
+import statistics
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
+from zerostate.stack.api.native.self_time import sample_self_times_ns
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery
+from zerostate.stack.store.service_identity import NAMESPACE_KEY, Service, display_names
 from zerostate.stack.traceql.syntax import (
     Attribute,
+    Binary,
+    Expression,
     Field,
+    Filter,
     Intrinsic,
+    Literal,
     MetricsFunction,
     Scope,
     Series,
     SpansetExpression,
+    SpansetOr,
+    Type,
 )
-from zerostate.units import NS_PER_S
+from zerostate.units import NS_PER_S, format_duration
 
 MAX_OPERATIONS: Final = 100
 """Maximum operations reported, worst regressions first."""
 
-Operation: TypeAlias = tuple[str, str, str]
+Operation: TypeAlias = tuple[Service, str, str]
 """Service, name and kind."""
 
-_OPERATION: Final = (
+SpanSet: TypeAlias = tuple[SpansetExpression, tuple[int, int]]
+"""A query and the range in which its spans started."""
+
+_OPERATION: Final[tuple[Attribute | Field, ...]] = (
     Attribute(Scope.RESOURCE, "service.name"),
+    Attribute(Scope.RESOURCE, NAMESPACE_KEY),
     Field(Intrinsic.NAME),
     Field(Intrinsic.KIND),
 )
 _COUNTS: Final = MetricsFunction(
     "count_over_time", None, (), (*_OPERATION, Field(Intrinsic.STATUS))
 )
-_P95: Final = MetricsFunction(
-    "quantile_over_time", Field(Intrinsic.DURATION), (0.95,), _OPERATION
+_QUANTILES: Final = MetricsFunction(
+    "quantile_over_time", Field(Intrinsic.DURATION), (0.5, 0.95), _OPERATION
 )
 
 _MIN_CALLS: Final = 10
@@ -42,6 +56,16 @@ _MIN_CALLS: Final = 10
 
 _MIN_ERROR_INCREASE: Final = 0.05
 """Minimum increase in the error ratio that ranks above any latency regression."""
+
+_MIN_ERRORS: Final = 3
+"""Minimum failed calls for a summary; one failure in ten calls is not a trend."""
+
+_MIN_SLOWDOWN: Final = 1.5
+_MIN_SLOWDOWN_S: Final = 0.001
+"""A latency change is summarised if it reaches both this difference and `_MIN_SLOWDOWN`."""
+
+_MIN_TAIL_CALLS: Final = 200
+"""Minimum calls for a summary based on the 95th percentile: ten of them lie above it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +75,13 @@ class Calls:
     count: int
     errors: int
     p95_s: float
+    p50_s: float = 0.0
+    weight: float = 1.0
+    """Mean number of calls that a stored span represents; above 1 after sampling."""
+
+    @property
+    def stored(self) -> int:
+        return round(self.count / self.weight)
 
     @property
     def error_ratio(self) -> float:
@@ -66,13 +97,16 @@ async def calls_of(
         QueryDeadlineError: The query timed out.
     """
 
-    async def fetch(measure: MetricsFunction) -> SeriesPage:
+    async def fetch(
+        measure: MetricsFunction, *, extrapolate: bool = True
+    ) -> SeriesPage:
         start_ns, end_ns = times
         query = SeriesQuery(
             metrics=Series(spans, measure),
             start_ns=start_ns,
             end_ns=end_ns,
             step_ns=end_ns - start_ns,
+            extrapolate=extrapolate,
         )
         page = await reader.series(query)
         if page.is_partial:
@@ -82,63 +116,211 @@ async def calls_of(
     counts: Counter[Operation] = Counter()
     errors: Counter[Operation] = Counter()
     for series in (await fetch(_COUNTS)).series:
-        service, name, kind, status = (str(value) for _, value in series.labels)
+        key, status = _split(series.labels)
         count = round(series.values[0] or 0)
-        counts[service, name, kind] += count
-        errors[service, name, kind] += count if status == "error" else 0
-    calls = {}
-    for series in (await fetch(_P95)).series:
-        service, name, kind, _ = (str(value) for _, value in series.labels)
-        key = service, name, kind
-        # New spans may have arrived between the two queries.
-        if counts[key]:
-            calls[key] = Calls(counts[key], errors[key], series.values[0] or 0.0)
-    return calls
+        counts[key] += count
+        errors[key] += count if status == "error" else 0
+    stored: Counter[Operation] = Counter()
+    for series in (await fetch(_COUNTS, extrapolate=False)).series:
+        key, _ = _split(series.labels)
+        stored[key] += round(series.values[0] or 0)
+    quantiles: defaultdict[Operation, dict[str, float]] = defaultdict(dict)
+    for series in (await fetch(_QUANTILES)).series:
+        key, quantile = _split(series.labels)
+        quantiles[key][quantile] = series.values[0] or 0.0
+    return {
+        key: Calls(
+            counts[key],
+            errors[key],
+            seconds["0.95"],
+            seconds["0.5"],
+            max(1.0, counts[key] / stored[key]),
+        )
+        for key, seconds in quantiles.items()
+        # Spans may have arrived or expired between the queries.
+        if counts[key] and stored[key] and seconds.keys() == {"0.5", "0.95"}
+    }
+
+
+def _split(labels: Labels) -> tuple[Operation, str]:
+    """Return the operation of a series and its last label."""
+    service, namespace, name, kind, last = (
+        "" if value is None else str(value) for _, value in labels
+    )
+    return (Service(service, namespace), name, kind), last
+
+
+def restricted(
+    spans: SpansetExpression, condition: Expression
+) -> SpansetExpression | None:
+    """Return `spans` limited to `condition`; None unless it is a union of span filters."""
+    match spans:
+        case Filter(condition=None):
+            return Filter(condition)
+        case Filter(condition=own) if own is not None:
+            return Filter(Binary("&&", own, condition, Type.BOOLEAN))
+        case SpansetOr(left=left, right=right):
+            first, second = restricted(left, condition), restricted(right, condition)
+            return SpansetOr(first, second) if first and second else None
+    return None
+
+
+class _Change(NamedTuple):
+    """A significant difference between two sets of calls; tuples sort by importance."""
+
+    priority: int
+    """Positive for regressions; errors rank above the median, and that above p95."""
+    size: float
+    text: str
+    is_latency: bool = False
+
+
+def _change(now: Calls, before: Calls) -> _Change | None:
+    stored = min(now.stored, before.stored)
+    if stored < _MIN_CALLS:
+        return None
+    candidates = []
+    more_errors = now.error_ratio - before.error_ratio
+    failing = now if more_errors > 0 else before
+    if (
+        abs(more_errors) >= _MIN_ERROR_INCREASE
+        and failing.errors / failing.weight >= _MIN_ERRORS
+    ):
+        verb = "fails more often" if more_errors > 0 else "fails less often"
+        text = f"{verb}: {before.error_ratio:.1%} → {now.error_ratio:.1%}"
+        candidates.append(_Change(3 if more_errors > 0 else -1, abs(more_errors), text))
+    latencies = [(2, "median", before.p50_s, now.p50_s)]
+    if stored >= _MIN_TAIL_CALLS:
+        latencies.append((1, "p95", before.p95_s, now.p95_s))
+    for priority, name, old_s, new_s in latencies:
+        low_s, high_s = sorted((old_s, new_s))
+        if high_s >= max(low_s * _MIN_SLOWDOWN, low_s + _MIN_SLOWDOWN_S):
+            verb = "is slower" if new_s > old_s else "is faster"
+            text = f"{verb}: {name} {_durations(old_s * NS_PER_S, new_s * NS_PER_S)}"
+            candidates.append(
+                _Change(
+                    priority if new_s > old_s else priority - 4,
+                    high_s - low_s,
+                    text,
+                    is_latency=True,
+                )
+            )
+    return max(candidates, default=None)
+
+
+def _durations(*times_ns: float) -> str:
+    return " → ".join(format_duration(round(time_ns)) for time_ns in times_ns)
+
+
+async def compare_operations(
+    reader: Reader, selection: SpanSet, baseline: SpanSet
+) -> dict[str, object]:
+    """Return `operations` and, if one of them changed significantly, a `summary` sentence."""
+    now, before = await calls_of(reader, *selection), await calls_of(reader, *baseline)
+    lengths_s = None
+    if selection[1] == baseline[1]:
+        # Versions: other services are irrelevant, and each ran for an unknown time.
+        services = {service for service, _, _ in now}
+        before = {key: calls for key, calls in before.items() if key[0] in services}
+    else:
+        lengths_s = [
+            (end - start) / NS_PER_S for _, (start, end) in (selection, baseline)
+        ]
+    body: dict[str, object] = {"operations": changes(now, before, lengths_s)}
+    if is_estimated := any(
+        calls.weight > 1 for calls in (*now.values(), *before.values())
+    ):
+        body["estimated"] = True
+    significant = [
+        (change, key)
+        for key in now.keys() & before.keys()
+        if (change := _change(now[key], before[key]))
+    ]
+    if significant:
+        change, key = max(significant)
+        names = display_names(service for service, _, _ in (*now, *before))
+        text = f"{key[1]} in {names[key[0]]} {change.text}"
+        if is_estimated:
+            text += " (estimated from sampled spans)"
+        if change.is_latency:
+            text += await _self_time_text(reader, key, (baseline, selection))
+        body["summary"] = f"{text}."
+    return body
+
+
+async def _self_time_text(
+    reader: Reader, key: Operation, sets: Sequence[SpanSet]
+) -> str:
+    service, name, kind = key
+    values = (
+        Literal(service.name, Type.STRING),
+        Literal(service.namespace, Type.STRING)
+        if service.namespace
+        else Literal(None, Type.NIL),
+        Literal(name, Type.STRING),
+        Literal(SpanKind.__members__.get(kind.upper(), 0), Type.KIND),
+    )
+    medians_ns = []
+    for spans, times in sets:
+        narrowed: SpansetExpression | None = spans
+        for field, value in zip(_OPERATION, values, strict=True):
+            narrowed = narrowed and restricted(
+                narrowed, Binary("=", field, value, Type.BOOLEAN)
+            )
+        sample = await sample_self_times_ns(reader, narrowed, times) if narrowed else []
+        if not sample:
+            return ""
+        medians_ns.append(statistics.median(sample))
+    return f"; its median self time is about {_durations(*medians_ns)}"
 
 
 def changes(
     now: Mapping[Operation, Calls],
     before: Mapping[Operation, Calls],
-    lengths_s: Sequence[float],
+    lengths_s: Sequence[float] | None,
 ) -> list[dict[str, object]]:
     """Return the JSON comparison of each operation.
 
-    Operations are ordered by increased error ratio, then by increased latency. Those
-    with too few calls in either range come before those that became faster.
+    Significant regressions come first, then significant improvements, then the rest by
+    their change in p95, which counts as 0 with too few calls in either set.
 
     Args:
-        now: Metrics of the selected range.
-        before: Metrics of the baseline range.
-        lengths_s: Lengths of the two ranges.
+        now: Metrics of the selection.
+        before: Metrics of the baseline.
+        lengths_s: Lengths of the two time ranges, or None to omit rates.
     """
 
-    def order(key: Operation) -> tuple[float, float, int, Operation]:
+    def order(key: Operation) -> tuple[float, float, float, int, Operation]:
         a, b = now.get(key), before.get(key)
         count = sum(calls.count for calls in (a, b) if calls)
-        if a is None or b is None or min(a.count, b.count) < _MIN_CALLS:
-            return 0.0, 0.0, -count, key
-        more_errors = a.error_ratio - b.error_ratio
+        if a is None or b is None or min(a.stored, b.stored) < _MIN_CALLS:
+            return math.inf, 0, 0, -count, key
+        priority, size, *_ = _change(a, b) or (-math.inf, 0)
         slower = math.log(max(a.p95_s, 1 / NS_PER_S) / max(b.p95_s, 1 / NS_PER_S))
-        return -more_errors * (more_errors >= _MIN_ERROR_INCREASE), -slower, -count, key
+        return -priority, -size, -slower, -count, key
 
+    names = display_names(service for service, _, _ in (*now, *before))
+    now_s, before_s = lengths_s or (None, None)
     return [
         {
-            "service": key[0],
+            "service": names[key[0]],
             "operation": key[1],
             "kind": key[2],
-            "selection": _calls_json(now.get(key), lengths_s[0]),
-            "baseline": _calls_json(before.get(key), lengths_s[1]),
+            "selection": _calls_json(now.get(key), now_s),
+            "baseline": _calls_json(before.get(key), before_s),
         }
         for key in sorted(now.keys() | before.keys(), key=order)[:MAX_OPERATIONS]
     ]
 
 
-def _calls_json(calls: Calls | None, length_s: float) -> dict[str, object] | None:
+def _calls_json(
+    calls: Calls | None, length_s: float | None
+) -> dict[str, object] | None:
     if calls is None:
         return None
     return {
         "calls": calls.count,
-        "callsPerSecond": calls.count / length_s,
+        **({"callsPerSecond": calls.count / length_s} if length_s else {}),
         "errors": calls.errors,
         "errorRatio": calls.error_ratio,
         "p95": round(calls.p95_s * 10**6, 3),

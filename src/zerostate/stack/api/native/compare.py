@@ -1,6 +1,9 @@
 """Attribute comparison between selected spans and a baseline."""
 
-from collections.abc import Iterator, Mapping
+import asyncio
+import statistics
+from collections.abc import Mapping, Sequence
+from functools import reduce
 from typing import Final, final
 
 from starlette.datastructures import QueryParams
@@ -16,46 +19,58 @@ from zerostate.stack.analysis.attribute_comparison import (
     Value,
     differences,
 )
-from zerostate.stack.api.native.changes import calls_of, changes
+from zerostate.stack.analysis.redundancy import field_names, redundancy_test
+from zerostate.stack.api.native.changes import compare_operations, restricted
+from zerostate.stack.api.native.self_time import sample_self_times_ns
 from zerostate.stack.api.params import get_param
-from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
+from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.evaluation.series import BASELINE, SELECTION, TOTAL
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
-    Attribute,
     Binary,
     Compare,
     Expression,
     Field,
     Filter,
+    Intrinsic,
+    Literal,
     Series,
     SpansetExpression,
+    SpansetOr,
+    Type,
     Unary,
     is_span_level,
 )
-from zerostate.units import NS_PER_S
+from zerostate.units import NS_PER_US
 
 MAX_VALUES: Final = 500
 """Maximum values compared per attribute: the most frequent in each set."""
 
 _ALL_SPANS: Final = Filter(None)
-_OUTCOME_PREFIXES: Final = ("status", "error", "exception", "otel.status")
-"""Prefixes of attributes that describe a failure; selecting by one makes the rest redundant."""
-_OUTCOME_SUFFIXES: Final = ("status_code", "statusMessage")
+
+_WEAK_SCORE: Final = 0.2
+"""Below this score, the best attribute probably only tells the operations apart."""
+
+_MIN_NAME_SHARE: Final = 0.02
+"""Minimum share of the selection for a span name to count as one of its operations."""
 
 
 @final
 class CompareApi:
-    """``/api/zs/compare``, with errors in the v3 envelope."""
+    """``/api/zs/compare`` and ``/api/zs/self-time``, with errors in the v3 envelope."""
 
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
 
     def routes(self) -> list[BaseRoute]:
-        return [Route("/api/zs/compare", v3_errors(self._compare))]
+        return [
+            Route("/api/zs/compare", v3_errors(self._compare)),
+            Route("/api/zs/self-time", v3_errors(self._self_time)),
+        ]
 
     async def _compare(self, request: Request) -> Response:
         params = request.query_params
@@ -74,6 +89,7 @@ class CompareApi:
             )
         times = range_ns(params, now_ns)
         operations: dict[str, object] = {}
+        within = None
         if get_param(params, "baselineStart") or get_param(params, "baselineEnd"):
             if selection is not None:
                 raise InvalidQueryError(
@@ -83,39 +99,70 @@ class CompareApi:
             before = range_ns(params, now_ns, "baselineStart", "baselineEnd")
             selected, _ = await self._count(base_query, _ALL_SPANS, times)
             others, _ = await self._count(base_query, _ALL_SPANS, before)
-            operations["operations"] = changes(
-                await calls_of(self._reader, base_query, times),
-                await calls_of(self._reader, base_query, before),
-                [(end - start) / NS_PER_S for start, end in (times, before)],
+            operations = await compare_operations(
+                self._reader, (base_query, times), (base_query, before)
             )
         elif selection is None:
             raise InvalidQueryError(
                 "parameter 'selection', or 'baselineStart' and 'baselineEnd', is required"
             )
         else:
-            within = None
             if get_param(params, "selectionStart") or get_param(params, "selectionEnd"):
                 within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
             selected, others = await self._count(base_query, selection, times, within)
-        selection_fields = set(_fields(selection.condition)) if selection else set()
+            if within is None:
+                operations = await self._versions(base_query, selection, times)
+        ranked = await asyncio.to_thread(_rank, selection, selected, others)
+        baseline: dict[str, object] = {"spans": others.spans}
+        if (
+            selection is not None
+            and base_query is _ALL_SPANS
+            and not operations
+            and 0 < _best_score(ranked) < _WEAK_SCORE
+            and (peers := _same_operations(selected))
+        ):
+            # The selection stays complete; only the baseline is narrowed.
+            both = SpansetOr(peers, selection)
+            matched = await self._count(both, selection, times, within)
+            reranked = await asyncio.to_thread(_rank, selection, *matched)
+            if _best_score(reranked):
+                (selected, others), ranked = matched, reranked
+                baseline = {"spans": others.spans, "sameOperations": True}
+        return json_response(
+            {
+                "selection": {"spans": selected.spans},
+                "baseline": baseline,
+                "attributes": [
+                    _difference_json(difference, selected, others)
+                    for difference in ranked
+                ],
+                **operations,
+            }
+        )
 
-        def build() -> Response:
-            ranked = differences(
-                selected, others, lambda name: _restates(name, selection_fields)
-            )
-            return json_response(
-                {
-                    "selection": {"spans": selected.spans},
-                    "baseline": {"spans": others.spans},
-                    "attributes": [
-                        _difference_json(difference, selected, others)
-                        for difference in ranked
-                    ],
-                    **operations,
-                }
-            )
+    async def _versions(
+        self, base_query: SpansetExpression, selection: Filter, times: tuple[int, int]
+    ) -> dict[str, object]:
+        """Compare the operations if `selection` picks a version and nothing but a service."""
+        condition = selection.condition
+        fields = set(field_names(condition)) - {"service.name", "service.namespace"}
+        if condition is None or fields != {"service.version"}:
+            return {}
+        newer = restricted(base_query, condition)
+        older = restricted(base_query, Unary("!", condition, Type.BOOLEAN))
+        if newer is None or older is None:
+            return {}
+        return await compare_operations(self._reader, (newer, times), (older, times))
 
-        return await build_in_thread(build)
+    async def _self_time(self, request: Request) -> Response:
+        params = request.query_params
+        sample = await sample_self_times_ns(
+            self._reader,
+            _spans(params, "q") or _ALL_SPANS,
+            range_ns(params, self._clock.wall_ns()),
+        )
+        mean_us = statistics.fmean(sample) / NS_PER_US if sample else None
+        return json_response({"sampledSpans": len(sample), "mean": mean_us})
 
     async def _count(
         self,
@@ -172,35 +219,31 @@ def _counts(page: SeriesPage, group: str) -> Counts:
     return Counts(spans, values, cut)
 
 
-def _fields(condition: Expression | None) -> Iterator[str]:
-    """Yield the unscoped names of the fields that a condition references."""
-    match condition:
-        case Attribute(name=name):
-            yield name
-        case Field():
-            yield str(condition)
-        case Unary(operand=operand):
-            yield from _fields(operand)
-        case Binary(left=left, right=right):
-            yield from _fields(left)
-            yield from _fields(right)
+def _rank(
+    selection: Filter | None, selected: Counts, others: Counts
+) -> tuple[Difference, ...]:
+    condition = selection.condition if selection else None
+    with CPU_LIMITER:
+        return differences(
+            selected, others, redundancy_test(condition, selected, others)
+        )
 
 
-def _restates(label: str, selection_fields: set[str]) -> bool:
-    name = _unscoped(label)
-    return name in selection_fields or (
-        _is_outcome(name) and any(map(_is_outcome, selection_fields))
-    )
+def _best_score(ranked: Sequence[Difference]) -> float:
+    return ranked[0].score if ranked and not ranked[0].restates else 0.0
 
 
-def _unscoped(label: str) -> str:
-    """Return an attribute's name without its scope."""
-    scope, dot, name = label.partition(".")
-    return name if dot and scope in ("span", "resource") else label
-
-
-def _is_outcome(name: str) -> bool:
-    return name.startswith(_OUTCOME_PREFIXES) or name.endswith(_OUTCOME_SUFFIXES)
+def _same_operations(selected: Counts) -> Filter | None:
+    """Return a filter for the span names that are common in `selected`."""
+    names = selected.values.get("name", {})
+    conditions: list[Expression] = [
+        Binary("=", Field(Intrinsic.NAME), Literal(name, Type.STRING), Type.BOOLEAN)
+        for name, count in names.items()
+        if count >= _MIN_NAME_SHARE * selected.spans
+    ]
+    if not conditions:
+        return None
+    return Filter(reduce(lambda a, b: Binary("||", a, b, Type.BOOLEAN), conditions))
 
 
 def _difference_json(

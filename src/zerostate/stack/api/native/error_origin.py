@@ -235,7 +235,7 @@ def _message(span: Span, logged: str | None) -> str:
     text = next((_exception_text(event.attributes) for event in events), "")
     attributes = dict(span.attributes)
     status = _first(attributes, *_HTTP_STATUS_KEYS)
-    fallback = f"HTTP {status}" if status else _first(attributes, "error.type") or ""
+    fallback = f"HTTP {status!s}" if status else _first(attributes, "error.type") or ""
     text = text or logged or span.status.message or str(fallback)
     text = text.strip().partition("\n")[0]
     return (
@@ -254,4 +254,4 @@ def _url(attributes: Mapping[str, AnyValue]) -> re.Match[str] | None:
 
 
 def _first(attributes: Mapping[str, AnyValue], *keys: str) -> AnyValue:
-    return next(filter(None, map(attributes.get, keys)), None)
+    return next((value for key in keys if (value := attributes.get(key))), None)

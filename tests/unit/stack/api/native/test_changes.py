@@ -1,12 +1,16 @@
 """Tests for the ranking of changed operations."""
 
 from zerostate.stack.api.native.changes import MAX_OPERATIONS, Calls, changes
+from zerostate.stack.store.service_identity import Service
 
 
 def _order(before, now):
     ranked = changes(
-        {("a", name, "server"): Calls(*calls) for name, calls in now.items()},
-        {("a", name, "server"): Calls(*calls) for name, calls in before.items()},
+        {(Service("a"), name, "server"): Calls(*calls) for name, calls in now.items()},
+        {
+            (Service("a"), name, "server"): Calls(*calls)
+            for name, calls in before.items()
+        },
         (60, 60),
     )
     return [change["operation"] for change in ranked]
@@ -43,8 +47,23 @@ def test_error_regressions_rank_above_latency_regressions():
     ]
 
 
+def test_median_change_ranks_above_noise_in_the_tail():
+    before = {
+        "tail": (50, 0, 0.1, 0.05),
+        "median": (50, 0, 0.2, 0.01),
+        "fixed": (50, 25, 1, 1),
+    }
+    now = {
+        "tail": (50, 0, 2.0, 0.05),
+        "median": (50, 0, 0.2, 0.19),
+        "fixed": (50, 0, 1, 1),
+    }
+
+    assert _order(before, now) == ["median", "fixed", "tail"]
+
+
 def test_operation_absent_from_range_has_null_metrics():
-    [change] = changes({}, {("a", "old", "server"): Calls(6, 3, 0.5)}, (60, 3))
+    [change] = changes({}, {(Service("a"), "old", "server"): Calls(6, 3, 0.5)}, (60, 3))
     assert change["selection"] is None
     assert change["baseline"] == {
         "calls": 6,

@@ -15,7 +15,9 @@ _HEADERS = ("SELECTED", "OTHERS")
 _HOUR_MS = 3_600_000
 
 
-def _traffic(*, ago_ms=60_000, first=1, version="2", failing=20, duration_ms=1):
+def _traffic(
+    *, ago_ms=60_000, first=1, version="2", failing=20, duration_ms=1, resource=()
+):
     """Return 60 spans of one version on three hosts; all failures are on host c."""
     start_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - ago_ms
     spans = []
@@ -37,7 +39,8 @@ def _traffic(*, ago_ms=60_000, first=1, version="2", failing=20, duration_ms=1):
                 error=error,
             )
         )
-    return batch(of_service("shop", *spans, resource=(("service.version", version),)))
+    resource = (("service.version", version), *resource)
+    return batch(of_service("shop", *spans, resource=resource))
 
 
 def _compare(selection, *stored, others="", ago_s=0):
@@ -63,7 +66,10 @@ def test_cause_ranks_first_and_redundant_attributes_last():
     assert {item["attribute"] for item in rest} == {"status", "span.error.type"}
     assert all(item["restatesSelection"] for item in rest)
 
-    counts, head, row, *_, same = table(result, _HEADERS)
+    headline, counts, head, row, *_, same = table(result, _HEADERS)
+    assert headline == (
+        "100.0% of the selected spans have span.host = c, compared with 0.0% of the others."
+    )
     assert counts == "20 spans, compared with 40 others"
     assert head.split() == ["EXPLAINS", "ATTRIBUTE", "VALUE", *_HEADERS]
     assert row.split()[1:] == ["span.host", "c", "100.0%", "0.0%"]
@@ -89,7 +95,11 @@ def test_baseline_comparison_reports_operation_changes():
     now, then = operation["selection"], operation["baseline"]
     assert (now["calls"], now["errors"], now["p95"]) == (60, 0, 100_000)
     assert (then["calls"], then["errorRatio"], then["p95"]) == (60, 0.1, 50_000)
-    *_, head, row = table(result, _HEADERS)
+    summary, head, row, *_ = table(result, _HEADERS)
+    assert summary == (
+        "op in shop is slower: median 50 ms → 100 ms; "
+        "its median self time is about 50 ms → 100 ms."
+    )
     assert head.split() == [
         "SERVICE",
         "OPERATION",
@@ -116,6 +126,40 @@ def test_two_filters_are_compared():
     }
     assert ranked["resource.service.version"]
     assert not ranked["span.host"]
+
+
+def test_version_comparison_leads_with_changed_operation():
+    def deployment(version, **options):
+        keys = "k8s.pod.name", "service.instance.id"
+        resource = tuple((key, f"id-{version}") for key in keys)
+        return _traffic(version=version, resource=resource, **options)
+
+    result = _compare(
+        '{ resource.service.version = "2" }',
+        deployment("1", first=100, failing=0),
+        deployment("2"),
+    )
+
+    summary, _, row, *_, redundant = table(result, _HEADERS)
+    assert summary == "op in shop fails more often: 0.0% → 33.3%."
+    assert "60 → 60" in row
+    assert "k8s.pod.name" in redundant
+    assert "service.instance.id" in redundant
+
+
+def test_operations_of_different_namespaces_are_compared_separately():
+    eu, us = ((("service.namespace", name),) for name in ("eu", "us"))
+    result = _compare(
+        '{ resource.service.version = "2" }',
+        _traffic(first=100, version="1", resource=eu, duration_ms=10),
+        _traffic(first=200, resource=eu, duration_ms=30),
+        _traffic(first=300, resource=us, duration_ms=500),
+    )
+
+    assert result["summary"] == (
+        "op in eu/shop is slower: median 10 ms → 30 ms; "
+        "its median self time is about 10 ms → 30 ms."
+    )
 
 
 def test_small_selection_is_reported_as_too_few():

@@ -153,13 +153,15 @@ function seconds(atMs) {
  * @typedef {{spans: number, share: number}} Share
  * @typedef {{value: string | number, selection: Share, baseline: Share}} ValueShares
  * @typedef {{attribute: string, score: number, restatesSelection: boolean, values: ValueShares[]}} Difference
- * @typedef {{calls: number, callsPerSecond: number, errorRatio: number, p95: number}} PeriodMetrics
+ * @typedef {{calls: number, callsPerSecond?: number, errorRatio: number, p95: number}} PeriodMetrics
  * @typedef {{service: string, operation: string, kind: string, selection: PeriodMetrics | null, baseline: PeriodMetrics | null}} Change
  * @typedef {object} Comparison
  * @property {{spans: number}} selection
  * @property {{spans: number}} baseline
  * @property {Difference[]} attributes
- * @property {Change[]} [operations] Present only when two time ranges are compared.
+ * @property {Change[]} [operations] Present when two time ranges or versions are compared.
+ * @property {string} [summary] The most significant change among `operations`.
+ * @property {boolean} [estimated] Whether `operations` are extrapolated from sampled spans.
  */
 
 /**

@@ -3,7 +3,7 @@
 
 /** @import { Change, Comparison, ComparisonSpec, Difference, PeriodMetrics } from "./comparisons.js" */
 import { h, untrustedText } from "../base/dom.js";
-import { plural, rate } from "../base/format.js";
+import { number, plural, rate } from "../base/format.js";
 import { headline, plainName } from "./comparisons.js";
 import { formatMicros, formatRatio } from "./format.js";
 import { equals, spansWith, tracesUrl } from "./queries.js";
@@ -19,7 +19,7 @@ const MIN_SPANS = 3;
  * @param {Comparison} comparison
  * @param {string[]} scope
  */
-export function differences(spec, { selection, baseline, attributes, operations }, scope) {
+export function differences(spec, { selection, baseline, attributes, operations, summary, estimated }, scope) {
   const significant = attributes.filter(({ restatesSelection }) => !restatesSelection);
   const redundant = attributes.filter(({ restatesSelection }) => restatesSelection);
   /** @type {(more: string[]) => string} */
@@ -30,10 +30,18 @@ export function differences(spec, { selection, baseline, attributes, operations 
     h("a", { href: traces([]), "data-nav": true }, plural(selection.spans, "span")),
     ` vs. ${plural(baseline.spans, "baseline span")}`,
   );
-  const changed = operations?.length ? changes(spec, operations) : null;
+  const changed = operations?.length
+    ? h(
+        "div",
+        {},
+        h("p", { class: "why-first" }, summary ? untrustedText(summary) : "No operation changed significantly in latency or errors."),
+        changes(spec, operations),
+        estimated && h("p", { class: "service-hint" }, "Figures are estimated from sampled spans."),
+      )
+    : null;
   if (!significant.length) {
     const isFew = Math.min(selection.spans, baseline.spans) < MIN_SPANS;
-    return h("div", {}, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts, changed);
+    return h("div", {}, changed, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts);
   }
   const first = significant[0].values[0];
   const [before, after] = headline(first, spec);
@@ -41,7 +49,8 @@ export function differences(spec, { selection, baseline, attributes, operations 
   return h(
     "div",
     {},
-    h("p", { class: "why-first" }, before, name, after),
+    changed,
+    h("p", { class: changed ? "" : "why-first" }, before, name, after),
     counts,
     h(
       "div",
@@ -53,7 +62,6 @@ export function differences(spec, { selection, baseline, attributes, operations 
         h("tbody", {}, ...significant.slice(0, LIMITS.attributes).flatMap((item) => rows(item, traces))),
       ),
     ),
-    changed,
     redundant.length ? h("p", { class: "service-hint" }, "Redundant attributes: ", ...redundant.flatMap(({ attribute }, index) => [index ? ", " : "", untrustedText(plainName(attribute))])) : null,
   );
 }
@@ -88,7 +96,7 @@ function bar(ratio, className) {
 }
 
 /**
- * Render per-operation changes between two time ranges.
+ * Render per-operation changes between two time ranges or versions.
  *
  * @param {ComparisonSpec} spec
  * @param {Change[]} operations
@@ -96,14 +104,15 @@ function bar(ratio, className) {
 function changes({ titles }, operations) {
   /** @type {(change: Change, figure: (period: PeriodMetrics) => string) => string} */
   const pair = ({ baseline, selection }, figure) => [baseline, selection].map((period) => (period ? figure(period) : "–")).join(" → ");
-  const heads = ["Operation", "Rate", "Errors", "p95"].map((title, index) => h("th", { scope: "col", class: index ? "n" : "" }, title));
+  const hasRates = (operations[0].selection ?? operations[0].baseline)?.callsPerSecond !== undefined;
+  const heads = ["Operation", hasRates ? "Rate" : "Calls", "Errors", "p95"].map((title, index) => h("th", { scope: "col", class: index ? "n" : "" }, title));
   return h(
     "div",
     { class: "scroll" },
     h(
       "table",
       { class: "data why-table" },
-      h("caption", {}, `${titles[1]} → ${titles[0].toLowerCase()}`),
+      h("caption", {}, `${titles[1]} → ${hasRates ? titles[0].toLowerCase() : titles[0]}`),
       h("thead", {}, h("tr", {}, ...heads)),
       h(
         "tbody",
@@ -113,7 +122,7 @@ function changes({ titles }, operations) {
             "tr",
             {},
             h("th", { scope: "row" }, untrustedText(item.operation)),
-            h("td", { class: "n" }, pair(item, ({ callsPerSecond }) => rate(callsPerSecond))),
+            h("td", { class: "n" }, pair(item, ({ calls, callsPerSecond }) => (callsPerSecond === undefined ? number(calls) : rate(callsPerSecond)))),
             h("td", { class: "n" }, pair(item, ({ errorRatio }) => formatRatio(errorRatio))),
             h("td", { class: "n" }, pair(item, ({ p95 }) => formatMicros(p95))),
           ),

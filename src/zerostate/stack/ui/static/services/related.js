@@ -6,7 +6,7 @@
 /** @import { Scope } from "./queries.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
-import { number } from "../base/format.js";
+import { number, plural } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
 import { scanWindow } from "./comparisons.js";
 import { formatMicros, formatRatio, formatTimestamp } from "./format.js";
@@ -21,8 +21,8 @@ const STRUCTURAL_QUERY_COST = 5;
 const CALLS = "{ kind = client || kind = producer }";
 /** Calls that are root spans, such as requests from browsers. */
 const ROOT_CALLS = "{ (kind = client || kind = producer) && nestedSetParent < 0 }";
-/** Spans that name an uninstrumented peer. */
-const UNINSTRUMENTED_PEER = "span.db.system.name != nil || span.db.system != nil || span.peer.service != nil";
+/** Spans that call an uninstrumented or unresponsive peer. */
+const UNINSTRUMENTED_PEER = "span:childCount = 0 || span.db.system.name != nil || span.db.system != nil || span.peer.service != nil";
 
 /**
  * @typedef {object} Related
@@ -31,6 +31,7 @@ const UNINSTRUMENTED_PEER = "span.db.system.name != nil || span.db.system != nil
  * @property {string} kind
  * @property {number} spans
  * @property {number} us Sum of their durations.
+ * @property {number} [sampled] Only in the row for self time: the size of its sample.
  */
 
 /**
@@ -77,12 +78,25 @@ async function aggregate(spans, times, signal) {
 }
 
 /**
+ * @param {string} spans
+ * @param {Interval} times
+ * @param {AbortSignal} signal
+ * @returns {Promise<Related[]>} A row for the self time of `spans`, if there are any.
+ */
+async function selfTime(spans, times, signal) {
+  const query = new URLSearchParams({ q: spans, start: String(Math.floor(times.startMs / 1000)), end: String(Math.ceil(times.endMs / 1000)) });
+  const [own, { mean, sampledSpans }] = await Promise.all([aggregate(spans, times, signal), getJson(`/api/zs/self-time?${query}`, signal)]);
+  return sampledSpans ? own.map((row) => ({ ...row, us: mean * row.spans, sampled: sampledSpans })) : [];
+}
+
+/**
  * @param {Page} page
  * @param {Scope} scope
  * @param {import("../base/timerange.js").TimeRange} range
  */
 export function relatedOperations(page, scope, range) {
-  const { callers, callees } = relatives(spansWith(...conditionsOf(scope)));
+  const own = spansWith(...conditionsOf(scope));
+  const { callers, callees } = relatives(own);
   const times = maxScanWindow(page.signal).then((maxWindowMs) => scanWindow(range, maxWindowMs / STRUCTURAL_QUERY_COST));
   /** @type {(title: string, spans: string, emptyText: string, isDownstream: boolean) => HTMLElement} */
   const card = (title, spans, emptyText, isDownstream) =>
@@ -92,7 +106,10 @@ export function relatedOperations(page, scope, range) {
       h("h2", {}, title),
       asyncSection(
         page,
-        times.then(async (scanned) => ({ scanned, operations: await aggregate(spans, scanned, page.signal) })),
+        times.then(async (scanned) => {
+          const rows = await Promise.all([aggregate(spans, scanned, page.signal), isDownstream ? selfTime(own, scanned, page.signal) : []]);
+          return { scanned, operations: rows.flat() };
+        }),
         ({ scanned, operations }) => [
           operations.length ? table(title, operations, range, isDownstream) : h("p", { class: "service-hint" }, emptyText),
           scanned.startMs > range.startMs ? h("p", { class: "service-hint" }, `Limited to spans since ${formatTimestamp(scanned.startMs)}: the full range contains too many spans.`) : "",
@@ -126,7 +143,8 @@ function table(label, operations, range, isDownstream) {
         key: "operation",
         title: "Operation",
         by: ({ operation }) => operation,
-        cell: ({ service, operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedText(operation)),
+        cell: ({ service, operation, kind, sampled }) =>
+          sampled ? `Self time (estimated from ${plural(sampled, "span")})` : h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedText(operation)),
       },
       { key: "service", title: "Service", by: ({ service }) => service, cell: ({ service }) => untrustedText(service) },
       { key: "spans", title: "Spans", isNumber: true, by: ({ spans }) => spans, cell: ({ spans }) => number(spans) },

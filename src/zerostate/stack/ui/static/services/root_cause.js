@@ -104,8 +104,8 @@ export function comparison(page, { scope, range, history, receives, choose }) {
     h("nav", { class: "tabs", "aria-label": "Comparison" }, ...tabs),
     asyncSection(page, load(), ({ step, versions, pair, figures, spec, result, isTruncated }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
-      pair ? versionTable(pair, figures) : "",
       spec && result ? differences(spec, result, conditions) : h("p", { class: "service-hint" }, "Fewer than two versions in this time range. Versions come from the service.version resource attribute."),
+      pair ? versionTable(pair, figures) : "",
       step ? childOperationHint(step, scope, range) : "",
       isTruncated && spec ? truncationHint(spec.times) : "",
     ]),

@@ -1,0 +1,64 @@
+"""Self time of a set of spans, estimated from a sample."""
+
+import asyncio
+import math
+from typing import Final
+
+import pyarrow as pa
+
+from zerostate.errors import QueryDeadlineError
+from zerostate.stack.otlp import Span
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import Reader, TraceQuery, outlines_in
+from zerostate.stack.traceql.syntax import SpansetExpression
+from zerostate.trace_analysis.self_time import self_times_ns
+
+MAX_SAMPLED_SPANS: Final = 30
+"""Sample size; each span costs one trace lookup."""
+
+_MAX_CANDIDATES: Final = 1_000
+"""The sample is spread evenly over this many of the newest spans."""
+
+_MAX_READ_SPANS: Final = 50_000
+"""Sampling stops when the traces read so far have this many spans."""
+
+
+async def sample_self_times_ns(
+    reader: Reader, spans: SpansetExpression, times: tuple[int, int]
+) -> list[int]:
+    """Return the self times of a sample of the spans that started in the range `times`.
+
+    Raises:
+        QueryDeadlineError: The query timed out.
+    """
+    start_ns, end_ns = times
+    page = await reader.find_spans(
+        TraceQuery(
+            traceql=spans,
+            start_min_ns=start_ns,
+            start_max_ns=end_ns - 1,
+            limit=_MAX_CANDIDATES,
+        )
+    )
+    if page.is_partial:
+        raise QueryDeadlineError("query timed out; narrow the time range")
+    sample: list[int] = []
+    read_spans = 0
+    for stored in page.spans[:: math.ceil(len(page.spans) / MAX_SAMPLED_SPANS) or 1]:
+        trace = await reader.outline_table(stored.span.trace_id)
+        sample += await asyncio.to_thread(_self_times_ns, stored.span, trace)
+        read_spans += len(trace)
+        if read_spans >= _MAX_READ_SPANS:
+            break
+    return sample
+
+
+def _self_times_ns(span: Span, trace: pa.Table) -> list[int]:
+    with CPU_LIMITER:
+        outlines = outlines_in(trace)
+        return [
+            self_ns
+            for index, self_ns in self_times_ns([row.timed for row in outlines]).items()
+            if (outlines[index].stored_id, outlines[index].kind)
+            == (span.span_id, span.kind)
+        ]

@@ -1,0 +1,53 @@
+"""The first sentence that the UI shows for each problem in ``examples/shop``."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from kit.processes.stack import StackProcess
+from kit.stack.shop import RECORDING
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def shop_ui(tmp_path_factory):
+    with StackProcess(tmp_path_factory.mktemp("shop")) as stack:
+        url = stack.ready["ui"]
+        words = "trace", "import", "--shift-to-now", "--url", url, RECORDING
+        # Playwright's event loop occupies this thread.
+        command = [Path(sys.executable).with_name("zerostate"), *words]
+        subprocess.run(command, check=True, capture_output=True)
+        yield url
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("/trace/aea4ba82", "Error origin in payments: POST /charge"),
+        ("/trace/78509ca9", "payments may have crashed"),
+        ("/service?name=payments", "url.query = sku=giftcard"),
+        ("/service?name=payments&compare=slow", "x-customer = globex"),
+        ("/service?name=orders&compare=slow", "x_customer = globex"),
+        (
+            "/service?name=orders&compare=versions",
+            "GET /products/{pid} in orders is slower",
+        ),
+    ],
+)
+def test_first_sentence_names_the_cause(browser, shop_ui, path, expected):
+    with browser.new_page() as page:
+        page.goto(shop_ui + path)
+        expect(page.locator(".where, .why-first").first).to_contain_text(expected)
+
+
+def test_time_breakdown_includes_uninstrumented_peer_and_self_time(browser, shop_ui):
+    with browser.new_page() as page:
+        page.goto(f"{shop_ui}/service?name=payments&operation=POST+/charge&kind=server")
+        rows = page.get_by_role("table", name="Downstream calls").get_by_role(
+            "rowheader"
+        )
+        expect(rows).to_contain_text(["GET", "Self time"])

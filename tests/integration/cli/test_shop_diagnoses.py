@@ -1,0 +1,110 @@
+"""The first sentence of each diagnosis on the recording of ``examples/shop``."""
+
+import asyncio
+import time
+from collections import Counter
+from functools import partial
+
+import pytest
+
+from kit.stack.cli_client import store_client
+from kit.stack.shop import shop_store
+from zerostate.cli.stack.comparison import compare, table
+from zerostate.cli.stack.mcp_server import TraceTools
+from zerostate.stack.api.jaeger.adjusters import timed
+from zerostate.stack.store import TraceQuery
+from zerostate.stack.traceql import parse
+from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
+
+
+@pytest.fixture(scope="module")
+def store():
+    with shop_store(time.time_ns() - 10**9) as opened:
+        yield opened
+
+
+def _query(store, request):
+    async def run():
+        async with store_client(store) as client:
+            return await request(client)
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("trace_id", "expected"),
+    [
+        (
+            "aea4ba82",
+            "Error origin in payments: POST /charge \N{EN DASH} java.lang.NullP",
+        ),
+        (
+            "78509ca9",
+            "payments may have crashed during a call from orders: POST /refund",
+        ),
+        ("89a479ba", "No response from payments to orders: POST /charge"),
+    ],
+)
+def test_failed_trace_leads_with_its_cause(store, trace_id, expected):
+    tools = TraceTools(partial(store_client, store))
+
+    assert asyncio.run(tools.show_trace(trace_id)).startswith(expected)
+
+
+@pytest.mark.slow
+def test_every_failed_request_is_attributed_to_payments(store):
+    failed = parse(
+        '{ resource.service.name = "storefront" && kind = server && status = error }'
+    )
+
+    async def origins(client):
+        page = await store.reader.find_spans(TraceQuery(traceql=failed.root, limit=100))
+        paths = (
+            f"/api/zs/traces/{row.span.trace_id.hex()}/error-origin"
+            for row in page.spans
+        )
+        return [(await client.request(path))["origin"] for path in paths]
+
+    assert Counter(origin["headline"] for origin in _query(store, origins)) == {
+        "Error origin in payments": 18,
+        "No response from payments to orders": 35,
+        "payments may have crashed during a call from orders": 1,
+    }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("selection", "others", "expected"),
+    [
+        ("{ duration > 1s }", "", "x-customer = globex,"),
+        ("{ status = error }", "", "sku=giftcard,"),
+        (
+            '{ resource.service.version = "1.5.0" }',
+            '{ resource.service.version = "1.4.2" }',
+            "GET /products/{pid} in orders is slower: median 9.67 ms → 188 ms; its median self",
+        ),
+    ],
+)
+def test_comparison_leads_with_the_cause(store, selection, others, expected):
+    request = partial(
+        compare, selection=selection, others=others, since_s=3600, ago_s=0
+    )
+
+    assert expected in next(table(_query(store, request), ("", "")))
+
+
+def test_self_time_excludes_children(store):
+    spans = '{ name = "GET /products/{pid}" && resource.service.version = "1.5.0" }'
+    params = {"q": spans, "since": "1h"}
+    body = _query(store, lambda client: client.request("/api/zs/self-time", params))
+
+    assert 180_000 < body["mean"] < 190_000
+
+
+def test_no_trace_has_clock_skew(store):
+    traces = asyncio.run(store.reader.find_traces(TraceQuery(limit=2000)))
+
+    assert sum(len(trace.spans) for trace in traces) == 10_470
+    for trace in traces:
+        spans = list(map(timed, trace.spans))
+        assert not any(clock_offsets(spans, parents_first(spans)).values())
