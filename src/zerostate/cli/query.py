@@ -39,7 +39,6 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 """Maximum response size, enough for about 100,000 spans."""
 
 INITIAL_BACKOFF_S: Final = 0.03
-"""Initial delay when polling for a complete trace; doubles on each attempt."""
 
 MAX_BACKOFF_S: Final = 0.5
 
@@ -58,8 +57,6 @@ _OK: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class LinkedTrace:
-    """A trace that links to, or is linked from, another trace."""
-
     trace_id: str
     root: str
     """Name of its root span."""
@@ -69,8 +66,6 @@ class LinkedTrace:
 
 @final
 class QueryClient:
-    """Client for one stack's query API; create it with `open_query`."""
-
     def __init__(self, client: "httpx.AsyncClient", base_url: str) -> None:
         self._client = client
         self.base_url: Final = base_url
@@ -161,7 +156,6 @@ class QueryClient:
             await asyncio.sleep(backoff_s)
 
     def trace_url(self, trace_id: str) -> str:
-        """Return the trace's URL in the web UI."""
         return f"{self.base_url}/trace/{trace_id}"
 
     async def _get(

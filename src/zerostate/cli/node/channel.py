@@ -161,7 +161,6 @@ class ChannelEntry(NamedTuple):
     phase: str
     funded: bool
     deposit: int
-    """The payer's deposit."""
     deposit_payee: int
     paid: int
     withdrawn_payer: int
@@ -177,7 +176,6 @@ class ChannelEntry(NamedTuple):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the channel is in its final state."""
         return self.settlement is not None or self.phase == "settled"
 
 
@@ -195,7 +193,6 @@ class _Channels(NamedTuple):
 
 
 def table(channels: Sequence[ChannelEntry], *, now_unix_ns: int) -> Iterator[str]:
-    """Yield a table of channels, or a placeholder line if there are none."""
     if not channels:
         yield "No channels."
         return
@@ -218,7 +215,6 @@ def table(channels: Sequence[ChannelEntry], *, now_unix_ns: int) -> Iterator[str
 
 
 def details(channel: ChannelEntry, *, now_unix_ns: int) -> Iterator[str]:
-    """Yield the detail view of a channel."""
     fields = {
         "Channel": channel.channel_id,
         "Phase": _phase(channel),

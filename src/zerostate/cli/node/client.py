@@ -18,7 +18,6 @@ if TYPE_CHECKING:
 
 
 NODE_VARIABLE: Final = "ZEROSTATE_NODE"
-"""Environment variable that provides the default for ``--node``."""
 
 RESPONSE_TIMEOUT_S: Final = 15.0
 """Timeout for requests that the node can serve immediately."""
@@ -41,11 +40,8 @@ NodeOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class NodePaths:
-    """File system locations of a node."""
-
     data_dir: Path
     passphrase_file: Path | None = None
-    """Passphrase file of the payment key, if configured."""
 
 
 async def call_node(

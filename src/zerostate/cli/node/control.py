@@ -44,13 +44,11 @@ class ControlClient:
         *,
         unreachable: type[PeerLostError | NodeNotRunningError] = PeerLostError,
     ) -> None:
-        """Create a client without connecting.
+        """Create a client for the node `name` without connecting.
 
-        Args:
-            name: Name of the node in error messages.
-            path: Path of the control socket.
-            unreachable: Exception to raise if the connection fails, as on a stale
-                socket, or closes before the response.
+        `unreachable` is raised if the connection fails, as on a stale socket, or closes
+        before
+        the response.
         """
         self._name = name
         self._path = path

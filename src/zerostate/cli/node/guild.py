@@ -165,7 +165,6 @@ class _LeaveResult(NamedTuple):
 
 
 def table(guilds: Sequence[GuildEntry], *, now_unix_ns: int) -> Iterator[str]:
-    """Yield a table of guilds, or a placeholder line if there are none."""
     if not guilds:
         yield "No guilds."
         return
@@ -175,7 +174,6 @@ def table(guilds: Sequence[GuildEntry], *, now_unix_ns: int) -> Iterator[str]:
 
 
 def details(guild: GuildEntry, *, now_unix_ns: int) -> Iterator[str]:
-    """Yield the detail view of a guild and its member table."""
     fields = {
         "Guild": guild.guild_id,
         "State": _state(guild),

@@ -158,8 +158,6 @@ def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
 
 
 class PeerEntry(NamedTuple):
-    """A connected peer."""
-
     peer_id: str
     address: str | None
     relay: str | None
@@ -168,8 +166,6 @@ class PeerEntry(NamedTuple):
 
 
 class BanEntry(NamedTuple):
-    """A banned peer."""
-
     peer_id: str
     until_unix_ns: int | None
     """None for a permanent ban."""
@@ -188,7 +184,6 @@ class _UnbanResult(NamedTuple):
 
 
 def peers_and_bans(response: Mapping[str, object], now_unix_ns: int) -> Iterator[str]:
-    """Yield the tables of connected and banned peers."""
     listing = parse_response(_Peers, response, "a list of peers")
     yield from _peers(listing.peers, listing.count)
     if listing.bans:
@@ -199,7 +194,6 @@ def peers_and_bans(response: Mapping[str, object], now_unix_ns: int) -> Iterator
 
 
 def ban_line(response: Mapping[str, object], now_unix_ns: int) -> str:
-    """Return the confirmation message for a ban."""
     ban = parse_response(BanEntry, response, "a ban")
     return f"banned {ban.peer_id}; expires {_expiry(ban, now_unix_ns)}"
 

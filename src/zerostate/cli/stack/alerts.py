@@ -37,7 +37,6 @@ MAX_SHOWN: Final = 20
 
 
 async def list_alerts(*, url: str, as_json: bool) -> int:
-    """Print the stack's alerts and return the exit code."""
     async with open_query(url) as query:
         status = await fetch_alerts(query)
     if as_json:
@@ -66,7 +65,6 @@ async def fetch_alerts(query: QueryClient) -> AlertStatus:
 
 
 def alert_table(status: AlertStatus) -> Iterator[str]:
-    """Yield a table row for each alert and for each inactive or failed rule."""
     rows = [("STATE", "SINCE", "VALUE", "ALERT", "")]
     for rule in status["rules"]:
         for alert in rule["alerts"]:
@@ -153,7 +151,6 @@ async def backtest(query: QueryClient, rules: str, since_s: int) -> list[Any]:
 
 
 def report(rules: list[Any], since: str) -> Iterator[str]:
-    """Yield the backtest result of each rule."""
     yield f"In the last {since}:"
     for rule in rules:
         name, fired = display_name(rule["alert"], _MAX_TEXT_COLUMNS), rule["fired"]

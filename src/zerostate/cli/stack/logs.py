@@ -20,7 +20,6 @@ _SEVERITIES: Final = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 
 
 async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
-    """Print the matching log records and return the exit code."""
     async with open_query(url) as query:
         response = await query.request("/api/zs/logs", params)
     if not isinstance(response, dict) or not isinstance(response.get("logs"), list):

@@ -63,8 +63,6 @@ _PLAIN_S: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """One time series."""
-
     labels: Mapping[str, str]
     points: Mapping[int, float]
     """Values by Unix time in milliseconds."""
@@ -77,7 +75,6 @@ class Series:
         )
 
     def values(self, times_ms: Sequence[int]) -> list[float | None]:
-        """Return the value, or None, at each timestamp."""
         return [self.points.get(time_ms) for time_ms in times_ms]
 
 

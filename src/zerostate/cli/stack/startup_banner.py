@@ -79,7 +79,6 @@ def ready_lines(
     access_lines: Iterable[str] = (),
     token: str = PLACEHOLDER,
 ) -> list[str]:
-    """Return the lines of the banner."""
     receivers = [
         f"{url} (OTLP over {protocol})"
         for url, protocol in ((urls.otlp_http, "HTTP"), (urls.otlp_grpc, "gRPC"))
@@ -103,10 +102,8 @@ def exposure_lines(
 ) -> list[str]:
     """Return the banner lines about exposed ports and tokens.
 
-    Args:
-        urls: The stack's addresses.
-        data_dir: The data directory, if suggested commands need ``--data``.
-        shows_token: Whether the output is interactive. Tokens must not end up in logs.
+    `data_dir` is set if suggested commands need ``--data``. `shows_token` is only for
+    interactive output: tokens must not end up in logs.
     """
     exposed = [port for port in urls.ports if port.is_exposed]
     lines = []

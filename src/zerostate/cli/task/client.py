@@ -59,7 +59,6 @@ class Request:
     """Whether to print every stage and the full report."""
 
     def lines(self, response: Response) -> Iterator[Line]:
-        """Yield the task's result in full or summary form."""
         return all_lines(response) if self.details else short_lines(response)
 
 

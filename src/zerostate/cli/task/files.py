@@ -21,7 +21,6 @@ STANDARD: Final = Path("-")
 """Path that means stdin or stdout."""
 
 OUTPUT_NAME: Final = "output"
-"""Name of the output file in a node's task archive."""
 
 MAX_MANIFEST_BYTES: Final = 16 << 10
 """Maximum size of a manifest file, matching the node's limit."""
@@ -38,8 +37,6 @@ COMPILE_S_PER_MIB: Final = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskOptions:
-    """A task as specified on the command line."""
-
     module: Path
     args: Sequence[str] = ()
     """If non-empty, these replace the manifest's arguments."""
@@ -60,15 +57,12 @@ class TaskOptions:
 
 @dataclass(frozen=True, slots=True)
 class OutputTargets:
-    """Destinations for a task's output."""
-
     output: Path | None = None
     """File for the module's stdout, or `STANDARD`."""
     directory: Path | None = None
     """Directory for the module's output files."""
 
     def as_options(self) -> str:
-        """Return the equivalent command-line options."""
         options = (("--output", self.output), ("--output-dir", self.directory))
         return shlex.join(
             word for flag, path in options if path for word in (flag, str(path))

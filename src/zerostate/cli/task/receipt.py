@@ -53,13 +53,10 @@ MAX_FILE_BYTES: Final = 80 << 20
 """Maximum file size: a 64 MiB input or output plus its file names."""
 
 RECEIPT_NAME: Final = "receipt"
-"""Name of the receipt file in a node's task archive."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProofFiles:
-    """Paths of a receipt and of the files to verify it against."""
-
     receipt: Path
     manifest: Path | None = None
     """The sealed manifest, as sent to the executor."""
@@ -120,17 +117,13 @@ class ProofBytes:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReceiptVerdict:
-    """Result of verifying a receipt."""
-
     verdict: "Verdict"
     reasons: tuple[str, ...]
-    """Reasons why the receipt is not confirmed."""
     receipt: "Receipt | None"
     """None if the receipt is malformed or its signature is invalid."""
     rerun: "RerunVerdict | None"
     """None if the module was not rerun; see `notes`."""
     witness: "ReceiptWitness | None" = None
-    """The witness statement, or None if it is absent or invalid."""
     notes: tuple[str, ...] = ()
     """Caveats and skipped checks; empty if the receipt is contradicted."""
     beside: tuple[str, ...] = ()
@@ -162,7 +155,6 @@ class ReceiptVerdict:
         }
 
     def lines(self) -> Iterator[tuple[str, bool]]:
-        """Yield the text report as ``(line, is_error)`` pairs."""
         if self.receipt is not None:
             values = asdict(self.receipt)
             width = max(map(len, values))

@@ -50,7 +50,6 @@ class _Status(NamedTuple):
 
 
 def all_lines(response: Response) -> Iterator[Line]:
-    """Yield the full report of a task."""
     return Report(
         task=object_field(response, "task"),
         receipt=object_field(response, "receipt"),
@@ -86,7 +85,6 @@ def short_lines(response: Response) -> Iterator[Line]:
 
 
 def status_lines(response: Response) -> Iterator[Line]:
-    """Yield a task's state and stages."""
     yield state_line(response)
     status = parse_response(_Status, response, "a task's status")
     for stage in status.stages:
@@ -109,7 +107,6 @@ def state_line(response: Response) -> Line:
 
 
 def list_lines(response: Response) -> Iterator[str]:
-    """Yield a table of tasks."""
     tasks = parse_response(_Tasks, response, "a list of tasks").tasks
     if tasks:
         yield from columns([_TITLES, *map(_row, tasks)])

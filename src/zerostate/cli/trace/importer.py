@@ -92,7 +92,6 @@ class ImportedFile:
     failure: Failure | None = None
 
     def add(self, portion: Portion) -> None:
-        """Record the format, skipped items and trace ids of a decoded portion."""
         if not self.trace_ids:
             self.format = portion.format
         if (portion.left_out or portion.because) and not portion.logs:
@@ -144,8 +143,6 @@ class ImportedFile:
 
 @final
 class SpanSender:
-    """OTLP/HTTP client for one receiver; create it with `open_sender`."""
-
     def __init__(
         self,
         client: httpx.Client,

@@ -33,7 +33,6 @@ class Portion:
     """A batch of spans read from a file, with the number of skipped items and the reason."""
 
     format: str
-    """Human-readable name of the file format."""
     batch: TraceBatch
     left_out: int = 0
     because: str = ""

@@ -41,7 +41,6 @@ Decoding needs seven times as much memory.
 _HEAD_BYTES: Final = 4096
 _LENGTH_BYTES: Final = 4
 _RESOURCE_SPANS: Final = b"\x0a"
-"""Tag of ``ExportTraceServiceRequest.resource_spans``."""
 _MIN_BATCH_BYTES: Final = 1 << 20
 """Small protobuf messages are batched up to this size before decoding."""
 

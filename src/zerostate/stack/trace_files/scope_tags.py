@@ -10,7 +10,6 @@ _NAME_KEYS: Final = ("otel.scope.name", "otel.library.name")
 _VERSION_KEYS: Final = ("otel.scope.version", "otel.library.version")
 
 SCOPE_KEYS: Final = frozenset(_NAME_KEYS + _VERSION_KEYS)
-"""Tags that map to OTLP scope fields instead of attributes."""
 
 
 def scope_of(tags: Mapping[str, AnyValue]) -> Scope:

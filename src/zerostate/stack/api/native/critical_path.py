@@ -21,8 +21,6 @@ from zerostate.trace_analysis.critical_path import PathSegment, critical_path
 
 @final
 class CriticalPathApi:
-    """``/api/zs/traces/{trace_id}/critical-path``, with errors in the v3 envelope."""
-
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
 

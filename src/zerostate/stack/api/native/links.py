@@ -12,13 +12,10 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, root_of
 
 MAX_SPAN_NAMES: Final = 50
-"""Maximum span names reported per linked trace."""
 
 
 @final
 class LinksApi:
-    """``/api/zs/links/{trace_id}``, with errors in the v3 envelope."""
-
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
 

@@ -29,12 +29,10 @@ from zerostate.stack.store import LogPage, LogQuery, LogReader, Reader, StoredLo
 from zerostate.stack.store.records import END_OF_TIME_NS
 
 MAX_LOGS: Final = 1_000
-"""Maximum log records per page."""
 
 _DEFAULT_LOGS: Final = 100
 
 VOLUME_STEPS: Final = 60
-"""Buckets in the log volume histogram."""
 
 MAX_WORDS: Final = 16
 """Maximum search terms; each is scanned for in every body that passes the other filters."""
@@ -49,8 +47,6 @@ _TIMES: Final = ("start", "end", "since")
 
 @final
 class LogsApi:
-    """``/api/zs/logs``, with errors in the v3 envelope."""
-
     def __init__(
         self, logs: LogReader, reader: Reader, clock: Clock | None = None
     ) -> None:

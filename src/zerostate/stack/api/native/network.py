@@ -50,8 +50,6 @@ CLOCK_WINDOW_NS: Final = 3_600 * NS_PER_S
 
 @final
 class NetworkApi:
-    """``/api/zs/network``, with errors in the v3 envelope."""
-
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock

@@ -102,7 +102,6 @@ def _span_ids_hex(spans: Iterable[SpanOutline]) -> str:
 
 
 def _dictionary_encode(values: Iterable[object]) -> tuple[list[object], list[int]]:
-    """Dictionary-encode `values`: return the distinct values and the index of each input."""
     index_of: dict[object, int] = {}
     indices = [index_of.setdefault(value, len(index_of)) for value in values]
     return list(index_of), indices

@@ -42,8 +42,6 @@ _TASK_SPAN_NAMES: Final = frozenset(
 
 @final
 class TasksApi:
-    """``/api/zs/tasks``, with errors in the v3 envelope."""
-
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock

@@ -28,7 +28,6 @@ Parsing needs seven times as much memory, in addition to the store's.
 """
 
 MAX_TRACE_IDS: Final = 100
-"""Maximum trace ids listed in the response."""
 
 _CHUNK_BYTES: Final = 1 << 20
 
@@ -55,8 +54,6 @@ class _ImportResult:
 
 @final
 class ImportApi:
-    """``POST /api/zs/import``, with the file as the body and errors in the v3 envelope."""
-
     def __init__(self, ingest: Ingest, temporary_dir: Path | None = None) -> None:
         """Buffer uploads in unnamed files in `temporary_dir` (default: the system's)."""
         self._temporary_dir = temporary_dir

@@ -159,7 +159,6 @@ class Catalog:
             return self._read_db.execute(query, (numbers, *values)).fetchall()
 
     def with_ends(self) -> set[int]:
-        """Return the numbers of the segments that have unpaired call ends."""
         query = "select segment from calls where length(ends) > 0"
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             return {number for (number,) in self._read_db.execute(query)}

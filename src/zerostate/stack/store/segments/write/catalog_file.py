@@ -14,7 +14,6 @@ from zerostate._base.sqlite import open_store, opening, require_supported, trans
 CATALOG: Final = "catalog.db"
 
 LOGS: Final = "logs"
-"""The subdirectory of the log store."""
 
 FORMAT: Final = 3
 """The data directory format version. Format 1 had only a WAL; 2 had no rollups."""

@@ -35,7 +35,6 @@ from zerostate.stack.store.segments.write.signal import Signal
 from zerostate.units import NS_PER_S
 
 _RETRY_S: Final = 1.0
-"""Delay before a failed disk write is retried."""
 
 _WARN_EVERY_NS: Final = 3600 * NS_PER_S
 """Minimum interval between warnings about size-based eviction."""
@@ -69,7 +68,6 @@ class Compactor:
         """Setting `closing` aborts the retries of failed writes."""
         self.failures: Final = FailureLog("writing segments")
         self.retired_spans = 0
-        """Number of spans deleted by retention."""
 
         self._catalog = catalog
         self._files = files
@@ -160,7 +158,6 @@ class Compactor:
                 self._is_manifest_stale = False
 
     def maintain(self) -> None:
-        """Run one round of retention and compaction."""
         self._time.warn_on_clock_jump()
         try:
             self._files.require_directory()

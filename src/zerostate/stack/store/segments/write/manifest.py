@@ -65,8 +65,6 @@ class Position(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """The segment list at one position."""
-
     position: Position
     moment: ClockReading
     entries: tuple[Entry, ...]

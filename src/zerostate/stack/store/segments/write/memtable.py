@@ -29,13 +29,10 @@ class Memtable:
         """The WAL entry ids of the published requests."""
 
         self.body_bytes = 0
-        """The total size of those requests."""
 
         self.span_count = 0
-        """The number of published spans."""
 
         self.first_start_ns = END_OF_TIME_NS
-        """The earliest start time of a published span."""
 
         self.undecodable: list[bytes] = []
         """Replayed requests that failed to decode; sealing quarantines them."""

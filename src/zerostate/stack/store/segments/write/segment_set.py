@@ -30,7 +30,6 @@ class SegmentSetVersion:
 
     @property
     def readable(self) -> tuple[Segment | Memtable, ...]:
-        """All readable segments and memtables."""
         return (*self.segments, *self.memtables)
 
 
@@ -56,7 +55,6 @@ class SegmentSet:
                 self._pinned.remove(version)
 
     def pinned(self) -> set[int]:
-        """Return the numbers of the segments in pinned versions."""
         with self._changed:
             return {
                 segment.number

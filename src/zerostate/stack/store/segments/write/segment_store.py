@@ -164,11 +164,9 @@ class SegmentStore:
         return await self._writes.write(body)
 
     async def scrub(self) -> None:
-        """Verify the checksums of the segments that are due."""
         await asyncio.to_thread(scrub, self.files, self.segment_set, self.closing)
 
     async def tidy(self) -> None:
-        """Run one round of retention and compaction."""
         if self.catalog.read_only:
             return
         if not self.closing.is_set():
