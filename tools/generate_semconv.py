@@ -274,8 +274,8 @@ HEADER = """\
 # Span reference
 
 Every span, event, link, metric and attribute that ZeroState emits. This page is generated
-by `make docs` ([tools/generate_semconv.py](../tools/generate_semconv.py)) from the
-[registry](../src/zerostate/semconv/registry), which uses the OpenTelemetry Weaver format;
+by `make docs` ([tools/generate_semconv.py](../../tools/generate_semconv.py)) from the
+[registry](../../src/zerostate/semconv/registry), which uses the OpenTelemetry Weaver format;
 do not edit it. A test runs successful and failing tasks, and checks that everything they
 emit is registered and that everything registered is emitted.
 """
