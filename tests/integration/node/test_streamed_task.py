@@ -97,5 +97,5 @@ async def test_streamed_payment_above_max_total_is_rejected(world):
     report = await world.run(LOOP, manifest=MANIFEST)
 
     assert report.error_code == "price"
-    assert "1001 for at most 1000" in report.error_message
+    assert "1001 exceeds the task's maximum of 1000" in report.error_message
     assert [payment.amount for payment in streaming.paid] == [3]
