@@ -241,4 +241,5 @@ def test_invalid_processor_changes_do_not_lose_span(recording, caplog):
     record(recording)
 
     assert attributes(exported(recording)[1]) == {"user": None, "size": 7}
-    assert len(caplog.records) == 1
+    # Old versions of the OpenTelemetry API log their own warning about the None value.
+    assert [entry.name for entry in caplog.records].count("test.recorder") == 1
