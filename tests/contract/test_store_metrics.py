@@ -126,7 +126,7 @@ def test_call_metrics_infer_databases_and_uninstrumented_peers(
 
     assert [(edge.server, edge.connection) for edge in edges] == [
         ("bank", Connection.EXTERNAL),
-        ('or"ders', Connection.DATABASE),
+        ('postgresql/or"ders', Connection.DATABASE),
         ("shop", Connection.REQUEST),
     ]
 

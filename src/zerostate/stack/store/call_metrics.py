@@ -1,45 +1,43 @@
-"""Service graph metrics: calls between services, aggregated per edge."""
+"""Service graph metrics: calls between services, aggregated per edge.
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+Each backend pairs spans and aggregates them into `EdgePart` rows; `call_reference`
+defines how. `call_metrics` turns these into edges.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from itertools import chain
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from zerostate.stack.otlp import Span, SpanKind, StatusCode
-from zerostate.stack.store.records import StoredSpan
-from zerostate.stack.store.shared_ids import separate_shared_ids
-from zerostate.stack.store.span_metrics import (
-    MAX_DURATION_NS,
-    Durations,
-    MetricsQuery,
-)
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store.service_identity import Service
+from zerostate.stack.store.span_metrics import Durations, MetricsQuery
 
 CALLERS: Final = (int(SpanKind.CLIENT), int(SpanKind.PRODUCER))
 RECEIVERS: Final = (int(SpanKind.SERVER), int(SpanKind.CONSUMER))
 
-DATABASE_KEYS: Final = ("db.namespace", "db.name", "db.system.name", "db.system")
-"""Client span attributes that name the target database, in order of precedence."""
+LOOKBACK_MINUTES: Final = 60
+"""How far before a query's range to search for the service behind a failing address."""
 
-EXTERNAL_KEY: Final = "peer.service"
+MAX_EXTERNAL_PEERS: Final = 100
+"""Limit per client, because crawlers and webhook senders call thousands of hosts."""
 
-TOPIC_KEYS: Final = ("messaging.destination.name", "messaging.destination")
-"""Messaging span attributes that name the topic or queue, in order of precedence."""
+OTHER_PEERS: Final = "(other peers)"
 
 
 class Connection(IntEnum):
     REQUEST = 0
-    """A client span with a child server span."""
+    """A span with a child in another service, or a client span for a service's address."""
 
     MESSAGING = 1
-    """A producer span with a child consumer span."""
+    """A call from a producer span or to a consumer span."""
 
     DATABASE = 2
-    """A client span that names a database. Databases are assumed not to emit spans."""
+    """A client span that names a database and has no child in another service."""
 
     EXTERNAL = 3
-    """A client span that names a remote service and has no server span."""
+    """A client span that names a peer at which no service is known."""
 
     PUBLISH = 4
     """An edge from a producer span's service to its topic."""
@@ -54,106 +52,158 @@ class CallMetrics:
 
     Attributes:
         minute: The first minute of the step, since the Unix epoch.
-        failed: The number of calls in which either span has an error status.
-        server_durations: Server-side latencies, or client-side if there is no server span.
+        failed: The sampling weight of the calls in which either span has an error status.
+        server_durations: Server-side latencies. They omit calls that an instrumented
+            service did not report; for other peers they equal `client_durations`.
+        peers: The `Peer.name` of the calls that no span received.
     """
 
     minute: int
     client: str
     server: str
     connection: Connection
-    failed: int
+    failed: float
     client_durations: Durations
     server_durations: Durations
+    client_namespace: str = ""
+    server_namespace: str = ""
+    peers: tuple[str, ...] = ()
 
     @property
     def key(self) -> tuple[int, str, str, int]:
-        """The grouping key, which is also the sort key."""
+        """The grouping key within one pair of namespaces."""
         return self.minute, self.client, self.server, self.connection
 
 
-def _peer_of(span: Span) -> tuple[str, Connection]:
-    """Return the name and type of a client span's peer; the name is empty if unknown."""
-    attributes = {
-        key: value
-        for key, value in span.attributes
-        if isinstance(value, str) and span.kind == SpanKind.CLIENT
-    }
-    for key in DATABASE_KEYS:
-        if name := attributes.get(key):
-            return name, Connection.DATABASE
-    return attributes.get(EXTERNAL_KEY, ""), Connection.EXTERNAL
+class Side(IntEnum):
+    CLIENT = 0
+    SERVER = 1
+
+    SIGHTING = 2
+    """No measurement: records that a call to `EdgePart.peer` reached the server."""
 
 
-def _topic_of(span: Span) -> str:
-    attributes = dict(span.attributes)
-    values = (attributes.get(key) for key in TOPIC_KEYS)
-    return next((value for value in values if value and isinstance(value, str)), "")
+class EdgePart(NamedTuple):
+    """The durations at one side of an edge's failed or successful calls.
 
+    `peer` is set for sightings, and for calls that `_with_known_servers` has attributed.
+    """
 
-_Call: TypeAlias = tuple[str, str, Connection, StoredSpan, StoredSpan]
-"""Client name, server name, edge type, caller span and receiver span."""
-
-
-def _calls_of(spans: Sequence[StoredSpan]) -> Iterator[_Call]:
-    """Yield the calls between services in a trace."""
-    callers = {row.span.span_id: row for row in spans if row.span.kind in CALLERS}
-    peers = {key: _peer_of(caller.span) for key, caller in callers.items()}
-    paired = set()
-    for row in spans:
-        parent = row.span.parent_span_id
-        if row.span.kind not in RECEIVERS or parent not in callers:
-            continue
-        caller = callers[parent]
-        if peers[parent][1] != Connection.DATABASE:
-            paired.add(parent)
-            is_message = caller.span.kind == SpanKind.PRODUCER
-            kind = Connection.MESSAGING if is_message else Connection.REQUEST
-            names = caller.origin.service_name, row.origin.service_name
-            yield *names, kind, caller, row
-    for span_id, (name, connection) in peers.items():
-        if name and span_id not in paired:
-            caller = callers[span_id]
-            yield caller.origin.service_name, name, connection, caller, caller
-
-
-def _through_topics(spans: Iterable[StoredSpan]) -> Iterator[_Call]:
-    """Yield the edges to and from topics."""
-    for row in spans:
-        service, topic = row.origin.service_name, _topic_of(row.span)
-        if topic and row.span.kind == SpanKind.PRODUCER:
-            yield service, topic, Connection.PUBLISH, row, row
-        elif topic and row.span.kind == SpanKind.CONSUMER:
-            yield topic, service, Connection.CONSUME, row, row
+    minute: int
+    client: Service
+    server: Service
+    connection: int
+    side: int
+    failed: bool
+    peer: str
+    durations: Durations
 
 
 def call_metrics(
-    traces: Iterable[Iterable[StoredSpan]], query: MetricsQuery
+    fetch: Callable[[MetricsQuery], Iterable[EdgePart]], query: MetricsQuery
 ) -> tuple[CallMetrics, ...]:
-    """Aggregate the calls in complete `traces`. This is the reference implementation."""
-    groups: defaultdict[tuple[int, str, str, Connection], list[tuple[bool, int, int]]]
-    groups = defaultdict(list)
-    for trace in traces:
-        spans = separate_shared_ids(trace)
-        for client, server, connection, caller, receiver in chain(
-            _calls_of(spans), _through_topics(spans)
-        ):
-            minute = query.point_of(caller.span.start_ns)
-            if minute is not None and query.service in (None, client, server):
-                ends = caller.span, receiver.span
-                failed = any(span.status.code == StatusCode.ERROR for span in ends)
-                durations = [min(span.duration_ns, MAX_DURATION_NS) for span in ends]
-                key = minute, client, server, connection
-                groups[key].append((failed, durations[0], durations[1]))
-    return tuple(
-        CallMetrics(
-            minute=minute,
-            client=client,
-            server=server,
-            connection=connection,
-            failed=sum(failed for failed, _, _ in calls),
-            client_durations=Durations.of(duration_ns for _, duration_ns, _ in calls),
-            server_durations=Durations.of(duration_ns for _, _, duration_ns in calls),
+    """Return the edges for `query`; `fetch` returns all services' parts in a time range."""
+    parts = _with_known_servers(list(fetch(query)))
+    if query.first_minute and any(
+        part.failed and part.connection == Connection.EXTERNAL for part in parts
+    ):
+        earlier = MetricsQuery(
+            first_minute=max(0, query.first_minute - LOOKBACK_MINUTES),
+            last_minute=query.first_minute - 1,
+            apart_minutes=1,
         )
-        for (minute, client, server, connection), calls in sorted(groups.items())
+        parts += [part for part in fetch(earlier) if part.side == Side.SIGHTING]
+        parts = _with_known_servers(parts)
+    selected = [
+        part
+        for part in parts
+        if part.side != Side.SIGHTING and _is_selected(part, query)
+    ]
+    groups: defaultdict[_EdgeKey, list[EdgePart]] = defaultdict(list)
+    for part in _with_limited_peers(selected):
+        client, server = part.client, part.server
+        names = client.name, server.name
+        namespaces = client.namespace, server.namespace
+        groups[part.minute, *names, part.connection, *namespaces].append(part)
+    return tuple(_edge(key, group) for key, group in sorted(groups.items()))
+
+
+_EdgeKey: TypeAlias = tuple[int, str, str, int, str, str]
+
+
+def _with_known_servers(parts: Sequence[EdgePart]) -> list[EdgePart]:
+    """Attribute calls without a server span to the service seen at the same peer.
+
+    The client's own sightings take precedence, because names such as ``localhost`` are
+    relative. A peer with several services, such as a gateway, stays external.
+    """
+    servers: defaultdict[tuple[Service | str, str], set[Service]] = defaultdict(set)
+    for part in parts:
+        if part.side == Side.SIGHTING:
+            servers[part.client, part.peer].add(part.server)
+            servers[part.client.environment, part.peer].add(part.server)
+    resolved = []
+    for part in parts:
+        known, peer = None, part.server.name
+        if part.connection == Connection.EXTERNAL:
+            known = servers.get((part.client, peer)) or servers.get(
+                (part.client.environment, peer)
+            )
+        if known is None or len({server[:2] for server in known}) > 1:
+            resolved.append(part)
+        elif part.side == Side.CLIENT:
+            resolved.append(
+                part._replace(
+                    server=min(known), connection=Connection.REQUEST, peer=peer
+                )
+            )
+    return resolved
+
+
+def _is_selected(part: EdgePart, query: MetricsQuery) -> bool:
+    ends = part.client, part.server
+    if part.connection not in (Connection.REQUEST, Connection.MESSAGING):
+        # Databases, hosts and topics belong to the environment of the other end.
+        environment = part.client.environment or part.server.environment
+        return any(query.selects(end._replace(environment=environment)) for end in ends)
+    return any(map(query.selects, ends))
+
+
+def _with_limited_peers(parts: Sequence[EdgePart]) -> Iterable[EdgePart]:
+    """Merge each client's least called external peers into `OTHER_PEERS`."""
+    calls: defaultdict[Service, Counter[Service]] = defaultdict(Counter)
+    for part in parts:
+        if part.connection == Connection.EXTERNAL:
+            calls[part.client][part.server] += part.durations.span_count
+    rare = {
+        (client, peer)
+        for client, peers in calls.items()
+        for peer in sorted(peers, key=lambda p: (-peers[p], p))[MAX_EXTERNAL_PEERS:]
+    }
+    return (
+        part._replace(server=Service(OTHER_PEERS))
+        if part.connection == Connection.EXTERNAL and (part.client, part.server) in rare
+        else part
+        for part in parts
+    )
+
+
+def _edge(key: _EdgeKey, parts: Sequence[EdgePart]) -> CallMetrics:
+    minute, client, server, connection, client_namespace, server_namespace = key
+    at_client = [part for part in parts if part.side == Side.CLIENT]
+    at_server = [part for part in parts if part.side == Side.SERVER]
+    peers = {part.peer for part in at_client if part.peer}
+    if connection in (Connection.DATABASE, Connection.EXTERNAL):
+        peers = {server}
+    return CallMetrics(
+        minute=minute,
+        client=client,
+        server=server,
+        connection=Connection(connection),
+        failed=sum(part.durations.weight for part in at_client if part.failed),
+        client_durations=Durations.union(part.durations for part in at_client),
+        server_durations=Durations.union(part.durations for part in at_server),
+        client_namespace=client_namespace,
+        server_namespace=server_namespace,
+        peers=tuple(sorted(peers)),
     )

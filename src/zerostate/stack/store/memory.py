@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from zerostate.stack.otlp import TraceBatch, decode_protobuf
 from zerostate.stack.store.call_metrics import CallMetrics, call_metrics
+from zerostate.stack.store.call_reference import edge_parts
 from zerostate.stack.store.evaluation import (
     TraceTree,
     measured_series,
@@ -214,10 +215,8 @@ class MemoryReader:
             for generation in self._newest_first()
             for trace_id in generation.traces
         }
-        return call_metrics(
-            (deduplicate_and_sort(self._rows(trace_id)) for trace_id in trace_ids),
-            query,
-        )
+        traces = [deduplicate_and_sort(self._rows(trace_id)) for trace_id in trace_ids]
+        return call_metrics(lambda period: edge_parts(traces, period), query)
 
     async def links(self, trace_id: bytes) -> tuple[TraceLink, ...]:
         links: set[TraceLink] = set()

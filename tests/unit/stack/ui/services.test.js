@@ -99,7 +99,9 @@ test("query builders escape span strings", () => {
   assert.equal(equals("status", "error"), "status = error");
   assert.equal(equals("span.http.response.status_code", 500), "span.http.response.status_code = 500");
   assert.equal(equals("span.tier", "gold"), 'span.tier = "gold"');
-  assert.match(callQuery(call("a", "b", "messaging"), true), /kind = producer } > .*kind = consumer && status = error }$/);
+  assert.match(callQuery(call("a", "b", "messaging"), true), /status = error }\) \|\| .*kind = producer && status = error } > /);
+  assert.match(callQuery({ ...call("a", "b"), peers: ["10.0.0.7:81"] }), /\) \|\| .*span.server.port = 81/);
+  assert.match(callQuery(call("a", "redis://cache:6379/2", "database")), /db.system = "redis".*database_index = 2.*"\(\?i\)cache"/);
   assert.equal(spansWith(), "{ }");
   const url = new URL(tracesUrl("{ }", { startMs: 0, endMs: 1000 }), "http://localhost");
   assert.deepEqual(Object.fromEntries(url.searchParams), { traceql: "{ }", start: "1970-01-01T00:00:00.000Z", end: "1970-01-01T00:00:01.000Z" });

@@ -12,6 +12,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.jaeger.adjusters import adjusted
+from zerostate.stack.api.jaeger.dependencies import dependency_links
 from zerostate.stack.api.jaeger.json_model import trace_to_jaeger
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
@@ -172,7 +173,9 @@ class V1Api:
         now_ns = self._clock.wall_ns()
         end_ns = _time_ns(params, "endTs", NS_PER_MS, now_ns)
         lookback_ns = _time_ns(params, "lookback", NS_PER_MS, _DAY_MS * NS_PER_MS)
-        edges = await self._reader.dependencies(max(0, end_ns - lookback_ns), end_ns)
+        edges = await dependency_links(
+            self._reader, max(0, end_ns - lookback_ns), end_ns
+        )
         service = params.get("service")
         return v1_response(
             [

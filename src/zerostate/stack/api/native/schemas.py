@@ -51,6 +51,7 @@ class Edge(RedMetrics):
     server: str
     connection: str
     atServer: Quantiles
+    peers: list[str]
 
 
 class TimeRange(TypedDict):

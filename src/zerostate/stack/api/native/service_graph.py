@@ -1,7 +1,7 @@
 """Service graph endpoints, with RED metrics per service and per edge."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import final
 
@@ -22,9 +22,15 @@ from zerostate.stack.api.native.operations import (
 )
 from zerostate.stack.api.native.schemas import Edge, ServiceGraph, ServiceRow, Services
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.store import CallMetrics, MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store import (
+    CallMetrics,
+    Connection,
+    MetricsQuery,
+    OperationMetrics,
+    Reader,
+)
 from zerostate.stack.store.call_metrics import RECEIVERS
-from zerostate.stack.store.service_identity import display_names
+from zerostate.stack.store.service_identity import Service, display_names
 
 
 @final
@@ -45,13 +51,16 @@ class ServiceGraphApi:
         query = parse_metrics_query(request.query_params, self._clock.wall_ns())
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         spans, environments = await in_environment(self._reader, query)
-        return await build_in_thread(
-            lambda: json_response(
-                ServiceGraph(
-                    **_services(query, spans, environments), calls=_edges(query, calls)
-                )
-            )
-        )
+
+        def respond() -> Response:
+            services = [row.identity for row in spans]
+            services += [end for edge in calls for end in _service_ends(edge) if end]
+            names = display_names(services, query.service)
+            nodes = _services(query, spans, environments, names)
+            edges = [_edge(edge, query, names) for edge in calls]
+            return json_response(ServiceGraph(**nodes, calls=edges))
+
+        return await build_in_thread(respond)
 
     async def _services(self, request: Request) -> Response:
         query = parse_metrics_query(request.query_params, self._clock.wall_ns())
@@ -62,9 +71,12 @@ class ServiceGraphApi:
 
 
 def _services(
-    query: MetricsQuery, spans: Sequence[OperationMetrics], environments: list[str]
+    query: MetricsQuery,
+    spans: Sequence[OperationMetrics],
+    environments: list[str],
+    names: Mapping[Service, str] | None = None,
 ) -> Services:
-    names = display_names((row.identity for row in spans), query.service)
+    names = names or display_names((row.identity for row in spans), query.service)
     by_service: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
     for row in spans:
         by_service[names[row.identity]].append(row)
@@ -78,18 +90,28 @@ def _services(
     return response
 
 
-def _edges(query: MetricsQuery, calls: Iterable[CallMetrics]) -> list[Edge]:
+def _service_ends(edge: CallMetrics) -> tuple[Service | None, Service | None]:
+    """Return the client and the server, or None for a database, host or topic."""
+    client = Service(edge.client, edge.client_namespace)
+    server = Service(edge.server, edge.server_namespace)
+    if edge.connection == Connection.CONSUME:
+        return None, server
+    is_service = edge.connection in (Connection.REQUEST, Connection.MESSAGING)
+    return client, server if is_service else None
+
+
+def _edge(edge: CallMetrics, query: MetricsQuery, names: Mapping[Service, str]) -> Edge:
     minutes = query.last_minute - query.first_minute + 1
-    return [
-        {
-            "client": edge.client,
-            "server": edge.server,
-            "connection": edge.connection.name.lower(),
-            **red_fields(edge.client_durations, edge.failed, minutes),
-            "atServer": quantiles(edge.server_durations),
-        }
-        for edge in calls
-    ]
+    client, server = _service_ends(edge)
+    at_server = edge.server_durations
+    return {
+        "client": names[client] if client else edge.client,
+        "server": names[server] if server else edge.server,
+        "connection": edge.connection.name.lower(),
+        **red_fields(edge.client_durations, edge.failed, minutes),
+        "atServer": quantiles(at_server if at_server.counts else edge.client_durations),
+        "peers": list(edge.peers),
+    }
 
 
 def _service(

@@ -27,6 +27,7 @@ from zerostate.stack.api.prometheus.exposition import (
 from zerostate.stack.api.responses import build_in_thread, v3_errors
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import (
+    CallMetrics,
     Connection,
     Durations,
     Exemplar,
@@ -34,6 +35,7 @@ from zerostate.stack.store import (
     OperationMetrics,
     Reader,
 )
+from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.span_metrics import MINUTE_NS, OTHER_OPERATIONS
 from zerostate.units import NS_PER_MS, NS_PER_S
 
@@ -48,7 +50,7 @@ _MS_PER_S: Final = 1_000
 _Series = tuple[str, str, str, int, int]
 """Service, namespace, operation, kind and status."""
 
-_Edge = tuple[str, str, int, str]
+_Edge = tuple[Service, Service, int, str]
 """Client, server, connection type and measurement: "client", "server" or "failed"."""
 
 _OTHER_SERVICES: Final = "(other services)"
@@ -127,7 +129,7 @@ class PrometheusApi:
         before = await self._reader.call_metrics(replace(query, last_minute=last))
         current = await self._reader.call_metrics(query)
         return [
-            ((*row.key[1:], measurement), durations, None)
+            ((*_ends_of(row), row.connection, measurement), durations, None)
             for calls, is_external in ((current, False), (before, True))
             for row in calls
             if row.connection in _CONNECTION_TYPES
@@ -138,6 +140,13 @@ class PrometheusApi:
                 ("failed", Durations(0, (0,), (row.failed,))),
             )
         ]
+
+
+def _ends_of(row: CallMetrics) -> tuple[Service, Service]:
+    return (
+        Service(row.client, row.client_namespace),
+        Service(row.server, row.server_namespace),
+    )
 
 
 def _series_of(row: OperationMetrics) -> _Series:
@@ -154,9 +163,13 @@ def _other_operations(series: _Series) -> _Series:
 
 def _other_calls(edge: _Edge) -> _Edge:
     client, server, _, measurement = edge
-    if server == _OTHER_SERVICES:
-        client = _OTHER_SERVICES
-    return client, _OTHER_SERVICES, Connection.REQUEST, measurement
+    others = Service(_OTHER_SERVICES)
+    return (
+        others if server == others else client,
+        others,
+        Connection.REQUEST,
+        measurement,
+    )
 
 
 def _edge_lines(edges: dict[_Edge, _SeriesValues], *, is_open: bool) -> Iterator[str]:
@@ -165,10 +178,13 @@ def _edge_lines(edges: dict[_Edge, _SeriesValues], *, is_open: bool) -> Iterator
     for (client, server, connection, measurement), (values, _) in sorted(edges.items()):
         connection_type = _CONNECTION_TYPES[Connection(connection)]
         labels = {
-            "client": client,
-            "server": server,
+            "client": client.name,
+            "server": server.name,
             "connection_type": connection_type,
         }
+        for side, end in (("client", client), ("server", server)):
+            if end.namespace:
+                labels[f"{side}_service_namespace"] = end.namespace
         by_measurement[measurement].append((labels, values))
     for suffix, measurement, help_text in (
         ("", "client", "Calls between services."),

@@ -11,7 +11,7 @@ from sqlglot import exp, select
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.call_metrics import CallMetrics
+from zerostate.stack.store.call_metrics import CallMetrics, EdgePart, call_metrics
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import (
     conditions,
@@ -216,6 +216,9 @@ class ClickHouseBackend:
         return parse_metrics(self.client.rows(statement, self.deadline_s), query)
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
+        return call_metrics(self._edge_parts, query)
+
+    def _edge_parts(self, query: MetricsQuery) -> Iterable[EdgePart]:
         statement = calls_sql(query, self.schema.table(TRACES))
         return parse_calls(self.client.rows(statement, self.deadline_s))
 

@@ -10,7 +10,7 @@ import pyarrow as pa
 from sqlglot import exp, select
 
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store.call_metrics import CallMetrics
+from zerostate.stack.store.call_metrics import CallMetrics, EdgePart, call_metrics
 from zerostate.stack.store.matching import deduplicate_and_sort, overlapping
 from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
@@ -39,7 +39,7 @@ from zerostate.stack.store.segments.read.stored_spans import (
 )
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.rollups.rollup import metrics_of
-from zerostate.stack.store.segments.rollups.service_graph import call_metrics_of
+from zerostate.stack.store.segments.rollups.service_graph import edge_parts_of
 from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery, OperationMetrics
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 
@@ -202,8 +202,11 @@ class Snapshot:
         return metrics_of(self.rollups.spans(self._within(query), query), query)
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
+        return call_metrics(self._edge_parts, query)
+
+    def _edge_parts(self, query: MetricsQuery) -> Iterable[EdgePart]:
         near = self._within(query, query.apart_minutes)
-        return call_metrics_of(self.rollups.calls(near, query), query)
+        return edge_parts_of(self.rollups.calls(near, query), query)
 
     def attributes(self) -> frozenset[Attribute]:
         known = frozenset().union(

@@ -8,11 +8,10 @@ from typing import Any, Final, TypeAlias
 import numpy as np
 import pyarrow as pa
 
+from zerostate.stack.store.segments.rollups.call_ends import END_COLUMNS
 from zerostate.stack.store.segments.rollups.rollup import SLOWEST, Numbers, Rollup
-from zerostate.stack.store.segments.rollups.service_graph import (
-    END_COLUMNS,
-    ServiceGraph,
-)
+from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
+from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.span_metrics import MetricsQuery
 
 _SIZES: Final = np.dtype("<u4")
@@ -115,7 +114,9 @@ def decode_service_graph(rollup: bytes, ends: bytes) -> ServiceGraph:
         empty = {name: np.zeros(0, kind) for name, kind in END_COLUMNS.items()}
         return ServiceGraph(decode_rollup(rollup), (), empty)
     names, columns = _from_bytes(ends, [END_COLUMNS])
-    return ServiceGraph(decode_rollup(rollup), tuple(names), columns)
+    return ServiceGraph(
+        decode_rollup(rollup), tuple(Service(*name) for name in names), columns
+    )
 
 
 def _collapsed_bytes(rollup: Rollup, minute: int) -> bytes:

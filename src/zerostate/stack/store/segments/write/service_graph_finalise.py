@@ -30,15 +30,15 @@ at 4,000 spans/s, and takes about 200 MB."""
 class ServiceGraphFinaliser:
     """A background job that pairs and deletes stored call ends. Not thread-safe.
 
-    A caller is paired with its receivers two hours after it was stored. A receiver is
-    deleted once all of its possible callers are finalised.
+    A segment's pending calls are counted two hours after it was stored. Its ends are
+    deleted once all segments that may need them are finalised.
     """
 
     def __init__(self, catalog: Catalog, segment_set: SegmentSet) -> None:
         self._catalog: Final = catalog
         self._segment_set: Final = segment_set
         self._watermark_ns = 0
-        """Watermark: segments stored up to this time have no unpaired callers."""
+        """Watermark: segments stored up to this time have no pending calls."""
 
     def finalise(self, now_ns: int) -> None:
         """Finalise the next batch of segments, if it is old enough.
@@ -47,6 +47,9 @@ class ServiceGraphFinaliser:
             StoreUnavailableError: The catalog cannot be read or written.
         """
         numbers = self._catalog.with_ends()
+        # Backfilling runs newest first, and the watermark must not pass its segments.
+        if numbers and self._catalog.without_rollup():
+            return
         with_ends = [
             segment
             for segment in self._segment_set.current.segments

@@ -32,6 +32,7 @@ import { getJson } from "../base/api.js";
  * @property {string} server
  * @property {Connection} connection
  * @property {{p50: number, p95: number, p99: number}} atServer
+ * @property {string[]} [peers] Addresses or names of the calls that no span received.
  * @typedef {Metrics & CallOnly} Call
  *
  * @typedef {object} Graph

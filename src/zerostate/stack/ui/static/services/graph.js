@@ -29,6 +29,16 @@ export function nodeId(type, name) {
 }
 
 /**
+ * Split a database's name: `system://address/database` or `system/database`. Missing parts are empty.
+ *
+ * @param {string} name
+ */
+export function databaseParts(name) {
+  const [, system = "", address = "", database = ""] = /^([^/]*?)(?::\/\/(\/.*(?=\/)|[^/]*))?(?:\/(.*))?$/s.exec(name) ?? [];
+  return { system: system === "db" ? "" : system, address, database };
+}
+
+/**
  * Return a service's request metrics, or its span metrics if it received no requests.
  *
  * @param {Service} service

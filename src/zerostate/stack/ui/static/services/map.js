@@ -5,9 +5,9 @@
 /** @import { ServiceGraph } from "./graph.js" */
 /** @import { Drawing, PlacedEdge, PlacedNode } from "./layout.js" */
 import { h, svg } from "../base/dom.js";
-import { escapeName, rate, truncate } from "../base/format.js";
-import { formatMicros, formatRatio } from "./format.js";
-import { durationsOf, nameMatches } from "./graph.js";
+import { escapeName, truncate } from "../base/format.js";
+import { formatMicros, formatRate, formatRatio } from "./format.js";
+import { databaseParts, durationsOf, nameMatches } from "./graph.js";
 import { curve, drawingOf } from "./layout.js";
 import { callQuery, tracesUrl } from "./queries.js";
 import { centreOn, enablePanZoom, fitView } from "./zoom.js";
@@ -28,7 +28,7 @@ const TYPES = { service: "service", database: "database", external: "external", 
 /**
  * @param {ServiceGraph} graph
  * @param {object} options
- * @param {{startMs: number, endMs: number}} options.range
+ * @param {{startMs: number, endMs: number, environment?: string}} options.range
  * @param {number} options.widthPx
  * @param {string} options.focus ID of the focused node, if any.
  * @param {(node: PlacedNode) => string} options.href Returns a node's link target.
@@ -102,9 +102,12 @@ function arrow(id) {
  * @param {string} href
  */
 function nodeOf({ name, type, metrics, x, y, width, height }, { isDense }, isFocus, href) {
-  const shown = truncate(escapeName(name) || "unnamed", isDense ? 20 : metrics?.errors ? 12 : 18);
+  // A database's address goes on the second line, so that the rest survives truncation.
+  const { system, address, database } = databaseParts(type === "database" ? name : "");
+  const title = (address && [system, database].filter(Boolean).join("/")) || name;
+  const shown = truncate(escapeName(title) || "unnamed", isDense ? 20 : metrics?.errors ? 12 : 18);
   const isFailing = Boolean(metrics && metrics.errors);
-  const figures = metrics ? `${rate(metrics.callsPerSecond)} · p95 ${formatMicros(metrics.p95)}` : TYPES[type];
+  const figures = metrics ? `${formatRate(metrics)} · p95 ${formatMicros(metrics.p95)}` : TYPES[type];
   const description = `${truncate(escapeName(name) || "unnamed", 300)}, ${metrics ? `${figures}, ${formatRatio(metrics.errorRatio)} errors` : figures}`;
   const [left, middle] = [x - width / 2, isDense ? y + 4 : y - 4];
   return svg(
@@ -113,7 +116,7 @@ function nodeOf({ name, type, metrics, x, y, width, height }, { isDense }, isFoc
     svg("title", {}, description),
     svg("rect", { x: left, y: y - height / 2, width, height, rx: type === "service" ? 7 : height / 2 }),
     svg("text", { class: "map-name", x: left + (type === "service" ? 10 : 16), y: middle }, shown),
-    !isDense && svg("text", { class: "map-figures", x: left + (type === "service" ? 10 : 16), y: y + 13 }, figures),
+    !isDense && svg("text", { class: "map-figures", x: left + (type === "service" ? 10 : 16), y: y + 13 }, address ? truncate(escapeName(address), 21) : figures),
     isFailing &&
       svg("text", { class: "map-errors", x: left + width - 8, y: middle, "text-anchor": "end" }, isDense ? "!" : formatRatio(metrics?.errorRatio ?? 0)),
   );
@@ -123,25 +126,24 @@ function nodeOf({ name, type, metrics, x, y, width, height }, { isDense }, isFoc
  * @param {PlacedEdge} edge
  * @param {Drawing} drawing
  * @param {number} maxRate Calls per second on the busiest edge.
- * @param {{startMs: number, endMs: number}} range
+ * @param {{startMs: number, endMs: number, environment?: string}} range
  */
 function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, range) {
   const isFailing = call.errorRatio >= 0.001;
   const width = 1 + 2.5 * Math.sqrt(call.callsPerSecond / maxRate);
-  const figures = `${rate(call.callsPerSecond)} · ${formatMicros(durationsOf(call).p95)}`;
-  const description = `${truncate(escapeName(call.client), 60)} to ${truncate(escapeName(call.server), 60)}: ${rate(call.callsPerSecond)}, ${formatRatio(call.errorRatio)} errors, p95 ${formatMicros(durationsOf(call).p95)}`;
+  const figures = `${formatRate(call)} · ${formatMicros(durationsOf(call).p95)}`;
+  const description = `${truncate(escapeName(call.client), 60)} to ${truncate(escapeName(call.server), 60)}: ${formatRate(call)}, ${formatRatio(call.errorRatio)} errors, p95 ${formatMicros(durationsOf(call).p95)}`;
   const className = `map-edge ${lineStyle(call)} ${isFailing ? "failing" : ""}`;
   const line = svg("path", { d: curve(points, isHorizontal), "marker-end": `url(#arrow${isFailing ? "-bad" : ""})` });
   line.style.setProperty("stroke-width", `${width.toFixed(2)}px`);
   // Keyboard and screen reader users get the same links in the connections table.
   return svg(
     "a",
-    { class: className, href: tracesUrl(callQuery(call, isFailing), range), "data-nav": true, tabindex: -1, "aria-hidden": "true" },
+    { class: className, href: tracesUrl(callQuery(call, isFailing, range.environment), range), "data-nav": true, tabindex: -1, "aria-hidden": "true" },
     svg("title", {}, description),
     svg("path", { class: "map-hit", d: curve(points, isHorizontal) }),
     line,
-    !isDense && label(x, y + (isFailing ? -7 : 0), figures),
-    !isDense && isFailing && label(x, y + 7, `${formatRatio(call.errorRatio)} errors`, "map-errors"),
+    !isDense && label(x, y, figures, isFailing ? `${formatRatio(call.errorRatio)} errors` : ""),
   );
 }
 
@@ -150,16 +152,19 @@ function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, rang
  *
  * @param {number} x Centre of the label.
  * @param {number} y
- * @param {string} text
- * @param {string} [className]
+ * @param {string} figures
+ * @param {string} errors An optional second line.
  */
-function label(x, y, text, className = "") {
-  const width = text.length * 6;
+function label(x, y, figures, errors) {
+  const width = Math.max(figures.length, errors.length) * 6 + 6;
+  const height = errors ? 28 : 14;
+  const top = y - height / 2;
   return svg(
     "g",
-    { class: className },
-    svg("rect", { x: x - width / 2, y: y - 7, width, height: 14 }),
-    svg("text", { x, y: y + 4 }, text),
+    {},
+    svg("rect", { x: x - width / 2, y: top, width, height }),
+    svg("text", { x, y: top + 11 }, figures),
+    Boolean(errors) && svg("g", { class: "map-errors" }, svg("text", { x, y: top + 25 }, errors)),
   );
 }
 

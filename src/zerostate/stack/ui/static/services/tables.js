@@ -142,7 +142,7 @@ export function callsTable(calls, range) {
       { key: "connection", title: "Type", by: ({ connection }) => connection, cell: ({ connection }) => CONNECTIONS[connection] },
       ...metricColumns(
         (/** @type {Call} */ call) => ({ ...call, ...durationsOf(call) }),
-        (call, ...more) => tracesUrl(callQuery(call, more.length > 0), range),
+        (call, ...more) => tracesUrl(callQuery(call, more.length > 0, range.environment), range),
       ),
     ],
   });

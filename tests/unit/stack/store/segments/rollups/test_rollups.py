@@ -144,11 +144,11 @@ def test_cross_segment_call_ends_are_finalised_and_deleted(tmp_path):
         for resource_spans in batches:
             await store.write(batch(resource_spans))
             await store.tidy()
-        assert await calls(store) == [("bank", 1), ("shop", 4)]
+        assert await calls(store) == [("bank", 1), ("shop", 5)]
         for _ in range(12):
             clock.advance(1800)
             await store.tidy()
-            assert await calls(store) == [("bank", 1), ("shop", 4)]
+            assert await calls(store) == [("bank", 1), ("shop", 5)]
 
     with_store(tmp_path, work, FOUR_SPAN_SEGMENTS, clock)
 
@@ -157,7 +157,7 @@ def test_cross_segment_call_ends_are_finalised_and_deleted(tmp_path):
 
     async def merge(store):
         await store.tidy()
-        assert await calls(store) == [("bank", 1), ("shop", 4)]
+        assert await calls(store) == [("bank", 1), ("shop", 5)]
         return store.counters.segments
 
     assert with_store(tmp_path, merge, clock=clock) == 1
