@@ -176,3 +176,32 @@ def test_services_are_split_by_namespace_and_filtered_by_environment(
     expect(page).to_have_url(re.compile("/search"))
     expect(page.get_by_text("GET /ads/prod").first).to_be_visible()
     expect(page.get_by_text(re.compile("GET .(shop|ads.test)"))).to_have_count(0)
+
+
+def test_failing_edge_links_to_calls_to_dead_service(
+    page: Page, ui: str, stack: StackProcess
+) -> None:
+    address = {
+        "kind": SpanKind.CLIENT,
+        "attributes": (("url.full", "http://pay:81/a"),),
+    }
+    served, refused = (n * TRACE_IDS % 2**128 for n in (7001, 7002))
+    calls = (
+        span(served, 1, **address),
+        span(refused, 1, "refused", error=True, **address),
+    )
+    called = span(served, 2, parent=1, kind=SpanKind.SERVER)
+    send(stack, of_service("dead-web", *calls), of_service("dead-pay", called))
+
+    page.goto(f"{ui}/services?focus=service%3Adead-pay")
+    edge = page.locator(".map-edge")
+    expect(edge).to_contain_text("50% errors")
+    # A single background hides the line behind both lines of the label.
+    background = edge.locator("rect").bounding_box()
+    for line in edge.locator("text").all():
+        box = line.bounding_box()
+        assert background["x"] <= box["x"]
+        assert box["x"] + box["width"] <= background["x"] + background["width"]
+
+    edge.locator(".map-errors").click()
+    expect(page.locator(f'a[href*="{refused:032x}"]').first).to_be_visible()

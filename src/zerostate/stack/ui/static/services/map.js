@@ -156,7 +156,8 @@ function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, rang
  * @param {string} errors An optional second line.
  */
 function label(x, y, figures, errors) {
-  const width = Math.max(figures.length, errors.length) * 6 + 6;
+  // The second line is bold.
+  const width = Math.max(figures.length * 6, errors.length * 7) + 6;
   const height = errors ? 28 : 14;
   const top = y - height / 2;
   return svg(
