@@ -189,7 +189,11 @@ class _Stack:
             ImportApi(ingest, None if is_read_only else self._config.data_dir).route(),
             *pipeline_stats_routes(ingest.ledger, pipelines, store),
             *PrometheusApi(
-                store.reader, own_lines=partial(_self_metric_lines, metrics, store)
+                store.reader,
+                own_lines=partial(_self_metric_lines, metrics, store),
+                span_totals=pipelines.span_totals.totals
+                if pipelines.span_totals
+                else None,
             ).routes(),
         ]
         page = RequestLimit(

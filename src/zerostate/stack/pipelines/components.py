@@ -99,6 +99,9 @@ OTLP: Final = Kind(OtlpSettings)
 STORE: Final = Kind(NoSettings)
 """The exporter that writes to the local store."""
 
+SPAN_METRICS: Final = Kind(NoSettings, supports_logs=False)
+"""The connector that counts spans which a sampler keeps out of the store."""
+
 FILE_STORAGE: Final = Kind(FileStorageSettings)
 
 _OTLP_GRPC: Final = Kind(OtlpGrpcSettings, exporter=otlp_exporter)

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, final
 
@@ -19,6 +19,7 @@ from zerostate.stack.pipelines.components import (
     METRICS_CONNECTORS,
     OTLP,
     SENDERS,
+    SPAN_METRICS,
     STORE,
     Component,
     NoSettings,
@@ -105,6 +106,8 @@ class _ConfigParser:
         self._settings = SettingsReader(source, self._references.expand)
         self._problems: list[str] = []
         self._warnings: list[str] = []
+        self._counting: dict[str, str] = {}
+        """The ``spanmetrics`` connector of each traces pipeline that exports to one."""
         self._listed: set[str] = set()
         self._sections: dict[str, dict[str, yaml.Node | None]] = {}
         self._components: dict[tuple[str, str], Component | None] = {}
@@ -123,7 +126,7 @@ class _ConfigParser:
         service = source.entries(top["service"], (), "service")
         extensions = self._resolve(service, "extensions", "extensions")
         self._mark_listed({"extensions": service.get("extensions")})
-        all_pipelines = tuple(self._pipelines(service))
+        all_pipelines = self._with_span_metrics(tuple(self._pipelines(service)))
         pipelines = tuple(pipe for pipe in all_pipelines if pipe.signal == "traces")
         log_pipelines = tuple(pipe for pipe in all_pipelines if pipe.signal == "logs")
         if not pipelines and not self._problems:
@@ -214,33 +217,56 @@ class _ConfigParser:
         return Pipeline(name, receivers, processors, exporters, "logs")
 
     def _pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
-        """Return a traces pipeline, or None if it exports only to metrics connectors."""
+        """Return a traces pipeline; without exporters if it has only metrics connectors."""
         entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
         receivers = self._resolve(entries, "receivers", "receivers", "connectors")
         processors = self._resolve(entries, "processors", "processors")
         exporters = self._resolve(entries, "exporters", "exporters", "connectors")
-        if not exporters and "exporters" in entries and self._is_for_metrics(entries):
-            if processors:
-                self._warnings.append(
-                    f"pipeline {name}: its processors have no effect, because metrics "
-                    "are computed from the stored spans"
-                )
-            return None
+        listed = (
+            self._source.items(entries["exporters"], "exporters")
+            if "exporters" in entries
+            else ()
+        )
+        names = [self._source.text(item, "exporters") for item in listed]
+        connectors = [
+            exporter
+            for exporter in names
+            if exporter in self._sections["connectors"]
+            and exporter.partition("/")[0] in METRICS_CONNECTORS
+        ]
+        for connector in connectors:
+            if connector.startswith("span"):
+                self._counting[name] = connector
+        if names and names == connectors:
+            return Pipeline(name, receivers, processors, ())
         for key, components in (("receivers", receivers), ("exporters", exporters)):
             if not components and not self._problems:
                 self._report(node, f"pipeline {name}: none of its {key} is supported")
         return Pipeline(name, receivers, processors, exporters)
 
-    def _is_for_metrics(self, entries: Mapping[str, yaml.Node]) -> bool:
-        names = [
-            self._source.text(item, "exporters")
-            for item in self._source.items(entries["exporters"], "exporters")
-        ]
-        return bool(names) and all(
-            name in self._sections["connectors"]
-            and name.partition("/")[0] in METRICS_CONNECTORS
-            for name in names
+    def _with_span_metrics(
+        self, pipelines: tuple[Pipeline, ...]
+    ) -> tuple[Pipeline, ...]:
+        """Run ``spanmetrics`` where it precedes sampling; drop other metrics pipelines."""
+        is_sampled = any(
+            _stores(pipe.exporters) and _samples(pipe) for pipe in pipelines
         )
+        result = []
+        for pipe in pipelines:
+            connector = self._counting.get(pipe.id)
+            if connector and is_sampled and pipe.receivers and not _samples(pipe):
+                # One instance serves all pipelines, as /metrics has one set of series.
+                first = next(iter(self._counting.values()))
+                totals = Component(first, SPAN_METRICS, NoSettings())
+                result.append(replace(pipe, exporters=(*pipe.exporters, totals)))
+            elif pipe.exporters:
+                result.append(pipe)
+            elif pipe.processors:
+                self._warnings.append(
+                    f"pipeline {pipe.id}: its processors have no effect, because metrics "
+                    "are computed from the stored spans"
+                )
+        return tuple(result)
 
     def _resolve(
         self, entries: Mapping[str, yaml.Node], key: str, *sections: str
@@ -311,7 +337,7 @@ class _ConfigParser:
         if section == "connectors" and name.partition("/")[0] in METRICS_CONNECTORS:
             self._warnings.append(
                 f"{section}.{name}: its settings have no effect; /metrics on the UI port "
-                "serves these metrics for the stored spans"
+                "serves these metrics"
             )
             return
         problem = (
@@ -329,6 +355,11 @@ class _ConfigParser:
 
 def _stores(exporters: Iterable[Component]) -> bool:
     return any(exporter.kind is STORE for exporter in exporters)
+
+
+def _samples(pipeline: Pipeline) -> bool:
+    kinds = {processor.id.partition("/")[0] for processor in pipeline.processors}
+    return not kinds.isdisjoint({"probabilistic_sampler", "tail_sampling"})
 
 
 def _signal_errors(pipeline: Pipeline) -> Iterator[str]:

@@ -12,7 +12,7 @@ from zerostate.errors import ConfigError, OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.otlp import TraceBatch, count_spans
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.log_decoder import decode_logs
-from zerostate.stack.pipelines.components import Component, Pipeline
+from zerostate.stack.pipelines.components import SPAN_METRICS, Component, Pipeline
 from zerostate.stack.pipelines.consumer import (
     BackgroundConsumer,
     Consumer,
@@ -27,6 +27,7 @@ from zerostate.stack.pipelines.orphaned_files import orphan_warnings
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
 from zerostate.stack.pipelines.secret_checks import name_redactor
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.pipelines.span_totals import SpanTotals
 from zerostate.stack.pipelines.stats import (
     ExporterAccount,
     PipelineAccount,
@@ -51,6 +52,7 @@ class Pipelines:
         log_processors: Like `processors`, for logs pipelines.
         log_exporters: Like `exporters`, for logs pipelines.
         redact_name: Masks the blocked values of all redaction processors.
+        span_totals: Span metrics from before sampling, if a pipeline computes them.
         on_logs_stored: Called with the number of log records that the store added.
     """
 
@@ -82,6 +84,7 @@ class Pipelines:
         self.redact_name: Final = name_redactor((*pipelines, *log_pipelines))
         self.dropped_spans: Final = DroppedSpans(redact=self.redact_name)
         self.on_logs_stored: Callable[[int], None] = lambda _count: None
+        self.span_totals: SpanTotals | None = None
         self._store = store
         self._log_store = log_store
         self._directory = directory
@@ -197,6 +200,9 @@ class Pipelines:
         if isinstance(shared, FileExporter):
             shared.add_account(account)
             return shared
+        if component.kind is SPAN_METRICS:
+            self.span_totals = SpanTotals(account, self.redact_name)
+            return self.span_totals
         if factory := component.kind.exporter:
             return factory(component.settings, account, partial(self._path_in, account))
         if account.signal == "traces":

@@ -76,8 +76,13 @@ class PrometheusApi:
         reader: Reader,
         clock: Clock | None = None,
         own_lines: Callable[..., Iterable[str]] = lambda **_: (),
+        span_totals: Callable[[], Iterable[OperationMetrics]] | None = None,
     ) -> None:
-        """`own_lines` returns the self-monitoring metrics; its `is_open` selects OpenMetrics."""
+        """`own_lines` returns the self-monitoring metrics; its `is_open` selects OpenMetrics.
+
+        `span_totals` returns cumulative span metrics, which replace those of the store.
+        """
+        self._span_totals = span_totals
         self._reader = reader
         self._own_lines = own_lines
         self._clock = clock or SystemClock()
@@ -115,6 +120,11 @@ class PrometheusApi:
         return self._clock.wall_ns() // MINUTE_NS
 
     async def _operations(self, query: MetricsQuery) -> Iterable[Part[_Series]]:
+        if self._span_totals:
+            # The totals have no minutes, so only the open-ended query receives them. An
+            # exemplar would usually point to a trace that was sampled out.
+            rows = self._span_totals() if query.last_minute > self._minute() else ()
+            return [(_series_of(row), row.durations, None) for row in rows]
         return [
             (_series_of(row), row.durations, row.slowest)
             for row in await self._reader.operation_metrics(query)
