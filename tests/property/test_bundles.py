@@ -93,7 +93,7 @@ def _entry(name):
 def test_too_many_files_are_rejected():
     files = dict.fromkeys(map(str, range(MAX_FILES + 1)), b"")
 
-    with pytest.raises(BundleError, match="the limit is 10000"):
+    with pytest.raises(BundleError, match="maximum 10000"):
         pack(b"", files)
 
 

@@ -9,7 +9,7 @@ from typing import final
 @final
 @dataclass(slots=True)
 class Backoff:
-    """The delays between consecutive attempts. `max_s` applies from the second delay."""
+    """Exponential backoff state. The `max_s` cap does not apply to the first delay."""
 
     initial_s: float
     max_s: float = math.inf
@@ -20,7 +20,7 @@ class Backoff:
     failures: int = field(default=0, init=False)
 
     def delay_s(self, earlier_failures: int) -> float:
-        """Return the delay, without jitter, for a failure that follows `earlier_failures`."""
+        """Return the delay after `earlier_failures` previous failures, without jitter."""
         if earlier_failures <= 0:
             return self.initial_s
         try:

@@ -7,7 +7,7 @@ from typing import Final, final
 from typing_extensions import override
 
 _JOINERS: Final = "\u200c\u200d"
-"""Invisible, but part of words in some scripts, and of emoji."""
+"""Zero-width joiners, which are legitimate in some scripts and in emoji."""
 
 
 def escape(text: str, *, keep: str = "") -> str:
@@ -25,7 +25,7 @@ def escape(text: str, *, keep: str = "") -> str:
 
 
 def is_invisible(char: str) -> bool:
-    """Return whether an editor shows `char` as nothing, or as an ordinary space."""
+    """Return whether `char` renders as nothing or is indistinguishable from a space."""
     return not char.isprintable() and char not in "\t\r\n"
 
 

@@ -169,7 +169,7 @@ FileStamp = tuple[int, int, int] | None
 
 
 def file_stamp(path: Path) -> FileStamp:
-    """Return a value that changes with the file or a symlink's target; None if missing."""
+    """Return a change-detection stamp for `path`, following symlinks; None if it is missing."""
     with suppress(OSError):
         status = path.stat()
         return status.st_ino, status.st_mtime_ns, status.st_size

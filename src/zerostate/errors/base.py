@@ -10,7 +10,7 @@ class ZeroStateError(Exception):
     retryable: ClassVar[bool] = False
 
     hint: str | None = None
-    """The remedy, if this error has a more specific one than others with its code."""
+    """Remedy specific to this error; overrides the default for its code."""
 
     def with_hint(self, hint: str) -> Self:
         """Set `hint` and return this error."""

@@ -71,7 +71,7 @@ class QueryDeadlineError(QueryError):
 
 
 class TraceNotFoundError(QueryError):
-    """No span of that trace is stored."""
+    """No spans are stored for the trace."""
 
     code = "trace_not_found"
 

@@ -51,7 +51,8 @@ def verify_binding(data: bytes) -> tuple[PeerId, EthAddress]:
     """
     if len(data) > MAX_BINDING_BYTES:
         raise EvidenceError(
-            f"address binding of {len(data)} bytes; the limit is {MAX_BINDING_BYTES}"
+            f"address binding size {len(data)} exceeds the limit of "
+            f"{MAX_BINDING_BYTES} bytes"
         )
     envelope = unseal(data, domain=BINDING_DOMAIN, payload_type=BINDING_TYPE)
     try:

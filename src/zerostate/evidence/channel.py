@@ -101,7 +101,7 @@ class ChannelTerms:
 
     salt: bytes
     payee_address: EthAddress | None = None
-    """None until the payee has responded with its binding."""
+    """The payee's address; None until the payee has sent its binding."""
 
     payee_binding: bytes = b""
 
@@ -122,7 +122,7 @@ class SignedState:
     update: ChannelUpdate
     payer_signature: bytes
     payee_signature: bytes = b""
-    """Empty in a proposal."""
+    """The payee's signature; empty in a proposal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,7 +272,9 @@ def decode_state(data: bytes) -> SignedState:
             `MAX_STATE_BYTES`.
     """
     if len(data) > MAX_STATE_BYTES:
-        raise EvidenceError(f"{len(data)} bytes; the limit is {MAX_STATE_BYTES}")
+        raise EvidenceError(
+            f"state size {len(data)} exceeds the limit of {MAX_STATE_BYTES} bytes"
+        )
     try:
         message = pb.SignedState.FromString(data)
         update = ChannelUpdate(
@@ -300,7 +302,7 @@ def without_terms(state: bytes, terms: bytes) -> bytes:
 
 
 def with_terms(kept: bytes, terms: bytes) -> bytes:
-    """Restore a state that `without_terms` returned."""
+    """Reinsert `terms` into a state that `without_terms` stripped."""
     return kept if kept.startswith(_TERMS_TAG) else _terms_field(terms) + kept
 
 

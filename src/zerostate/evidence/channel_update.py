@@ -45,7 +45,7 @@ _ZERO: Final = Minor(0)
 class TaskPayment:
     task_id: TaskId
     receipt_sha256: str
-    """SHA-256 of the task's signed receipt, hex."""
+    """Hex SHA-256 of the task's signed receipt."""
 
     amount: Minor
     """Cumulative amount paid for the task, including this state."""
@@ -56,7 +56,7 @@ class ChannelUpdate:
     """The signed part of a channel state."""
 
     nonce: int
-    """0 for the opening state, and incremented with each payment."""
+    """Sequence number: 0 for the opening state, incremented with each payment."""
 
     net: Minor
     """Cumulative amount paid on the channel, including this state."""
@@ -65,7 +65,7 @@ class ChannelUpdate:
     """The task that this state pays for, or the first of a batch; None in state 0."""
 
     receipt_sha256: str = ""
-    """SHA-256 of the task's signed receipt, hex; empty in state 0."""
+    """Hex SHA-256 of the task's signed receipt; empty in state 0."""
 
     amount: Minor = _ZERO
     """Cumulative amount paid for that task, including this state; 0 in state 0."""
@@ -98,7 +98,7 @@ OPENING: Final = ChannelUpdate(nonce=0, net=_ZERO)
 
 
 def payment_hash(update: ChannelUpdate) -> bytes:
-    """Return the hash of an update's Payment struct, 32 bytes."""
+    """Return the 32-byte EIP-712 hash of the update's ``Payment`` struct."""
     name = str(update.task_id or "")
     receipt = bytes.fromhex(update.receipt_sha256) or bytes(_WORD_BYTES)
     if update.others:
@@ -116,7 +116,7 @@ def check_update(update: ChannelUpdate) -> None:
     """Raise `EvidenceError` unless the update is internally consistent."""
     # Amounts are checked to be positive below, so limiting the sum limits each of them.
     if max(update.nonce, update.net, update.total) > MAX_AMOUNT:
-        raise EvidenceError("a number in the channel state is above 2^63 - 1")
+        raise EvidenceError("channel state value exceeds 2^63 - 1")
     if update.nonce == 0:
         if update != OPENING:
             raise EvidenceError("state 0 opens a channel and cannot pay")
@@ -124,14 +124,15 @@ def check_update(update: ChannelUpdate) -> None:
     payments = update.payments
     if not payments or update.total > update.net:
         raise EvidenceError(
-            "a state after state 0 must pay for a task, and no more than its net amount"
+            "a state with a non-zero nonce must pay for a task, and its payments "
+            "must not exceed its net amount"
         )
     if len(payments) > MAX_BATCH_TASKS:
         raise EvidenceError(
             f"the state pays for {len(payments)} tasks; at most {MAX_BATCH_TASKS} are allowed"
         )
     if len({payment.task_id for payment in payments}) < len(payments):
-        raise EvidenceError("a state pays twice for one task")
+        raise EvidenceError("duplicate task in the state's payments")
     for payment in payments:
         if payment.amount <= 0:
             raise EvidenceError("each payment in a state must have a positive amount")

@@ -50,14 +50,16 @@ def seal(
 
 
 def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
-    """Verify the envelope `data`, on the bytes as received.
+    """Verify and decode an envelope, without re-serialising it.
 
     Raises:
         EnvelopeError: The envelope is malformed or too large, has another payload type
             or a key other than Ed25519, or its signature is invalid.
     """
     if len(data) > MAX_ENVELOPE_BYTES:
-        raise EnvelopeError(f"{len(data)} bytes; the limit is {MAX_ENVELOPE_BYTES}")
+        raise EnvelopeError(
+            f"envelope size {len(data)} exceeds the limit of {MAX_ENVELOPE_BYTES} bytes"
+        )
     try:
         envelope = pb.Envelope.FromString(data)
     except DecodeError as exc:
@@ -68,7 +70,8 @@ def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
         )
     if envelope.payload_type != payload_type:
         raise EnvelopeError(
-            f"payload type {envelope.payload_type[:40]!r}; expected {payload_type!r}"
+            f"unexpected payload type {envelope.payload_type[:40]!r}; expected "
+            f"{payload_type!r}"
         )
     public_key = envelope.public_key.data
     author = peer_id_of(public_key)
@@ -78,7 +81,7 @@ def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
 
 
 def unverified_payload(data: bytes) -> bytes:
-    """Return the payload without verifying the signature; `EnvelopeError` if malformed."""
+    """Return the payload without verifying the signature; raise `EnvelopeError` if malformed."""
     try:
         return pb.Envelope.FromString(data).payload
     except DecodeError as exc:

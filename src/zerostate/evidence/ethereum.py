@@ -23,7 +23,7 @@ else:
     _HAS_COINCURVE = True
 
 EthAddress = NewType("EthAddress", str)
-"""``0x`` and 40 lower-case hex digits: the account of a secp256k1 key."""
+"""An account address: ``0x`` and 40 lower-case hex digits."""
 
 ADDRESS_BYTES: Final = 20
 
@@ -81,11 +81,11 @@ class EthKey:
 
     @property
     def secret(self) -> bytes:
-        """The secret, 32 bytes; for the key file only."""
+        """The 32-byte secret key, exposed only for writing the key file."""
         return self._secret
 
     def sign(self, digest: bytes) -> RecoveredSignature:
-        """Sign a 32-byte digest (RFC 6979: the same digest gives the same bytes).
+        """Sign a 32-byte digest deterministically (RFC 6979).
 
         The signature has a low s value, as the contract requires.
 
@@ -119,7 +119,9 @@ def recover(digest: bytes, signature: bytes) -> RecoveredSignature:
     if len(signature) != SIGNATURE_BYTES:
         raise SignatureError(f"a signature must have 65 bytes, got {len(signature)}")
     if signature[64] not in _V_VALUES:
-        raise SignatureError(f"v is {signature[64]}; only 27 and 28 are valid")
+        raise SignatureError(
+            f"invalid signature: v must be 27 or 28, got {signature[64]}"
+        )
     if int.from_bytes(signature[32:64]) > _HALF_ORDER:
         raise SignatureError("s is in the upper half of the order (malleable)")
     compact = signature[:64] + bytes((signature[64] - _V_OFFSET,))
@@ -150,7 +152,9 @@ def check_backend() -> None:
     key = EthKey((1).to_bytes(SECRET_BYTES))
     digest = keccak256(b"zerostate")
     if key.address != _ADDRESS_OF_KEY_ONE:
-        raise InternalError(f"key 1 has the address {key.address}: broken Keccak-256")
+        raise InternalError(
+            f"Keccak-256 self-test failed: unexpected address {key.address}"
+        )
     if recover(digest, key.sign(digest).signature).signer != key.address:
         raise InternalError("libsecp256k1 failed to recover its own signature")
 

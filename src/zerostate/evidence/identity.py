@@ -92,7 +92,7 @@ class Identity:
 
     @property
     def seed(self) -> bytes:
-        """The secret, 32 bytes; for the key file and the transport only."""
+        """The 32-byte secret seed, exposed only for the key file and the transport."""
         return self._seed
 
     def sign(self, data: bytes) -> bytes:

@@ -26,10 +26,10 @@ from zerostate.ids import (
 from zerostate.units import Minor
 
 DOMAIN: Final = "zerostate-receipt"
-"""Signature domain: a receipt's signature is valid for receipts only."""
+"""Signing domain, which prevents reuse of a receipt's signature in other protocols."""
 
 PAYLOAD_TYPE: Final = b"/zerostate/receipt/1"
-"""Payload type of a receipt's envelope; the digit is the version."""
+"""Versioned payload type of a receipt's envelope."""
 
 MAX_RECEIPT_BYTES: Final = 4096
 """Maximum size of a sealed receipt, so that it fits in a span event."""
@@ -94,7 +94,7 @@ class Receipt:
     input_sha256: str
 
     output_sha256: str
-    """Hash of the output; of empty bytes unless the outcome is ``ok``."""
+    """Hash of the output, which is empty unless the outcome is ``ok``."""
 
     outcome: str
     """``ok``, or the code of the error with which the task failed."""
@@ -124,7 +124,10 @@ class Receipt:
     """Engine name and version. Fuel is comparable only if these match."""
 
     engine_config_sha256: str
-    """Hash of the engine settings and host function version, which must also match."""
+    """Hash of the engine settings and host function version.
+
+    Fuel is comparable only if this matches too.
+    """
 
     price: Minor
 
@@ -175,7 +178,7 @@ def seal_receipt(identity: Identity, receipt: Receipt) -> bytes:
     """
     if receipt.executor != identity.peer_id:
         raise EvidenceError(
-            f"{identity.peer_id} must not sign for executor {receipt.executor}"
+            f"{identity.peer_id} cannot sign a receipt for executor {receipt.executor}"
         )
     payload = _to_message(receipt).SerializeToString(deterministic=True)
     return seal(identity, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
@@ -193,7 +196,7 @@ def open_receipt(data: bytes) -> Receipt:
     """
     if len(data) > MAX_RECEIPT_BYTES:
         raise EvidenceError(
-            f"receipt of {len(data)} bytes; the limit is {MAX_RECEIPT_BYTES}"
+            f"receipt size {len(data)} exceeds the limit of {MAX_RECEIPT_BYTES} bytes"
         )
     envelope = unseal(data, domain=DOMAIN, payload_type=PAYLOAD_TYPE)
     receipt = _decode_payload(envelope.payload)
@@ -213,7 +216,7 @@ def decode_unverified_receipt(data: bytes) -> Receipt:
     """
     if len(data) > MAX_RECEIPT_BYTES:
         raise EvidenceError(
-            f"receipt of {len(data)} bytes; the limit is {MAX_RECEIPT_BYTES}"
+            f"receipt size {len(data)} exceeds the limit of {MAX_RECEIPT_BYTES} bytes"
         )
     return _decode_payload(unverified_payload(data))
 

@@ -18,10 +18,10 @@ from zerostate.evidence.receipt import MAX_UINT, Receipt, open_receipt, receipt_
 from zerostate.ids import PeerId, TaskId, parse_task_id
 
 DOMAIN: Final = "zerostate-receipt-witness"
-"""Signature domain: a witness's signature is valid for such statements only."""
+"""Signing domain, which prevents reuse of a witness's signature in other protocols."""
 
 PAYLOAD_TYPE: Final = b"/zerostate/receipt-witness/1"
-"""Payload type of a statement's envelope; the digit is the version."""
+"""Versioned payload type of a statement's envelope."""
 
 MAX_STATEMENT_BYTES: Final = 512
 """Maximum size of a statement; a typical one has about 320 bytes."""
@@ -88,7 +88,8 @@ def open_witness(
     """
     if len(data) > MAX_STATEMENT_BYTES:
         raise EvidenceError(
-            f"witness statement of {len(data)} bytes; the limit is {MAX_STATEMENT_BYTES}"
+            f"witness statement size {len(data)} exceeds the limit of "
+            f"{MAX_STATEMENT_BYTES} bytes"
         )
     envelope = unseal(data, domain=DOMAIN, payload_type=PAYLOAD_TYPE)
     try:

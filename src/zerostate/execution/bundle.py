@@ -76,7 +76,7 @@ def unpack(data: bytes | memoryview) -> Bundle:
         raise BundleError("missing bundle header")
     _, count, stream_bytes = _HEADER.unpack_from(view)
     if count > MAX_FILES:
-        raise BundleError(f"{count} files; the limit is {MAX_FILES}")
+        raise BundleError(f"too many files: {count} (maximum {MAX_FILES})")
     names, sizes, position = [], [stream_bytes], _HEADER.size
     for _ in range(count):
         if position + _ENTRY.size > len(view):
@@ -123,7 +123,7 @@ def check_name(name: str) -> None:
 def _check_names(names: Sequence[str]) -> None:
     """Check that `names` are valid, sorted and free of conflicts."""
     if len(names) > MAX_FILES:
-        raise BundleError(f"{len(names)} files; the limit is {MAX_FILES}")
+        raise BundleError(f"too many files: {len(names)} (maximum {MAX_FILES})")
     previous = b""
     for name in names:
         check_name(name)
@@ -143,7 +143,7 @@ def _check_names(names: Sequence[str]) -> None:
             directory = directory.rpartition("/")[0]
     if len(directories) > MAX_DIRECTORIES:
         raise BundleError(
-            f"{len(directories)} directories; the limit is {MAX_DIRECTORIES}"
+            f"too many directories: {len(directories)} (maximum {MAX_DIRECTORIES})"
         )
 
 

@@ -56,7 +56,7 @@ class _ForkLoop:
         self._poller.register(requests, select.POLLIN)
 
     def next_role(self) -> str:
-        """Serve requests. Returns only in a forked worker, with its role."""
+        """Serve fork requests. Returns the worker's role, only in a forked child."""
         while True:
             for fd, _ in self._poller.poll():
                 if callback := self._callbacks.pop(fd, None):

@@ -38,7 +38,7 @@ class FrameError(Exception):
 
 
 def encode_frame(header: dict[str, Any], body: bytes = b"") -> tuple[bytes, ...]:
-    """Encode a frame as chunks, without copying a large body; `FrameError` if too large."""
+    """Encode a frame as chunks, without copying a large body; raise `FrameError` if too large."""
     encoded = json.dumps(header, separators=(",", ":")).encode()
     _check(len(encoded), len(body))
     start = _PREFIX.pack(len(encoded), len(body)) + encoded

@@ -219,7 +219,7 @@ class PriceTerms(_Strict):
             ValueError: `fuel_used` is negative.
         """
         if fuel_used < 0:
-            raise ValueError(f"fuel_used: {fuel_used} is negative")
+            raise ValueError(f"fuel_used must be non-negative, got {fuel_used}")
         rate = "metered" if outcome == OUTCOME_OK else self.on_failure.rate(outcome)
         if rate == "none":
             return Minor(0)
@@ -285,7 +285,8 @@ class Manifest(_Strict):
         """
         if len(data) > MAX_MANIFEST_BYTES:
             raise ManifestError(
-                f"manifest: {len(data)} bytes; the limit is {MAX_MANIFEST_BYTES}"
+                f"manifest: size {len(data)} exceeds the limit of "
+                f"{MAX_MANIFEST_BYTES} bytes"
             )
         try:
             return cls.model_validate_json(data)

@@ -112,7 +112,7 @@ class ModuleCache:
         self._evict()
 
     def contains(self, key: str) -> bool:
-        """Return whether `key` is indexed; its file may still be corrupt or missing."""
+        """Return whether `key` is in the index, without validating its file."""
         return key in self._sizes
 
     def read(self, key: str) -> bytes | None:
@@ -293,7 +293,7 @@ class ModuleStore:
         return self._cache.counts
 
     def contains(self, key: str) -> bool:
-        """Return whether `key` is indexed; its file may still be corrupt or missing."""
+        """Return whether `key` is in the cache index, without validating its file."""
         return self._cache.contains(key)
 
     async def read_cached(self, key: str) -> bytes | None:

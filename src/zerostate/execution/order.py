@@ -31,7 +31,7 @@ class Usage:
     """A task's resource usage, as billed and signed in its receipt."""
 
     fuel_used: int
-    """The full budget if the actual usage is unknown (after a trap or a lost worker)."""
+    """Billed fuel; the full budget if the usage is unknown (after a trap or a lost worker)."""
 
     memory_peak_bytes: int
     """Peak size of linear memory; the limit if the worker was lost."""
@@ -50,7 +50,7 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class NearLimit:
-    """A limit of which at least `WARNING_RATIO` was used."""
+    """A resource limit whose usage reached `WARNING_RATIO`."""
 
     name: LimitName
     used_ratio: float
@@ -76,7 +76,7 @@ def near_limits(
 
 
 def seconds_until_warning(limits: Limits, *, wall_ns: int) -> float:
-    """Return the seconds until a run that has used `wall_ns` nears its limit, at least 0."""
+    """Return the seconds left, after `wall_ns`, until the wall-clock warning is due; at least 0."""
     return max(0.0, WARNING_RATIO * limits.wall_s - wall_ns / NS_PER_S)
 
 

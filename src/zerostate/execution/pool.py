@@ -58,7 +58,7 @@ class WorkerPool:
             WorkerLostError: A worker failed to start. Call `aclose` to stop the others.
         """
         if len(self._workers) < self._size:
-            raise WorkerLostError("no worker process could be started")
+            raise WorkerLostError("cannot start a worker process")
         for worker in tuple(self._workers):
             await worker.wait_ready(self._config.start_timeout_s)
 
@@ -109,7 +109,7 @@ class WorkerPool:
             raise WorkerLostError(
                 "the worker pool is closed"
                 if self._is_closed
-                else "no worker process could be started"
+                else "cannot start a worker process"
             )
         await worker.wait_ready(self._config.start_timeout_s)
         return worker
@@ -132,7 +132,7 @@ class WorkerPool:
                 with trio.fail_after(self._config.start_timeout_s):
                     worker = await WorkerProcess.start(self._fork_server, self._role)
             except (OSError, trio.TooSlowError):
-                _log.warning("no worker process could be started", exc_info=True)
+                _log.warning("cannot start a worker process", exc_info=True)
                 return None
             if self._is_closed:
                 await worker.kill()

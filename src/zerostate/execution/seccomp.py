@@ -148,7 +148,7 @@ def _if(
     *,
     otherwise: int | None = None,
 ) -> list[_Instruction]:
-    """Return instructions that run `then` if the test passes, or else return `otherwise`."""
+    """Emit a conditional that runs `then` if the test passes and returns `otherwise` if not."""
     if otherwise is not None:
         return [(test, 1, 0, value), _return(otherwise), *then]
     return [(test, 0, len(then), value), *then]

@@ -13,10 +13,10 @@ from zerostate.execution.manifest import MAX_MANIFEST_BYTES, Manifest, load_mani
 from zerostate.ids import PeerId
 
 DOMAIN: Final = "zerostate-manifest"
-"""Signature domain: a manifest's signature is valid for manifests only."""
+"""Signing domain, which prevents reuse of a manifest's signature in other protocols."""
 
 PAYLOAD_TYPE: Final = b"/zerostate/manifest/1"
-"""Payload type of a manifest's envelope; the digit is the version."""
+"""Versioned payload type of a manifest's envelope."""
 
 MAX_SEALED_BYTES: Final = MAX_MANIFEST_BYTES + 256
 """Maximum size of a sealed manifest; the envelope adds 137 bytes."""
@@ -33,7 +33,8 @@ def seal_manifest(identity: Identity, manifest: Manifest) -> bytes:
     payload = manifest.canonical_bytes()
     if len(payload) > MAX_MANIFEST_BYTES:
         raise ManifestError(
-            f"manifest: {len(payload)} bytes; the limit is {MAX_MANIFEST_BYTES}"
+            f"manifest: size {len(payload)} exceeds the limit of "
+            f"{MAX_MANIFEST_BYTES} bytes"
         )
     return seal_document(identity, payload)
 

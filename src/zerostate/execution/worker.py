@@ -46,7 +46,7 @@ MAX_LOADED_MODULES: Final = 8
 """Maximum number of modules that stay loaded; the least recently used is evicted first."""
 
 MAX_LOADED_BYTES: Final = 128 << 20
-"""Maximum total size of their native code; a single module has up to 64 MiB."""
+"""Maximum total native code size of the loaded modules."""
 
 COMPILE_ROLE: Final = "compile"
 
@@ -54,7 +54,7 @@ _PR_SET_NAME: Final = 15
 """The ``prctl`` option that sets the process name (linux/prctl.h)."""
 
 Reply = tuple[dict[str, Any], bytes]
-"""Header and body."""
+"""A reply as (header, body)."""
 
 _OK: Final[dict[str, Any]] = {"outcome": "ok"}
 
@@ -114,7 +114,7 @@ class RunHandler:
 
     def _instantiate(self, header: dict[str, Any], body: bytes) -> Reply:
         if self._compiled is None:
-            raise RuntimeError("instantiate before load")
+            raise RuntimeError("instantiate called before load")
         inputs = RunInputs(
             arguments=header["argv"],
             environment=header["env"],
@@ -127,7 +127,7 @@ class RunHandler:
 
     def _execute(self, _header: dict[str, Any], _body: bytes) -> Reply:
         if self._run is None:
-            raise RuntimeError("execute before instantiate")
+            raise RuntimeError("execute called before instantiate")
         return _run_phase(self._run, self._run.execute)
 
     def _measure(self, _header: dict[str, Any], _body: bytes) -> Reply:
@@ -166,8 +166,7 @@ def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
     """Confine this process, then serve commands on its standard streams.
 
     `role` is ``run`` or ``compile``. `parent_pid` is the fork server's, and `artefact`
-    is the
-    result of `zerostate.execution._wasmtime.warm_up.prepare`.
+    is the result of `zerostate.execution._wasmtime.warm_up.prepare`.
     """
     os.setsid()
     confine(parent_pid)

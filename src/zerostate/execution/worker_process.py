@@ -66,7 +66,7 @@ class Reply:
 
     message: str = ""
     traceparent: str = ""
-    """Echoed from the command."""
+    """The command's ``traceparent``, echoed back."""
 
     trap: str = ""
     stderr: bytes = b""
@@ -173,7 +173,7 @@ class WorkerProcess:
             cleanup.callback(control.socket.close)
             message = await control.receive_some(_MAX_CONTROL_BYTES)
             if not message:
-                raise ProcessLookupError("no worker process could be forked")
+                raise ProcessLookupError("cannot fork a worker process")
             worker = cls(
                 int(message),
                 control,
@@ -208,7 +208,7 @@ class WorkerProcess:
         self._loaded.append(key)
 
     def has_loaded(self, key: str) -> bool:
-        """Return whether the worker loaded `key` recently; it may since have evicted it."""
+        """Return whether the worker loaded the module `key` recently; it may have been evicted."""
         return key in self._loaded
 
     async def wait_ready(self, timeout_s: float) -> None:
@@ -283,7 +283,7 @@ class WorkerProcess:
         self._stderr.close()
 
     async def lost(self, reason: str) -> WorkerLostError:
-        """Kill the worker and return the error to raise for it."""
+        """Kill the worker and return a `WorkerLostError` for the caller to raise."""
         await self.kill()
         status = _describe_exit(self._exit_code)
         text = f"worker process {self.pid} exited with {status} ({reason})"

@@ -17,9 +17,9 @@ from zerostate.p2p.background import open_background
 from zerostate.p2p.dht.discovery import MAX_FOUND
 
 REANNOUNCE_S: Final = 3.0
-"""Interval between announcements of a guild that still needs members.
+"""Interval between announcements while a guild is forming.
 
-Gossip is best effort, and peers may connect later.
+Repetition is needed because gossip is best effort and peers may connect later.
 """
 
 SEARCH_AFTER_S: Final = 4.0

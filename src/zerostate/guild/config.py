@@ -80,7 +80,7 @@ class GuildConfig:
             raise ConfigError(*problems)
 
     def _offer_problems(self) -> list[str]:
-        """Return the problems for which a creator would reject this peer's join request."""
+        """Validate the offered capabilities and prices; return the error messages."""
         names = self.capabilities
         prices = (self.price_base, self.price_per_gigafuel)
         set_prices = [price for price in prices if price is not None]
@@ -88,7 +88,8 @@ class GuildConfig:
             f"guild.capabilities: at most {MAX_CAPABILITIES} are allowed": (
                 len(names) > MAX_CAPABILITIES
             ),
-            f"guild.capabilities: each needs 1 to {MAX_CAPABILITY_CHARS} characters": any(
+            f"guild.capabilities: names must have 1 to {MAX_CAPABILITY_CHARS} "
+            "characters": any(
                 not 0 < len(name) <= MAX_CAPABILITY_CHARS for name in names
             ),
             "guild.price_base, guild.price_per_gigafuel: set both or neither": (

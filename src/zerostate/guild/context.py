@@ -174,7 +174,7 @@ class GuildContext:
             _logger.exception("%s failed", getattr(run, "__qualname__", run))
 
     async def until_joined(self, guild_id: GuildId) -> None:
-        """Wait for a pending join response, which guild messages may overtake."""
+        """Wait for any pending join of the guild, whose messages may arrive before the response."""
         joined = self.joining.get(guild_id)
         if joined is not None:
             await joined.wait()

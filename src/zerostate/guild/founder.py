@@ -196,7 +196,7 @@ class Founder:
     def _check_admissible(
         self, guild: Guild, member: Member, *, is_rejoin: bool
     ) -> None:
-        """Check that the guild wants `member` and has a free slot for it.
+        """Check that `member` is eligible and that the guild has a free slot for it.
 
         Observers cannot take the slots that the guild needs in order to form. The last
         slot is reserved until a member satisfies the guild's `needs`.

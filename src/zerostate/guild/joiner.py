@@ -37,7 +37,7 @@ MAX_DIALS: Final = 2
 """Maximum announced addresses to dial if the creator is not connected."""
 
 ANNOUNCEMENT_FRESH_S: Final = 60
-"""Maximum age of an announcement whose addresses are dialled; they may be reassigned."""
+"""Maximum age of an announcement whose addresses are dialled; older ones may be stale."""
 
 DIAL_RATE_PER_S: Final = 0.1
 """Sustained rate limit for dials triggered by one announcing peer."""

@@ -178,7 +178,7 @@ class EpochKey(_Secret):
             raise GuildKeyError("authentication", "cannot decrypt the message") from exc
 
     def wrapped(self, cipher: ChaCha20Poly1305, aad: bytes) -> bytes:
-        """Return this key encrypted by `cipher`, which must encrypt nothing else.
+        """Encrypt this key with the single-use `cipher`.
 
         Raises:
             GuildKeyError: ``cleared``.
@@ -225,7 +225,7 @@ def new_epoch_key(epoch: int) -> EpochKey:
 
 
 def require_public_key(public: bytes) -> None:
-    """Check that a key can be wrapped to `public`.
+    """Validate an X25519 public key.
 
     Raises:
         GuildKeyError: ``public_key``: not 32 bytes, or of low order.
@@ -258,7 +258,7 @@ def wrap_key(
 def unwrap_key(
     data: bytes, *, guild_id: GuildId, me: PeerId, member_key: MemberKey
 ) -> EpochKey:
-    """Return the key that `wrap_key` encrypted to this peer.
+    """Decrypt an epoch key that `wrap_key` wrapped for this peer.
 
     Raises:
         GuildKeyError: ``malformed``: not a wrapped key; ``public_key``: low-order
@@ -266,7 +266,7 @@ def unwrap_key(
             key, or tampered with; ``cleared``: `member_key` was cleared.
     """
     if len(data) != WRAPPED_KEY_BYTES or data[:1] != WRAP_VERSION:
-        raise GuildKeyError("malformed", "not a wrapped key of version 1")
+        raise GuildKeyError("malformed", "malformed wrapped key or unsupported version")
     epoch = int.from_bytes(data[1:_EPOCH_END])
     if not 1 <= epoch <= MAX_EPOCH:
         raise GuildKeyError("malformed", f"epoch {epoch} is out of range")
@@ -282,7 +282,9 @@ def unwrap_key(
     try:
         cipher.decrypt_into(_ZERO_NONCE, data[_PUBLIC_END:], context, secret)
     except InvalidTag as exc:
-        raise GuildKeyError("authentication", "not wrapped for this peer") from exc
+        raise GuildKeyError(
+            "authentication", "cannot unwrap the key: authentication failed"
+        ) from exc
     return EpochKey(epoch, secret)
 
 
@@ -322,7 +324,9 @@ class KeyRing(_Secret):
         current = self._current
         if current is not None and key.epoch == current.epoch:
             if key != current:
-                raise GuildKeyError("conflict", f"two keys of epoch {key.epoch}")
+                raise GuildKeyError(
+                    "conflict", f"conflicting keys for epoch {key.epoch}"
+                )
             if key is not current:
                 key.clear()
             return
@@ -381,7 +385,9 @@ def _exchange(private: X25519PrivateKey, public: bytes) -> bytes:
     try:
         return private.exchange(X25519PublicKey.from_public_bytes(public))
     except ValueError as exc:
-        raise GuildKeyError("public_key", "not 32 bytes, or of low order") from exc
+        raise GuildKeyError(
+            "public_key", "invalid X25519 public key: wrong length or low-order point"
+        ) from exc
 
 
 def _wrap_context(guild_id: GuildId, epoch: int, to: PeerId) -> bytes:

@@ -238,16 +238,20 @@ class GuildLog:
             reason = "known" if existing_sha256 == entry.sha256 else "fork"
             raise GuildLogError(reason, f"version {new.version} already exists")
         _require(not self.dissolved, "dissolved", f"{self.guild_id} has ended")
-        missing = f"version {new.version} after {self.version}"
+        missing = f"expected version {self.version + 1}, got {new.version}"
         _require(new.version == self.version + 1, "gap", missing)
         _require(
             new.previous_sha256 == self.head_sha256, "chain", "previous hash mismatch"
         )
         epoch = self.epoch + (new.kind in _NEW_EPOCH)
-        _require(new.epoch == epoch, "epoch", f"expected {epoch}, got {new.epoch}")
+        _require(
+            new.epoch == epoch, "epoch", f"expected epoch {epoch}, got {new.epoch}"
+        )
         last_ns = self._last.at_unix_ns if self._entries else 0
         in_order = new.at_unix_ns >= last_ns
-        _require(in_order, "time", "earlier than the previous entry")
+        _require(
+            in_order, "time", "timestamp is earlier than that of the previous entry"
+        )
 
     def _check_join(
         self, new: Transition, request: SignedJoin | SignedLeave | None
@@ -269,7 +273,9 @@ class GuildLog:
         age_ns = abs(at_unix_ns - join.at_unix_ns)
         fresh = age_ns <= MAX_REQUEST_AGE_S * NS_PER_S
         _require(
-            fresh, "evidence", f"request time is {age_ns // NS_PER_S} s from its entry"
+            fresh,
+            "evidence",
+            f"request and entry timestamps differ by {age_ns // NS_PER_S} s",
         )
         is_reused = join.public_key in self._keys_seen
         _require(not is_reused, "evidence", "member key was already used")

@@ -176,7 +176,7 @@ class SignedLeave:
     guild_id: GuildId
 
     join_sha256: str
-    """`SignedJoin.sha256` of the join that it ends."""
+    """`SignedJoin.sha256` of the corresponding join request."""
 
 
 def sign_join(identity: Identity, request: JoinRequest) -> bytes:
@@ -220,7 +220,7 @@ def open_join(data: bytes) -> SignedJoin:
 
 
 def sign_leave(identity: Identity, *, guild_id: GuildId, join_sha256: str) -> bytes:
-    """Sign and serialise a request to end the join whose hash is `join_sha256`."""
+    """Sign and serialise a leave request for the join identified by `join_sha256`."""
     payload = pb.LeaveRequest(
         guild_id=guild_id, join_sha256=bytes.fromhex(join_sha256)
     ).SerializeToString(deterministic=True)
@@ -256,7 +256,8 @@ def sha256_hex(payload: bytes) -> str:
 def _open(data: bytes, payload_type: bytes) -> SignedEnvelope:
     if len(data) > MAX_REQUEST_BYTES:
         raise GuildLogError(
-            "evidence", f"{len(data)} bytes; the limit is {MAX_REQUEST_BYTES}"
+            "evidence",
+            f"request size {len(data)} exceeds the limit of {MAX_REQUEST_BYTES} bytes",
         )
     try:
         return unseal(data, domain=DOMAIN, payload_type=payload_type)
@@ -273,6 +274,6 @@ def _check_offer(capabilities: tuple[str, ...], prices: tuple[int | None, ...]) 
         )
     set_prices = [price for price in prices if price is not None]
     if set_prices and len(set_prices) != len(prices):
-        raise ValueError("both prices or neither must be set")
+        raise ValueError("price_base and price_per_gigafuel must be set together")
     if any(not 0 <= price <= MAX_PRICE for price in set_prices):
         raise ValueError("prices must be between 0 and 2**63 - 1")

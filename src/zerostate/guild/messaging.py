@@ -133,8 +133,7 @@ def open_body(
     """Decrypt a message that `author` sealed with `seal_body` for the members of `guild_id`.
 
     `author` and `message_type` are those of the enclosing message. `now_ns` is on the
-    ring's
-    clock.
+    ring's clock.
 
     Raises:
         GuildKeyError: ``malformed``: not a sealed message; ``authentication``: sealed for
@@ -262,7 +261,7 @@ class Messenger:
     async def _try_open(
         self, guild_id: GuildId, message: Message
     ) -> tuple[Message | None, GuildError | None]:
-        """Return the decrypted message, or the error for which it is rejected.
+        """Decrypt a message; return (message, None), or (None, error) if it is rejected.
 
         This runs before any span starts, because the tracestate is encrypted.
         """
@@ -286,7 +285,7 @@ class Messenger:
         return replace(message, body=opened.body, carrier=carrier), None
 
     async def _await_membership(self, guild: Guild, message: Message) -> None:
-        """Wait for the join of an unknown author whose message may have overtaken it.
+        """Wait for the membership update if a new member's message arrived ahead of it.
 
         Every join starts an epoch, so an unknown author with a newer epoch may be a new
         member.

@@ -187,7 +187,7 @@ class GuildRegistry:
         return min((g.expires_unix_ns for g in self._guilds.values()), default=None)
 
     def ended(self) -> tuple[EndedGuild, ...]:
-        """Return the last `MAX_ENDED` guilds that have ended, the newest first."""
+        """Return the last `MAX_ENDED` ended guilds, newest first."""
         return tuple(reversed(self._ended))
 
     def find_ended(self, guild_id: GuildId) -> EndedGuild:

@@ -292,7 +292,7 @@ class GuildService:
             guild.used_ns = self._context.clock.monotonic_ns()
 
     def is_member_of_a_guild(self, peer_id: PeerId) -> bool:
-        """Whether `peer_id` shares a guild with this peer."""
+        """Return whether `peer_id` shares a guild with this peer."""
         return self._context.registry.has_member(peer_id)
 
     def stats(self) -> Mapping[str, int]:

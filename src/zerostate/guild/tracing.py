@@ -1,4 +1,4 @@
-"""Typed span helpers for the guild layer. They only record; they perform no operations."""
+"""Typed span helpers for the guild layer."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
@@ -71,8 +71,8 @@ class GuildTracer(LayerTracer):
         """Trace a member's departure on the peer that initiates it.
 
         `guild` is the context in which this peer created or joined the guild. If set,
-        the span is
-        a new root linked to it; otherwise it is a child of the current span.
+        the span is a new root linked to it; otherwise it is a child of the current
+        span.
         """
         return self._end_span(
             spans.GUILD_LEAVE,

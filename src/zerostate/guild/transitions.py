@@ -67,7 +67,7 @@ class Transition:
     """Time by the creator's clock; never earlier than the previous entry."""
 
     evidence: bytes = b""
-    """The subject's own signed request, in ``join`` and ``leave``."""
+    """The subject's signed request, for ``join`` and ``leave``."""
 
     max_members: int = 0
     """For ``create``: maximum guild size including the creator."""
@@ -92,7 +92,7 @@ class SignedTransition:
     """The serialised entry as received."""
 
     request: SignedJoin | SignedLeave | None
-    """The evidence, in ``join`` and ``leave``."""
+    """The parsed evidence, for ``join`` and ``leave``."""
 
 
 def create_transition(
@@ -159,7 +159,9 @@ def open_transition(data: bytes) -> SignedTransition:
             not signed by the subject, or for another guild.
     """
     if len(data) > MAX_TRANSITION_BYTES:
-        limit = f"{len(data)} bytes; the limit is {MAX_TRANSITION_BYTES}"
+        limit = (
+            f"entry size {len(data)} exceeds the limit of {MAX_TRANSITION_BYTES} bytes"
+        )
         raise GuildLogError("malformed", limit)
     try:
         envelope = unseal(data, domain=DOMAIN, payload_type=TRANSITION_TYPE)

@@ -33,10 +33,11 @@ class Layers:
     payments: Payments
 
     debts: Debts
-    """Outstanding payments for submitted tasks. The owner must call its `run`."""
+    """Outstanding payments for submitted tasks. The caller must start `Debts.run`."""
 
     earnings: Earnings | None
-    """Payments due for executed tasks; None on a non-executor. The owner must call its `run`."""
+    """Payments due for executed tasks; None on a non-executor. The caller must start `Earnings.run`.
+    """
 
     upkeep: Supervisor
 

@@ -26,7 +26,7 @@ def check_empty(directory: Path) -> None:
 def save_output(
     output: bytes, *, has_files: bool, path: Path | None, directory: Path | None
 ) -> None:
-    """Write standard output to `path`, and the module's files to `directory`; None skips.
+    """Write standard output to `path` and output files to `directory`, where these are set.
 
     `has_files` means that `output` is a file bundle. `directory` must be empty or missing.
 

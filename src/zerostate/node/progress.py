@@ -5,7 +5,7 @@ from typing import Protocol
 
 
 class Progress(Protocol):
-    """Called once per stage. It is asynchronous because it may write to a client."""
+    """Progress callback, invoked once per stage. Asynchronous because it may write to a client."""
 
     async def __call__(
         self, stage: str, text: str, data: Mapping[str, object] | None = None, /

@@ -36,7 +36,7 @@ DEFAULT_PRICE: Final = {"base": 1_000, "per_gigafuel": 1_000_000, "max_total": 1
 class TaskSubmission:
     module_path: Path
     input_path: Path | None
-    """None means empty input."""
+    """Input file; None means empty input."""
     manifest: Mapping[str, object]
     """Manifest overrides. The name and module hash are filled in automatically."""
     members: int

@@ -128,7 +128,7 @@ class TaskTraces:
         return self.agrees(requester, task_id, message.carrier.trace_id)
 
     def agrees(self, requester: PeerId, task_id: str, trace_id: str) -> bool:
-        """Return False only if the task is bound to a different trace."""
+        """Return whether the task is unbound or bound to `trace_id`."""
         return not trace_id or self._traces.get((requester, task_id)) in (
             None,
             trace_id,
@@ -166,7 +166,7 @@ def _roots(others: Sampler, background_rate: float) -> Rules:
 
 @final
 class _AllOf(ComposableSampler):
-    """Samples a trace only if both samplers do."""
+    """Sampler that samples a trace only if both of its delegates do."""
 
     def __init__(self, first: ComposableSampler, second: ComposableSampler) -> None:
         self._both = (first, second)

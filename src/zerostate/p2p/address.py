@@ -25,16 +25,16 @@ class PeerAddress:
     """A TCP endpoint and the peer id expected behind it."""
 
     ip: str
-    """IPv4 or IPv6 address, canonical."""
+    """IPv4 or IPv6 address in canonical form."""
 
     port: int
     """TCP port, 0 to 65535."""
 
     peer_id: PeerId
-    """The id that the remote peer must prove."""
+    """Expected peer id, verified in the handshake."""
 
     relay: PeerId | None = None
-    """The relay that listens at `ip` and `port`; None if the peer itself does."""
+    """Id of the relay at `ip` and `port`; None for a direct address."""
 
     @override
     def __str__(self) -> str:
@@ -83,7 +83,7 @@ def parse_peer_address(text: str) -> PeerAddress:
 
 
 def check_listen_address(text: str) -> None:
-    """Check an address to listen on.
+    """Validate a listen address.
 
     Raises:
         ValueError: `text` is not ``/ip4/<ip>/tcp/<port>`` (or ``ip6``).

@@ -45,8 +45,7 @@ MAX_DELAY_NS: Final = 3600 * NS_PER_S
 """Maximum accepted delay. A larger one can only come from a broken monotonic clock."""
 
 EXCHANGES: Final = 8
-"""Exchanges of one measurement: as many as NTP's clock filter uses (RFC 5905, section
-10)."""
+"""Exchanges per measurement, as in NTP's clock filter (RFC 5905, section 10)."""
 
 MAX_EXCHANGES: Final = 16
 MAX_STREAMS_PER_PEER: Final = 2
@@ -67,7 +66,7 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 @dataclass(frozen=True, slots=True)
 class Exchange:
     sent_ns: int
-    """T1, by our clock."""
+    """T1, by the local clock."""
 
     remote_received_ns: int
     """T2, as reported by the remote peer."""
@@ -76,7 +75,7 @@ class Exchange:
     """T3, as reported by the remote peer."""
 
     received_ns: int
-    """T4, by our clock."""
+    """T4, by the local clock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +84,11 @@ class ClockReading:
     """Remote clock minus local clock."""
 
     error_ns: int
-    """The true offset is within this of `offset_ns`, if the peer was honest."""
+    """Error bound of `offset_ns`, assuming that the peer is honest."""
 
 
 def read_clock(exchange: Exchange) -> ClockReading | None:
-    """Return the offset that follows from `exchange`; None if it is implausible.
+    """Compute the clock offset from `exchange`, or return None if it is implausible.
 
     Never raises, even for arbitrary timestamps from an untrusted peer.
     """
@@ -159,7 +158,7 @@ class ClockMeasurer:
         self._unsupported: set[PeerId] = set()
 
     async def measure(self, peer_id: PeerId) -> ClockReading | None:
-        """Return the offset of a connected peer's clock; None if it is not available.
+        """Measure a connected peer's clock offset, or return None on failure.
 
         Never raises because of the peer: failures are counted (``clock.<reason>``).
         Takes at most `MEASURE_TIMEOUT_S`.
@@ -186,7 +185,7 @@ class ClockMeasurer:
         return reading
 
     def forget(self, peer_id: PeerId) -> None:
-        """Reset the peer's state when its session ends; it may support the protocol later."""
+        """Discard a peer's state when its session ends, including whether it supports the protocol."""
         self._unsupported.discard(peer_id)
 
     async def _exchange(self, peer_id: PeerId, exchanges: list[Exchange]) -> None:

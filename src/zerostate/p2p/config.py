@@ -54,10 +54,10 @@ class P2PConfig:
     """Timeout for each of dialling, the security handshake and opening a stream, in seconds."""
 
     allow: frozenset[PeerId] = frozenset()
-    """If not empty, only these peers may connect."""
+    """Allowlist of peer ids. If it is not empty, all other peers are denied."""
 
     deny: frozenset[PeerId] = frozenset()
-    """Peers that may not connect."""
+    """Denylist of peer ids."""
 
     bootstrap: tuple[str, ...] = ()
     """Addresses of peers to stay connected to; dialled at startup and after each disconnect."""
@@ -203,11 +203,14 @@ class P2PConfig:
         for name, limit_name in _AT_MOST:
             value, limit = getattr(self, name), getattr(self, limit_name)
             if value > limit:
-                yield f"p2p.{name}: {value} is more than p2p.{limit_name}, {limit}"
+                yield (
+                    f"p2p.{name}: must not exceed p2p.{limit_name} ({limit}), got "
+                    f"{value}"
+                )
         if 0 < self.health_interval_s < MIN_HEALTH_INTERVAL_S:
             yield (
-                f"p2p.health_interval_s: {self.health_interval_s} is neither 0 nor at"
-                f" least {MIN_HEALTH_INTERVAL_S}"
+                "p2p.health_interval_s: must be 0 or at least "
+                f"{MIN_HEALTH_INTERVAL_S}, got {self.health_interval_s}"
             )
         for name in ("bootstrap", "relays"):
             yield from _invalid_values(name, getattr(self, name), self._check_permitted)

@@ -118,7 +118,8 @@ class Connections:
     async def connect_again(self, address: str) -> PeerId:
         """Connect like `connect`, on behalf of the redial loop.
 
-        The spans are marked as background work: a dead peer is dialled forever.
+        The spans are marked as background work, because an unreachable peer is
+        redialled indefinitely.
         """
         peer_id = await self._connect(address, self.connect_again, is_background=True)
         self._dht_sessions.adopt(peer_id)
@@ -141,7 +142,7 @@ class Connections:
             if idle is None:
                 self._context.counts["connections.refused.dht_limit"] += 1
                 raise OverloadedError(
-                    "the DHT has used up its share of max_connections"
+                    "DHT connection limit reached (a share of max_connections)"
                 )
             self._context.counts["connections.ended.dht_idle"] += 1
             await self.close(idle)
@@ -209,8 +210,8 @@ class Connections:
         if connected >= self._max_connections:
             self._context.counts["connections.refused.limit"] += 1
             raise OverloadedError(
-                f"{connected} peers are connected; p2p.max_connections is "
-                f"{self._max_connections}"
+                f"connection limit reached: {connected} peers connected "
+                f"(p2p.max_connections is {self._max_connections})"
             )
 
     async def close(self, peer_id: PeerId, reason: CloseReason = "local") -> None:

@@ -40,12 +40,12 @@ class RecordRules(Protocol):
     """Record validation and selection. All methods MUST be fast and MUST NOT raise."""
 
     def valid(self, key: str, value: bytes) -> bool:
-        """Whether `value` may be stored under `key` now."""
+        """Return whether `value` is currently valid for `key`."""
 
     def select(self, key: str, values: Sequence[bytes]) -> int | None:
-        """Return the index of the best of `values`; of equal ones, the last.
+        """Return the index of the best valid value, or None if none is valid.
 
-        None if none of them is valid. Must not depend on their order.
+        Among equal values the last wins; otherwise the choice must not depend on order.
         """
 
     def refused(self, reason: str) -> None:
@@ -78,7 +78,7 @@ class DhtHost(Protocol):
         """
 
     async def put(self, key: str, value: bytes) -> StoredValue:
-        """Store `value` here and at the peers closest to `key`.
+        """Store `value` locally and on the peers closest to `key`.
 
         Args:
             key: At most 128 bytes of UTF-8.
@@ -104,19 +104,19 @@ class DhtHost(Protocol):
         """
 
     async def provide(self, key: str) -> int:
-        """Register as a provider of `key`; return how many other peers list this peer.
+        """Register as a provider of `key`; return the number of peers that confirmed.
 
         Returns 0 without sending requests if this peer has no address.
         """
 
     async def find_providers(self, key: str, limit: int) -> tuple[Contact, ...]:
-        """Return up to `limit` other providers of `key`, as reported by its holders."""
+        """Return up to `limit` other providers of `key`, as reported by the closest peers."""
 
     async def announce(self) -> None:
-        """Send our changed addresses to the connected peers."""
+        """Push this peer's updated addresses to connected peers."""
 
     async def refresh(self) -> None:
-        """Look up the peers closest to this one and remove expired entries."""
+        """Refresh the routing table with a self-lookup and remove expired entries."""
 
     def table_size(self) -> int:
-        """Size of the routing table."""
+        """Return the size of the routing table."""

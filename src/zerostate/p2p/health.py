@@ -57,7 +57,7 @@ PING_TIMEOUT_S: Final = 5.0
 """Timeout of a health check's ping; with default settings the watchdog fires earlier."""
 
 FIRST_CHECK_S: Final = 1.0
-"""Minimum delay before a new peer's first check, so that its actual work goes first."""
+"""Minimum delay before a new peer's first check, so that application traffic goes first."""
 
 FIRST_SPREAD_S: Final = 4.0
 """Window over which the first checks are staggered.
@@ -204,7 +204,7 @@ class HealthReport:
     """The peer that was checked."""
 
     at_unix_ns: int
-    """When the check ended, in nanoseconds since the Unix epoch."""
+    """Completion time of the check, in nanoseconds since the Unix epoch."""
 
     round_trip_s: float | None = None
     """Round-trip time of one ping, in seconds; None if it failed."""
@@ -213,7 +213,7 @@ class HealthReport:
     """Remote clock minus local clock; None if it could not be measured."""
 
     clock_error_ns: int | None = None
-    """The true offset is within this of `clock_offset_ns`, if the peer was honest."""
+    """Error bound of `clock_offset_ns`, assuming that the peer is honest."""
 
     failure: str | None = None
     """Error code of the failure; None if the peer responded."""
@@ -221,10 +221,10 @@ class HealthReport:
 
 @dataclass(frozen=True, slots=True)
 class RoundTrips:
-    """A histogram of all round trips, by `ROUND_TRIP_BOUNDS_S`."""
+    """Histogram of round-trip times, bucketed by `ROUND_TRIP_BOUNDS_S`."""
 
     counts: tuple[int, ...]
-    """Round trips in each bucket, not cumulative."""
+    """Non-cumulative bucket counts."""
 
     sum_s: float
 
@@ -255,7 +255,7 @@ class Health:
         return await self._check(peer_id, is_background=False)
 
     def reports(self) -> Mapping[PeerId, HealthReport]:
-        """Return the last report of each peer, some disconnected ones included."""
+        """Return the latest report of each peer, including some disconnected peers."""
         return dict(self._reports)
 
     def round_trips(self) -> RoundTrips:

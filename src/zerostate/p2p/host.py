@@ -18,7 +18,7 @@ MESSAGE_PROTOCOL: Final = "/zerostate/message/1"
 
 @dataclass(frozen=True, slots=True)
 class PendingConnection:
-    """A new connection that is not admitted yet."""
+    """A new connection awaiting admission."""
 
     peer_id: PeerId | None
     """The remote peer; None for an incoming connection before its handshake."""
@@ -49,7 +49,7 @@ class ConnectionPath:
 
 
 class Stream(Protocol):
-    """An ordered, reliable pair of byte streams with one authenticated peer."""
+    """A reliable, ordered, bidirectional byte stream to an authenticated peer."""
 
     @property
     def remote(self) -> PeerId:
@@ -103,7 +103,7 @@ class HostListener(Protocol):
         """Return the protocols accepted for inbound streams; the result must be constant."""
 
     def admits(self, pending: PendingConnection) -> bool:
-        """Whether a connection may be used; if not, the host closes it silently.
+        """Return whether to admit a connection; the host silently closes a rejected one.
 
         Called when a connection comes in, and for each connection after the handshake
         has authenticated the peer.
@@ -145,7 +145,7 @@ class RelayLimits:
     """Maximum bytes per circuit, in both directions combined."""
 
     reservation_s: float
-    """How long a reservation is valid unless it is renewed, in seconds."""
+    """Lifetime of a reservation unless it is renewed, in seconds."""
 
 
 class RelayListener(Protocol):
@@ -157,10 +157,10 @@ class RelayListener(Protocol):
     """
 
     def relays_for(self, peer_id: PeerId) -> bool:
-        """Whether this peer relays for `peer_id` at all."""
+        """Return whether `peer_id` may use this relay."""
 
     def granted(self, peer_id: PeerId) -> None:
-        """A reservation was granted or renewed."""
+        """Report that a reservation was granted or renewed."""
 
     def forwarding(
         self, source: PeerId, destination: PeerId
@@ -177,7 +177,7 @@ class RelayListener(Protocol):
         """
 
     def circuit_ended(self, passed_bytes: int, reason: str) -> None:
-        """A circuit that this peer relayed has ended.
+        """Report the end of a circuit that this peer relayed.
 
         Args:
             passed_bytes: Bytes forwarded in both directions combined.
@@ -261,7 +261,7 @@ class Host(Protocol):
         """
 
     def connected(self) -> frozenset[PeerId]:
-        """The connected peers."""
+        """Return the connected peers."""
 
     async def open_stream(
         self, peer_id: PeerId, protocol: str = MESSAGE_PROTOCOL
@@ -283,9 +283,9 @@ class Host(Protocol):
         """
 
     def last_received_s(self, peer_id: PeerId) -> float:
-        """Return the trio time at which bytes of any kind last arrived from a peer.
+        """Return the trio time at which data last arrived from a peer.
 
-        Minus infinity if that is unknown: not connected, or only through a relay.
+        The result is negative infinity if the peer is disconnected or only relayed.
         """
 
     async def subscribe(self, topic: str) -> None:
@@ -326,7 +326,7 @@ class Host(Protocol):
 
 
 class HostOpener(Protocol):
-    """Creates a running `Host`."""
+    """Factory for a running `Host`."""
 
     def __call__(self, listener: HostListener, /) -> AbstractAsyncContextManager[Host]:
         """Return a context manager that runs a listening host and closes it on exit.

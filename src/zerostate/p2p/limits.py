@@ -64,7 +64,7 @@ class FairShares:
         return self._held[peer_id]
 
     def take(self, peer_id: PeerId, amount: int = 1) -> bool:
-        """Acquire `amount` for `peer_id` if its fair share allows; return whether it did."""
+        """Acquire `amount` for `peer_id`; return False if that would exceed its fair share."""
         if self._held[peer_id] + amount > self._free:
             return False
         self._free -= amount
@@ -72,19 +72,19 @@ class FairShares:
         return True
 
     def take_handler(self, author: PeerId) -> None:
-        """Take a slot to handle a message of `author`.
+        """Acquire a handler slot for a message from `author`.
 
         Raises:
             OverloadedError: All slots are in use, or `author` has reached its share.
         """
         if not self.take(author):
             raise OverloadedError(
-                f"{self.held_by(author)} handlers are running for {author}, "
-                f"{self._free} more are free for others"
+                f"handler limit reached for {author}: {self.held_by(author)} "
+                f"running, {self._free} reserved for other peers"
             )
 
     async def wait_and_take(self, peer_id: PeerId, amount: int) -> None:
-        """Take `amount` for `peer_id` as soon as its fair share allows.
+        """Acquire `amount` for `peer_id`, waiting until its fair share allows.
 
         Waits forever if `amount` exceeds the capacity; the caller sets the deadline.
         """
@@ -110,7 +110,7 @@ class PeerSlots:
 
     @contextmanager
     def take(self, peer_id: PeerId) -> Iterator[bool]:
-        """Hold a slot inside the block, and yield True; False if none is free."""
+        """Hold a slot for the duration of the block; yield whether one was acquired."""
         is_full = self._total is not None and self._held.total() >= self._total
         if is_full or self._held[peer_id] >= self._per_peer:
             yield False
@@ -126,7 +126,7 @@ class PeerSlots:
 
 @final
 class Pacer:
-    """Token bucket on which callers wait in FIFO order; those beyond `max_waiting` are rejected."""
+    """Blocking token bucket with a FIFO queue of at most `max_waiting` callers."""
 
     def __init__(self, *, rate_per_s: float, burst: int, max_waiting: int) -> None:
         self._rate_per_s: Final = rate_per_s
@@ -168,11 +168,11 @@ class GossipRateLimiter:
         self._authors = _table(config.gossip_author_rate_per_s)
 
     def may_forward(self, forwarder: PeerId) -> bool:
-        """Charge the forwarder of an unparsed message; return whether it is within its limit."""
+        """Apply the per-forwarder rate limit; return whether the message is allowed."""
         return self._forwarders.take(forwarder, self._clock.monotonic_ns())
 
     def may_write(self, author: PeerId) -> bool:
-        """Charge the author of a new message; return whether it is within its limit."""
+        """Apply the per-author rate limit; return whether the message is allowed."""
         return self._authors.take(author, self._clock.monotonic_ns())
 
 

@@ -27,7 +27,7 @@ def quiet_libp2p_logs() -> None:
 
 
 def keep_libp2p_quiet() -> None:
-    """Repeat `quiet_libp2p_logs`, if it was called before.
+    """Reapply `quiet_libp2p_logs` if it is in effect.
 
     Call this after importing libp2p, which resets its logger's level and handlers.
     """

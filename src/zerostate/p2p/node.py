@@ -119,7 +119,7 @@ class PeerNode:
         return await self._connections.connect(address)
 
     def keep_connected(self, address: str) -> None:
-        """Dial the peer at `address` now, and again after each loss.
+        """Maintain a connection to the peer at `address`, redialling after each disconnect.
 
         Returns immediately. Redials use exponential backoff from ``redial_after_s`` up
         to ``redial_cap_s``; failures are counted (``redial.failed``).
@@ -185,7 +185,7 @@ class PeerNode:
     async def deliver_direct(
         self, published: Published, peer_id: PeerId, *, timeout_s: float | None = None
     ) -> bool:
-        """Send a published message again, on a direct stream to one peer.
+        """Resend a published message to one peer on a direct stream.
 
         The receiver deduplicates it across all routes, and acknowledges it without
         waiting for the handler to finish.
@@ -318,10 +318,9 @@ class PeerNode:
         return self._context.trust.is_trusted
 
     async def disconnect(self, peer_id: PeerId) -> None:
-        """Close the connections with a peer; does nothing if there are none.
+        """Close all connections to a peer, if any.
 
-        Completes even if it is cancelled. A peer of `keep_connected` is dialled again
-        soon.
+        Shielded from cancellation. A peer passed to `keep_connected` is redialled.
         """
         await self._connections.close(peer_id)
 
@@ -355,7 +354,7 @@ class PeerNode:
         return self._context.presence.peers()
 
     def stats(self) -> Mapping[str, int]:
-        """Return all counters; those that are still 0 may be absent."""
+        """Return all counters; zero counters may be omitted."""
         refused = {f"refused.{reason}": n for reason, n in self._codec.refused.items()}
         trust = {f"trust.{name}": n for name, n in self._context.trust.stats().items()}
         measured = dict(self._codec.counts) | dict(self._gossip.stats())

@@ -12,7 +12,7 @@ from zerostate.p2p.host import MESSAGE_PROTOCOL, PendingConnection, Stream
 from zerostate.p2p.trust import AccessList
 
 SERVED_PROTOCOLS: Final = frozenset({MESSAGE_PROTOCOL, CLOCK_PROTOCOL})
-"""Protocols for which peers may open streams, beside the transport's own."""
+"""Protocols accepted for inbound streams, in addition to the transport's own."""
 
 StreamServer = Callable[[Stream], Awaitable[None]]
 """Serves one stream until it ends. Never raises."""
@@ -20,7 +20,7 @@ StreamServer = Callable[[Stream], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Session:
-    """The time from a peer's first connection to the end of its last one."""
+    """A peer's session, which lasts while it has at least one connection."""
 
     started_at_s: float = field(default_factory=trio.current_time)
 

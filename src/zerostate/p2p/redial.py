@@ -44,7 +44,7 @@ class Redial:
         self._addresses: dict[PeerId, str] = {}
 
     def keep(self, address: str) -> None:
-        """Dial `address` now, and again after each loss, until this peer stops.
+        """Maintain a connection to `address`, redialling after each disconnect.
 
         A second address for the same peer replaces the first. This peer's own address
         is ignored, so that all peers can share one list.

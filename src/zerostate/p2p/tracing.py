@@ -372,7 +372,7 @@ class P2PTracer(LayerTracer):
         )
 
     def record_peers(self, span: Span, peers: int) -> None:
-        """Record for how many neighbours a published message was queued."""
+        """Record the number of peers that a published message was queued for."""
         span.set_attribute(attr.GOSSIP_PEERS, peers)
 
 

@@ -114,7 +114,9 @@ class AccessList:
         reason = self.refusal(peer_id)
         if reason is not None:
             self._counts[f"connections.refused.{reason}"] += 1
-            raise PeerDeniedError(f"{peer_id} is {reason.replace('_', ' ')} here")
+            raise PeerDeniedError(
+                f"{peer_id} is {reason.replace('_', ' ')} by the local access list"
+            )
 
     def admits(self, pending: PendingConnection) -> bool:
         reason = None if pending.peer_id is None else self.refusal(pending.peer_id)
@@ -134,10 +136,10 @@ class AccessList:
         return reason is None
 
     def check_gossip(self, peer_id: PeerId) -> None:
-        """Check that gossip from `peer_id`, its author or forwarder, is accepted.
+        """Check that `peer_id` is allowed to author or forward gossip.
 
         Raises:
-            MessageRefusedError: It is not; the caller counts the reason.
+            MessageRefusedError: The peer is denied. The caller counts the rejection.
         """
         reason = self.refusal(peer_id)
         if reason is not None:
@@ -183,7 +185,7 @@ class Trust:
         self.relations: Final = Relations()
 
     def add(self, peer_id: PeerId) -> None:
-        """Treat `peer_id` as a peer that the operator has configured."""
+        """Mark `peer_id` as known, as if the operator had configured it."""
         self._known.add(peer_id)
 
     def relation(self, peer_id: PeerId) -> Relation:
@@ -207,7 +209,7 @@ class Trust:
         forwarder: PeerId | None = None,
         may_continue: bool = True,
     ) -> Admission:
-        """Decide whether to accept an authenticated message's trace context; charge its author."""
+        """Apply the trust policy and rate limits to an authenticated message's trace context."""
         return self._gate.admit(
             message.carrier,
             author=message.author,

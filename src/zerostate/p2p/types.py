@@ -67,13 +67,13 @@ class Message:
     """One of `REGISTERED_TYPES`."""
 
     author: PeerId
-    """The peer that signed it; on a direct stream also the one that sent it."""
+    """The signer; on a direct stream, also the sender."""
 
     to: PeerId | None
     """The recipient; None for a broadcast on the topic."""
 
     topic: str | None
-    """Gossip topic; None for messages made for a direct stream."""
+    """Gossip topic; None for a direct message."""
 
     sent_unix_ns: int
     """Send time by the author's clock."""
@@ -85,7 +85,7 @@ class Message:
     """The author's trace context, covered by the signature."""
 
     body: bytes
-    """The payload of the layer above."""
+    """The application payload."""
 
     sequence: int
     """Sequence number per author and topic, starting at 1; 0 for direct messages."""
@@ -115,7 +115,7 @@ class Published:
 
     message_id: MessageId
     envelope: bytes
-    """The signed bytes, the same for all peers."""
+    """The signed envelope, identical for all recipients."""
 
     peers: int
     """Number of neighbours for which it was queued; receipt is not confirmed.
@@ -128,14 +128,10 @@ class Published:
 
 
 def require_registered(message_type: str) -> str:
-    """Return `message_type` if it is registered.
-
-    Raises:
-        UnknownMessageTypeError: It is not in `REGISTERED_TYPES`.
-    """
+    """Return `message_type`, or raise `UnknownMessageTypeError` if it is not registered."""
     if message_type not in REGISTERED_TYPES:
         known = ", ".join(sorted(REGISTERED_TYPES))
         raise UnknownMessageTypeError(
-            f"{message_type[:40]!r}; registered types: {known}"
+            f"unknown message type {message_type[:40]!r}; registered types: {known}"
         )
     return message_type

@@ -71,7 +71,7 @@ class PaymentConfig:
     """Lifetime of channels that this peer opens, in seconds; it closes them on expiry."""
 
     max_own_deposit: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
-    """Maximum that this peer deposits in a channel opened by another peer."""
+    """Maximum amount that this peer deposits in a channel opened by another peer."""
 
     max_exposure: Minor | None = None
     """Maximum unwithdrawn amount that one channel may owe this peer. Further payments
@@ -83,7 +83,7 @@ class PaymentConfig:
     state of every funded channel. At most `MAX_WATCHTOWERS`."""
 
     max_deposit: Minor = Minor(MAX_AMOUNT)  # noqa: RUF009  # a NewType of an int
-    """Largest deposit that this peer makes or accepts."""
+    """Maximum deposit that this peer makes or accepts."""
 
     request_timeout_s: float = 10.0
     """Timeout of a request to a counterparty, in seconds."""

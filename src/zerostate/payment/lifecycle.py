@@ -17,7 +17,7 @@ from zerostate.units import Minor
 
 
 class Phase(StrEnum):
-    """The phases of a channel, in order. Only an open one accepts payments."""
+    """Lifecycle phases of a channel, in order. Only `OPEN` accepts payments."""
 
     OPENING = "opening"
     """Proposed or agreed, but its deposit is not confirmed."""
@@ -38,7 +38,7 @@ class SignedFinal:
     final: FinalState
     payer_signature: bytes
     payee_signature: bytes = b""
-    """Empty in a proposal."""
+    """The payee's signature; empty in a proposal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class SignedWithdrawal:
     withdrawal: Withdrawal
     payer_signature: bytes
     payee_signature: bytes = b""
-    """Empty in a proposal."""
+    """The payee's signature; empty in a proposal."""
 
 
 Pending = SignedFinal | SignedWithdrawal
@@ -99,7 +99,7 @@ class Lifecycle:
 
     @property
     def was_funded(self) -> bool:
-        """Whether its deposit was ever confirmed."""
+        """Whether the channel's deposit was ever confirmed."""
         # A channel that was abandoned before funding has no settlement.
         abandoned = self.phase is Phase.SETTLED and self.settlement is None
         return self.phase is not Phase.OPENING and not abandoned
@@ -112,7 +112,7 @@ class Fund:
 
 @dataclass(frozen=True, slots=True)
 class Abandon:
-    """The payee no longer waits for the deposit."""
+    """The payee stopped waiting for the deposit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +120,7 @@ class SignPending:
     """This peer signed a final state or a withdrawal."""
 
     pending: Pending
-    """Includes the payee's signature if this peer is the payee."""
+    """The signed proposal; includes the payee's signature if this peer is the payee."""
 
     send_unix_s: int | None = None
 
@@ -152,11 +152,11 @@ class Dispute:
 
 @dataclass(frozen=True, slots=True)
 class Withdraw:
-    """A state with this nonce is confirmed on the chain."""
+    """A state with `nonce` was confirmed on chain."""
 
     nonce: int
     withdrawal: Withdrawal | None
-    """None if the state is not a withdrawal."""
+    """The confirmed withdrawal; None if the state is not a withdrawal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +171,7 @@ class Settle:
     """The channel is settled on the chain."""
 
     nonce: int
-    """States with a higher nonce are void, so their tasks can be paid on another channel."""
+    """The settled nonce. Later states are void, so their tasks can be paid on another channel."""
 
     tx_hash: str
     settlement: str

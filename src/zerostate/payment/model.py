@@ -41,7 +41,7 @@ class Settlement:
 
     block_number: int
     gas_used: int
-    """Gas used by that transaction."""
+    """Gas used by the settlement transaction."""
 
     cooperative: bool
     """True for a co-signed final state, False for a unilateral close."""
@@ -103,7 +103,7 @@ class ChannelView:
     """
 
     is_compared: bool
-    """False from a restore until the channel is synced; nothing is signed meanwhile."""
+    """Whether the channel is synced. After a restore, nothing is signed until it is."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,10 +111,10 @@ class PaymentVerdict:
     """The result of checking a payment and its receipt against each other."""
 
     receipt_verified: bool
-    """The executor signed the receipt, and its task, requester and price match."""
+    """Whether the executor signed the receipt, and its task, requester and price match."""
 
     payment_verified: bool
-    """Both parties signed the state, and it pays that executor for that receipt."""
+    """Whether both parties signed a state that pays the executor for the receipt."""
 
     problems: tuple[str, ...]
     """All verification failures; empty if both are verified."""
@@ -137,13 +137,13 @@ Expects = Callable[[TaskId], ExpectedPayment | None]
 
 @dataclass(frozen=True, slots=True)
 class ExpectedStream:
-    """A task that is paid while it runs."""
+    """Payment terms of a task that is paid incrementally while it runs."""
 
     manifest_sha256: str
     """Hex SHA-256 of the signed manifest, which payments reference until there is a receipt."""
 
     max_total: Minor
-    """Maximum that may be paid before the receipt fixes the price."""
+    """Maximum amount payable before the receipt determines the price."""
 
 
 ExpectsStream = Callable[[TaskId], ExpectedStream | None]

@@ -16,7 +16,8 @@ from zerostate.payment.model import Payment
 from zerostate.units import Minor
 
 MAX_WAITING: Final = 256
-"""Maximum waiters per key. Each holds it for at most one request timeout, bounding the wait."""
+"""Maximum waiters per key. Each holds the lock for at most one request timeout, which bounds the wait.
+"""
 
 
 @final
@@ -91,7 +92,7 @@ class _Hold(AbstractAsyncContextManager[None]):
 class QueuedPayment:
     payment: TaskPayment
     trace_context: str | None
-    """W3C ``traceparent`` of its span."""
+    """W3C ``traceparent`` of the payment's span."""
 
     paid: Payment | None = None
     """The completed payment, if another call included it in a batch."""
@@ -150,7 +151,7 @@ class PaymentQueue:
     def take(
         self, channel_id: ChannelId, leader: QueuedPayment, balance: Minor
     ) -> tuple[QueuedPayment, ...]:
-        """Dequeue `leader` and the payments that fit in `balance`; return the latter.
+        """Dequeue `leader`, and return the other payments that fit in its batch within `balance`.
 
         The caller must pass them to `wake`, even after an error.
         """

@@ -72,7 +72,7 @@ class ChannelState:
     """The on-chain lifecycle; None for an unfunded channel."""
 
     unsynced: bool = False
-    """Restored from a backup and not yet synced with the counterparty."""
+    """Whether the channel was restored from a backup and has not been synced since."""
 
     @property
     def channel_id(self) -> ChannelId:
@@ -120,7 +120,7 @@ class Propose:
 
 @dataclass(frozen=True, slots=True)
 class BindPayee:
-    """The payee's address became known from a verified binding."""
+    """The payee's address was obtained from a verified binding."""
 
     terms: ChannelTerms
     """The channel's terms with the payee's address (`with_payee`)."""
@@ -135,7 +135,7 @@ class CounterSign:
 
 @dataclass(frozen=True, slots=True)
 class Supersede:
-    """A state with this nonce is confirmed on the chain."""
+    """A state with `nonce` was confirmed on chain."""
 
     nonce: int
 
@@ -218,8 +218,8 @@ def check_next(
         )
     if update.net != state.balance_payee + increment:
         raise PaymentError(
-            f"the payee's balance cannot become {update.net}: it is "
-            f"{state.balance_payee} and the payment is {increment}"
+            f"invalid payee balance {update.net}: expected {state.balance_payee} "
+            f"plus the payment of {increment}"
         )
 
 
@@ -302,7 +302,7 @@ def _check_accepts_payments(state: ChannelState) -> None:
             f"the deposit of {state.channel_id} is not confirmed on the chain yet; retry later"
         )
     reason = "a withdrawal is in progress" if life.phase is Phase.OPEN else life.phase
-    raise ChannelFrozenError(f"{state.channel_id} accepts no payments now: {reason}")
+    raise ChannelFrozenError(f"{state.channel_id} is not accepting payments: {reason}")
 
 
 def _check_payments(update: ChannelUpdate) -> None:

@@ -52,7 +52,7 @@ class Opening:
 
     deposit_payee: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
     window_s: int = 0
-    """0 for an unfunded channel."""
+    """Challenge window in seconds; 0 for an unfunded channel."""
 
     expires_unix_s: int = 0
 

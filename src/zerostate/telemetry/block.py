@@ -47,8 +47,7 @@ class SpanBlock(AbstractContextManager[Span]):
 
     A failure sets the status to ERROR with ``error.type``; cancellation sets
     ``zerostate.cancelled`` and leaves the status unset. Domain ids in `attributes` are
-    bound
-    to log lines inside the block. No span is started while tracing is suppressed.
+    bound to log lines inside the block. No span is started while tracing is suppressed.
 
     Do not use around a ``yield``: the span would stay current in the generator's consumer.
     """
@@ -168,7 +167,7 @@ class SpanBlock(AbstractContextManager[Span]):
             detach(self._outer_token)
 
     def adopt(self, name: str, attributes: Mapping[str, AttributeValue]) -> bool:
-        """Try to reuse this block's span for an equivalent nested span; return whether it worked.
+        """Reuse this block's span for an equivalent nested span; return True on success.
 
         A span can be adopted once, if the names match and no shared attribute differs.
         Additional `attributes` are set on the span.

@@ -70,7 +70,7 @@ def bind(ids: Mapping[str, str]) -> Token[_Ids]:
 
 
 def bind_new(ids: Mapping[str, str]) -> Token[_Ids] | None:
-    """Bind `ids` and return a token, or return None if that would change nothing."""
+    """Bind `ids` and return a token for `unbind`, or None if they are already bound."""
     if not ids or ids.items() <= _IDS.get().items():
         return None
     return bind(ids)

@@ -25,7 +25,7 @@ LOGS_PATH: Final = "/v1/logs"
 
 
 def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
-    """Return all destinations; none if OTEL_TRACES_EXPORTER is "none".
+    """Return the configured destinations; empty if OTEL_TRACES_EXPORTER is "none".
 
     Raises:
         ConfigError: `TelemetryConfig.destinations` is empty.

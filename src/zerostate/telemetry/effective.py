@@ -50,8 +50,8 @@ UNKNOWN_SERVICE: Final = "unknown_service"
 """Prefix of the default service name (OpenTelemetry semantic conventions, "Service")."""
 
 SUSPICIOUS_TIMEOUT_S: Final = 0.1
-"""A timeout below this was probably meant in seconds rather than milliseconds, which is
-how the OpenTelemetry SDK for Python interprets the variable.
+"""Timeouts below this threshold were probably given in seconds instead of milliseconds,
+as the OpenTelemetry SDK for Python expects.
 """
 
 _LIMITS: Final = {
@@ -93,7 +93,7 @@ class EffectiveConfig:
     logger: logging.Logger
     origins: tuple[Origin, ...]
     exporters: tuple[str, ...] = ("otlp",)
-    """Used if `destinations` is None."""
+    """Exporter names; used only if `destinations` is None."""
     is_insecure: bool = True
     log_level: int | None = None
     """Level to set on `logger`; None leaves it unchanged."""

@@ -26,7 +26,7 @@ TRACES_PATH: Final = "/v1/traces"
 """Appended to a base URL (OTLP specification, "OTLP/HTTP Request")."""
 
 DEFAULT_HTTP_ENDPOINT: Final = "http://localhost:4318"
-"""OpenTelemetry protocol exporter specification, "Endpoint URLs for OTLP/HTTP"."""
+"""Default endpoint (OTLP exporter specification, "Endpoint URLs for OTLP/HTTP")."""
 
 DEFAULT_GRPC_ENDPOINT: Final = "http://localhost:4317"
 
@@ -35,7 +35,7 @@ _ENDPOINT: Final = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_EN
 _INSECURE: Final = ("OTEL_EXPORTER_OTLP_TRACES_INSECURE", "OTEL_EXPORTER_OTLP_INSECURE")
 
 _GRPC_ENDPOINT: Final = re.compile(r"(https?://)?[^/]+:4317/?")
-"""An endpoint with the standard port of OTLP/gRPC and no path."""
+"""Pattern of an endpoint with the standard OTLP/gRPC port and no path."""
 
 _HTTPS_PORT: Final = 443
 _NAME: Final = "otlp_endpoint"
@@ -44,7 +44,7 @@ _NAME: Final = "otlp_endpoint"
 def endpoint_setting(
     config: TelemetryConfig, settings: Settings, *, is_grpc: bool
 ) -> tuple[str, bool]:
-    """Return the complete URL, and whether the connection is unencrypted."""
+    """Return the full endpoint URL and whether the connection is unencrypted."""
     complete = _grpc_target(settings) if is_grpc else _http_url
     default = DEFAULT_GRPC_ENDPOINT if is_grpc else DEFAULT_HTTP_ENDPOINT
 
@@ -88,7 +88,7 @@ def _with_traces_path(url: str) -> str:
 
 
 def _grpc_target(settings: Settings) -> Callable[[str], tuple[str, bool]]:
-    """Return a function that completes a gRPC endpoint.
+    """Return a parser that expands a gRPC endpoint into (target, is_insecure).
 
     Headers often carry API keys, so an endpoint without a scheme is encrypted unless it
     is local or OTEL_EXPORTER_OTLP_INSECURE is true.

@@ -39,8 +39,10 @@ _CERTIFICATE: Final = (
     "OTEL_EXPORTER_OTLP_CERTIFICATE",
 )
 _BUNDLE: Final = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
-"""The OpenTelemetry SDK sends OTLP/HTTP with requests, which reads these. Companies whose
-proxies intercept TLS set them."""
+"""CA bundle variables read by requests, the OpenTelemetry SDK's HTTP client.
+
+They are common behind TLS-intercepting proxies.
+"""
 
 _NO_CERTIFICATE: Final = "connecting without a client certificate"
 _CLIENT_CERTIFICATE: Final = (

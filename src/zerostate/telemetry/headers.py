@@ -148,7 +148,7 @@ class ParsedBaggage(NamedTuple):
     """Matches with the groups key, encoded value and properties."""
 
     is_complete: bool
-    """False if any member was dropped."""
+    """Whether all members were retained."""
 
     def render(self) -> str:
         """Return the members as a header value."""
@@ -190,8 +190,7 @@ def encode_baggage(entries: Mapping[str, object]) -> tuple[str, bool]:
     """Return `entries` as a header value, and whether all entries were included.
 
     Keys that are not tokens (RFC 7230, section 3.2.6) are skipped, and so are entries
-    beyond
-    the limits.
+    beyond the limits.
     """
     members: list[str] = []
     length = -1

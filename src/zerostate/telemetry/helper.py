@@ -50,8 +50,7 @@ class TraceHelper:
 
         The outcome is recorded on exit: a failure sets the status to ERROR with
         ``error.type`` (unwrapping exception groups), while cancellation does not. Do
-        not use
-        around a ``yield``.
+        not use around a ``yield``.
 
         Args:
             name: Low-cardinality span name; put variable data in attributes.

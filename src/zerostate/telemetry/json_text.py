@@ -24,13 +24,13 @@ STRING: Final = r'"(?:[^"\\]++|\\.)*+"'
 """Pattern of a string in valid JSON."""
 
 _EMBEDDED_DEPTH: Final = 6
-"""Levels charged for JSON inside a string, which is shortened in several attempts."""
+"""Depth cost of JSON embedded in a string, whose truncation takes several passes."""
 
 _MIN_ELEMENT_CHARS: Final = 200
-"""Old array elements are omitted instead of being shortened below this length."""
+"""Minimum length of a truncated array element; older elements are omitted instead."""
 
 _MIN_MEMBER_CHARS: Final = 24
-"""Equivalent minimum for object members; large enough for any double."""
+"""Minimum length of a truncated object member; large enough for any double."""
 
 # Numbers are not converted: int() rejects more than 4,300 digits.
 DECODER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
@@ -51,13 +51,11 @@ def is_json(text: str) -> bool:
 
 
 def shorten_json(text: str, max_chars: int, *, keeps_ends: bool = False) -> str | None:
-    """Return valid JSON of at most `max_chars`; None if `text` is not JSON or none fits.
+    """Truncate JSON `text` to at most `max_chars`; return None if it is invalid or cannot fit.
 
     Long strings are shortened first. If that is not enough, arrays lose their first
-    elements and
-    objects their last members. The last element of an array, which is the newest
-    message of a
-    conversation, stays complete if it fits.
+    elements and objects their last members. The last element of an array, which is the
+    newest message of a conversation, stays complete if it fits.
 
     `keeps_ends` removes the middle of a string instead of its end. Use it only for redacted
     text: the end could hold a secret whose name was in the middle.

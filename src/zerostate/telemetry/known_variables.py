@@ -112,8 +112,11 @@ _UNSUPPORTED: Final = {
 """Unsupported trace variables by prefix, with the reason and the fallback."""
 
 _MIN_SIMILARITY_RATIO: Final = 0.88
-"""Names at least this similar count as misspelt. That allows for a wrong letter or two, or
-a missing short word. The names that other SDKs use are less similar."""
+"""Similarity threshold for reporting a misspelling.
+
+It allows one or two wrong letters or a missing short word, but excludes the variables
+of other SDKs.
+"""
 
 
 def ineffective_variables(environ: Mapping[str, str]) -> Iterator[VariableProblem]:

@@ -12,8 +12,7 @@ class ForkSafeLock:
     """A mutex that is reset in a forked child.
 
     Another thread may hold the lock during the fork. That thread does not exist in the
-    child,
-    so the lock would never be released.
+    child, so the lock would never be released.
     """
 
     __slots__ = ("__weakref__", "_lock")

@@ -16,8 +16,8 @@ def record_error(span: Span, failure: BaseException) -> None:
     """Record `failure` on `span` and set its status to ERROR.
 
     ``error.type`` is the ``code`` of a ZeroState error (the peer's code for a remote
-    error),
-    or the class name of any other exception. Has no effect on a span that has ended.
+    error), or the class name of any other exception. Has no effect on a span that has
+    ended.
     """
     span.record_exception(failure)
     span.set_attribute(attr.ERROR_TYPE, error_type(failure))

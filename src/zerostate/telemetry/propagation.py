@@ -61,7 +61,7 @@ _RANDOM: Final = 0x02
 """The W3C random-trace-id flag. OpenTelemetry only defines a constant for it from 1.42."""
 
 _KNOWN_FLAGS: Final = TraceFlags.SAMPLED | _RANDOM
-"""All other flags "MUST be set to zero" in version 00 (section 3.2.2.5)."""
+"""Defined trace flags; all others must be zero in version 00 (section 3.2.2.5)."""
 
 _TRACEPARENT: Final = re.compile(
     r"[ \t]*+([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?[ \t]*",
@@ -86,9 +86,8 @@ class W3CPropagator(TextMapPropagator):
     """Combined Trace Context and Baggage propagator, installed by `init_tracer`.
 
     Stricter than OpenTelemetry's: duplicate traceparent headers are rejected, other
-    repeated
-    headers are joined, and limits are enforced. Only defined flags are preserved: sampled
-    and, in version 00, random.
+    repeated headers are joined, and limits are enforced. Only defined flags are
+    preserved: sampled and, in version 00, random.
 
     Args:
         carries_span: Propagate Trace Context.
@@ -111,9 +110,8 @@ class W3CPropagator(TextMapPropagator):
         """Return `context` with the remote span and baggage from `carrier`.
 
         `context` defaults to an empty context rather than the current one, because a
-        handler
-        task may have inherited an unrelated span. Getter failures are counted as
-        ``getter``.
+        handler task may have inherited an unrelated span. Getter failures are counted
+        as ``getter``.
         """
         if context is None or not is_context(context):
             context = Context()
@@ -189,8 +187,7 @@ class TraceCarrier:
         """Return a carrier for `context` (default: the current context).
 
         ``traceparent`` is empty if there is no valid span. Never raises: an invalid
-        context or
-        unreadable span yields an empty carrier, counted as ``context`` in
+        context or unreadable span yields an empty carrier, counted as ``context`` in
         `dropped_headers`.
         """
         if not is_context(context):
@@ -212,9 +209,8 @@ class TraceCarrier:
         """Build a carrier from `headers`, dropping and counting malformed values.
 
         A malformed traceparent also discards tracestate (W3C Trace Context section
-        4.3), but
-        not baggage. Values are normalised: version 00, no optional whitespace, within
-        limits.
+        4.3), but not baggage. Values are normalised: version 00, no optional
+        whitespace, within limits.
         """
         baggage = _values(headers, BAGGAGE, HEADER_GETTER)
         text = _clean_baggage(",".join(baggage)) if baggage else ""
@@ -226,7 +222,7 @@ class TraceCarrier:
         return cls(_format_span(span), render(dict(span.trace_state)), text)
 
     def headers(self) -> dict[str, str]:
-        """Return the headers that are not empty."""
+        """Return the non-empty headers."""
         pairs = (
             (TRACEPARENT, self.traceparent),
             (TRACESTATE, self.tracestate),
@@ -238,8 +234,7 @@ class TraceCarrier:
         """Serialise the carrier as ASCII, with one header value per line.
 
         Trailing empty lines are omitted, so a carrier without tracestate or baggage is
-        a bare
-        traceparent.
+        a bare traceparent.
         """
         lines = (self.traceparent, self.tracestate, self.baggage)
         return "\n".join(lines).rstrip("\n").encode("ascii", "replace")
@@ -306,7 +301,7 @@ class TraceCarrier:
 
     @property
     def trace_id(self) -> str:
-        """The carried trace id, 32 hex digits; empty if no span is carried."""
+        """The trace id as 32 hex digits, or "" if the carrier has no span."""
         return self.traceparent[3:35]
 
 

@@ -70,7 +70,7 @@ class SwitchProvider(TracerProvider):
         return getattr(self._current, name)
 
     def switch(self, provider: TracerProvider) -> None:
-        """Delegate to `provider` from now on, including from existing tracers."""
+        """Make `provider` the delegate, including for existing tracers."""
         self._current = provider
         self.generation += 1
 

@@ -12,7 +12,7 @@ MAX_SHOWN_CHARS: Final = 80
 """Maximum length of an invalid value quoted in a message."""
 
 MIN_DELAY_S: Final = 0.1
-"""Used for a delay of 0, in seconds; a real 0 would keep a core busy."""
+"""Delay substituted for 0, which would cause a busy loop."""
 
 _LOG_LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -79,7 +79,7 @@ def parse_boolean(text: str) -> bool:
 
 
 def parse_disabled(text: str) -> bool:
-    """Return whether tracing is enabled, from OTEL_SDK_DISABLED."""
+    """Parse OTEL_SDK_DISABLED and return whether tracing is enabled."""
     return not parse_boolean(text)
 
 
@@ -95,7 +95,7 @@ def one_of(choices: tuple[str, ...]) -> Callable[[str], str]:
 
 
 def parse_log_level(text: str) -> int:
-    """Return the `logging` level for a name; raise `ValueError` if there is none."""
+    """Parse a `logging` level name; raise `ValueError` if it is unknown."""
     return _LOG_LEVELS[one_of(tuple(_LOG_LEVELS))(text)]
 
 
@@ -132,5 +132,5 @@ def parse_delay(max_s: float) -> Callable[[str], float]:
 
 
 def as_ms(seconds: float) -> str:
-    """Format `seconds` as milliseconds, the unit of the variables."""
+    """Format `seconds` as milliseconds, the unit of ``OTEL_*`` variables."""
     return f"{seconds * _MS_PER_S:g}"

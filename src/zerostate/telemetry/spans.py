@@ -67,8 +67,8 @@ class LayerTracer:
 
         The outcome is recorded on exit: a failure sets the status to ERROR with
         ``error.type``; cancellation sets ``zerostate.cancelled`` and leaves the status
-        unset.
-        Do not use around a ``yield``: the span would stay current in the consumer.
+        unset. Do not use around a ``yield``: the span would stay current in the
+        consumer.
 
         Args:
             spec: Span definition from `zerostate.semconv.spans`.

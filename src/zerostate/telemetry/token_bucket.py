@@ -29,7 +29,7 @@ class TokenBucket:
         return self._tokens >= 1.0
 
     def take(self, now_ns: int) -> bool:
-        """Consume one token if available and return whether it was."""
+        """Consume a token; return False if the bucket is empty."""
         if not self.has_token(now_ns):
             return False
         self._tokens -= 1.0
@@ -59,7 +59,7 @@ class BucketTable:
         return self._burst >= 1.0 if bucket is None else bucket.has_token(now_ns)
 
     def take(self, name: str, now_ns: int) -> bool:
-        """Consume one token from the bucket for `name` and return whether it was available."""
+        """Consume a token from the bucket for `name`; return False if it is empty."""
         bucket = self._buckets.get(name)
         if bucket is None:
             bucket = TokenBucket(self._per_second, self._burst, now_ns)

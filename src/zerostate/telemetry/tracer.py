@@ -46,8 +46,7 @@ class TelemetryHandle:
     """Handle to the tracing of this process, returned by `init_tracer`.
 
     As a context manager it shuts down on exit. Recording and export never raise, block
-    beyond
-    the given timeout, or drop a span without counting it in `stats`.
+    beyond the given timeout, or drop a span without counting it in `stats`.
     """
 
     def __init__(self, config: EffectiveConfig) -> None:
@@ -113,8 +112,7 @@ class TelemetryHandle:
         """Export this process's log records to the span receiver until `shutdown`.
 
         Records carry the current trace and span ids and are redacted like spans. Does
-        nothing
-        if telemetry is disabled.
+        nothing if telemetry is disabled.
 
         Args:
             level: Minimum level to export. Logger levels still apply.
@@ -210,19 +208,17 @@ class TelemetryHandle:
 def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
     """Start tracing this process, using ``OTEL_*`` variables for anything not in `config`.
 
-    Installs the global tracer provider and propagator. The propagator is installed even if
-    tracing is disabled, so that context is still forwarded; it is W3C unless
-    OTEL_PROPAGATORS
-    or ``set_global_textmap`` selects another. An existing third-party provider is left in
-    place with a warning, and spans created through the returned handle are still exported.
-    May be called again after `TelemetryHandle.shutdown`.
+    Installs the global tracer provider and propagator. The propagator is installed even
+    if tracing is disabled, so that context is still forwarded; it is W3C unless
+    OTEL_PROPAGATORS or ``set_global_textmap`` selects another. An existing third-party
+    provider is left in place with a warning, and spans created through the returned
+    handle are still exported. May be called again after `TelemetryHandle.shutdown`.
 
     Invalid ``OTEL_*`` variables are ignored with a warning.
 
     Raises:
         ConfigError: `config` is invalid or the installed OpenTelemetry version is
-            unsupported.
-            Nothing is installed in that case.
+            unsupported. Nothing is installed in that case.
     """
     from zerostate.telemetry.versions import check_opentelemetry  # noqa: PLC0415  # once
 

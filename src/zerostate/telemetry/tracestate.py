@@ -97,8 +97,7 @@ def parse_tracestate(value: str) -> dict[str, str] | None:
     """Return the members of a combined tracestate header in order, or None if it is malformed.
 
     Any error invalidates the entire header (section 3.3). For duplicate keys the first
-    wins,
-    because writers move updated members to the front.
+    wins, because writers move updated members to the front.
     """
     if len(value) > MAX_TRACESTATE_PARSED_CHARS:
         return None

@@ -1,10 +1,9 @@
 """Trust policy for incoming trace context, based on the authenticated author.
 
 Blindly continuing a caller's trace lets it overload the tracer, force sampling, inject
-spans
-into other traces and set baggage (W3C Trace Context, section 7, "Security Considerations").
-`TrustPolicy` defines how each author is treated; `TrustGate` enforces it with rate limits
-and counts the decisions.
+spans into other traces and set baggage (W3C Trace Context, section 7, "Security
+Considerations"). `TrustPolicy` defines how each author is treated; `TrustGate` enforces
+it with rate limits and counts the decisions.
 """
 
 import dataclasses
@@ -42,7 +41,7 @@ class Relation(StrEnum):
     """Listed by the operator."""
 
     STRANGER = "stranger"
-    """Any other peer. Identities cost nothing to create."""
+    """Any other peer. Identities are free to create, so strangers are untrusted."""
 
     BANNED = "banned"
     """A banned peer."""
@@ -231,7 +230,7 @@ class Admission:
 
 @final
 class TrustGate:
-    """Enforcer of a `TrustPolicy` for incoming messages. Thread-safe; never raises."""
+    """Applies a `TrustPolicy` to incoming messages. Thread-safe; never raises."""
 
     def __init__(
         self, policy: TrustPolicy | None = None, clock: Clock | None = None
@@ -271,8 +270,7 @@ class TrustGate:
             relation: The author's relation to this node.
             forwarder: Peer that relayed the message, if any. It is rate-limited too.
             may_continue: If False, even a trusted author's trace is only linked. Use
-                this for
-                messages that do not concern this node.
+                this for messages that do not concern this node.
         """
         wanted = self.policy.treatment(relation)
         is_untrusted = relation in _UNTRUSTED

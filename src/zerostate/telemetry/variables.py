@@ -25,7 +25,7 @@ class Origin:
     """Field of `TelemetryConfig`."""
 
     value: str
-    """Printable; secrets are masked."""
+    """Display value, with secrets masked."""
 
     source: str
     """``argument``, the variable's name, or ``default``."""
@@ -33,7 +33,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class VariableProblem:
-    """An environment variable that is ignored, or does something unexpected."""
+    """An environment variable that is ignored or has an unexpected effect."""
 
     name: str
 
@@ -82,8 +82,7 @@ class Settings:
         """Return `argument`, the first valid variable, or `default`, in that order.
 
         `argument` is not validated. `parse` raises `ValueError` or `ConfigError` for an
-        invalid
-        variable, and `show` formats a value the way a variable would hold it.
+        invalid variable, and `show` formats a value the way a variable would hold it.
         """
         value, source = default, default_source
         unusable: list[tuple[str, str]] = []
@@ -107,7 +106,7 @@ class Settings:
         return value
 
     def variable(self, name: str) -> str | None:
-        """Return the variable that set `name`; None if no variable did."""
+        """Return the environment variable that supplied the setting `name`, or None."""
         source = next(o.source for o in self.origins if o.name == name)
         return source if source in self.environ else None
 
@@ -151,5 +150,8 @@ def reset_warnings() -> None:
 
 
 _logged: Final[set[str]] = set()
-"""``opentelemetry-instrument`` starts tracing before the program does; without this, every
-warning would appear twice."""
+"""Warnings already logged.
+
+Under ``opentelemetry-instrument`` tracing is initialised twice, which would duplicate
+each warning.
+"""

@@ -43,8 +43,8 @@ def check_version(module: str, installed: str) -> None:
     is_too_new = wanted.below is not None and _parts(installed) >= _parts(wanted.below)
     if is_too_new or _parts(installed) < _parts(wanted.oldest):
         raise ConfigError(
-            f"{wanted.package} {installed} does not work with zerostate:"
-            f" pip install '{wanted}'"
+            f"{wanted.package} {installed} is incompatible with zerostate: pip "
+            f"install '{wanted}'"
         )
 
 

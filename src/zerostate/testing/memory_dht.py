@@ -21,7 +21,7 @@ from zerostate.p2p.dht_host import (
 )
 
 PEER_TIMEOUT_S: Final = 2.0
-"""How long an operation waits for all frozen peers together, in seconds."""
+"""Total time that an operation waits for frozen peers, in seconds."""
 
 
 class Peer(Protocol):
@@ -65,7 +65,7 @@ class MemoryDht:
         addresses: Callable[[], tuple[str, ...]],
         connect: Callable[[str], Awaitable[object]],
     ) -> None:
-        """Join the table; no peer is ever dialled."""
+        """Join the DHT without dialling any peer."""
         del connect
         self._rules = rules
         self._addresses = addresses
@@ -79,7 +79,7 @@ class MemoryDht:
     def rules(self) -> RecordRules:
         """The record rules; raises `RuntimeError` before `start` is called."""
         if self._rules is None:
-            raise RuntimeError("start the DHT first")
+            raise RuntimeError("the DHT has not been started")
         return self._rules
 
     def table_size(self) -> int:
@@ -140,7 +140,7 @@ class MemoryDht:
                 del self._values[key]
 
     def take(self, key: str, value: bytes) -> bool:
-        """Store `value` for another peer if the rules allow; return whether we did."""
+        """Store `value` on behalf of another peer; return False if the rules reject it."""
         if not self.rules.valid(key, value):
             return False
         own = self._values.get(key)

@@ -30,11 +30,11 @@ class LinkEnd(Protocol):
 
     @property
     def port(self) -> int:
-        """The port in its address."""
+        """The host's listen port."""
 
     @property
     def links(self) -> Mapping[PeerId, Sequence["MemoryLink"]]:
-        """Its connections."""
+        """The host's connections, by peer."""
 
     @property
     def relays(self) -> "MemoryRelays":
@@ -47,7 +47,7 @@ class LinkEnd(Protocol):
         """Start a background task that is cancelled when the host stops."""
 
     def admits(self, peer_id: PeerId | None, *, inbound: bool) -> bool:
-        """Whether its owner admits a connection."""
+        """Return whether the host's listener admits the connection."""
 
     def hold(self, peer_id: PeerId, link: "MemoryLink") -> None:
         """Add a new connection."""
@@ -66,10 +66,10 @@ class MemoryLink:
     dialler: LinkEnd
     accepter: LinkEnd
     relay: LinkEnd | None = None
-    """The relay between them."""
+    """The relaying host; None for a direct connection."""
 
     def path(self, seen_from: LinkEnd) -> ConnectionPath:
-        """Return the path, as seen from one of the hosts."""
+        """Return the connection path from the perspective of `seen_from`."""
         address = f"/ip4/127.0.0.1/tcp/{self.other(seen_from).port}"
         if self.relay is not None:
             address = f"/p2p/{self.relay.peer_id}/p2p-circuit"
@@ -87,7 +87,7 @@ class MemoryLink:
         return self.accepter if host is self.dialler else self.dialler
 
     async def cut(self) -> None:
-        """Close the connection, and those relayed over it."""
+        """Close the connection and any circuits relayed over it."""
         await self.dialler.remove_link(self.accepter.peer_id, self)
         await self.accepter.remove_link(self.dialler.peer_id, self)
         if self.relay is not None:
@@ -100,10 +100,10 @@ class MemoryLink:
                     await circuit.cut()
 
     async def passes(self, *, exempt: LinkEnd | None = None) -> None:
-        """Wait until both hosts and their relay, if any, are not frozen.
+        """Wait until neither host nor the relay is frozen, ignoring the host `exempt`.
 
-        `exempt` is exempt: unlike a frozen process, a frozen in-memory host keeps
-        running and must not consider its peers unresponsive.
+        Unlike a frozen process, a frozen in-memory host keeps running, and must not
+        consider its peers unresponsive.
         """
         for host in (self.dialler, self.accepter, self.relay):
             if host is not None and host is not exempt:
@@ -113,11 +113,7 @@ class MemoryLink:
 def join(
     dialler: LinkEnd, accepter: LinkEnd, relay: LinkEnd | None = None
 ) -> MemoryLink:
-    """Make a connection, if both hosts admit it.
-
-    Raises:
-        PeerUnreachableError: One of them does not.
-    """
+    """Connect two hosts; raise `PeerUnreachableError` if either rejects the connection."""
     if not (
         accepter.admits(None, inbound=True)
         and dialler.admits(accepter.peer_id, inbound=False)
@@ -181,7 +177,7 @@ class MemoryRelays:
         return limits.reservation_s
 
     def forward(self, source: LinkEnd, destination: LinkEnd) -> None:
-        """Connect two hosts through this one."""
+        """Relay a connection from `source` to `destination`."""
         listener, limits = self._serving()
         ends = (source.peer_id, destination.peer_id)
         if not all(map(listener.relays_for, ends)):

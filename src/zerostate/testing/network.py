@@ -46,7 +46,7 @@ _logger: Final = logging.getLogger("zerostate.testing")
 
 @final
 class MemoryStream:
-    """A stream between two `MemoryHost`, as seen from one of them."""
+    """One end of a stream between two `MemoryHost` instances."""
 
     def __init__(
         self,
@@ -73,22 +73,22 @@ class MemoryStream:
                     raise PeerLostError(f"{self.remote} closed the stream")
                 gathered += part
         except (trio.ClosedResourceError, trio.BrokenResourceError) as exc:
-            raise PeerLostError(f"the stream with {self.remote} broke") from exc
+            raise PeerLostError(f"stream to {self.remote} failed") from exc
         await self._near.awake()
         return bytes(gathered)
 
     def write_now(self, data: bytes) -> bool:
-        """Write nothing: a write waits until both hosts are awake."""
+        """Return False, because every write must first check for frozen hosts."""
         del data
         return False
 
     async def write(self, data: bytes) -> None:
-        """Send `data` when both hosts are awake."""
+        """Send `data` once neither host is frozen."""
         await self.link.passes()
         try:
             await self._pipe.send_all(data)
         except (trio.ClosedResourceError, trio.BrokenResourceError) as exc:
-            raise PeerLostError(f"the stream with {self.remote} broke") from exc
+            raise PeerLostError(f"stream to {self.remote} failed") from exc
 
     async def aclose(self) -> None:
         with trio.CancelScope(shield=True):
@@ -130,7 +130,7 @@ class MemoryHost:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """One address, which only this network understands."""
+        """The host's single address, valid only on this network."""
         own = (f"/ip4/127.0.0.1/tcp/{self.port}/p2p/{self.peer_id}",)
         return own if self.listens else ()
 
@@ -188,14 +188,14 @@ class MemoryHost:
         )
 
     def hold(self, peer_id: PeerId, link: MemoryLink) -> None:
-        """Add a connection, and report the first one."""
+        """Add a connection; notify the listener if it is the peer's first."""
         is_first = peer_id not in self.links
         self.links.setdefault(peer_id, []).append(link)
         if is_first:
             self.listener.connected(peer_id)
 
     async def remove_link(self, peer_id: PeerId, link: MemoryLink) -> None:
-        """Remove a connection, and report the loss of the last one."""
+        """Remove a connection; notify the listener if it was the peer's last."""
         links = self.links.get(peer_id, [])
         if link not in links:
             return
@@ -251,11 +251,11 @@ class MemoryHost:
         raise PeerUnreachableError(f"cannot open a stream to {peer_id}")
 
     async def serve(self, stream: MemoryStream, protocol: str) -> None:
-        """Pass an incoming stream to the listener, and close it after."""
+        """Pass an inbound stream to the listener, then close it."""
         try:
             await self.listener.stream_opened(stream, protocol)
         except Exception:
-            _logger.exception("a stream of %s failed", protocol)
+            _logger.exception("stream handler for %s failed", protocol)
             self._failed_streams += 1
         finally:
             await stream.aclose()
@@ -265,7 +265,7 @@ class MemoryHost:
         self.streams.discard(stream)
 
     async def ping(self, peer_id: PeerId) -> float:
-        """Wait until the peer is awake."""
+        """Ping a peer, blocking while it is frozen."""
         link = self._best_link(peer_id)
         if link is None:
             raise PeerLostError(f"{peer_id} is not connected")
@@ -316,7 +316,7 @@ class MemoryHost:
                 start_clean(other.nursery, other.take, topic, self.peer_id, data)
 
     async def take(self, topic: str, forwarder: PeerId, data: bytes) -> None:
-        """Receive a message once, and forward it if the listener agrees."""
+        """Deliver a gossip message unless it is a duplicate, and forward it if accepted."""
         await self.awake()
         digest = hashlib.sha256(data).digest()
         if topic not in self.topics or digest in self._seen:
@@ -326,7 +326,7 @@ class MemoryHost:
             self._forward(topic, data)
 
     def freeze(self) -> None:
-        """Stop reacting, like a process after SIGSTOP; connections remain."""
+        """Suspend the host, like SIGSTOP; its connections stay open."""
         self._thawed = trio.Event()
 
     def thaw(self) -> None:
@@ -382,15 +382,11 @@ class MemoryNetwork:
         return open_host
 
     def next_port(self) -> int:
-        """Return a port that no other host of this network has."""
+        """Allocate an unused port."""
         return next(self._ports)
 
     def find(self, peer_id: PeerId) -> MemoryHost:
-        """Return the running host of `peer_id`.
-
-        Raises:
-            PeerUnreachableError: There is none.
-        """
+        """Return the running host of `peer_id`, or raise `PeerUnreachableError`."""
         host = self._hosts.get(peer_id)
         if host is None:
             raise PeerUnreachableError(f"no running host has peer id {peer_id}")

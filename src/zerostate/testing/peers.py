@@ -17,7 +17,7 @@ from zerostate.testing.traces import SpanRecorder
 
 @dataclass(frozen=True, slots=True)
 class MemoryPeer:
-    """One peer of `open_memory_peers`."""
+    """A peer created by `open_memory_peers`."""
 
     node: PeerNode
     identity: Identity
@@ -31,7 +31,7 @@ class MemoryPeer:
 
     @property
     def host(self) -> MemoryHost:
-        """Its transport, which can freeze or lose its connections."""
+        """The peer's in-memory transport, for fault injection."""
         return self.network.find(self.peer_id)
 
 

@@ -29,11 +29,7 @@ class SpanRecorder:
         return self._exporter.get_finished_spans()
 
     def named(self, name: str) -> ReadableSpan:
-        """Return the one span called `name`.
-
-        Raises:
-            LookupError: There is none, or more than one.
-        """
+        """Return the span called `name`; raise `LookupError` unless there is exactly one."""
         matches = [span for span in self.spans if span.name == name]
         if len(matches) != 1:
             names = [span.name for span in self.spans]

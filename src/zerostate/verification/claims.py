@@ -62,7 +62,7 @@ class PaidClaim:
     span: TraceSpan
     nonce: str | None
     amount: str | None
-    """None on the payee's span, which does not record the amount."""
+    """The amount paid; None on the payee's span, which does not record it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,7 +68,7 @@ class Evidence:
     """Channel states with valid signatures from both parties, deduplicated."""
 
     holders: tuple[StateHolder, ...]
-    """Every occurrence of those states; payer and payee both record a payment."""
+    """Every occurrence of `states` in the trace; payer and payee both record a payment."""
 
     forged: tuple[str, ...]
     """Descriptions of the items that failed verification."""

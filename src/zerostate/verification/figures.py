@@ -1,4 +1,4 @@
-"""Display form of a task's claimed, signed and paid values, each with a judgement."""
+"""Per-field comparison of a task's claimed, signed and paid values, for display."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from zerostate.verification.rows import Row
 from zerostate.verification.verdict import TraceVerdict, Verdict
 
 Judgement = Literal["confirmed", "contradicts", "unchecked"]
-"""Backed by signed evidence, contradicted by another source, or without proof."""
+"""Whether a value is backed by signed evidence, contradicted by another source, or unverifiable."""
 
 _JUDGEMENT_BY_VERDICT: Final[Mapping[Verdict, Judgement]] = {
     "verified": "confirmed",
@@ -53,7 +53,7 @@ def judgement_of(result: TraceVerdict) -> Judgement:
 
 
 def figures_of(result: TraceVerdict) -> Iterator[Figure]:
-    """Yield a figure for each row of the verdict.
+    """Yield a field comparison for each row of the verdict.
 
     Values from a forged receipt or payment are included so that the tampered field is
     visible, but they never confirm a claim.

@@ -12,7 +12,8 @@ from zerostate.verification.evidence import ProvenReceipt
 from zerostate.verification.settlement import Settlement, is_at_least
 
 RowVerdict = Literal["agrees", "differs", "not claimed", "not signed"]
-"""All sources match; the sources differ; no span has the field; only spans have it."""
+"""Comparison result: all sources match, they differ, no span has the field, or only spans have it.
+"""
 
 CLOCK_TOLERANCE_NS: Final = NS_PER_S
 """How far a receipt's timestamps may lie outside the span that issued it.

@@ -108,7 +108,7 @@ def _most_severe(
 
 
 def _receipt_of(trace_id: str, evidence: Evidence) -> ProvenReceipt | None:
-    """Return the receipt that names this trace, else the first."""
+    """Return the receipt for `trace_id`, falling back to the first receipt."""
     named = [
         proven for proven in evidence.receipts if proven.receipt.trace_id == trace_id
     ]

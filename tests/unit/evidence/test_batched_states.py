@@ -314,23 +314,23 @@ INVALID_UPDATES = {
         update_of(make_payments(*[1] * (MAX_BATCH_TASKS + 1))),
         "17 tasks; at most 16",
     ),
-    "a task twice": (changed_other(task_id=task(2)), "twice for one task"),
-    "the first task again": (changed_other(task_id=task(0)), "twice for one task"),
+    "a task twice": (changed_other(task_id=task(2)), "duplicate task"),
+    "the first task again": (changed_other(task_id=task(0)), "duplicate task"),
     "zero amount": (changed_other(amount=Minor(0)), "positive amount"),
     "zero first amount": (
         replace(update_of(make_payments(5, 6)), amount=Minor(0)),
         "positive amount",
     ),
-    "a number too large": (changed_other(amount=Minor(MAX_AMOUNT + 1)), "above 2"),
+    "a number too large": (changed_other(amount=Minor(MAX_AMOUNT + 1)), "exceeds 2"),
     "a sum too large": (
         replace(
             update_of(make_payments(*[MAX_AMOUNT // 2] * 3)), net=Minor(MAX_AMOUNT)
         ),
-        "above 2",
+        "exceeds 2",
     ),
     "total above net": (
         replace(update_of(make_payments(5, 6)), net=Minor(10)),
-        "no more than its net amount",
+        "must not exceed its net amount",
     ),
     "no first task": (
         replace(

@@ -228,7 +228,7 @@ def test_cosigned_state_yields_parties_and_update():
         ),
         (
             lambda: cosigned(replace(UPDATE, amount=Minor(31))),
-            "no more than its net amount",
+            "must not exceed its net amount",
         ),
         (lambda: cosigned(replace(UPDATE, amount=Minor(0))), "positive amount"),
         (lambda: cosigned(replace(UPDATE, task_id=None)), "must pay for a task"),
@@ -340,7 +340,7 @@ def test_binding_requires_both_keys():
     tampered[-1] ^= 1
     with pytest.raises(EnvelopeError):
         verify_binding(bytes(tampered))
-    with pytest.raises(EvidenceError, match="the limit is"):
+    with pytest.raises(EvidenceError, match="exceeds the limit of"):
         verify_binding(bytes(600))
 
 

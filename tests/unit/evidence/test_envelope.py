@@ -65,7 +65,7 @@ def test_non_ed25519_key_is_rejected():
 
 
 def test_oversized_envelope_is_rejected_before_parsing():
-    with pytest.raises(EnvelopeError, match="the limit is"):
+    with pytest.raises(EnvelopeError, match="exceeds the limit of"):
         unseal(bytes(MAX_ENVELOPE_BYTES + 1), domain=DOMAIN, payload_type=TYPE)
 
 

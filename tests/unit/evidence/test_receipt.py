@@ -53,7 +53,7 @@ def test_sealed_receipt_round_trips():
 
 
 def test_only_executor_can_seal_receipt():
-    with pytest.raises(EvidenceError, match="must not sign"):
+    with pytest.raises(EvidenceError, match="cannot sign"):
         seal_receipt(REQUESTER, RECEIPT)
 
 

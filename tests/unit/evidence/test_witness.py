@@ -115,5 +115,5 @@ def test_modified_statement_is_rejected(position):
 
 
 def test_oversized_statement_is_rejected():
-    with pytest.raises(EvidenceError, match="the limit is 512"):
+    with pytest.raises(EvidenceError, match="exceeds the limit of 512"):
         open_witness(b"\0" * (MAX_STATEMENT_BYTES + 1), receipt=SEALED)

@@ -58,7 +58,7 @@ async def test_rejected_rejoin_does_not_evict_member(autojump_clock):
         stale = sign_join(identity_of("b"), request)
         body = pb.Join(guild_id=guild_id, request=stale).SerializeToString()
         world.recorder.clear()
-        with pytest.raises(RemoteError, match="from its entry"):
+        with pytest.raises(RemoteError, match="timestamps differ"):
             await world.peers["b"].request(id_of("a"), "guild_join", body)
         await trio.sleep(60)
 

@@ -307,7 +307,7 @@ def test_check_join_reports_rejections_in_advance(founder):
 
     for evidence, reason in (
         (used, "key was already used"),
-        (join_request(ALICE, at_unix_ns=NOW_NS - WINDOW_NS - 1), "from its entry"),
+        (join_request(ALICE, at_unix_ns=NOW_NS - WINDOW_NS - 1), "timestamps differ"),
         (join_request(ALICE, creator=BOB.peer_id), "to another creator"),
         (join_request(ALICE, guild_id=OTHER_GUILD), f"is for {OTHER_GUILD}"),
     ):

@@ -15,15 +15,15 @@ BOB_ADDRESS = f"/ip4/127.0.0.1/tcp/4001/p2p/{BOB}"
     [
         (
             {"redial_after_s": 40, "redial_cap_s": 39},
-            "p2p.redial_after_s: 40 is more than p2p.redial_cap_s, 39",
+            "p2p.redial_after_s: must not exceed p2p.redial_cap_s (39), got 40",
         ),
         (
             {"gossip_rate_per_s": 50, "gossip_author_rate_per_s": 49},
-            "p2p.gossip_rate_per_s: 50 is more than p2p.gossip_author_rate_per_s, 49",
+            "p2p.gossip_rate_per_s: must not exceed p2p.gossip_author_rate_per_s (49), got 50",
         ),
         (
             {"relay_max_circuits": 8},
-            "p2p.relay_max_circuits_per_peer: 16 is more than p2p.relay_max_circuits, 8",
+            "p2p.relay_max_circuits_per_peer: must not exceed p2p.relay_max_circuits (8), got 16",
         ),
         (
             {"bootstrap": (BOB_ADDRESS,), "allow": frozenset({ALICE})},
@@ -35,7 +35,7 @@ BOB_ADDRESS = f"/ip4/127.0.0.1/tcp/4001/p2p/{BOB}"
         ),
         (
             {"health_interval_s": 0.001},
-            "p2p.health_interval_s: 0.001 is neither 0 nor at least 0.05",
+            "p2p.health_interval_s: must be 0 or at least 0.05, got 0.001",
         ),
     ],
 )

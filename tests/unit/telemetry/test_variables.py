@@ -174,7 +174,7 @@ def test_remote_sampler_starts_with_initial_rate():
     ("argument", "problem"),
     [
         ("endpoint=x:1", "not an http or https URL"),
-        ("endpoint=http://x:1,initialSamplingRate=2", "2.0 is not a probability"),
+        ("endpoint=http://x:1,initialSamplingRate=2", "between 0 and 1, got 2.0"),
         ("pollingIntervalMs=-5", "a number of milliseconds"),
         ("0.25", "'0.25' is unknown"),
     ],

@@ -12,10 +12,10 @@ FIRST_UNIX_NS: Final = 946_684_800 * 1_000_000_000
 """Initial value of the realtime clock: 2000-01-01 UTC."""
 
 FIRST_MONOTONIC_NS: Final = 1_000_000_000
-"""Initial value of the other clocks. Go treats a clock at 0 as broken."""
+"""Initial value of the monotonic and CPU-time clocks; non-zero because Go requires it."""
 
 UNIX_OFFSET_NS: Final = FIRST_UNIX_NS - FIRST_MONOTONIC_NS
-"""Offset of the realtime clock from the others."""
+"""Offset of the realtime clock from the monotonic clock."""
 
 STEP_NS: Final = 1_000
 """Clock increment per read."""

@@ -15,13 +15,13 @@ from zerostate.execution._wasmtime.clock import FIRST_MONOTONIC_NS
 from zerostate.execution.frames import MAX_STDERR_BYTES
 
 NOW_AT: Final = 0
-"""The monotonic clock, in nanoseconds (u64)."""
+"""Offset of the monotonic clock, in nanoseconds (u64)."""
 
 RANDOM_AT: Final = 8
-"""State of the random number generator (u64)."""
+"""Offset of the random number generator's state (u64)."""
 
 REMAINING_AT: Final = 16
-"""Remaining output quota in bytes, shared by all written files (u64)."""
+"""Offset of the remaining output quota in bytes (u64), shared by all written files."""
 
 ARGUMENTS_AT: Final = 24
 ENVIRONMENT_AT: Final = 36

@@ -23,7 +23,7 @@ SPIPE: Final = 70
 
 @final
 class WasiError(Exception):
-    """Makes a host function return `errno`; raised before any side effect."""
+    """Error that makes a host function return `errno`. Must be raised before any side effect."""
 
     def __init__(self, errno: int) -> None:
         super().__init__(errno)

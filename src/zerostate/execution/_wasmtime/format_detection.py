@@ -37,8 +37,8 @@ _IMPORT_HINTS: Final = {
     r"env::__(linear_memory|indirect_function_table|stack_pointer)\Z": (
         "it is an object file; link it first"
     ),
-    r"wasi:\w": f"that is WASI preview 2; {_BUILD_HINT}",
-    r"wasi_unstable::": f"that is older than WASI preview 1; {_BUILD_HINT}",
+    r"wasi:\w": f"WASI preview 2 is not supported; {_BUILD_HINT}",
+    r"wasi_unstable::": f"versions older than WASI preview 1 are not supported; {_BUILD_HINT}",
     r"wasi::thread|env::memory\Z": "if it uses threads, rebuild it without them",
 }
 """Hints by import pattern, matched against ``module::name``."""

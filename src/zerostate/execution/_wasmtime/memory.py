@@ -49,7 +49,7 @@ class MemoryLedger:
     """Base address of the most recently created memory."""
 
     size_bytes: int = 0
-    """Current size of that memory."""
+    """Current size of the memory at `address`."""
 
     peak_bytes: int = 0
     denied_bytes: int = 0

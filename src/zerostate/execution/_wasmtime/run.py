@@ -132,7 +132,7 @@ class Run:
         """Call the entry point and wait until it returns or is stopped."""
         start = self._start
         if start is None:
-            raise RuntimeError("execute before instantiate")
+            raise RuntimeError("execute called before instantiate")
         return self._run_guarded(start)
 
     @property

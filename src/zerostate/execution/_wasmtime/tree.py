@@ -45,7 +45,7 @@ class Directory:
         self.number: Final = number
         self.name = name
         self.parent: Directory | None = parent or self
-        """None once it is removed."""
+        """The parent directory; None after this directory is removed."""
 
         self.children: dict[str, Node] = {}
         self.changed_ns = changed_ns
@@ -77,7 +77,7 @@ class _ResolvedPath:
             raise WasiError(NOENT)
         self.directory = start
         self.name = ""
-        """Empty if the path ends in a directory's ``.`` or ``..``."""
+        """The final path component; empty if it is ``.`` or ``..``."""
 
         self.node: Node | None = start
         self.has_trailing_slash = path.endswith("/")

@@ -85,7 +85,7 @@ class ChannelCommands:
     async def dispute(
         self, params: Params, _progress: Progress
     ) -> Mapping[str, object]:
-        """Challenge a stale close with the latest state; ``tx`` is None if there is none."""
+        """Challenge a stale close with the latest state; ``tx`` is None if no challenge was needed."""
         receipt = await self._channels.dispute(_channel_id(params))
         return {"tx": None if receipt is None else _transaction(receipt)}
 

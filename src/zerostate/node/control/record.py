@@ -51,11 +51,11 @@ class TaskRecord:
     hint: str | None = field(default=None, kw_only=True)
     """Suggested remedy for `error`."""
     changed: trio.Event = field(default_factory=trio.Event)
-    """Set and replaced on every change."""
+    """Event that is set, then replaced, whenever the record changes."""
 
     @property
     def state(self) -> str:
-        """``running``, ``done``, ``failed`` or ``cancelled``."""
+        """The task state: ``running``, ``done``, ``failed`` or ``cancelled``."""
         if self.result is None:
             return "running"
         if self.error is None:

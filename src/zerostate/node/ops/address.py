@@ -20,7 +20,7 @@ class ListenAddress:
     """An IP address."""
 
     port: int
-    """0 selects a free port."""
+    """TCP port; 0 selects a free port."""
 
     @classmethod
     def parse(cls, text: str) -> Self:

@@ -1,7 +1,7 @@
 """HTTP server for ``/healthz``, ``/readyz``, ``/health`` and ``/metrics``.
 
 The server runs its own event loop in a separate thread, so that it still responds when
-the node's loop is blocked. It reads the `StatusSnapshot` snapshot that the node publishes at
+the node's loop is blocked. It reads the `StatusSnapshot` that the node publishes at
 each tick, every half second.
 """
 

@@ -150,7 +150,7 @@ class NodeStatus:
         await self.monitor.run(self._refresh)
 
     def observe(self, take_snapshot: Callable[[], StatusSnapshot]) -> None:
-        """Call `take_snapshot` for a snapshot at each tick. This marks the node as listening."""
+        """Register `take_snapshot` to be called on each tick, and mark the node as listening."""
         self._take_snapshot = take_snapshot
         self._refresh()
 

@@ -78,9 +78,9 @@ _logger: Final = logging.getLogger("zerostate.node")
 class TaskArchive:
     """A size-limited archive with one private directory per task.
 
-    Must be crea.ed in a trio task. Task directories are created atomically, so a crash
-    never
-    leaves a partial one. `max_spare_bytes` limits modules and inputs, after deduplication.
+    Must be created in a trio task. Task directories are created atomically, so a crash
+    never leaves a partial one. `max_spare_bytes` limits modules and inputs, after
+    deduplication.
 
     Raises:
         ConfigError: `directory`, created with mode 0700 if missing, is not accessible.
@@ -242,7 +242,7 @@ class TaskArchive:
     def _evict_to_fit(
         self, size: int, spare: Mapping[str, bytes] | None = None
     ) -> bool:
-        """Evict tasks until `size` more bytes fit; return whether `spare` also fits."""
+        """Evict tasks to free `size` bytes; return whether there is also room for `spare`."""
         while self._sizes and (
             len(self._sizes) >= self._max_tasks
             or sum(self._sizes.values()) + size > self._max_bytes

@@ -43,8 +43,8 @@ def hold_data_dir(data_dir: Path) -> Iterator[None]:
         except OSError as exc:
             holder = os.read(lock, _MAX_PID_BYTES).decode("ascii", "replace").strip()
             raise StoreLockedError(
-                f"data_dir: another node runs in {data_dir} (process {holder or '?'}); stop"
-                " it, or use a different directory"
+                f"data_dir: another node is running in {data_dir} (process "
+                f"{holder or '?'}); stop it, or use a different directory"
             ) from exc
         os.ftruncate(lock, 0)
         os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)

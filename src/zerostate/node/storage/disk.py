@@ -112,7 +112,7 @@ class SharedFileStore:
                 _unlink(self._directory / name)
 
     def evict_to_fit(self, files: Mapping[str, bytes], limit_bytes: int) -> bool:
-        """Evict the oldest tasks' files until `files` fit in `limit_bytes`; return whether they do.
+        """Evict the oldest tasks' files until `files` fit in `limit_bytes`; return True on success.
 
         Nothing is evicted on behalf of `files` if they alone exceed the limit.
         """
@@ -150,7 +150,7 @@ class SharedFileStore:
             (task_dir / name).hardlink_to(shared)
 
     def adopt(self, task_dir: Path) -> None:
-        """Account for the files in a task directory, as the newest task."""
+        """Register the files in `task_dir` as the newest entry."""
         for name in SPARE_NAMES:
             path = task_dir / name
             with suppress(FileNotFoundError):

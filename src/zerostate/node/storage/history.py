@@ -69,7 +69,7 @@ class Record:
         return Fraction(self.completed + 1, self.tasks + 2)
 
     def plus(self, ending: AssignmentOutcome) -> Self:
-        """Return a copy with one more task counted under `ending`."""
+        """Return a copy with the counter for `ending` incremented."""
         counts = {name: getattr(self, name) for name in OUTCOMES}
         if self.tasks >= MAX_COUNTED_TASKS:
             counts = {name: count // 2 for name, count in counts.items()}
@@ -84,7 +84,7 @@ class ExecutorHistory:
     def __init__(self, records: Mapping[PeerId, Record] | None = None) -> None:
         self._records = OrderedDict(records or {})
         self.changed = trio.Event()
-        """Set and replaced on every change."""
+        """Event that is set, then replaced, whenever the history changes."""
 
     def __len__(self) -> int:
         return len(self._records)

@@ -35,10 +35,7 @@ from zerostate.node.storage.disk import (
 from zerostate.node.submission import TaskFiles, TaskSubmission
 
 MAX_PENDING: Final = 1_000
-"""Maximum number of pending tasks, a few KB each (mostly the manifest).
-
-The oldest is evicted first, since its result is overdue by a thousand later tasks.
-"""
+"""Maximum number of pending tasks, a few KB each; the oldest is evicted first."""
 
 SUBMISSIONS_NAME: Final = "orders"
 """Subdirectory that stores the submissions of unassigned tasks."""
@@ -63,9 +60,9 @@ class ExpectedTask:
     manifest: bytes
     """The sealed manifest, as sent to the executor."""
     input_sha256: str
-    """Hex digest."""
+    """Hex SHA-256 of the input."""
     input_bytes: int | None = None
-    """None for tasks started by an older version."""
+    """Input size; None for tasks started by an older version."""
 
 
 @final
@@ -121,7 +118,7 @@ class PendingTaskStore:
     """A node's pending tasks, stored as one private file each.
 
     Raises:
-        ConfigError: `directory`, crea.ed with mode 0700 if missing, is not accessible.
+        ConfigError: `directory`, created with mode 0700 if missing, is not accessible.
     """
 
     def __init__(

@@ -15,7 +15,7 @@ from zerostate.node.task.bids import BidTerms, Price
 from zerostate.payment import ExpectedStream
 
 STALE_AFTER_S: Final = 15.0
-"""A requester that has not retried for this long is dropped from the queue.
+"""Time without a retry after which a requester is dropped from the queue.
 
 Requesters retry every ten seconds, and need additional time to form a guild.
 """
@@ -32,7 +32,7 @@ MAX_WAITING: Final = 1_024
 class ExecutorTerms:
     capabilities: tuple[str, ...]
     price: Price | None
-    """None accepts the price that each task offers."""
+    """The executor's list price; None accepts each task's offer."""
 
     max_module_bytes: int
     max_input_bytes: int
@@ -59,7 +59,7 @@ class ExecutorTerms:
             PriceError: The task offers less than the asking price.
         """
         problems = [
-            f"capabilities: {capability!r} is not offered here"
+            f"capabilities: this executor does not offer {capability!r}"
             for capability in manifest.capabilities
             if capability not in self.capabilities
         ]
@@ -192,7 +192,7 @@ class RequesterQueue:
         self._queue.pop(requester, None)
 
     def offer(self) -> tuple[PeerId, str] | None:
-        """Reserve a free worker for the next requester; return it and its task id, or None."""
+        """Reserve a free worker for the next requester; return (requester, task id) or None."""
         self._expire()
         for requester, waiting in self._queue.items():
             if waiting.offered_s is None:

@@ -1,4 +1,4 @@
-"""Task assignment: request bidders in order until one accepts, then await its result."""
+"""Task assignment: offers a task to bidders in rank order, then awaits the result."""
 
 import logging
 from collections.abc import Awaitable, Callable
@@ -71,13 +71,13 @@ class Assignment:
     is_being_accepted: bool = False
     """Whether an acceptance has arrived, even if it is not persisted yet."""
     persist_error: StoreUnavailableError | None = None
-    """The error that prevented persisting the acceptance, so that no input was sent."""
+    """The error from persisting the acceptance, in which case no input was sent."""
 
     responded: trio.Event = field(default_factory=trio.Event)
     """Set when the executor accepts or declines."""
 
     returned: trio.Event = field(default_factory=trio.Event)
-    """Set when a disconnected executor returns and starts sending its result."""
+    """Set when a disconnected executor reconnects and starts sending its result."""
 
     ended: trio.Event = field(default_factory=trio.Event)
     result: pb.TaskResult | None = None
@@ -215,7 +215,7 @@ class Assignments:
         return resumed
 
     def stop_expecting(self, resumed: Assignment) -> None:
-        """Undo `expect_return`. An executor that has already returned stays assigned."""
+        """Undo `expect_return`, unless the executor has already reconnected."""
         if self._lost_assignments.get(resumed.expected.task_id) is resumed:
             del self._lost_assignments[resumed.expected.task_id]
 

@@ -69,7 +69,7 @@ class _Offer:
 
     is_closed: bool = False
     changed: trio.Event = field(default_factory=trio.Event)
-    """Set and replaced on every response."""
+    """Event that is set, then replaced, whenever a response arrives."""
 
     def waits_for(self, executor: PeerId) -> bool:
         return executor not in self.bids and executor not in self.refusals
@@ -271,7 +271,7 @@ def _standing_bids(members: Iterable[Member], manifest: Manifest) -> dict[PeerId
 
 
 def _reason(refusal: ZeroStateError, standing: Bid, manifest: Manifest) -> str:
-    """Return a short reason why an executor in an earlier guild declined the task."""
+    """Summarise why an executor in an earlier guild declined the task."""
     if not standing.terms.is_within(manifest.price):
         return "price"
     if isinstance(refusal, NoExecutorError):

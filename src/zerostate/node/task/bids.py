@@ -56,7 +56,7 @@ class BidTerms:
         return cls(price.base, price.per_gigafuel, price.base + for_fuel)
 
     def is_within(self, terms: PriceTerms) -> bool:
-        """Return whether `terms` pay at least as much at every fuel usage."""
+        """Return whether `terms` meet this asking price at every level of fuel usage."""
         return (
             self.base <= terms.base
             and self.per_gigafuel <= terms.per_gigafuel

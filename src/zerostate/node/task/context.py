@@ -36,7 +36,7 @@ class RequesterContext:
 
     @property
     def continues(self) -> Callable[[Message], bool]:
-        """Predicate that checks whether an executor's message is in its task's trace."""
+        """Predicate for whether an executor's message belongs to its task's trace."""
         return partial(self.traces.matches_message, self.peers.peer_id)
 
 

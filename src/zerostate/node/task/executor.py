@@ -134,7 +134,9 @@ class Executor:
         # start.
         await self._credit.refresh(requester)
         if not self._traces.pin(requester, task_id, request.trace_id):
-            raise EvidenceError(f"{task_id} belongs to the trace of its first request")
+            raise EvidenceError(
+                f"task {task_id} is already associated with a different trace"
+            )
         try:
             self._check_new(task_id)
             self._parts.results.require_free_space()
@@ -266,7 +268,7 @@ class Executor:
             self._ended.popitem(last=False)
 
     def _is_offered_in_its_trace(self, _guild_id: GuildId, message: Message) -> bool:
-        """Return False only if the offered task is pinned to a different trace."""
+        """Return whether an offer's trace matches the one pinned for its task, if any."""
         try:
             task_id = parse_task_id(pb.TaskOffer.FromString(message.body).task_id)
         except (DecodeError, ValueError):
@@ -275,7 +277,7 @@ class Executor:
         return self._traces.agrees(message.author, task_id, message.carrier.trace_id)
 
     def _is_in_its_trace(self, _guild_id: GuildId, message: Message) -> bool:
-        """Return whether the request is in its task's trace, which the first request pins."""
+        """Return whether a request's trace matches its task's, pinning it on the first request."""
         try:
             task_id = parse_task_id(pb.TaskRequest.FromString(message.body).task_id)
         except (DecodeError, ValueError):

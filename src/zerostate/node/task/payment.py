@@ -79,7 +79,7 @@ class TaskPayments:
         self._deposit: Final = deposit
 
     async def require_means(self, executor: PeerId, terms: PriceTerms) -> None:
-        """Check that `executor` could be paid, before it starts working.
+        """Check that sufficient funds are available to pay `executor` before it starts.
 
         Raises:
             PaymentError: Funds or channel capacity are insufficient, or the chain is unreachable.
@@ -320,7 +320,7 @@ class Debts:
         within = TraceCarrier(debt.traceparent)
         await self._payments.pay(owed, payments.append, within=within)
         await self.on_deferred_payment(task_id, *payments)
-        _logger.info("%s is paid now", task_id)
+        _logger.info("deferred payment for %s succeeded", task_id)
 
     async def _forget(self, task_id: TaskId) -> None:
         self._waiting.pop(task_id, None)

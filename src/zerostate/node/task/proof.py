@@ -175,7 +175,7 @@ def check_receipt(
     if None not in (receipt.input_bytes, expected.input_bytes):
         pairs["input_bytes"] = (receipt.input_bytes, expected.input_bytes)
     problems = [
-        f"{name}: {claimed!r}, not {known!r}"
+        f"{name}: expected {known!r}, got {claimed!r}"
         for name, (claimed, known) in pairs.items()
         if claimed != known
     ]
@@ -223,8 +223,8 @@ class Witness:
         )
         if known != receipt_sha256(sealed):
             raise EvidenceError(
-                f"{receipt.executor} has signed another receipt of {receipt.task_id}:"
-                f" {known}"
+                f"{receipt.executor} has already signed a different receipt for "
+                f"{receipt.task_id}: {known}"
             )
         if len(self._seen) > self._max_seen:
             self._seen.popitem(last=False)

@@ -49,7 +49,7 @@ class _Line:
     def __init__(self) -> None:
         self.entries: dict[QueueEntry, None] = {}
         self.width = MAX_SEARCHING
-        """Number of tasks allowed to search: 1 after a busy response, plus 1 per success."""
+        """Search concurrency; reset to 1 on a busy response and incremented on success."""
 
     def active(self) -> Iterator["QueueEntry"]:
         """Return the entries that are allowed to search for an executor."""
@@ -178,10 +178,8 @@ class TaskQueue:
         """Enqueue a task for the duration of the context, which should end on assignment.
 
         `needs` are the required capabilities, and `progress` is notified if the task
-        has to wait.
-        `is_first` inserts it at the head of its line. During `grace_s`, it also waits
-        for absent
-        executors.
+        has to wait. `is_first` inserts it at the head of its line. During `grace_s`, it
+        also waits for absent executors.
         """
         grace_until_s = trio.current_time() + grace_s
 
@@ -210,7 +208,7 @@ class TaskQueue:
         return entry.ahead if entry is not None and entry.has_waited else None
 
     def call_for(self, task_id: TaskId) -> None:
-        """Wake the head of a task's line, if the task is queued."""
+        """Wake the first entry in the line that contains `task_id`, if any."""
         entry = self._entries.get(task_id)
         if entry is not None:
             entry.wake_line()

@@ -38,7 +38,7 @@ _EXECUTOR_FAULTS: Final = (ExecutorBusyError, WorkerLostError)
 
 @dataclass(frozen=True, slots=True)
 class PaymentReport:
-    """One payment, as its payer verified it."""
+    """A payment and the payer's verification result."""
 
     channel_id: ChannelId
     amount: int

@@ -54,7 +54,7 @@ RESULT_ATTEMPTS: Final = 3
 """Attempts per delivery, so that a briefly overloaded requester does not lose a result."""
 
 RESULT_TIMEOUT_S: Final = 36.0
-"""Total timeout for those attempts, and for a disconnected requester to return."""
+"""Total timeout for all delivery attempts, and for a disconnected requester to reconnect."""
 
 
 Send = Callable[[PeerId, pb.TaskResult], Awaitable[bool]]
@@ -224,7 +224,7 @@ class ResultOutbox:
         except OSError as exc:
             raise StoreUnavailableError(f"{path}: {exc.strerror}") from exc
         except DecodeError as exc:
-            raise WireError(f"{path}: not a result") from exc
+            raise WireError(f"{path}: invalid result file") from exc
 
     async def _remove(self, task_id: TaskId) -> None:
         self._sizes.pop(task_id, None)
@@ -250,7 +250,7 @@ def _scan(directory: Path) -> OrderedDict[TaskId, int]:
 async def deliver_result(
     peers: PeerNode, requester: PeerId, result: pb.TaskResult
 ) -> bool:
-    """Deliver a fresh result; return whether the requester wanted it.
+    """Deliver a new result; return whether the requester accepted it.
 
     Falls back to `deliver_late_result` if the requester disconnects.
 
@@ -274,7 +274,7 @@ async def deliver_result(
 async def deliver_late_result(
     peers: PeerNode, requester: PeerId, result: pb.TaskResult
 ) -> bool:
-    """Deliver a result to a requester that had disconnected; return whether it was wanted.
+    """Deliver a result to a requester that has reconnected; return whether it was accepted.
 
     The task may have been reassigned. An empty chunk is sent first as a probe, so that
     a requester that will not pay receives no output.

@@ -234,7 +234,7 @@ class OutputAssembler:
 
 
 async def try_connect(peers: PeerNode, peer_id: PeerId) -> None:
-    """Try to locate and dial a peer. A failure only surfaces at the next request."""
+    """Look up and dial a peer, ignoring errors; the next request reports any failure."""
     if peer_id in peers.connected():
         return
     with trio.move_on_after(LOOKUP_TIMEOUT_S):

@@ -97,7 +97,7 @@ class Libp2pDht:
         return self._table.size()
 
     async def put(self, key: str, value: bytes) -> StoredValue:
-        """Store `value` at the closest peers, unless they hold a better one."""
+        """Store `value` on the closest peers, unless an existing value takes precedence."""
         closest, seen = await self._look_up(key)
         better = self._best(key, [*seen.values(), value])
         if better is not None and better != value:
@@ -139,7 +139,7 @@ class Libp2pDht:
         return addresses
 
     async def provide(self, key: str) -> int:
-        """Register as a provider with the closest peers; return how many list this peer."""
+        """Register as a provider on the closest peers; return the number that confirmed."""
         addresses = [Multiaddr(address) for address in self._addresses()]
         if not addresses:
             return 0
@@ -186,7 +186,7 @@ class Libp2pDht:
         await self._peers.announce()
 
     async def refresh(self) -> None:
-        """Remove expired entries and look up the peers closest to this one."""
+        """Remove expired entries and refresh the routing table with a self-lookup."""
         self._values.remove_invalid(self._rules)
         self._providers.cleanup_expired()
         await self._peers.refresh()

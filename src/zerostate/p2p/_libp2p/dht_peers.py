@@ -73,8 +73,7 @@ class KadPeers(Notifee):
     """Maintainer of py-libp2p's routing table, which connecting alone does not populate.
 
     `addresses` returns this peer's current addresses, including relayed ones. For
-    `connect`,
-    see `zerostate.p2p.dht_host.DhtHost.start`.
+    `connect`, see `zerostate.p2p.dht_host.DhtHost.start`.
     """
 
     def __init__(
@@ -132,7 +131,7 @@ class KadPeers(Notifee):
         return addresses_of(PeerId(str(remote)), addresses)
 
     async def refresh(self) -> None:
-        """Add every connected peer of the DHT to the table, with its addresses."""
+        """Add all connected DHT peers and their addresses to the routing table."""
         for peer_id in self._network.connected():
             remote = ID.from_string(peer_id)
             if self._is_kad(remote) and await self._add(remote):
@@ -216,7 +215,7 @@ class KadPeers(Notifee):
 
     @override
     async def connected(self, network: INetwork, conn: INetConn) -> None:
-        """Consider a new peer for the table, in the background."""
+        """Schedule adding a newly connected peer to the routing table if it supports the DHT."""
         start_clean(self._nursery, self._introduce, conn.muxed_conn.peer_id)
 
     async def _introduce(self, remote: ID) -> None:

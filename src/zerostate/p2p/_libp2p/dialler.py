@@ -105,9 +105,10 @@ class Dialler:
                 return
 
     def _is_overtaken(self, address: PeerAddress) -> bool:
-        """Return whether the remote peer has connected in the meantime.
+        """Return whether the remote peer connected while the dial was in flight.
 
-        Its connection may be why the dial was rejected, and makes the dial unnecessary.
+        The inbound connection may have caused the dial's rejection, and makes a retry
+        unnecessary.
         """
         # The swarm registers a connection before it sends the notification.
         for conn in self._swarm.get_connections(ID.from_string(address.peer_id)):

@@ -53,7 +53,7 @@ def translate_errors(make: Callable[[str], P2PError]) -> Iterator[None]:
 
 
 async def close_quietly(end: Callable[[], Awaitable[object]]) -> None:
-    """Call `end`, which resets a stream or closes a connection.
+    """Reset a stream or close a connection by calling `end`, suppressing errors.
 
     Shielded from cancellation and limited to `END_TIMEOUT_S`. Never raises.
     """
@@ -62,7 +62,7 @@ async def close_quietly(end: Callable[[], Awaitable[object]]) -> None:
         try:
             await end()
         except Exception as exc:  # noqa: BLE001  # best-effort cleanup
-            _logger.debug("closing failed: %r", exc)
+            _logger.debug("failed to close: %r", exc)
 
 
 def _reason(exc: BaseException) -> str:

@@ -128,10 +128,7 @@ class ReportingRouter(GossipSub):
 
     @contextmanager
     def watching(self, data: bytes) -> Iterator[set[ID]]:
-        """Yield the neighbours for which a message with that data is queued.
-
-        The set is filled when the message is published inside the block.
-        """
+        """Yield a set that collects the neighbours for which `data` is queued inside the block."""
         queued_for: set[ID] = set()
         self._watched[data] = queued_for
         try:
@@ -196,7 +193,7 @@ class SequentialPubsub(Pubsub):
 
     @override
     async def write_msg(self, stream: INetStream, rpc_msg: rpc_pb2.RPC) -> bool:
-        """Write one RPC completely; return whether the stream accepted it.
+        """Write one RPC atomically; return whether the write succeeded.
 
         Yamux splits data above 64 KiB, and several tasks of libp2p write to one stream.
         Without the lock they could interleave, and the neighbour could not parse
@@ -245,7 +242,7 @@ class SequentialPubsub(Pubsub):
     def _build_announce_rpc(
         self, topic_id: str, subscribe: bool
     ) -> tuple[rpc_pb2.RPC, rpc_pb2.RPC.SubOpts]:
-        """Return the RPC that announces a change of our subscriptions.
+        """Build the RPC that announces a subscription change.
 
         The signed peer record is omitted; see `ReportingRouter.send_rpc`.
         """

@@ -56,7 +56,7 @@ class _Reservation:
     """Expiry time on trio's clock."""
 
     connections: frozenset[INetConn]
-    """The reservation ends early once all of these connections are closed."""
+    """Connections that back the reservation; it ends early once all are closed."""
 
 
 @dataclass(slots=True, eq=False)

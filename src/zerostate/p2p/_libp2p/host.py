@@ -61,7 +61,7 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 def check_bindable(address: str) -> None:
-    """Check that ``/ip4/<ip>/tcp/<port>`` (or ``ip6``) is free.
+    """Check that the listen address ``/ip4/<ip>/tcp/<port>`` (or ``ip6``) can be bound.
 
     libp2p listens with SO_REUSEPORT, so two peers could use the same port: each would
     get some of the other's connections.
@@ -95,7 +95,7 @@ async def close_connection(conn: INetConn) -> None:
             await conn.close()
             nursery.cancel_scope.cancel()
     except* NETWORK_ERRORS as group:
-        _logger.debug("closing a connection: %r", group.exceptions)
+        _logger.debug("failed to close a connection: %r", group.exceptions)
 
 
 @final
@@ -145,11 +145,7 @@ class Libp2pHost:
             )
 
     async def listen(self, addresses: tuple[str, ...]) -> None:
-        """Listen on each of `addresses`.
-
-        Raises:
-            PortInUseError: One of them cannot be bound.
-        """
+        """Listen on `addresses`; raise `PortInUseError` if any cannot be bound."""
         for address in addresses:
             check_bindable(address)
             # One by one: libp2p reports only whether any of several succeeded.
@@ -157,7 +153,7 @@ class Libp2pHost:
                 raise PortInUseError(f"libp2p cannot listen on {address}")
 
     async def stop_auto_dials(self) -> None:
-        """Keep libp2p from dialling known peers on its own.
+        """Disable libp2p's automatic dialling of known peers.
 
         The watermarks cannot prevent this: libp2p dials up to their midpoint.
         """
@@ -197,7 +193,7 @@ class Libp2pHost:
         )
 
     async def ping(self, peer_id: PeerId) -> float:
-        """Return the round trip in seconds (libp2p specs, ping: 32 random bytes)."""
+        """Ping a peer with 32 random bytes (libp2p ping); return the round-trip time in seconds."""
         stream, used_s = self._ping_streams.pop(peer_id, (None, -inf))
         if stream and trio.current_time() - used_s > PING_STREAM_IDLE_S:
             await stream.aclose()
@@ -249,7 +245,9 @@ class Libp2pHost:
         if scope.cancelled_caught:
             # Only the notification failed; neighbours will send some unwanted messages.
             self._guard.count("transport.topics_left_untold")
-            _logger.warning("gossip left a topic, but could not notify all neighbours")
+            _logger.warning(
+                "unsubscribed from a topic, but could not notify all neighbours"
+            )
 
     async def publish(self, topic: str, data: bytes) -> int:
         with (

@@ -61,7 +61,7 @@ class Packets:
         self._wait_for_body = conn._read_data_body  # noqa: SLF001  # see above
 
     def send_now(self, frame: bytes) -> bool:
-        """Send `frame` if nothing else is waiting to be sent; return whether it was.
+        """Send `frame` without blocking; return False if other data is pending.
 
         A background task sends what the socket does not accept immediately.
         """
@@ -197,7 +197,7 @@ class Packets:
         return b"".join(parts)
 
     def _decrypt_next(self) -> bool:
-        """Decrypt one packet if there is a complete one; return whether there was."""
+        """Decrypt the next packet; return False if no complete packet is buffered."""
         received = self._received
         start = SIZE_NOISE_MESSAGE_LEN
         end = start + int.from_bytes(received[:start], "big")
@@ -222,7 +222,7 @@ class Packets:
         except OSError as exc:
             raise ConnectionClosedError(f"cannot receive: {exc}") from exc
         if not data:
-            raise IncompleteReadError("the connection has ended", received_bytes=0)
+            raise IncompleteReadError("connection closed", received_bytes=0)
         self.last_received_s = trio.current_time()
         self._received += data
 

@@ -36,12 +36,10 @@ GOSSIP_PROTOCOLS: Final = (TProtocol("/meshsub/1.2.0"), TProtocol("/meshsub/1.1.
 """Supported gossipsub versions, the newest first."""
 
 GOSSIP_DEGREE: Final = (6, 4, 12)
-"""Preferred, smallest and largest number of mesh neighbours (D, D_lo and D_hi of the
-gossipsub 1.1 specification)."""
+"""Target, minimum and maximum mesh degree (D, D_lo and D_hi in gossipsub 1.1)."""
 
 GOSSIP_HEARTBEAT_S: Final = 1
-"""Seconds between mesh repairs (gossipsub's recommendation; py-libp2p's default is
-120)."""
+"""Gossipsub heartbeat interval, as the specification recommends; py-libp2p uses 120 s."""
 
 UNLIMITED: Final = 1 << 20
 """Connection limit that is never reached."""
@@ -57,7 +55,7 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 def build_host(identity: Identity, listen: tuple[str, ...]) -> IHost:
-    """Return a host over TCP with Noise and Yamux only, not yet running."""
+    """Build an unstarted host that supports only TCP, Noise and Yamux."""
     key_pair = create_new_key_pair(identity.seed)
     noise = NoiseTransport(key_pair, noise_privkey=create_x25519_key_pair().private_key)
     return new_host(
@@ -79,7 +77,7 @@ def build_host(identity: Identity, listen: tuple[str, ...]) -> IHost:
 
 
 def build_gossip(host: IHost, guard: Guard) -> tuple[Pubsub, ReportingRouter]:
-    """Return the gossip services of `host`. Call it before the first connection."""
+    """Build the gossip services for `host`. Must be called before the first connection."""
     degree, degree_low, degree_high = GOSSIP_DEGREE
     router = ReportingRouter(
         guard,

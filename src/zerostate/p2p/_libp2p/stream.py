@@ -70,7 +70,7 @@ class Libp2pStream:
         return data
 
     def write_now(self, data: bytes) -> bool:
-        """Send `data` if that is possible without waiting; return whether it was."""
+        """Send `data` without blocking; return False if the write would block."""
         yamux = self._yamux
         size_bytes = len(data)
         if (
@@ -97,7 +97,7 @@ class Libp2pStream:
         await close_quietly(self._stream.reset)
 
     def _lost(self, reason: str) -> PeerLostError:
-        return PeerLostError(f"the stream with {self.remote} broke ({reason})")
+        return PeerLostError(f"stream to {self.remote} failed: {reason}")
 
 
 async def open_stream(host: IHost, peer_id: PeerId, protocol: str) -> INetStream:

@@ -46,7 +46,7 @@ update after every read, which adds a frame per small message.
 
 
 def yamux_of(conn: IMuxedConn) -> Yamux:
-    """Return `conn` as a Yamux connection; we support no other muxer."""
+    """Narrow `conn` to Yamux, the only supported muxer."""
     if not isinstance(conn, Yamux):
         raise TypeError(f"not a Yamux connection: {type(conn).__name__}")
     return conn
@@ -60,9 +60,9 @@ def yamux_stream(stream: INetStream) -> YamuxStream:
 
 
 class UnreadLimitError(trio.TooSlowError):
-    """A peer sent more than its windows allow.
+    """A peer exceeded its flow control window.
 
-    A `TooSlowError`, because that is the only exception on which libp2p closes the
+    This subclasses `TooSlowError`, the only exception on which libp2p closes the
     connection for any kind of frame.
     """
 
@@ -108,11 +108,7 @@ class UnreadLimit:
         conn._read_data_body = read_checked  # type: ignore[method-assign]  # noqa: SLF001  # see above
 
     def _check(self, conn: Yamux, next_bytes: int) -> None:
-        """Check the unread bytes of `conn`, and the size of its next frame.
-
-        Raises:
-            UnreadLimitError: They exceed the limit.
-        """
+        """Raise `UnreadLimitError` if the unread bytes or the next frame exceed the limits."""
         unread_bytes = _unread_bytes(conn)
         others_bytes = sum(_unread_bytes(c) for c in self._conns if c is not conn)
         if (
@@ -128,7 +124,7 @@ class UnreadLimit:
 
 
 def is_within_stream_limit(conn: IMuxedConn) -> bool:
-    """Return whether the stream that was just opened on `conn` may stay open."""
+    """Return whether `conn`, including its newest stream, is within `MAX_STREAMS`."""
     return not isinstance(conn, Yamux) or len(conn.streams) <= MAX_STREAMS
 
 

@@ -69,7 +69,7 @@ class Discovery:
         advertised = tuple(dict.fromkeys(capabilities))
         if len(advertised) > MAX_CAPABILITIES:
             raise ValueError(
-                f"{len(advertised)} capabilities; the limit is {MAX_CAPABILITIES}"
+                f"too many capabilities: {len(advertised)} (maximum {MAX_CAPABILITIES})"
             )
         for capability in advertised:
             capability_key(capability)

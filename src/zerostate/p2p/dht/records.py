@@ -23,7 +23,7 @@ from zerostate.p2p import record_pb2 as pb
 from zerostate.units import NS_PER_S
 
 DOMAIN: Final = "zerostate-dht-record"
-"""Signing domain: a record's signature is not valid for anything else."""
+"""Signing domain, which prevents reuse of a record's signature in other protocols."""
 
 PAYLOAD_TYPE: Final = b"/zerostate/dht-record/1"
 
@@ -48,7 +48,7 @@ MAX_CLOCK_SKEW_S: Final = 120
 """Maximum time by which an author's clock may be ahead; the same as for messages."""
 
 MAX_SEQUENCE: Final = (1 << 63) - 1
-"""Highest sequence number; a record with a higher one could never be replaced."""
+"""Maximum sequence number; a record above it could never be replaced."""
 
 _KEY: Final = re.compile(
     rf"/{NAMESPACE}/{KIND}/([1-9A-HJ-NP-Za-km-z]{{1,64}})"
@@ -61,7 +61,7 @@ class Record:
     """A verified record."""
 
     author: PeerId
-    """The peer that signed it, whose id is part of the key."""
+    """The signer, whose peer id is part of the key."""
 
     name: str
     """Record name, unique per author."""
@@ -75,11 +75,11 @@ class Record:
 
 
 def record_key(author: PeerId, name: str) -> str:
-    """Return the key of the record `name` of `author`.
+    """Build the DHT key of a record from its author and name.
 
     Raises:
-        ValueError: `name` is not 1 to 48 characters of ``a-z0-9._-``, the first a
-            letter or digit; or `author` is not a peer id.
+        ValueError: `author` is not a peer id, or `name` is not 1 to 48 characters of
+            ``a-z0-9._-`` starting with a letter or digit.
     """
     key = f"/{NAMESPACE}/{KIND}/{parse_peer_id(author)}/{name}"
     if _KEY.fullmatch(key) is None:
@@ -91,10 +91,10 @@ def record_key(author: PeerId, name: str) -> str:
 
 
 def parse_record_key(key: str) -> tuple[PeerId, str]:
-    """Return author and name of a record's key.
+    """Parse a record key into (author, name).
 
     Raises:
-        RecordRefusedError: ``namespace``: it is not such a key.
+        RecordRefusedError: ``namespace``: `key` is not a record key.
     """
     match = _KEY.fullmatch(key)
     if match is None:
@@ -169,9 +169,13 @@ def validate_record(key: str, data: bytes, *, now_unix_ns: int) -> Record:
     record = open_record(key, data)
     remaining_ns = record.expires_unix_ns - now_unix_ns
     if remaining_ns <= 0:
-        raise RecordRefusedError("expired", f"{-remaining_ns / NS_PER_S:.0f} s ago")
+        raise RecordRefusedError(
+            "expired", f"record expired {-remaining_ns / NS_PER_S:.0f} s ago"
+        )
     if remaining_ns > (MAX_TTL_S + MAX_CLOCK_SKEW_S) * NS_PER_S:
-        raise RecordRefusedError("too_long", f"{remaining_ns / NS_PER_S:.0f} s to live")
+        raise RecordRefusedError(
+            "too_long", f"TTL of {remaining_ns / NS_PER_S:.0f} s exceeds the maximum"
+        )
     return record
 
 

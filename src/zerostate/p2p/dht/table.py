@@ -44,7 +44,8 @@ The first neighbours are connected by then, and short-lived peers skip the work.
 MAX_WAIT_S: Final = 10.0
 
 _ATTEMPTS: Final = 3
-"""Attempts per put: the second replaces an existing newer record, the third a concurrent one."""
+"""Maximum attempts per put: one retry for an existing newer record, and one for a concurrent write.
+"""
 
 _Args = TypeVarTuple("_Args")
 
@@ -131,7 +132,7 @@ class Dht:
         return self._is_on
 
     def key(self, name: str, author: PeerId | None = None) -> str:
-        """Return the key of the record `name` of `author`, by default this peer.
+        """Return the DHT key for the record `name`; `author` defaults to this peer.
 
         Raises:
             ValueError: `name` is malformed.
@@ -213,7 +214,7 @@ class Dht:
         )
 
     async def get(self, author: PeerId, name: str) -> Record | None:
-        """Return the newest record `name` of `author`; None if none is found.
+        """Fetch the latest version of `author`'s record `name`, or None if it is not found.
 
         Raises:
             ValueError: `name` or `author` is malformed.
@@ -287,12 +288,12 @@ class Dht:
         return providers
 
     async def announce(self) -> None:
-        """Send our changed addresses to the connected peers; best effort."""
+        """Push this peer's updated addresses to connected peers; best effort."""
         if self._is_on:
             await self._host.announce()
 
     def table_size(self) -> int:
-        """Return the size of the routing table; 0 if this peer does not participate."""
+        """Return the size of the routing table, or 0 if the DHT is disabled."""
         return self._host.table_size() if self._is_on else 0
 
     async def keep(self) -> None:
@@ -365,10 +366,10 @@ class Dht:
 
 
 def capability_key(capability: str) -> str:
-    """Return the key under which the providers of `capability` are listed.
+    """Return the provider key for `capability`.
 
     Raises:
-        ValueError: It is not 1 to 64 printable characters.
+        ValueError: `capability` is not 1 to 64 printable characters.
     """
     if not 1 <= len(capability) <= MAX_CAPABILITY_CHARS or not capability.isprintable():
         raise ValueError(

@@ -38,7 +38,7 @@ MAX_RATE_LIMITED: Final = 4096
 """Maximum rate-limited message ids remembered (about 1 MiB); duplicates arrive in seconds."""
 
 GossipHandler = Callable[[Message], Awaitable[None]]
-"""Processes a message; may run for minutes."""
+"""Handler for a gossip message; it may be long-running."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -185,9 +185,9 @@ class Gossip:
         return {name: count for name, count in measured.items() if count}
 
     def arrived(self, topic: str, forwarder: PeerId, data: bytes) -> bool:
-        """Receive a message from the mesh; return whether to forward it.
+        """Handle a message from the mesh; return whether to forward it.
 
-        Never raises: it is called from inside the transport.
+        Called by the transport, so it never raises.
         """
         access = self._context.access
         try:
@@ -284,7 +284,7 @@ class Gossip:
             self._slots.release(message.author)
 
     async def _deliver(self, message: Message, forwarder: PeerId | None) -> None:
-        """Handle a message from `forwarder`, or directly from its author."""
+        """Dispatch a message to its handler. `forwarder` is None for direct delivery."""
         may_continue = self._continues_trace(message)
         tracer = self._context.tracer
         if forwarder is None:

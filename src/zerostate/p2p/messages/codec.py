@@ -84,7 +84,7 @@ class SeenMessages:
             len(self._seen) >= self._limit
             or self._authors[message.author] >= self._author_limit
         ):
-            raise MessageRefusedError("seen_full", "too many messages in the window")
+            raise MessageRefusedError("seen_full", "replay cache is full")
         key = (message.author, message.id)
         horizon = message.sent_unix_ns + MAX_CLOCK_SKEW_S * NS_PER_S
         heapq.heappush(self._horizons, (horizon, key))
@@ -165,11 +165,11 @@ class MessageCodec:
         )
 
     async def open_from_stream(self, data: bytes, remote: PeerId) -> Message:
-        """Verify a message from a stream with `remote`, except for its times.
+        """Decode and verify a message from a direct stream, without checking its timestamps.
 
         Raises:
-            MessageRefusedError: The peer does not follow the protocol. Not counted yet;
-                see `count_rejection`.
+            MessageRefusedError: The message violates the protocol. The caller must pass the
+                error to `count_rejection`.
         """
         if len(data) < OFF_LOOP_BYTES:
             message = open_message(data)
@@ -180,10 +180,11 @@ class MessageCodec:
         return message
 
     def decode_gossip(self, data: bytes, topic: str) -> Message:
-        """Verify a message from the gossip mesh.
+        """Decode and verify a gossip message.
 
         Raises:
-            MessageRefusedError: Not counted yet; see `count_rejection`.
+            MessageRefusedError: The message is invalid. The caller must pass the error to
+                `count_rejection`.
         """
         if len(data) > self.max_gossip_bytes:
             raise MessageRefusedError("gossip_too_large", f"{len(data)} bytes")
@@ -199,7 +200,8 @@ class MessageCodec:
         """Check the clock skew and expiry of `message`.
 
         Raises:
-            MessageRefusedError: Not counted yet; see `count_rejection`.
+            MessageRefusedError: ``clock_skew`` or ``expired``. The caller must pass the
+                error to `count_rejection`.
         """
         check_times(message, self._clock.wall_ns())
 
@@ -210,10 +212,11 @@ class MessageCodec:
         return self._clock.wall_ns()
 
     def admit(self, message: Message) -> None:
-        """Record `message` as processed, so that a replay is rejected.
+        """Add `message` to the replay cache.
 
         Raises:
-            MessageRefusedError: ``replayed`` or ``seen_full``; not counted yet.
+            MessageRefusedError: ``replayed`` or ``seen_full``. The caller must pass the
+                error to `count_rejection`.
         """
         self._seen.add(message, now_unix_ns=self._clock.wall_ns())
 

@@ -57,7 +57,8 @@ async def read_frame(
     size_bytes = int.from_bytes(length, "big")
     if size_bytes > max_bytes:
         raise MessageRefusedError(
-            "frame_too_large", f"{size_bytes} bytes; the limit is {max_bytes}"
+            "frame_too_large",
+            f"message size {size_bytes} exceeds the limit of {max_bytes} bytes",
         )
     if reserve is not None:
         await reserve(size_bytes)
@@ -102,7 +103,9 @@ def _framed(messages: Sequence[bytes]) -> bytes:
 def check_size(size_bytes: int, *, max_bytes: int) -> None:
     """Raise `MessageTooLargeError` if an outbound message exceeds `max_bytes`."""
     if size_bytes > max_bytes:
-        raise MessageTooLargeError(f"{size_bytes} bytes; the limit is {max_bytes}")
+        raise MessageTooLargeError(
+            f"message size {size_bytes} exceeds the limit of {max_bytes} bytes"
+        )
 
 
 @final

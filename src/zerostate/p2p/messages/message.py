@@ -24,7 +24,7 @@ from zerostate.telemetry.propagation import (
 from zerostate.units import NS_PER_S
 
 DOMAIN: Final = "zerostate-message"
-"""Signing domain: a message's signature is not valid for anything else."""
+"""Signing domain, which prevents reuse of a message's signature in other protocols."""
 
 PAYLOAD_TYPE: Final = b"/zerostate/message/1"
 
@@ -163,11 +163,13 @@ def check_on_topic(message: Message, topic: str) -> None:
     if message.topic != topic:
         raise MessageRefusedError("topic_mismatch", f"signed for {message.topic!r}")
     if message.in_reply_to is not None or message.cancels is not None:
-        raise MessageRefusedError("malformed", "a reply or cancellation over gossip")
+        raise MessageRefusedError(
+            "malformed", "replies and cancellations are not allowed over gossip"
+        )
 
 
 def check_times(message: Message, now_unix_ns: int) -> None:
-    """Check a message's times against our clock.
+    """Check a message's timestamps against the local clock.
 
     Raises:
         MessageRefusedError: ``clock_skew`` or ``expired``.
@@ -185,7 +187,9 @@ def check_times(message: Message, now_unix_ns: int) -> None:
 
 def _check_shape(wire: pb.Message) -> None:
     if len(wire.id) != MESSAGE_ID_BYTES:
-        raise MessageRefusedError("malformed", f"id of {len(wire.id)} bytes")
+        raise MessageRefusedError(
+            "malformed", f"invalid message id length: {len(wire.id)} bytes"
+        )
     if wire.in_reply_to and len(wire.in_reply_to) != MESSAGE_ID_BYTES:
         raise MessageRefusedError("malformed", "in_reply_to is not a message id")
     if wire.cancels and len(wire.cancels) != MESSAGE_ID_BYTES:
@@ -232,7 +236,7 @@ def _read_headers(headers: Mapping[str, str]) -> tuple[TraceCarrier, int]:
 
 
 def _count_dropped(headers: Mapping[str, str], carrier: TraceCarrier) -> int:
-    """Return how many of the trace headers in `headers` are malformed.
+    """Return the number of malformed trace headers in `headers`.
 
     These are absent from `carrier`. A tracestate that is dropped only because the
     traceparent is malformed is not counted.

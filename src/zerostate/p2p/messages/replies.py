@@ -71,7 +71,7 @@ class ReplyCache:
         return author.replies.get(message.id) if author is not None else None
 
     def add(self, message: Message, reply: bytes, *, now_unix_ns: int) -> None:
-        """Store the first reply to `message`, unless it is too large."""
+        """Cache the first reply to `message`; oversized replies are not cached."""
         self._remove_old(now_unix_ns)
         horizon = message.sent_unix_ns + MAX_CLOCK_SKEW_S * NS_PER_S
         if len(reply) > self._limit_bytes // AUTHOR_SHARE or horizon < now_unix_ns:

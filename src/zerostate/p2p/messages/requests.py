@@ -42,7 +42,7 @@ MAX_PENDING_PER_PEER: Final = 256
 """Maximum in-flight requests per peer; further ones are rejected."""
 
 RETIRE_POLL_S: Final = 0.5
-"""How often a replaced stream checks whether it can be closed, in seconds."""
+"""Polling interval for closing a replaced stream once it is idle."""
 
 MAX_ATTEMPTS: Final = 16
 
@@ -66,7 +66,7 @@ class _PendingReply:
     async def wait(self, peer_id: PeerId) -> Message:
         await self.ended.wait()
         if self.reply is None:
-            raise PeerLostError(f"{peer_id} was lost before it replied")
+            raise PeerLostError(f"connection to {peer_id} was lost before the reply")
         return self.reply
 
 
@@ -91,7 +91,7 @@ class RequestStream:
         )
         self._pending: dict[MessageId, _PendingReply] = {}
         self.write: Final = self._writer.run
-        """Sends the requests until the stream ends."""
+        """Writer loop; runs until the stream ends."""
 
         self.is_broken = False
 
@@ -124,12 +124,12 @@ class RequestStream:
             self._writer.withdraw(message_id)
 
     def notify(self, message_id: MessageId, data: bytes) -> None:
-        """Send one sealed message that has no reply, if that is still possible."""
+        """Send a sealed one-way message; best effort."""
         with suppress(P2PError):
             self._writer.put(message_id, data)
 
     async def read_replies(self) -> None:
-        """Pass replies to the requests that wait for them, until the stream ends."""
+        """Dispatch replies to their pending requests until the stream ends."""
         try:
             while not self.is_broken:
                 data = await read_frame(
@@ -197,7 +197,7 @@ class RequestStreams:
         if self._opening.get(peer_id) is not lock:
             # `drop` was called concurrently, so the stream's session has ended.
             await stream.aclose()
-            raise PeerUnreachableError(f"{peer_id} is not connected any more")
+            raise PeerUnreachableError(f"{peer_id} is no longer connected")
         opened = self._streams[peer_id] = RequestStream(
             stream, self._codec, budget=self._send_budget, counts=self._context.counts
         )
@@ -206,12 +206,12 @@ class RequestStreams:
         return opened
 
     def current(self, peer_id: PeerId) -> RequestStream | None:
-        """Return the stream to a peer if there is one; never opens one."""
+        """Return the open stream to a peer, or None."""
         stream = self._streams.get(peer_id)
         return None if stream is None or stream.is_broken else stream
 
     def renew(self, peer_id: PeerId) -> None:
-        """Open a new stream for the next request; current ones keep the old one."""
+        """Use a new stream for subsequent requests; in-flight requests finish on the old stream."""
         stream = self._streams.pop(peer_id, None)
         if stream is not None:
             self._context.start(stream.retire)
@@ -321,7 +321,7 @@ class Requests:
         return await self._send(request)
 
     async def _attempt(self, request: _Sealed, timeout_s: float) -> Message | P2PError:
-        """Return the reply, or a retryable error."""
+        """Send the request once and return the reply or a retryable error."""
         try:
             with trio.move_on_after(timeout_s) as scope:
                 reply = await self._send(request)

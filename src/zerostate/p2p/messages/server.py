@@ -72,13 +72,13 @@ It is called before the handler, must be fast and must not raise.
 
 
 class DirectGossip(Protocol):
-    """Processes gossip that its author sends again on a direct stream."""
+    """Receiver of gossip messages that their author resends on a direct stream."""
 
     def take_direct(self, message: Message) -> bool:
-        """Start to process `message` unless it was seen; return whether it was.
+        """Start handling `message` unless it is a duplicate; return True for a duplicate.
 
         Raises:
-            MessageRefusedError: It must not be processed.
+            MessageRefusedError: The message is rejected.
             OverloadedError: Too many handlers are running.
         """
 
@@ -184,9 +184,9 @@ class Handlers:
         return True
 
     def cancel(self, author: PeerId, message_id: MessageId) -> None:
-        """Cancel the handler of a request whose author no longer waits for the reply.
+        """Cancel the handler of a request that its author has cancelled.
 
-        Does nothing if there is none: it may have ended, or the request never arrived.
+        Does nothing if the handler has finished or the request never arrived.
         """
         running = self._running.get((author, message_id))
         if running is not None:
@@ -227,7 +227,7 @@ class Handlers:
             replies.send(reply)
         except PeerLostError as exc:
             self._context.counts["replies.undelivered"] += 1
-            _logger.debug("a reply could not be sent: %s", exc)
+            _logger.debug("failed to send a reply: %s", exc)
         except (OverloadedError, MessageTooLargeError) as exc:
             # Closing the stream notifies the requester and frees the buffer.
             self._context.counts["replies.dropped"] += 1
@@ -326,7 +326,10 @@ class RequestServer:
     async def _start_or_reject(
         self, message: Message, replies: ReplyWriter, reservation: _MemoryReservation
     ) -> bool:
-        """Return whether a handler was started, which releases `reservation`."""
+        """Start a handler or reject the request; return whether a handler was started.
+
+        A started handler takes ownership of `reservation`.
+        """
         try:
             return await self._start(message, replies, reservation)
         except MessageRefusedError as exc:

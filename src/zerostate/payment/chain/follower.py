@@ -80,7 +80,7 @@ class Follower:
         self._is_rewinding = False
 
     async def start(self, chain: Chain) -> bool:
-        """Checkpoint the chain head on first use, and return whether this call did so.
+        """Save the chain head as the first checkpoint; return False if one already exists.
 
         Call this before funding the first channel; earlier events are irrelevant.
         """

@@ -75,7 +75,7 @@ class SentTx:
     raw: bytes
     status: TxStatus = TxStatus.PENDING
     block: BlockRef | None = None
-    """The block in which it was confirmed."""
+    """The block in which the transaction was confirmed."""
 
 
 @final
@@ -179,7 +179,7 @@ class Journal:
         return _newest(self._select("status = 'pending' ORDER BY nonce, rowid"))
 
     def signed_from(self, nonce: int) -> tuple[SentTx, ...]:
-        """Return the latest member of each pending or confirmed family from `nonce` on."""
+        """Return the latest transaction of each pending or confirmed family, starting at `nonce`."""
         return _newest(
             self._select("status != 'lost' AND nonce >= ? ORDER BY nonce, rowid", nonce)
         )

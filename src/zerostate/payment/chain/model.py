@@ -40,7 +40,7 @@ class Head:
 @dataclass(frozen=True, slots=True)
 class TxReceipt:
     tx_hash: TxHash
-    """May be the hash of a replacement; see `Chain.confirm`."""
+    """Hash of the mined transaction, which may be a replacement; see `Chain.confirm`."""
 
     block: BlockRef
     gas_used: int

@@ -264,7 +264,7 @@ class TransactionSender:
         return best
 
     async def _send_saved(self, sent: SentTx) -> SendOutcome:
-        """Send a journaled transaction, and delete it if it was definitely rejected."""
+        """Send a journaled transaction; remove it from the journal if it is permanently rejected."""
         try:
             outcome = await self._node.send(sent.raw)
         except ChainUnreachableError as exc:

@@ -71,7 +71,7 @@ def bumped_fees(fees: Fees, base_fee_wei: int, config: ChainConfig) -> Fees | No
 @dataclass(frozen=True, slots=True)
 class TxRequest:
     to: EthAddress | None
-    """None to deploy `data`."""
+    """The recipient; None deploys `data` as a contract."""
 
     value_wei: int = 0
     data: bytes = b""

@@ -86,7 +86,7 @@ class ChannelContext:
     counterparty: Counterparty
     clock: Clock
     own_account: Account | None
-    """None if no chain is configured, in which case channels are unfunded."""
+    """This peer's chain account; None if no chain is configured."""
 
     @property
     def has_chain(self) -> bool:

@@ -76,7 +76,7 @@ class Funder:
         config = self._ctx.party.config
         if not self._ctx.has_chain:
             if deposit_payee or ttl_s is not None:
-                raise PaymentError("deposit_payee and ttl_s need a chain")
+                raise PaymentError("deposit_payee and ttl_s require a configured chain")
             return None
         return Lifecycle(
             phase=Phase.OPENING,
@@ -248,7 +248,7 @@ class Funder:
                     return
                 await trio.sleep(self._ctx.poll_s)
         raise ChannelNotFundedError(
-            f"{channel.peer_id} does not see {channel.channel_id} on the chain: {last}"
+            f"{channel.peer_id} cannot find {channel.channel_id} on the chain: {last}"
         )
 
 
@@ -400,7 +400,7 @@ def _differences(state: ChannelState, life: Lifecycle, on_chain: OnChainChannel)
 
 
 def _is_ready(state: ChannelState) -> bool:
-    """Whether the channel accepts payments without further steps."""
+    """Return whether the channel is ready to accept payments."""
     return state.is_open and (state.life is None or state.life.phase is Phase.OPEN)
 
 

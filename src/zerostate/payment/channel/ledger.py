@@ -102,14 +102,14 @@ class Ledger:
         """Return a channel's unverified row in either role, or raise `ChannelNotFoundError`."""
         row = await self.store.channel(channel_id)
         if row is None:
-            raise ChannelNotFoundError(f"no channel {channel_id}")
+            raise ChannelNotFoundError(f"channel {channel_id} not found")
         return row
 
     def forget(self, channel_id: ChannelId) -> None:
         self._evict(channel_id)
 
     async def forget_opening(self, channel_id: ChannelId) -> None:
-        """Delete a channel, unless both parties have signed it."""
+        """Delete a channel whose opening state was never co-signed."""
         self.forget(channel_id)
         await self.store.forget_opening(channel_id)
 

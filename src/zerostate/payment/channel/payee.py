@@ -56,7 +56,7 @@ OnHighExposure = Callable[[ChannelId], None]
 
 
 def _expect_nothing(_task_id: TaskId) -> None:
-    """Expect no payment."""
+    """Default hook that expects no payment for any task."""
 
 
 @final

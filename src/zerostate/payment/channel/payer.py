@@ -36,7 +36,7 @@ _log: Final = logging.getLogger(__name__)
 
 @final
 class Payer:
-    """Proposer of channel states.
+    """Payer role, which proposes channel states.
 
     A proposal is persisted before it is sent. Its nonce is never reused, and the same
     bytes are resent until the payee countersigns.
@@ -51,7 +51,7 @@ class Payer:
     async def pay(
         self, channel_id: ChannelId, due: TaskPayment, *, interim: bool = False
     ) -> Payment:
-        """Bring the total paid for a task up to `due.amount`.
+        """Increase the total paid for a task to `due.amount`.
 
         Args:
             channel_id: The channel to use if the task has no earlier payment.

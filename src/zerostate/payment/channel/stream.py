@@ -40,7 +40,7 @@ class PaymentStream:
         self._newest: Payment | None = None
 
     async def pay(self, total: Minor) -> Payment:
-        """Bring the task's cumulative payment up to `total`, referencing its manifest.
+        """Increase the task's cumulative payment to `total`, referencing its manifest.
 
         Calls that arrive while a state is in flight are coalesced into the next state,
         so payments lag the work by at most one state, however small they are.

@@ -23,7 +23,7 @@ _SIGNING: Final = frozenset({Phase.OPENING, Phase.OPEN})
 
 
 def is_signing(state: ChannelState) -> bool:
-    """Whether new states of a channel may still be signed."""
+    """Return whether the channel still allows signing new states."""
     return state.life is None or state.life.phase in _SIGNING
 
 

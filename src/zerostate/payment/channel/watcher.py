@@ -178,11 +178,7 @@ class Watcher:
             self._failed("following the chain", exc)
 
     async def _save(self, nursery: trio.Nursery, event: ChainEvent) -> bool:
-        """Record an event, then react to it.
-
-        Returns:
-            True if it was recorded or concerns none of our channels.
-        """
+        """Record and handle an event; return True if it was recorded or can be ignored."""
         if isinstance(event.fact, Claimed):
             return True
         channel_id = event.fact.channel_id

@@ -50,7 +50,7 @@ class Withdrawer:
         self._payer: Final = payer
         self._settler: Final = settler
         self._requested: Final[dict[ChannelId, int]] = {}
-        """Cumulative total that this peer requested as the payee, by channel."""
+        """Cumulative withdrawal requested by this peer as the payee, by channel."""
 
     async def withdraw(
         self, channel_id: ChannelId, *, to_payer: Minor, to_payee: Minor
@@ -306,7 +306,7 @@ class Withdrawer:
     async def _withdraw_as_payee(
         self, channel: FundedChannel, to_payee: Minor
     ) -> TxReceipt:
-        """As the payee, get a withdrawal signed by the payer and submit it."""
+        """As the payee, request the payer's signature on a withdrawal and submit it."""
         if not channel.life.accepts_payments:
             raise ChannelFrozenError(f"{channel.channel_id} is {channel.life.phase}")
         available = channel.state.exposure

@@ -49,7 +49,7 @@ _GENESIS_META: Final = "genesis"
 MAX_ACCOUNTS: Final = 10_000
 
 MAX_GENESIS_BYTES: Final = 4 << 20
-"""Largest genesis file; 10,000 accounts take 1 MB."""
+"""Maximum size of a genesis file; 10,000 accounts take 1 MB."""
 
 MAX_BALANCE: Final = 2**128 - 1
 """Maximum initial balance, in wei; sums stay far below 2^256."""

@@ -206,7 +206,7 @@ class LogFilter:
     topics: tuple[frozenset[bytes], ...]
 
     def may_be_in(self, header: BlockHeaderAPI) -> bool:
-        """Whether the block's bloom filter allows a match."""
+        """Return whether the block's bloom filter may contain a match."""
         bloom = BloomFilter(header.bloom)
         sets = (self.addresses, *self.topics)
         return all(any(item in bloom for item in items) for items in sets if items)

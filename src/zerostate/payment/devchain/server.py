@@ -128,7 +128,7 @@ def serve_devchain(
 
 
 def run_until_signalled(server: DevChainServer) -> None:
-    """Serve until SIGTERM or SIGINT, then close; only in the main thread."""
+    """Serve until SIGTERM or SIGINT, then close. Must be called in the main thread."""
 
     def on_signal(_number: int, _frame: FrameType | None) -> None:
         # Use a thread, because `close` waits for the loop that this signal interrupted.

@@ -36,7 +36,7 @@ class KeyInfo:
     address: EthAddress
     path: Path
     is_encrypted: bool
-    """If True, `address` is the keystore's unverified address field."""
+    """Whether the key is encrypted, in which case `address` is unverified."""
 
 
 def key_of(data_dir: Path, passphrase: Passphrase | None) -> EthKey:

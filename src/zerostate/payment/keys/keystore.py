@@ -80,7 +80,7 @@ class Passphrase:
             raise ConfigError(f"{source}: passphrase must be a single line of text")
         self.secret: Final = secret
         self.source: Final = source
-        """The file or environment variable that supplied it, for error messages."""
+        """The file or environment variable that supplied the passphrase, for error messages."""
 
     @classmethod
     def find(

@@ -18,7 +18,10 @@ from zerostate.payment.store.rows import (
 _SEPARATOR: Final = "\n"
 
 FILTER_BITS: Final = 1 << 24
-"""2 MiB. The false positive rate is 1 in 70 at a million entries, and 1 in 5 at five million."""
+"""Bloom filter size (2 MiB).
+
+The false positive rate is 1 in 70 at a million entries, and 1 in 5 at five million.
+"""
 
 _MASK: Final = FILTER_BITS - 1
 _SHIFT: Final = 24

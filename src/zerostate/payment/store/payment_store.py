@@ -69,7 +69,7 @@ class PaymentStore:
             connection, self._lock, SCHEMA.name, apply_all, rows_of
         )
         self._tasks = BloomFilter()
-        """Superset of the tasks that have payments."""
+        """Bloom filter of the tasks that have payments."""
 
         self._recent: OrderedDict[TaskId, PaymentRow] = OrderedDict()
         """Cache of the most recently written payments."""
@@ -225,7 +225,7 @@ class PaymentStore:
         self._in_flight.note(channel, (), ())
 
     async def forget_opening(self, channel_id: ChannelId) -> None:
-        """Delete a channel, unless both parties have signed it."""
+        """Delete a channel whose opening state was never co-signed."""
         query = "DELETE FROM channels WHERE channel_id = ? AND agreed IS NULL"
         await self._rows(query, channel_id)
 

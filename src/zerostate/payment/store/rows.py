@@ -207,10 +207,10 @@ class ChannelRow:
     """The update in flight."""
 
     life: Lifecycle | None = None
-    """None for an unfunded channel. Saving None changes nothing."""
+    """Lifecycle of a funded channel. Saving None leaves the stored value unchanged."""
 
     unsynced: bool = False
-    """Restored from a backup and not yet synced. Ignored when saving."""
+    """Whether the channel was restored from a backup and is not synced yet. Ignored on save."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,11 +223,10 @@ class PaymentRow:
 
     status: PaymentStatus
     trace_context: str | None = None
-    """W3C ``traceparent`` of its ``payment.transaction``. Saving None changes
-    nothing."""
+    """W3C ``traceparent`` of the payment's span. Saving None leaves the stored value unchanged."""
 
     interim: bool = False
-    """The task is still running: a later state will pay for it too."""
+    """Whether the task is still running, so that later states may pay more."""
 
     paid: Minor = Minor(0)  # noqa: RUF009  # a NewType of an int
     """Amount that earlier states paid for the task."""

@@ -68,8 +68,8 @@ async def run(
         async with open_chain(config.chain_config, key) as chain:
             if chain.chain_id != config.chain_id:
                 raise ConfigError(
-                    f"chain.chain_id: the node's chain is {chain.chain_id}, not "
-                    f"{config.chain_id}"
+                    f"chain.chain_id: expected {config.chain_id}, but the RPC "
+                    f"node reports {chain.chain_id}"
                 )
             tracer = PaymentTracer(telemetry.provider)
             async with open_tower(config, chain, tracer) as ready:

@@ -32,7 +32,10 @@ TIMEOUT_S: Final = 5.0
 MAX_BACKOFF_S: Final = 60.0
 
 MAX_ATTEMPTS: Final = 100
-"""Attempts per rejected state: over an hour, as unconfirmed channels are rejected."""
+"""Maximum attempts per rejected state.
+
+They span over an hour, to allow the channel's deposit to confirm.
+"""
 
 MAX_RESPONSE_BYTES: Final = 1 << 16
 """Maximum number of response bytes to read."""
@@ -92,7 +95,7 @@ class WatchtowerClient:
             submitter.put(channel_id, state)
 
     async def run(self) -> None:
-        """Submit states until cancelled; the last one may or may not have arrived."""
+        """Submit states until cancelled. A submission in flight at that time may be lost."""
         async with trio.open_nursery() as nursery:
             for submitter in self._submitters:
                 nursery.start_soon(submitter.run)

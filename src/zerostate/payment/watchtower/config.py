@@ -1,4 +1,4 @@
-"""The settings of a watchtower."""
+"""Watchtower settings."""
 
 import ipaddress
 from pathlib import Path
@@ -56,7 +56,7 @@ class WatchtowerConfig(BaseModel):
     """Event polling interval, in seconds; must be far shorter than any challenge window."""
 
     service_name: Annotated[str, Field(min_length=1, max_length=128)] = "watchtower"
-    """``service.name`` of the tower's spans."""
+    """``service.name`` of the watchtower's spans."""
 
     otlp_endpoint: str | None = None
     """OTLP endpoint for spans; defaults to OTEL_EXPORTER_OTLP_ENDPOINT or its default."""
@@ -112,5 +112,5 @@ def _address(text: str) -> tuple[str, int]:
     if not parsed.is_loopback:
         raise ValueError(f"{host} is not a loopback address; use 127.0.0.1")
     if not (port.isascii() and port.isdecimal() and int(port) <= _MAX_PORT):
-        raise ValueError(f"{port!r} is not a port")
+        raise ValueError(f"invalid port {port!r}")
     return str(parsed), int(port)

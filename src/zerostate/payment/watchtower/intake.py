@@ -143,7 +143,7 @@ class Intake:
         if len(data) > MAX_STATE_BYTES:
             return SubmissionResult(
                 Rejection.NOT_PROVEN,
-                f"state has {len(data)} bytes; the limit is {MAX_STATE_BYTES}",
+                f"state size {len(data)} exceeds the limit of {MAX_STATE_BYTES} bytes",
             )
         try:
             evidence = verify_cosigned(data)
@@ -154,7 +154,8 @@ class Intake:
         if (terms.chain_id, terms.contract) != expected:
             return SubmissionResult(
                 Rejection.OTHER_CHAIN,
-                f"this tower watches {expected[1]} on chain {expected[0]}",
+                f"wrong chain or contract: this watchtower watches {expected[1]} "
+                f"on chain {expected[0]}",
             )
         try:
             async with self._locks.hold(evidence.channel_id):
@@ -232,7 +233,7 @@ class TowerServer(LoopbackServer):
         super().__init__(host, port, _Handler)
 
     def accept(self, data: bytes) -> SubmissionResult:
-        """Submit a state to the intake, from a thread of this server."""
+        """Submit a state to the intake. Must be called from a server thread."""
         try:
             return trio.from_thread.run(
                 self._intake.accept, data, trio_token=self._loop
@@ -241,7 +242,7 @@ class TowerServer(LoopbackServer):
             return SubmissionResult(Rejection.UNAVAILABLE, "the watchtower is stopping")
 
     def status(self) -> dict[str, object]:
-        """Return the watchtower's status, from a thread of this server."""
+        """Return the watchtower's status. Must be called from a server thread."""
         return trio.from_thread.run_sync(self._status, trio_token=self._loop)
 
 

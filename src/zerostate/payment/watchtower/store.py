@@ -50,7 +50,7 @@ T = TypeVar("T")
 
 
 class Phase(StrEnum):
-    """The status of a channel when it was last seen on the chain; only a hint."""
+    """Last observed on-chain status of a channel; may be stale."""
 
     OPEN = "open"
     CLOSING = "closing"

@@ -64,7 +64,7 @@ _log: Final = logging.getLogger(__name__)
 @dataclass(slots=True)
 class _Inspection:
     at_s: float
-    """Earliest time, by trio's clock."""
+    """Earliest time of the inspection, on trio's clock."""
 
     failures: int = 0
 
@@ -137,7 +137,7 @@ class Watcher:
                 await trio.sleep(0 if is_behind else self._poll_s)
 
     async def _is_node_reachable(self) -> bool:
-        """Return whether the node responds at all; it may reject only log queries."""
+        """Return whether the RPC node is reachable, even if it rejects log queries."""
         try:
             await self._chain.head()
         except ChainError:

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 class Encoded(NamedTuple):
     payload: bytes
-    """One ``ExportTraceServiceRequest``."""
+    """A serialised ``ExportTraceServiceRequest``."""
     skipped_spans: int = 0
     """Spans that could not be encoded and are not in `payload`."""
 
@@ -92,7 +92,7 @@ Outcome = Delivered | Retryable | Refused
 
 
 class Transport(Protocol):
-    """Sender of batches to one destination. Only `abort` is thread-safe."""
+    """Protocol for sending batches to a destination. Only `abort` is thread-safe."""
 
     def prepare(self, payload: bytes) -> bytes:
         """Convert `payload` to the wire format, including compression.
@@ -102,7 +102,7 @@ class Transport(Protocol):
         """
 
     def send(self, body: bytes, timeout_s: float) -> Outcome:
-        """Make one attempt. Must return within about `timeout_s` and must not raise."""
+        """Send `body` once, without retries. Must not raise or overrun `timeout_s`."""
 
     def abort(self) -> None:
         """Interrupt any `send` in flight and make later ones fail. Thread-safe."""
@@ -122,14 +122,14 @@ class Target(Protocol):
 
     @property
     def component_type(self) -> str:
-        """``otel.component.type`` of its exporter."""
+        """The exporter's ``otel.component.type`` attribute."""
 
     @property
     def server(self) -> tuple[str, int]:
         """Host and port, or ("", 0) if not applicable."""
 
     def open(self) -> Transport:
-        """Return a new transport, which connects when it is first used.
+        """Create a transport that connects lazily.
 
         Raises:
             ConfigError: A required package or file is missing.

@@ -57,11 +57,7 @@ def _zstd() -> Callable[[bytes], bytes]:
 
 
 def load_optional(module: str, *, extra: str, setting: str) -> Any:  # noqa: ANN401  # neither optional package ships types
-    """Import an optional dependency.
-
-    Raises:
-        ConfigError: It is missing or its version is unsupported.
-    """
+    """Import an optional dependency; raise `ConfigError` if it is missing or unsupported."""
     try:
         loaded = importlib.import_module(module)
     except ImportError as exc:

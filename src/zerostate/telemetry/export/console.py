@@ -19,7 +19,7 @@ from zerostate.telemetry.export.batch import (
 from zerostate.telemetry.export.otlp_json import document
 
 COMPONENT_TYPE: Final = "console_span_exporter"
-"""The semantic conventions define no type for the console; this follows their pattern."""
+"""Value of ``otel.component.type``, modelled on those in the semantic conventions."""
 
 _KINDS: Final = ("INTERNAL", "INTERNAL", "SERVER", "CLIENT", "PRODUCER", "CONSUMER")
 """Span kinds indexed by OTLP enum value; unspecified is treated as internal."""

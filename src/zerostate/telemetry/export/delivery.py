@@ -119,7 +119,7 @@ class Delivery:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no batch is in memory."""
+        """Whether the in-memory queue is empty."""
         with self.changed:
             return self._current is None and not self._pending
 
@@ -212,8 +212,7 @@ class Delivery:
         """Merge the next pending batches into the current batch.
 
         Without merging, a receiver whose latency exceeds the batch interval would never
-        catch
-        up. Concatenated protobuf requests form a valid request.
+        catch up. Concatenated protobuf requests form a valid request.
         """
         if not self._pending:
             return
@@ -368,9 +367,9 @@ class Delivery:
             self._wake()
 
     def wait_for(self, mark: int, timeout_s: float) -> bool:
-        """Wait until all batches up to `mark` have left memory; return False on timeout.
+        """Wait until all batches up to `mark` are exported, spooled or dropped.
 
-        Returns early if the next attempt is due after the timeout.
+        Returns False on timeout, immediately if the next attempt is due after it.
         """
         until_ns = self._clock.monotonic_ns() + round(timeout_s * NS_PER_S)
         with self.changed:

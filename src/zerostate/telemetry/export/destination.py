@@ -60,13 +60,13 @@ class DestinationConfig:
     """Memory limit for encoded batches; beyond it, new batches are spooled or dropped."""
 
     max_request_bytes: int = DEFAULT_MAX_REQUEST_BYTES
-    """Larger batches are split.
+    """Maximum request size; larger batches are split.
 
     Spans are encoded once, so the smallest limit of all destinations applies.
     """
 
     spool: SpoolConfig | None = None
-    """Without a spool, undeliverable spans are dropped and counted."""
+    """Disk spool settings. If None, undeliverable spans are dropped and counted."""
 
     def __post_init__(self) -> None:
         problems = []

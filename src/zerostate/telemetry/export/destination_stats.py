@@ -20,9 +20,8 @@ from zerostate.telemetry.export.snapshot import (
 class DestinationStats:
     """Span counters of one destination.
 
-    Each batch is settled exactly once. If the delivery and shutdown threads race, the
-    second
-    call returns False and changes nothing.
+    Each batch's outcome is recorded exactly once. If the delivery and shutdown threads
+    race, the second call returns False and has no effect.
     """
 
     def __init__(
@@ -55,7 +54,7 @@ class DestinationStats:
         self._clear()
 
     def exported(self, batch: Batch, rejected_spans: int = 0) -> bool:
-        """Count `batch` as exported, except `rejected_spans`; False if already settled."""
+        """Count `batch` as exported, less `rejected_spans`; return False if already counted."""
         with self._lock:
             state = self._settle(batch)
             rejected = min(max(rejected_spans, 0), batch.spans)
@@ -70,7 +69,7 @@ class DestinationStats:
             return True
 
     def dropped(self, batch: Batch, reason: DropReason) -> bool:
-        """Count `batch` as dropped; False if already settled."""
+        """Count `batch` as dropped; return False if it was already counted."""
         with self._lock:
             state = self._settle(batch)
             if state is BatchState.SETTLED:
@@ -79,7 +78,10 @@ class DestinationStats:
             return True
 
     def spooled(self, batch: Batch) -> bool:
-        """Count `batch` as spooled; False if already settled, making its file redundant."""
+        """Count `batch` as spooled; return False if it was already counted.
+
+        In that case the spool file is redundant.
+        """
         with self._lock:
             if self._settle(batch) is BatchState.SETTLED:
                 return False
@@ -115,7 +117,7 @@ class DestinationStats:
             self._queued_bytes += change
 
     def record_duration(self, duration_s: float, error_type: str) -> None:
-        """Count one export call. `error_type` is "" when it succeeded."""
+        """Record the duration of an export call. `error_type` is empty on success."""
         with self._lock:
             counts, total = self._durations.setdefault(
                 error_type, ([0] * (len(DURATION_BOUNDS_S) + 1), [0.0])

@@ -36,15 +36,15 @@ def has_invalid_chars(url: str) -> bool:
 
 
 def is_grpc_name(url: str) -> bool:
-    """Whether `url` is a gRPC target such as ``dns:///host:port``."""
+    """Return whether `url` is a gRPC target such as ``dns:///host:port``."""
     return url.partition(":")[0] in _NAME_SCHEMES
 
 
 def parse_grpc_name(url: str) -> tuple[str, int]:
-    """Return host and port of a gRPC target; path and 0 for a Unix socket.
+    """Parse a gRPC target into (host, port), or (path, 0) for a Unix socket.
 
     Raises:
-        ConfigError: It has no host.
+        ConfigError: The target has no host.
     """
     scheme, _, rest = url.partition(":")
     if scheme in _SOCKET_SCHEMES:

@@ -42,7 +42,7 @@ class HttpResponse:
     headers: dict[str, str]
     """Lower-case names; for repeated headers the last value wins."""
     body: bytes
-    """At most `MAX_BODY_BYTES`."""
+    """Response body, truncated to `MAX_BODY_BYTES`."""
 
 
 @final
@@ -50,10 +50,8 @@ class HttpConnection:
     """Persistent HTTP connection that is opened on demand.
 
     The host must be ASCII. Every request failure is an `OSError`. Only `abort` is
-    thread-safe.
-    With a proxy, TLS requests are tunnelled, while plain requests are forwarded and
-    must have
-    an absolute URL in their request line.
+    thread-safe. With a proxy, TLS requests are tunnelled, while plain requests are
+    forwarded and must have an absolute URL in their request line.
     """
 
     def __init__(
@@ -131,7 +129,7 @@ class HttpConnection:
             raise (send_error or error) from error
 
     def _connect(self, deadline: float) -> socket.socket:
-        error: OSError = OSError(f"{self._lookup[0].decode()} has no address")
+        error: OSError = OSError(f"cannot resolve {self._lookup[0].decode()}")
         for family, kind, protocol, _, address in socket.getaddrinfo(
             *self._lookup, type=socket.SOCK_STREAM
         ):
@@ -259,7 +257,7 @@ class _Reader:
         while len(self.buffer) < size:
             if not self._fill():
                 raise ConnectionResetError(
-                    "connection closed in the middle of the response"
+                    "connection closed before the response was complete"
                 )
         data, self.buffer = self.buffer[:size], self.buffer[size:]
         return data
@@ -305,7 +303,7 @@ def _parse_head(head: bytes) -> tuple[int, int, dict[str, str]]:
 def _read_body(
     reader: _Reader, status: int, headers: dict[str, str]
 ) -> tuple[bool, bytes]:
-    """Return whether the connection can be used again, and the body."""
+    """Read the response body and return (keep_alive, body)."""
     if status in _BODILESS:
         return True, b""
     if "chunked" in headers.get("transfer-encoding", "").lower():

@@ -21,10 +21,8 @@ class SpanLedger:
     """Counters that track spans from start to their outcome at each destination.
 
     `started`, `ended` and `sampled_out` are called on application threads: they are
-    lock-free,
-    create no Python frame, and may be stored as bound callables. All other methods take
-    a lock
-    briefly and are meant for background threads and readers.
+    lock-free, create no Python frame, and may be stored as bound callables. All other
+    methods take a lock briefly and are meant for background threads and readers.
 
     Args:
         items: Name of the counted items in log messages.
@@ -94,7 +92,7 @@ class SpanLedger:
             self._dropped[reason] += spans
 
     def take(self, max_spans: int) -> list[object]:
-        """Move at most `max_spans` from the queue to the encoder, and return them."""
+        """Dequeue up to `max_spans` spans for encoding."""
         with self.lock:
             queue = self._queue
             count = min(max_spans, len(queue))
@@ -104,7 +102,7 @@ class SpanLedger:
             return spans
 
     def encoded(self, spans: int) -> None:
-        """Move `spans` from the encoder to every destination's queue."""
+        """Count `spans` as encoded and queued at every destination."""
         with self.lock:
             self._encoding -= spans
             for account in self._accounts.values():
@@ -201,8 +199,7 @@ class SpanLedger:
         """Reset the counters in a forked child.
 
         Spans that were open during the fork count as started, since they may end in the
-        child.
-        Destinations stay registered.
+        child. Destinations stay registered.
         """
         self.lock = threading.Lock()
         live = self._started.value() - self._ended.value()

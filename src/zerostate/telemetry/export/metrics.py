@@ -97,7 +97,10 @@ KINDS: Final = (
 def metric_points(
     snapshot: LedgerSnapshot, before_export: Mapping[str, int]
 ) -> Iterator[MetricPoint]:
-    """Yield every metric of `snapshot`; `before_export` counts earlier drops by reason."""
+    """Yield the metric points for `snapshot`.
+
+    `before_export` counts the spans dropped before reaching a destination, by reason.
+    """
     recorded: Attributes = {"otel.span.sampling_result": "RECORD_AND_SAMPLE"}
     yield MetricPoint(STARTED.name, recorded, snapshot.started)
     if snapshot.sampled_out:

@@ -18,7 +18,7 @@ from zerostate.telemetry.export.batch import (
 from zerostate.telemetry.export.otlp_json import json_line
 
 COMPONENT_TYPE: Final = "otlp_file_span_exporter"
-"""The semantic conventions define no type for files; this follows their pattern."""
+"""Value of ``otel.component.type``, modelled on those in the semantic conventions."""
 
 _PRIVATE_FILE: Final = 0o600
 _MAX_FILES: Final = 1000
@@ -65,7 +65,7 @@ class FileTarget(Target):
 
     @override
     def open(self) -> Transport:
-        """Return a transport, which opens the file when it is first used."""
+        """Create a transport that opens the file lazily."""
         parent = Path(self.path).parent
         if not parent.is_dir():
             raise ConfigError(f"path: {parent} is not a directory; create it first")

@@ -53,7 +53,10 @@ _RETRYABLE: Final = frozenset(
         "DATA_LOSS",
     }
 )
-"""OTLP specification, "Failures"; RESOURCE_EXHAUSTED only with a RetryInfo."""
+"""Retryable status codes (OTLP specification, "Failures").
+
+RESOURCE_EXHAUSTED is retryable only with ``RetryInfo``.
+"""
 
 _LAZY_GRPC_MODULES: Final = ("grpc.experimental", "grpc._channel")
 """Modules that grpc imports lazily when it creates a channel."""
@@ -67,8 +70,7 @@ class GrpcTarget(Target):
     """Target for an OTLP/gRPC receiver.
 
     Prefer HTTP in processes that fork after their first export: gRPC's threads do not
-    survive
-    a fork, so the child's exports may time out.
+    survive a fork, so the child's exports may time out.
     """
 
     url: str
@@ -109,7 +111,7 @@ class GrpcTarget(Target):
     @property
     @override
     def server(self) -> tuple[str, int]:
-        """Host and port; path and 0 for a Unix socket."""
+        """The receiver's (host, port), or (path, 0) for a Unix socket."""
         if is_grpc_name(self.url):
             return parse_grpc_name(self.url)
         parts = urlsplit(self.url)
@@ -123,7 +125,7 @@ class GrpcTarget(Target):
 
     @override
     def open(self) -> Transport:
-        """Return a transport, which connects when it is first used."""
+        """Create a transport that connects lazily."""
         return _GrpcTransport(self)
 
 

@@ -33,7 +33,7 @@ _NO_TLS: Final = "WRONG_VERSION_NUMBER"
 """OpenSSL's error for a response that is not TLS."""
 
 _RETRYABLE: Final = frozenset({429, 502, 503, 504})
-"""OTLP specification, "Retryable Response Codes"."""
+"""Retryable status codes (OTLP specification, "Retryable Response Codes")."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,7 @@ class HttpTarget(Target):
 
     @override
     def open(self) -> Transport:
-        """Return a transport, which connects when it is first used."""
+        """Create a transport that connects lazily."""
         return _HttpTransport(self)
 
 

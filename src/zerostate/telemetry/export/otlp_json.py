@@ -144,12 +144,12 @@ _REQUEST: Final = {1: _Field("resourceSpans", _RESOURCE_SPANS, is_repeated=True)
 
 
 def document(request: bytes) -> dict[str, Any]:
-    """Convert an ``ExportTraceServiceRequest`` to JSON objects; `ValueError` if malformed."""
+    """Decode an ``ExportTraceServiceRequest`` to a dict; raise `ValueError` if malformed."""
     return _message(request, _REQUEST, MAX_DEPTH)
 
 
 def json_line(request: bytes) -> bytes:
-    """Convert an ``ExportTraceServiceRequest`` to a JSON line; `ValueError` if malformed."""
+    """Convert an ``ExportTraceServiceRequest`` to a JSON line; raise `ValueError` if malformed."""
     text = json.dumps(document(request), separators=(",", ":"), ensure_ascii=False)
     return text.encode("utf-8") + b"\n"
 
@@ -193,7 +193,7 @@ def parse_response(message: bytes) -> Delivered:
 
 
 def parse_status(message: bytes) -> str:
-    """Return the text of a ``google.rpc.Status``; "" if there is none."""
+    """Return the message of a ``google.rpc.Status``, or "" if it has none."""
     return _clipped(_object(message).get("message"))
 
 

@@ -110,7 +110,7 @@ class Overflow:
                 self._count_corrupt(entry)
 
     def done(self, batch: Batch) -> None:
-        """Delete the file of a settled batch, if it has one."""
+        """Delete a batch's spool file, if any, once the batch is exported or dropped."""
         if batch.entry is None or self._spool is None:
             return
         try:

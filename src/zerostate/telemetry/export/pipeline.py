@@ -46,7 +46,7 @@ _MAX_SPOOL_S: Final = 1.0
 """Upper limit of the time reserved for the spool."""
 
 _NEVER: Final = 1 << 62
-"""A queue length that is never reached."""
+"""Sentinel queue length that is never reached."""
 
 _FINALISER_PRIORITY: Final = 100
 """Priority of the multiprocessing finaliser; higher priorities run first."""

@@ -22,8 +22,9 @@ DATADOG_SITES: Final = (
 """Datadog's sites (docs.datadoghq.com/getting_started/site)."""
 
 DATADOG_MAX_REQUEST_BYTES: Final = 3_200_000
-"""Larger requests are rejected with 413 (docs.datadoghq.com,
-"Datadog OTLP Traces Intake Endpoint")."""
+"""Datadog's request size limit (docs.datadoghq.com, "Datadog OTLP Traces Intake
+Endpoint"); larger requests fail with 413.
+"""
 
 NEW_RELIC_HOSTS: Final = {
     "us": "otlp.nr-data.net",
@@ -33,7 +34,7 @@ NEW_RELIC_HOSTS: Final = {
 """New Relic's endpoints by region (docs.newrelic.com, "New Relic OTLP endpoint")."""
 
 NEW_RELIC_MAX_REQUEST_BYTES: Final = 1_000_000
-"""Larger requests are rejected ("New Relic OTLP endpoint", "Payload batching")."""
+"""New Relic's request size limit ("New Relic OTLP endpoint", "Payload batching")."""
 
 
 def datadog(

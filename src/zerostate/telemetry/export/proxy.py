@@ -1,8 +1,7 @@
 """HTTP proxy selection from environment variables.
 
 Follows the rules of requests and gRPC, which the OpenTelemetry SDK uses, except that a
-local
-receiver is never contacted through a remote proxy, which could not reach it.
+local receiver is never contacted through a remote proxy, which could not reach it.
 """
 
 import os
@@ -17,7 +16,7 @@ from zerostate.errors import ConfigError
 from zerostate.telemetry.export.endpoint import is_local
 
 GRPC: Final = "grpc"
-"""Used in place of a URL scheme, because gRPC reads different variables."""
+"""Pseudo-scheme that selects gRPC's proxy variables."""
 
 _VARIABLES: Final = {
     "http": ("http_proxy", "all_proxy"),
@@ -47,7 +46,7 @@ class Proxy:
 
     @property
     def headers(self) -> dict[str, str]:
-        """Headers for the proxy; the receiver must not see them."""
+        """Proxy authentication headers, which must not be forwarded to the receiver."""
         if not self.user:
             return {}
         user = b64encode(unquote(self.user).encode()).decode("ascii")
@@ -73,7 +72,7 @@ def find_proxy(
 def proxy_variable(
     scheme: str, host: str, port: int, environ: Mapping[str, str] = os.environ
 ) -> str | None:
-    """Return the variable that names the proxy for a receiver; None if there is none."""
+    """Return the name of the proxy variable that applies to a receiver, or None."""
     variable = _first_set(_VARIABLES[scheme], environ)
     if variable is None or not environ[variable].strip():
         return None
@@ -94,7 +93,7 @@ def _first_set(names: tuple[str, ...], environ: Mapping[str, str]) -> str | None
 
 
 def _matches(entry: str, host: str, port: int) -> bool:
-    """Whether an entry of NO_PROXY matches a host by name, suffix, address or network."""
+    """Return whether a NO_PROXY entry matches `host` by name, suffix, address or network."""
     if entry == "*":
         return True
     host = host.lower()
@@ -117,7 +116,7 @@ def parse_proxy(text: str) -> Proxy:
             contain a password.
     """
     text = text.strip()
-    invalid = ConfigError("not the URL of an HTTP proxy (http://host:port)")
+    invalid = ConfigError("invalid HTTP proxy URL; expected http://host:port")
     try:
         parts = urlsplit(text if "://" in text else f"http://{text}")
         port = parts.port or _DEFAULT_PORT

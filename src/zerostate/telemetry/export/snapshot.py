@@ -73,17 +73,17 @@ class DestinationSnapshot:
     """
 
     exported: int
-    """Accepted by the receiver."""
+    """Spans accepted by the receiver."""
     queued: int
-    """In memory: waiting, being encoded or in flight."""
+    """Spans in memory: queued, being encoded or in flight."""
     spooled: int
-    """On disk."""
+    """Spans in the disk spool."""
     dropped: Mapping[str, int]
-    """By `DropReason`; only reasons that occurred."""
+    """Dropped spans by `DropReason`; zero counts are omitted."""
     recovered: RecoveredSnapshot
     """Spans of earlier processes; not included in the other counts."""
     inflight: int
-    """Currently being exported; a subset of `queued` and `spooled`."""
+    """Spans being exported; a subset of `queued` and `spooled`."""
     pending_bytes: int
     """Encoded bytes in memory for this destination."""
     component_type: str
@@ -91,7 +91,7 @@ class DestinationSnapshot:
     server_address: str
     server_port: int
     durations: Mapping[str, Histogram]
-    """Seconds each export call took, by ``error.type`` ("" when it succeeded)."""
+    """Export call durations in seconds, by ``error.type`` (empty on success)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,14 +99,13 @@ class LedgerSnapshot:
     """Span counts by state and destination.
 
     The documented invariants hold whenever no thread is inside ``span.end()``;
-    otherwise they
-    can be off by the spans being ended.
+    otherwise they can be off by the spans being ended.
     """
 
     started: int
     """Recording spans started, including those inherited across a fork."""
     live: int
-    """Not ended yet: ``started == ended + live``."""
+    """Spans that are still open: ``started == ended + live``."""
     ended: int
     sampled_out: int
     """Spans that were never recorded; not included in the other counts."""
@@ -116,7 +115,7 @@ class LedgerSnapshot:
     encoding: int
     """Spans being encoded."""
     truncated_values: int = 0
-    """Number of truncated values on exported spans, which ``zerostate.truncated`` names."""
+    """Number of truncated values on exported spans, listed in ``zerostate.truncated``."""
     destinations: Mapping[str, DestinationSnapshot]
 
     def imbalance(self) -> dict[str, int]:

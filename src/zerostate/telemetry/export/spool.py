@@ -18,7 +18,7 @@ MAX_SLOTS: Final = 256
 """Maximum number of processes sharing a spool; each locks one numbered slot directory."""
 
 MAX_CORRUPT_FILES: Final = 16
-"""Corrupt files kept for inspection."""
+"""Maximum number of corrupt files retained for inspection."""
 
 _LOCK_NAME: Final = "LOCK"
 _PRIVATE_DIRECTORY: Final = 0o700
@@ -156,7 +156,7 @@ class Spool:
         return missing
 
     def oldest(self) -> SpoolEntry | None:
-        """Return the oldest batch and mark it as in use; None if there is none."""
+        """Return the oldest entry and mark it as in use, or return None if the spool is empty."""
         with self._lock:
             entry = self._entries[0] if self._entries else None
             if entry is not None:

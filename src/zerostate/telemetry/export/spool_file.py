@@ -31,13 +31,16 @@ class SpoolEntry:
         self.spans = spans
         self.size_bytes = size_bytes
         self.is_recovered = is_recovered
-        """Written by an earlier process."""
+        """Whether an earlier process wrote the batch."""
         self.is_in_use = False
-        """Being delivered, so exempt from eviction."""
+        """Whether the batch is being delivered, which exempts it from eviction."""
 
 
 def file_name(number: int, spans: int) -> str:
-    """Return a file name that sorts by `number` and preserves the span count if corrupt."""
+    """Return a file name that sorts by `number`.
+
+    The name includes the span count, so that the spans of a corrupt file can be counted.
+    """
     return f"{number:016d}-{spans}{SUFFIX}"
 
 

@@ -12,8 +12,7 @@ class Tally:
     """Exact counter whose increment costs one C call.
 
     `add` is the atomic ``__next__`` of `itertools.count`. Reading also increments it,
-    so the
-    number of reads is subtracted.
+    so the number of reads is subtracted.
     """
 
     __slots__ = ("_base", "_readings", "_step", "add")

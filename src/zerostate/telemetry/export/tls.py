@@ -20,7 +20,7 @@ class TlsConfig:
     """Client certificate for mutual TLS (OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE)."""
 
     client_key_file: str | None = None
-    """The key of `client_certificate_file` (OTEL_EXPORTER_OTLP_CLIENT_KEY)."""
+    """Private key of the client certificate (OTEL_EXPORTER_OTLP_CLIENT_KEY)."""
 
     def __post_init__(self) -> None:
         if bool(self.client_certificate_file) != bool(self.client_key_file):

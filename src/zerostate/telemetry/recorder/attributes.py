@@ -1,8 +1,7 @@
 """Validation and normalisation of attribute values.
 
 Follows the OpenTelemetry SDK for Python, but also limits nesting and shields the caller
-from
-misbehaving values, such as a ``__str__`` that raises or a self-referential list.
+from misbehaving values, such as a ``__str__`` that raises or a self-referential list.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,7 +21,7 @@ PLAIN_TYPES: Final = frozenset((str, bool, int, float))
 """Exact types that are stored unchanged (the fast path)."""
 
 NUMBER_TYPES: Final = frozenset((bool, int, float))
-"""The fast-path types when strings have a length limit."""
+"""Fast-path types when a string length limit is set."""
 
 MAX_DEPTH: Final = 16
 """Maximum nesting depth.
@@ -38,11 +37,10 @@ MAX_ITEMS: Final = 16_384
 def clean_value(value: object, max_chars: int | None) -> AnyValue:
     """Return a normalised copy of `value` that uses only exact built-in types.
 
-    Strings are truncated to `max_chars`, sequences become tuples, and mappings become dicts
-    with non-empty string keys. Other objects are converted with ``str``, or become None
-    if they
-    define neither ``__str__`` nor ``__repr__``. A truncated result has a truncation
-    marker type.
+    Strings are truncated to `max_chars`, sequences become tuples, and mappings become
+    dicts with non-empty string keys. Other objects are converted with ``str``, or
+    become None if they define neither ``__str__`` nor ``__repr__``. A truncated result
+    has a truncation marker type.
 
     Exceptions raised by the value propagate; `store` is the non-raising wrapper.
     """

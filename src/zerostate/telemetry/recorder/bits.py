@@ -11,10 +11,10 @@ RANDOM: Final = 2
 """The W3C random-trace-id flag (Trace Context level 2)."""
 
 FLAGS_MASK: Final = SAMPLED | RANDOM
-"""The bits that are W3C trace flags."""
+"""Mask of the W3C trace flags."""
 
 PARENT_REMOTE: Final = 4
-"""The parent came from another process."""
+"""The parent span is remote."""
 
 RECORDS_EXCEPTIONS: Final = 8
 """An exception that escapes ``with span:`` is recorded as an event."""

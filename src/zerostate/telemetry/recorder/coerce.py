@@ -6,7 +6,7 @@ from typing import Final
 from zerostate.telemetry.truncation import TruncatedStr
 
 _MAX_NS: Final = 2**64 - 1
-"""Largest time that OTLP carries (fixed64)."""
+"""Maximum OTLP timestamp (fixed64)."""
 
 
 def as_time_ns(time: object) -> int:

@@ -28,7 +28,7 @@ class Snapshotable(Protocol):
         """Return a copy of the span's current state."""
 
     def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> bool:
-        """Adopt the changes to `snapshot`; return whether any text was changed."""
+        """Apply a processor's changes to `snapshot` to this span; return whether any string changed."""
 
 
 class SpanCounter(Protocol):
@@ -87,7 +87,7 @@ class RecorderCore:
         self.once: Final = OnceLogger(logger)
         self.processors: tuple[SpanProcessor, ...] = ()
         self.is_observed = False
-        """Whether a processor was ever added. It may retain spans after its shutdown."""
+        """Whether a span processor was ever added; processors may retain spans after shutdown."""
         self.put: Final = put
         self.count_started = ledger.started
         self.count_ended = ledger.ended
@@ -95,7 +95,7 @@ class RecorderCore:
         self.dropped = ledger.dropped
 
     def resource(self) -> "Resource":
-        """Return the redacted resource in the SDK's form. Loads the SDK at the first call."""
+        """Return the redacted resource as an SDK object. Imports the SDK on first use."""
         if self.sdk_resource is None:
             from opentelemetry.sdk.resources import (  # noqa: PLC0415  # heavy; rarely needed
                 Resource,
@@ -160,5 +160,9 @@ class RecorderCore:
     ) -> None:
         name = type(processor).__qualname__
         self.once.failed(
-            error, f"{name}.{method}", "telemetry: %s.%s raised", name, method
+            error,
+            f"{name}.{method}",
+            "telemetry: %s.%s raised an exception",
+            name,
+            method,
         )

@@ -1,8 +1,7 @@
 """Fast access to the current span in OpenTelemetry's context.
 
 The context storage is shared with OpenTelemetry, so ``get_current_span`` sees these
-spans and
-the recorder sees spans of other implementations.
+spans and the recorder sees spans of other implementations.
 """
 
 import functools

@@ -5,7 +5,7 @@ from random import Random
 from typing import Final, final
 
 _SEED_BYTES: Final = 32
-"""Twice the width of a trace id, so that processes do not share a seed."""
+"""Seed size: twice the width of a trace id, to avoid collisions between processes."""
 
 _source: Final = Random(os.urandom(_SEED_BYTES))  # noqa: S311  # ids are not secrets
 
@@ -13,7 +13,7 @@ random_bits: Final = _source.getrandbits
 """Return n random bits. A single C call, so it is thread-safe without a lock."""
 
 TRACE_ID_BITS: Final = 128
-"""All bits are random, which permits the level 2 ``random`` flag."""
+"""Width of a trace id. All bits are random, as the W3C ``random`` flag requires."""
 
 SPAN_ID_BITS: Final = 64
 """Width of a span id (W3C Trace Context, section 3.2.2.4)."""
@@ -33,11 +33,11 @@ class RandomIds:
     """Id generator with the interface of the SDK's ``IdGenerator``."""
 
     def generate_trace_id(self) -> int:
-        """Return a trace id, never 0."""
+        """Return a random non-zero trace id."""
         return random_bits(TRACE_ID_BITS) or 1
 
     def generate_span_id(self) -> int:
-        """Return a span id, never 0."""
+        """Return a random non-zero span id."""
         return random_bits(SPAN_ID_BITS) or 1
 
     def is_trace_id_random(self) -> bool:

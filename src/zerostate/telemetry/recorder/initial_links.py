@@ -20,7 +20,7 @@ class _SizedReversible(Sized, Reversible[object], Protocol):
 
 @final
 class InitialLinks(list[Link]):
-    """Links, oldest first."""
+    """The links passed to ``start_span``, oldest first."""
 
     __slots__ = ("unread",)
 
@@ -38,10 +38,8 @@ def read_links(links: object, max_links: int) -> InitialLinks | None:
     """Return the links in `links`, or None if there are none.
 
     Inspects at most ``max(MAX_LINKS_READ, max_links)`` items: the newest of a sequence,
-    or the
-    first of a plain iterable. The remainder of an iterable may be infinite and counts
-    as one.
-    Exceptions raised during iteration propagate.
+    or the first of a plain iterable. The remainder of an iterable may be infinite and
+    counts as one. Exceptions raised during iteration propagate.
     """
     most = max(MAX_LINKS_READ, max_links)
     if isinstance(links, Sized) and isinstance(links, Reversible):

@@ -51,7 +51,7 @@ class SpanLimits:
 
     def __post_init__(self) -> None:
         problems = [
-            f"{field.name}: {value} is negative"
+            f"{field.name}: must be non-negative, got {value}"
             for field in fields(self)
             if (value := getattr(self, field.name)) is not None and value < 0
         ]
@@ -63,8 +63,7 @@ class SpanLimits:
         """Read the limits from ``OTEL_*`` variables; empty variables count as unset.
 
         OTEL_ATTRIBUTE_COUNT_LIMIT and OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT are the
-        fallbacks for
-        the more specific variables.
+        fallbacks for the more specific variables.
 
         Raises:
             ConfigError: Lists each variable that is not a non-negative integer.

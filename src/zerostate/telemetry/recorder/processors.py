@@ -27,8 +27,7 @@ class Processors:
     """The span processors of one provider.
 
     Each is shut down at most once: explicitly, or at interpreter exit if a tracer or
-    span of
-    the provider is still alive.
+    span of the provider is still alive.
     """
 
     def __init__(self, core: "RecorderCore", export_urls: Iterable[str] = ()) -> None:
@@ -104,8 +103,7 @@ def _run_all(
     """Run `calls` concurrently, so that one that hangs does not delay the others.
 
     The SDK's processors ignore their timeouts (opentelemetry-python #4568), so the
-    timeout is
-    enforced here; daemon threads may keep running afterwards.
+    timeout is enforced here; daemon threads may keep running afterwards.
 
     Returns:
         True if all finished within `timeout_s` and none raised or returned False.
@@ -137,7 +135,9 @@ class _ThreadedCall:
         try:
             self._is_done = self._work() is not False
         except Exception as exc:  # noqa: BLE001  # thread entry point; third-party code; logged
-            self._core.once.failed(exc, "processor", "telemetry: a processor raised")
+            self._core.once.failed(
+                exc, "processor", "telemetry: a span processor raised an exception"
+            )
 
     def is_done(self, deadline_s: float) -> bool:
         """Wait until the monotonic time `deadline_s`; return whether the call succeeded."""

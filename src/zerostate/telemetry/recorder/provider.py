@@ -150,10 +150,8 @@ class RecorderProvider(TracerProvider):
 
         ``on_start`` receives the live span and ``on_end`` an SDK ``ReadableSpan``, both
         redacted and on the application's thread. Building the latter costs slightly
-        more than
-        an SDK span. Without a call to `shutdown`, the processor is shut down at process
-        exit,
-        with a timeout of five seconds.
+        more than an SDK span. Without a call to `shutdown`, the processor is shut down
+        at process exit, with a timeout of five seconds.
         """
         self._processors.add(span_processor)
 
@@ -162,8 +160,7 @@ class RecorderProvider(TracerProvider):
 
         Returns:
             True if all finished within `timeout_millis`. Otherwise a daemon thread may
-                still
-            be flushing.
+                still be flushing.
         """
         deadline_s = monotonic() + timeout_millis / 1000
         done = True

@@ -1,9 +1,8 @@
 """Read access to a live span through the SDK's ``ReadableSpan`` interface.
 
 Used by instrumentations, samplers and span processors written for the SDK. None of this
-is on
-the hot path, and the SDK is imported on demand. Once the provider has a span processor, all
-values read here are redacted.
+is on the hot path, and the SDK is imported on demand. Once the provider has a span
+processor, all values read here are redacted.
 """
 
 from collections.abc import Mapping, Sequence
@@ -59,13 +58,13 @@ class ReadableView:
     trace_id: int
     span_id: int
     parent_id: int
-    """0 for a root span."""
+    """Parent span id; 0 for a root span."""
     given_parent: SpanContext | None
-    """The parent's context where it cannot be derived from the span's own."""
+    """The parent's span context, stored only if it cannot be derived from this span's."""
     trace_state: "TraceState | None"
-    """None means empty."""
+    """The tracestate; None if it is empty."""
     bits: int
-    """See `zerostate.telemetry.recorder.bits`."""
+    """Bit flags; see `zerostate.telemetry.recorder.bits`."""
     start_time: int
     """Nanoseconds since the Unix epoch."""
     end_time: int | None
@@ -181,8 +180,7 @@ class ReadableView:
         """Return a copy of the span as an SDK ``ReadableSpan``.
 
         Preserves dropped counts, ids, resource and scope. Costs about as much as an SDK
-        span,
-        and imports the SDK on first use.
+        span, and imports the SDK on first use.
         """
         from opentelemetry.sdk.trace import (  # noqa: PLC0415  # heavy; rarely needed
             Event,

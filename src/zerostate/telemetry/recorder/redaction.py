@@ -35,7 +35,7 @@ class Redactor:
         self._scopes: Final[WeakKeyDictionary[Scope, Scope]] = WeakKeyDictionary()
 
     def text(self, text: str) -> str:
-        """Return a name, key or status description without secrets."""
+        """Redact secrets in a name, key or status description."""
         if self._sanitiser is None or text in self._unchanged:
             return text
         cleaned = self._sanitiser.clean_text(text)
@@ -48,7 +48,7 @@ class Redactor:
         return text
 
     def attributes(self, attributes: Mapping[str, AnyValue]) -> dict[str, AnyValue]:
-        """Return a redacted copy, which lists truncated values as the encoder does."""
+        """Return a redacted copy of `attributes`, including the list of truncated keys."""
         copy = dict(attributes)
         if self._sanitiser is None:
             return copy
@@ -85,8 +85,7 @@ class Redactor:
 
         Args:
             written: Attribute mappings that a processor wrote back: one for the span,
-                or one
-                per event or link.
+                or one per event or link.
             originals: The corresponding mappings before redaction.
         """
         copies = [dict(attributes or {}) for attributes in written]

@@ -1,9 +1,9 @@
 """Write access to a span through the SDK's private attribute names.
 
-The SDK has no public way to rename, redact or drop a span as it ends, so span processors
-write to ``span._name``, ``span._attributes`` and similar: on the live span in
-``on_start`` and
-on the snapshot in ``on_end``. Both kinds of change affect the exported span.
+The SDK has no public way to rename, redact or drop a span as it ends, so span
+processors write to ``span._name``, ``span._attributes`` and similar: on the live span
+in ``on_start`` and on the snapshot in ``on_end``. Both kinds of change affect the
+exported span.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
@@ -45,7 +45,7 @@ class RewritableView(ReadableView):
     __slots__ = ()
 
     def take_over(self, snapshot: "ReadableSpan", before: Mapping[str, object]) -> bool:
-        """Adopt a processor's changes to `snapshot`; return whether any text was changed.
+        """Apply a processor's changes to `snapshot` to this span; return whether any string changed.
 
         `before` is ``vars(snapshot)`` before the processor ran.
         """

@@ -41,8 +41,8 @@ class SamplingDecider:
     """Sampler wrapper that skips the call when the decision is known in advance.
 
     That is the case for `AlwaysOn` and `AlwaysOff` unless links or the parent's
-    tracestate may
-    carry a threshold or randomness, and for child spans under a default `ParentBased`.
+    tracestate may carry a threshold or randomness, and for child spans under a default
+    `ParentBased`.
     """
 
     def __init__(self, sampler: Sampler, once: "OnceLogger") -> None:
@@ -72,8 +72,7 @@ class SamplingDecider:
         """Make the sampling decision for one span. Never raises.
 
         If the sampler raises or returns an invalid `Decision`, the span is not
-        recorded. Such
-        failures are counted, and the first is logged.
+        recorded. Such failures are counted, and the first is logged.
         """
         context = self._parent_context(parent)
         if context is None:
@@ -103,7 +102,9 @@ class SamplingDecider:
             context = parent.get_span_context()
         except Exception as exc:  # noqa: BLE001  # third-party span; logged
             self._once.failed(
-                exc, "parent", "telemetry: get_span_context() of the parent span raised"
+                exc,
+                "parent",
+                "telemetry: get_span_context() of the parent span raised an exception",
             )
         return (
             context if isinstance(context, SpanContext) and context.is_valid else None
@@ -129,7 +130,9 @@ class SamplingDecider:
                 type(decision).__qualname__,
             )
         except Exception as exc:  # noqa: BLE001  # user-supplied sampler; logged
-            self._once.failed(exc, "sampler", "telemetry: the sampler raised")
+            self._once.failed(
+                exc, "sampler", "telemetry: the sampler raised an exception"
+            )
         return DROP
 
 

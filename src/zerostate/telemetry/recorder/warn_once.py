@@ -14,7 +14,7 @@ class OnceLogger:
     def __init__(self, logger: logging.Logger) -> None:
         self._logger = logger
         self.counts: Final[dict[str, int]] = {}
-        """How often each kind occurred. Approximate under threads."""
+        """Number of occurrences by kind; approximate under concurrency."""
 
     def warn(self, kind: str, message: str, *args: object) -> None:
         """Log `message` unless a warning of this `kind` was logged before."""

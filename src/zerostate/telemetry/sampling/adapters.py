@@ -59,7 +59,7 @@ class FromSdk:
             if not self._has_failed:
                 self._has_failed = True
                 logging.getLogger("zerostate.telemetry").exception(
-                    "telemetry: the sampler %r raised; such spans are dropped",
+                    "telemetry: the sampler %r raised an exception; dropping the span",
                     self._sampler,
                 )
             return DROP

@@ -132,9 +132,8 @@ def settle(query: Query, intent: Intent) -> Decision:
     """Sample the span if the trace's randomness is at least the intent's threshold.
 
     The threshold is written to the tracestate if the span is sampled and the intent is
-    reliable,
-    and removed otherwise. Explicit randomness is propagated, and a restarted trace inherits
-    that of its link.
+    reliable, and removed otherwise. Explicit randomness is propagated, and a restarted
+    trace inherits that of its link.
     """
     parent = query.parent
     if parent is None:

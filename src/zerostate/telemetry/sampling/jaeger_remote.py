@@ -39,7 +39,7 @@ from zerostate.telemetry.token_bucket import BucketTable
 
 DEFAULT_ENDPOINT: Final = "http://localhost:5778"
 DEFAULT_POLL_S: Final = 60.0
-"""The default of Jaeger's clients."""
+"""Default polling interval, as in Jaeger's clients."""
 DEFAULT_RATE: Final = 0.001
 """Sampling rate until the first response, as in Jaeger's clients."""
 

@@ -1,10 +1,9 @@
 """The ``ot`` member of a tracestate: sampling threshold and explicit randomness.
 
-Follows the OpenTelemetry specification ("TraceState Handling" and "TraceState: Probability
-Sampling"), for example ``ot=th:c;rv:6e6d1a75832a2f``. A trace is sampled if its 56-bit
-randomness R is at least the rejection threshold T, so a higher rate samples a superset
-of the
-traces of a lower rate.
+Follows the OpenTelemetry specification ("TraceState Handling" and "TraceState:
+Probability Sampling"), for example ``ot=th:c;rv:6e6d1a75832a2f``. A trace is sampled if
+its 56-bit randomness R is at least the rejection threshold T, so a higher rate samples
+a superset of the traces of a lower rate.
 """
 
 import math
@@ -44,10 +43,10 @@ _IS_MEMBER: Final = re.compile(r"[a-z][a-z0-9]*:[A-Za-z0-9._-]*").fullmatch
 
 class OtelState(NamedTuple):
     threshold: int | None = None
-    """T, where 0 samples everything; None if the probability is unknown."""
+    """Rejection threshold: 0 samples everything; None if the probability is unknown."""
 
     randomness: int | None = None
-    """Explicit R; None uses the trace id's last 56 bits."""
+    """Explicit randomness; if None, the trace id's last 56 bits are used."""
 
     rest: tuple[str, ...] = ()
     """Other well-formed sub-keys, propagated unchanged."""
@@ -115,7 +114,7 @@ def with_otel_state(state: TraceState | None, otel: OtelState) -> W3CTraceState:
 
 
 def randomness_of(span: SpanContext) -> int:
-    """Return the R of a span's trace: explicit, or the trace id's last 56 bits."""
+    """Return the trace's randomness: the explicit ``rv``, or the trace id's last 56 bits."""
     explicit = otel_state(span.trace_state).randomness
     return span.trace_id & RANDOMNESS_MASK if explicit is None else explicit
 
@@ -130,7 +129,7 @@ def threshold_of(probability: float) -> int | None:
         ValueError: `probability` is not between 0 and 1.
     """
     if not 0.0 <= probability <= 1.0:
-        raise ValueError(f"{probability} is not a probability from 0 to 1")
+        raise ValueError(f"probability must be between 0 and 1, got {probability}")
     if probability == 0.0:
         return None
     kept = max(1, round(math.ldexp(probability, RANDOMNESS_BITS)))

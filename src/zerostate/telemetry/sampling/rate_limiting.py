@@ -29,10 +29,8 @@ class Ceiling(ComposableSampler):
 
     The threshold adapts to the load, so sampling stays consistent and counts can be
     extrapolated. A token bucket with a one-second burst enforces the limit while the
-    threshold
-    adapts; its drops ignore the trace's randomness. As the root of a `ParentBased`, it
-    limits
-    traces rather than spans.
+    threshold adapts; its drops ignore the trace's randomness. As the root of a
+    `ParentBased`, it limits traces rather than spans.
 
     Raises:
         ValueError: `per_second` is not a positive, finite number.

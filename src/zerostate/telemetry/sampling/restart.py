@@ -2,8 +2,7 @@
 
 A receiver that does not continue its caller's trace starts a new one with a link. With
 independent randomness the two traces would be sampled independently, so the new root
-inherits
-the linked trace's randomness and both are sampled or dropped together.
+inherits the linked trace's randomness and both are sampled or dropped together.
 """
 
 from collections.abc import Sequence
@@ -24,8 +23,7 @@ class RestartState(W3CTraceState):
     """Tracestate of a link whose randomness the new root should inherit.
 
     A distinct type that untrusted input cannot produce: samplers ignore the tracestate
-    of all
-    other links, which a peer may control.
+    of all other links, which a peer may control.
     """
 
 

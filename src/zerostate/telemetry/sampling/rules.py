@@ -38,8 +38,7 @@ class Rules(ComposableSampler):
     """Sampler that delegates to the first matching rule, or to `otherwise`.
 
     As the root of a `ParentBased` it samples entire traces by their root span. Used
-    alone it
-    decides per span, so traces may be incomplete.
+    alone it decides per span, so traces may be incomplete.
     """
 
     def __init__(self, rules: Sequence[Rule], otherwise: ComposableSampler) -> None:

@@ -23,7 +23,7 @@ ARGUMENT_VARIABLE: Final = "OTEL_TRACES_SAMPLER_ARG"
 SERVICE_VARIABLE: Final = "OTEL_SERVICE_NAME"
 
 DEFAULT_SAMPLER: Final = "parentbased_always_on"
-"""The default in the OpenTelemetry environment variable specification."""
+"""Default of OTEL_TRACES_SAMPLER in the OpenTelemetry specification."""
 
 _DEFAULTS: Final = {SAMPLER_VARIABLE: DEFAULT_SAMPLER, ARGUMENT_VARIABLE: "1"}
 
@@ -62,8 +62,8 @@ def sampler_from_environment(
     """Return the sampler configured in `environ`; parent-based always-on by default.
 
     Ratio samplers use `ConsistentProbability` and default to 1, as specified. A remote
-    sampler
-    requests the strategy for `service_name`, or for OTEL_SERVICE_NAME if that is empty.
+    sampler requests the strategy for `service_name`, or for OTEL_SERVICE_NAME if that
+    is empty.
 
     Raises:
         ConfigError: The sampler name is unknown or its argument is invalid.
@@ -92,7 +92,7 @@ def usable_sampler(
     environ: Mapping[str, str] = os.environ,
     logger: logging.Logger | None = None,
 ) -> Sampler:
-    """Return the sampler that `environ` names.
+    """Return the sampler configured in `environ`.
 
     Never raises: invalid variables are ignored with a warning.
     """
@@ -103,7 +103,7 @@ def usable_sampler(
 
 
 def sampler_setting(settings: Settings, service_name: str = "") -> Sampler:
-    """Return the sampler that the environment names, ignoring invalid variables."""
+    """Return the sampler configured in the environment, ignoring invalid variables."""
     name = settings.text(SAMPLER_VARIABLE).lower()
     argument = settings.text(ARGUMENT_VARIABLE)
     environ = {

@@ -97,5 +97,5 @@ class _Fields:
     def rate(self, name: str) -> float:
         value = self.number(name)
         if value > 1:
-            raise ValueError(f"{name} is greater than 1")
+            raise ValueError(f"{name} must be at most 1")
         return value

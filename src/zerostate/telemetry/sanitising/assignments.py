@@ -18,7 +18,7 @@ from zerostate.telemetry.sanitising.secret_names import (
 )
 
 CONTEXT_CHARS: Final = 512
-"""How far the text before a name and after an operator is inspected."""
+"""Number of characters inspected before a name and after an operator."""
 
 _QUOTE: Final = r"\\{0,7}[\"']"
 _END: Final = r"(?=[\s,;&)\]}\"'`\\]|::|\.(?!\S)|$)"
@@ -29,7 +29,7 @@ def _compile(pattern: str) -> re.Pattern[str]:
 
 
 def assignment_pattern(names: str, *, needs_quote_for_colon: bool = False) -> str:
-    """Return the pattern, for lower-case text, of `names` and the operator after them."""
+    """Build a lower-case pattern that matches `names` followed by an assignment operator."""
     colon = "(?(quote):|(?!))" if needs_quote_for_colon else ":(?!:)|%3a"
     return (
         rf"(?P<name>{names})(?P<quote>{_QUOTE})?+(?P<gap>[ \t]*+)"
@@ -112,7 +112,7 @@ class _Scanner:
         return pattern.match(self._text, start, start + CONTEXT_CHARS)
 
     def secrets(self, match: re.Match[str]) -> list[tuple[int, int, str]]:
-        """Return start, end and replacement of each secret that `match` assigns."""
+        """Return (start, end, replacement) for each secret in the assignment `match`."""
         start = match.end()
         before = self._text[max(0, match.start() - CONTEXT_CHARS) : match.end("name")]
         word = _WORD_BACKWARDS.match(before[::-1])
@@ -150,7 +150,7 @@ class _Scanner:
         return secrets
 
     def _closing_quote(self, quote: str, start: int) -> int:
-        """Return the position of the quote that ends a literal, or the end of the text."""
+        """Return the index of the closing quote, or the text length if there is none."""
         text, escapes = self._text, len(quote) - 1
         position = start
         while (index := text.find(quote[-1], position)) >= 0:

@@ -9,7 +9,7 @@ from zerostate.errors import ConfigError
 from zerostate.semconv.model import Sensitivity
 
 Action = Literal["keep", "truncate", "hash", "drop"]
-"""What happens to an attribute; see `SanitiseConfig.attributes`."""
+"""Redaction action for an attribute; see `SanitiseConfig.attributes`."""
 
 Audience = Literal["operator", "guild", "public"]
 """Readers of the exported spans."""
@@ -150,7 +150,8 @@ class SanitiseConfig:
         problems = []
         if len(self.patterns) > MAX_PATTERNS:
             problems.append(
-                f"sanitise.patterns: {len(self.patterns)} patterns; the limit is {MAX_PATTERNS}"
+                f"sanitise.patterns: at most {MAX_PATTERNS} are allowed, got "
+                f"{len(self.patterns)}"
             )
         for name, pattern in self.patterns.items():
             if problem := _pattern_problem(pattern):
@@ -160,7 +161,9 @@ class SanitiseConfig:
 
 def _pattern_problem(pattern: str) -> str:
     if len(pattern) > MAX_PATTERN_CHARS:
-        return f"{len(pattern)} characters; the limit is {MAX_PATTERN_CHARS}"
+        return (
+            f"length {len(pattern)} exceeds the limit of {MAX_PATTERN_CHARS} characters"
+        )
     try:
         compiled = re.compile(pattern)
     except (re.error, RecursionError, OverflowError) as exc:

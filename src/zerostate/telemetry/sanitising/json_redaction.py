@@ -41,7 +41,7 @@ def redact_json(
     matches: Iterable[tuple[int, int]],
     count_masked: Callable[[], None],
 ) -> str:
-    """Return `text`, which is valid JSON, without secrets.
+    """Redact secrets in the valid JSON document `text`.
 
     Args:
         text: The document.

@@ -70,7 +70,8 @@ _HASH_DIGITS: Final = 16
 _Plan = Literal["evidence", "keep", "truncate", "hash", "mask", "drop"]
 
 _STRICTNESS: Final[tuple[_Plan, ...]] = get_args(_Plan)
-"""An entry of a mapping follows the stricter of its own rule and the mapping's."""
+"""Actions ordered by strictness. A mapping entry uses the stricter of its own action and its parent's.
+"""
 
 
 @final
@@ -82,10 +83,8 @@ class Sanitiser:
 
     Attributes:
         sanitised: Number of changed values by rule: an action (``hash``), a built-in
-            pattern
-            (``aws_key``), ``secret_name``, a custom pattern (``pattern.<name>``),
-                ``too_long``
-            or ``error``.
+            pattern (``aws_key``), ``secret_name``, a custom pattern
+            (``pattern.<name>``), ``too_long`` or ``error``.
     """
 
     __slots__ = (
@@ -161,11 +160,10 @@ class Sanitiser:
             return None
 
     def free_chars(self, key: str) -> int:
-        """Return the length up to which a string under `key` can skip the sanitiser.
+        """Return the maximum length of a string under `key` that may bypass the sanitiser.
 
-        Applies to strings in which `find_mark` finds nothing; any number can skip it
-        too. -1
-        means that no value can.
+        Only numbers, and strings that `find_mark` does not match, qualify. -1 disables
+        the bypass.
         """
         return self._quick_chars if self._plan(key) == "keep" else -1
 
@@ -405,7 +403,7 @@ def _is_json_or_may_hold_secret(text: str) -> bool:
 
 
 def _is_secret(key: str, value: object) -> bool:
-    """Return whether `value` is masked, given that `key` names a secret."""
+    """Return whether `value`, stored under the secret name `key`, must be masked."""
     if isinstance(value, bool | None):
         return False
     if isinstance(value, int | float):

@@ -23,7 +23,7 @@ PLACEHOLDER: Final = (
 """Pattern of a bind parameter, a template variable or a value that is already masked."""
 
 MIN_TOKEN_NUMBER: Final = 1000
-"""Under a name that ends in ``token``, smaller numbers are counts or positions."""
+"""Numbers below this under a ``*token`` key are treated as counts or positions."""
 
 _CAMEL_CASE_BOUNDARY: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 _NOT_ALNUM: Final = re.compile(r"[^a-z0-9]+")
@@ -42,7 +42,7 @@ _SCHEMA_KEYWORD: Final = re.compile(
 )
 
 is_placeholder: Final = re.compile(rf"(?:{PLACEHOLDER})?", re.ASCII).fullmatch
-"""Also matches the empty string."""
+"""Matcher for a placeholder or the empty string."""
 
 
 def plain_name(key: str) -> str:
@@ -51,12 +51,12 @@ def plain_name(key: str) -> str:
 
 
 def is_model_token(key: str) -> bool:
-    """Return whether `key` is about a language model's token, as ``eos_token`` is."""
+    """Return whether `key` refers to a language model token, such as ``eos_token``."""
     return _MODEL_TOKEN.search(plain_name(key)) is not None
 
 
 def is_secret_number(key: str, number: float) -> bool:
-    """Return whether `number` can be a PIN or a code, given that `key` names a secret."""
+    """Return whether `number`, stored under the secret name `key`, could be a PIN or code."""
     if not isinstance(number, int):
         return _PASSWORD.search(key) is not None
     return abs(number) >= MIN_TOKEN_NUMBER or not key.lower().endswith("token")

@@ -1,10 +1,8 @@
 """Patterns of known secret formats.
 
 `may_hold_secret` is a cheap prefilter that clears most strings with a few substring
-searches.
-Each pattern then checks its trigger words before its regular expression runs.
-Quantifiers are
-possessive where possible, to limit backtracking.
+searches. Each pattern then checks its trigger words before its regular expression runs.
+Quantifiers are possessive where possible, to limit backtracking.
 """
 
 import base64

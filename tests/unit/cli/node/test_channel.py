@@ -136,8 +136,8 @@ UNKNOWN = "0x" + "9" * 64
 @pytest.mark.parametrize(
     ("args", "code", "message"),
     [
-        (["show", UNKNOWN], "channel_not_found", f"no channel {UNKNOWN}"),
-        (["close", UNKNOWN], "channel_not_found", f"no channel {UNKNOWN}"),
+        (["show", UNKNOWN], "channel_not_found", f"channel {UNKNOWN} not found"),
+        (["close", UNKNOWN], "channel_not_found", f"channel {UNKNOWN} not found"),
         (["show", "mine"], "invalid_query", "channel_id: not a channel id: 'mine'"),
         (["withdraw", CHANNEL], "invalid_query", "at least one must be > 0"),
     ],

@@ -207,8 +207,8 @@ def test_check_lists_all_problems():
     with pytest.raises(ManifestError) as failure:
         TERMS.check(wanted, module_bytes=9, input_bytes=5)
     assert failure.value.problems == (
-        "capabilities: 'gpu' is not offered here",
-        "capabilities: 'tpu' is not offered here",
+        "capabilities: this executor does not offer 'gpu'",
+        "capabilities: this executor does not offer 'tpu'",
         "module: 9 bytes; this executor's max_module_bytes is 8",
         "input: 5 bytes; this executor's max_input_bytes is 4",
         "limits.wall_s: 30.5; this executor's max_task_wall_s is 30.0",

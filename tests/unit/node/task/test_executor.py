@@ -400,7 +400,7 @@ def manifest_with(**fields):
         ),
         (
             {"manifest": manifest_with(capabilities=("gpu",))},
-            "'gpu' is not offered here",
+            "this executor does not offer 'gpu'",
         ),
         ({"manifest": manifest(), "module_bytes": 101}, "module: 101 bytes"),
         ({"manifest": manifest(), "input_bytes": 101}, "input: 101 bytes"),

@@ -130,5 +130,5 @@ def test_validator_applies_rules_to_every_key(key):
 
 
 async def test_memory_dht_requires_start():
-    with pytest.raises(RuntimeError, match="start the DHT first"):
+    with pytest.raises(RuntimeError, match="has not been started"):
         await MemoryDht(None).get("/zerostate/peer/x/y")

@@ -130,7 +130,7 @@ async def test_find_omits_unreachable_peers(autojump_clock):
 async def test_invalid_arguments_are_rejected():
     async with open_memory_peers(1) as [alice]:
         discovery = alice.node.discovery
-        with pytest.raises(ValueError, match="the limit is 64"):
+        with pytest.raises(ValueError, match="maximum 64"):
             discovery.advertise(str(number) for number in range(65))
         with pytest.raises(ValueError, match="invalid capability"):
             discovery.advertise(["wasm", ""])

@@ -49,7 +49,7 @@ def test_toml_file_is_supported(tmp_path):
     [
         ({"lisen": "127.0.0.1:1"}, "lisen: there is no such setting; did you mean"),
         ({"listen": "0.0.0.0:8480"}, "listen: 0.0.0.0 is not a loopback address"),
-        ({"listen": "127.0.0.1:99999"}, "listen: '99999' is not a port"),
+        ({"listen": "127.0.0.1:99999"}, "listen: invalid port '99999'"),
         ({"listen": "here"}, "listen: 'here' is not an IP address with a port"),
         ({"max_channels": 0}, "max_channels: "),
         ({"poll_s": 0}, "poll_s: "),

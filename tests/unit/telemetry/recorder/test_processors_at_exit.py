@@ -69,7 +69,7 @@ def test_exit_flushes_and_stops_processors_once(case):
     )
 
     assert done.stdout.splitlines() == ["exported x", "stopped"]
-    assert ("a processor raised" in done.stderr) == (case == "raising")
+    assert ("a span processor raised" in done.stderr) == (case == "raising")
     assert monotonic() - started_s < 20
 
 

@@ -52,7 +52,7 @@ def test_threshold_of_tiny_and_zero_probability():
 
 @pytest.mark.parametrize("probability", [-0.1, 1.1, float("nan"), float("inf")])
 def test_invalid_probability_is_rejected(probability):
-    with pytest.raises(ValueError, match="not a probability"):
+    with pytest.raises(ValueError, match="must be between 0 and 1"):
         threshold_of(probability)
 
 

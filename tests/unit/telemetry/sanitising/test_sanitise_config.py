@@ -19,7 +19,7 @@ from zerostate.telemetry.sanitising import SanitiseConfig
         ({"patterns": {"p": "a" * 513}}, "p: 513 characters; the limit is 512"),
         (
             {"patterns": {str(n): "a" for n in range(33)}},
-            "33 patterns; the limit is 32",
+            "at most 32 are allowed, got 33",
         ),
         ({"hash_key": b"short"}, "must be at least 16 bytes, got 5"),
         ({"truncate_chars": 0}, "truncate_chars: must be >= 1, got 0"),

@@ -20,7 +20,10 @@ MAX_MESSAGE_CHARS: Final = 200
 """Maximum number of characters quoted from a node's error message."""
 
 LOGS_METHOD: Final = "eth_getLogs"
-"""Oversized log queries fail with arbitrary codes, and must not count as transient."""
+"""The log query method.
+
+Oversized queries fail with arbitrary codes, which must not be treated as transient.
+"""
 
 TOO_MANY_REQUESTS: Final = 429
 """HTTP status that some providers also use as a JSON-RPC error code."""
@@ -53,7 +56,7 @@ _OUTCOMES: Final = (
 _BUSY_STATUS: Final = frozenset({TOO_MANY_REQUESTS, 502, 503, 504})
 _CLIENT_ERRORS: Final = range(400, 500)
 _BUSY_CODES: Final = frozenset({TOO_MANY_REQUESTS, -32005, -32603})
-"""Rate limited, limit exceeded, and internal error."""
+"""Transient error codes: rate limited, limit exceeded and internal error."""
 
 _RATE_LIMITED: Final = (
     "too many requests",
