@@ -21,7 +21,7 @@ from zerostate.clock import SystemClock
 from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
 from zerostate.p2p._libp2p import libp2p_host
-from zerostate.p2p._libp2p.failures import Guard
+from zerostate.p2p._libp2p.failures import ExceptionBarrier
 from zerostate.p2p._libp2p.gossip import MAX_IDONTWANTS, MAX_IDS
 from zerostate.p2p._libp2p.startup import build_gossip, build_host
 from zerostate.p2p._libp2p.yamux import MAX_STREAMS
@@ -132,7 +132,7 @@ async def test_gossip_flood_does_not_starve_other_tasks():
 @pytest.fixture
 def router():
     """Return the router of a host with one topic and no neighbours."""
-    guard = Guard()
+    guard = ExceptionBarrier()
     pubsub, router = build_gossip(build_host(BOB, ()), guard)
     assert router.pubsub is pubsub
     router.mesh[TOPIC] = set()

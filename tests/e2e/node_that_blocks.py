@@ -15,7 +15,7 @@ from zerostate.node import app
 from zerostate.node.config import NodeConfig
 
 
-async def block_on_request(ready: app.Ready) -> None:
+async def block_on_request(ready: app.ReadyInfo) -> None:
     emit(json.dumps({"ops": ready.ops_url}))
     seconds = float(await trio.to_thread.run_sync(sys.stdin.readline))
     time.sleep(seconds)  # noqa: ASYNC251  # blocks the loop on purpose

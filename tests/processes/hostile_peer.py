@@ -30,7 +30,7 @@ from zerostate.guild.membership import JoinRequest, sign_join
 from zerostate.guild.messaging import seal_body
 from zerostate.ids import GuildId, PeerId, new_guild_id
 from zerostate.p2p import wire_pb2 as pb
-from zerostate.p2p._libp2p.failures import Guard
+from zerostate.p2p._libp2p.failures import ExceptionBarrier
 from zerostate.p2p._libp2p.startup import build_gossip, build_host
 from zerostate.p2p.messages.message import DOMAIN, PAYLOAD_TYPE
 from zerostate.telemetry.propagation import TraceCarrier
@@ -301,7 +301,7 @@ async def connected_with(address: str):
     """Run a bare libp2p host that is connected with the victim at `address`."""
     identity = Identity.generate()
     host = build_host(identity, ())
-    pubsub, router = build_gossip(host, Guard())
+    pubsub, router = build_gossip(host, ExceptionBarrier())
     async with (
         host.run(listen_addrs=[]),
         background_trio_service(pubsub),

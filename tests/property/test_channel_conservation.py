@@ -37,7 +37,7 @@ from zerostate.payment.contract import (
 )
 from zerostate.payment.devchain import DevChain, Genesis
 from zerostate.payment.devchain.execution import Call, call
-from zerostate.payment.devchain.keyvalue import KeyValueFile
+from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import RpcError
 from zerostate.testing import FakeClock
@@ -94,7 +94,7 @@ class Conservation(RuleBasedStateMachine):
         self.folder = TemporaryDirectory()
         self.clock = FakeClock()
         self.chain = DevChain(
-            KeyValueFile.open(Path(self.folder.name) / "chain.db"),
+            SqliteKeyValueStore.open(Path(self.folder.name) / "chain.db"),
             Genesis(balances={key.address: 10**24 for key in KEYS}),
             self.clock,
         )

@@ -16,19 +16,24 @@ from zerostate.telemetry.export import (
     SpanLedger,
     SpoolConfig,
 )
-from zerostate.telemetry.export.batch import Delivered, Outcome, Refused, Retryable
-from zerostate.telemetry.export.delivery import Delivery
+from zerostate.telemetry.export.batch import (
+    ExportSuccess,
+    Outcome,
+    PermanentFailure,
+    RetryableFailure,
+)
+from zerostate.telemetry.export.delivery import DeliveryWorker
 from zerostate.testing.clocks import FakeClock
 from zerostate.units import NS_PER_S
 
 CAPACITY = 20
 
 outcomes: st.SearchStrategy[Outcome] = st.one_of(
-    st.just(Delivered()),
-    st.builds(Delivered, st.integers(0, 5)),
-    st.just(Refused("400")),
-    st.just(Retryable("503")),
-    st.builds(Retryable, st.just("429"), retry_after_s=st.floats(0, 60)),
+    st.just(ExportSuccess()),
+    st.builds(ExportSuccess, st.integers(0, 5)),
+    st.just(PermanentFailure("400")),
+    st.just(RetryableFailure("503")),
+    st.builds(RetryableFailure, st.just("429"), retry_after_s=st.floats(0, 60)),
 )
 
 
@@ -46,7 +51,7 @@ class LedgerMachine(RuleBasedStateMachine):
         self.deliveries = [self._delivery(0), self._delivery(1)]
         self.ended = 0
 
-    def _delivery(self, number: int) -> Delivery:
+    def _delivery(self, number: int) -> DeliveryWorker:
         spool = SpoolConfig(directory=self.directory, max_bytes=300)
         config = destination(
             self.targets[number],
@@ -56,7 +61,7 @@ class LedgerMachine(RuleBasedStateMachine):
             retry=RetryConfig(initial_s=1, max_s=4, max_elapsed_s=3),
             spool=spool if number else None,
         )
-        return Delivery(
+        return DeliveryWorker(
             config,
             self.ledger.account(config.name, "fake_exporter", ("", 0)),
             clock=self.clock,

@@ -46,7 +46,7 @@ def apply_each(
 
 
 @dataclass(frozen=True, slots=True)
-class _Failed:
+class _Failure:
     error: Exception
 
 
@@ -67,7 +67,7 @@ def _deny_cancellation(_raise_cancel: object) -> trio.lowlevel.Abort:
 
 
 @final
-class Committer:
+class GroupCommitter:
     """A group commit queue for one SQLite connection.
 
     The first caller in a batch is its leader, and commits it in a worker thread once
@@ -126,7 +126,7 @@ class Committer:
             batch.followers.append(trio.lowlevel.current_task())
             await trio.lowlevel.wait_task_rescheduled(_deny_cancellation)
         outcome = batch.outcomes[index]
-        if not isinstance(outcome, _Failed):
+        if not isinstance(outcome, _Failure):
             value: T = outcome
             return value
         if isinstance(outcome.error, sqlite3.Error):
@@ -139,7 +139,7 @@ class Committer:
                 self._open_batch = _Batch()
             self._queued -= len(batch.changes)
             incomplete = InternalError(f"{self._name}: group commit did not complete")
-            batch.outcomes = [_Failed(incomplete)] * len(batch.changes)
+            batch.outcomes = [_Failure(incomplete)] * len(batch.changes)
             try:
                 batch.outcomes = await trio.to_thread.run_sync(
                     self._commit, batch.changes
@@ -155,7 +155,7 @@ class Committer:
                     return self._make_all(self._connection, changes)
             except Exception as exc:  # noqa: BLE001  # re-raised by `write`
                 if len(changes) == 1:
-                    return [_Failed(exc)]
+                    return [_Failure(exc)]
             return self._commit_individually(changes)
 
     def _commit_individually(self, changes: Sequence[Change[Any]]) -> Sequence[Any]:
@@ -164,7 +164,7 @@ class Committer:
             with transaction(self._connection):
                 return [self._apply_in_savepoint(change) for change in changes]
         except sqlite3.Error as exc:
-            return [_Failed(exc)] * len(changes)
+            return [_Failure(exc)] * len(changes)
 
     def _apply_in_savepoint(self, change: Change[Any]) -> object:
         self._connection.execute("SAVEPOINT one")
@@ -174,6 +174,6 @@ class Committer:
         except Exception as exc:  # noqa: BLE001  # re-raised by `write`
             # This fails too if the disk error ended the whole transaction.
             self._connection.execute("ROLLBACK TO one")
-            result = _Failed(exc)
+            result = _Failure(exc)
         self._connection.execute("RELEASE one")
         return result

@@ -10,7 +10,7 @@ from zerostate.cli.options import JsonLines, Verbose
 from zerostate.cli.output import json_exit_event, print_json, print_text
 
 if TYPE_CHECKING:
-    from zerostate.payment.watchtower.app import Ready
+    from zerostate.payment.watchtower.app import ReadyInfo
     from zerostate.payment.watchtower.config import WatchtowerConfig
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -81,7 +81,7 @@ def _serve(config: "WatchtowerConfig", *, as_json: bool) -> None:
     from zerostate.node.signals import cancel_on_signal
     from zerostate.payment.watchtower import app
 
-    async def report(ready: "Ready") -> None:
+    async def report(ready: "ReadyInfo") -> None:
         if as_json:
             fields = {"url": ready.url, "address": ready.address}
             print_json({"event": "ready", **fields, "channels": ready.channels})
@@ -95,7 +95,7 @@ def _serve(config: "WatchtowerConfig", *, as_json: bool) -> None:
     trio.run(watch)
 
 
-def _lines(ready: "Ready") -> list[str]:
+def _lines(ready: "ReadyInfo") -> list[str]:
     return [
         f"Watchtower      {ready.url}",
         f"Account         {ready.address}",

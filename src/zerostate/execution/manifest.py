@@ -103,7 +103,7 @@ _EntryPoint = Annotated[
 _Amount = Annotated[int, Field(ge=0, le=MAX_AMOUNT)]
 
 
-class _Strict(BaseModel):
+class _StrictModel(BaseModel):
     """Base model that rejects unknown fields and never coerces types."""
 
     model_config = ConfigDict(
@@ -116,7 +116,7 @@ class _Strict(BaseModel):
 
 
 @final
-class Limits(_Strict):
+class Limits(_StrictModel):
     """Resource limits at which the module is stopped."""
 
     fuel: int = Field(default=10 * GIGAFUEL, ge=1, le=100_000 * GIGAFUEL)
@@ -141,7 +141,7 @@ class Limits(_Strict):
 
 
 @final
-class FailureTerms(_Strict):
+class FailureTerms(_StrictModel):
     """Charges for failures caused by the module; by default they are free.
 
     Each field names an outcome. Other failures, such as an invalid module or an
@@ -181,7 +181,7 @@ _PAYABLE: Final = frozenset(FailureTerms.model_fields)
 
 
 @final
-class PriceTerms(_Strict):
+class PriceTerms(_StrictModel):
     """The price of a task, in the smallest currency unit."""
 
     base: _Amount
@@ -229,7 +229,7 @@ class PriceTerms(_Strict):
 
 
 @final
-class Manifest(_Strict):
+class Manifest(_StrictModel):
     """One task's module, arguments, limits and terms."""
 
     name: _Name

@@ -49,7 +49,7 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
-class NearLimit:
+class LimitWarning:
     """A resource limit whose usage reached `WARNING_RATIO`."""
 
     name: LimitName
@@ -58,7 +58,7 @@ class NearLimit:
 
 def near_limits(
     limits: Limits, *, fuel_used: int, memory_bytes: int, output_bytes: int
-) -> tuple[NearLimit, ...]:
+) -> tuple[LimitWarning, ...]:
     """Return the limits that a run approached or exceeded.
 
     The wall-clock limit is checked separately during the run; see `seconds_until_warning`.
@@ -69,7 +69,7 @@ def near_limits(
         ("output", output_bytes, limits.output_bytes),
     )
     return tuple(
-        NearLimit(name, amount / limit)
+        LimitWarning(name, amount / limit)
         for name, amount, limit in used
         if limit and amount >= WARNING_RATIO * limit
     )

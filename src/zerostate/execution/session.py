@@ -13,7 +13,7 @@ from zerostate.execution.limit_messages import deadline_message
 from zerostate.execution.manifest import Manifest
 from zerostate.execution.modules import CompileCost, ModuleStore, cache_key
 from zerostate.execution.order import (
-    NearLimit,
+    LimitWarning,
     Usage,
     near_limits,
     seconds_until_warning,
@@ -270,7 +270,9 @@ class TaskSession:
         used_ns = self._clock.monotonic_ns() - self._run_started_ns
         await trio.sleep(seconds_until_warning(limits, wall_ns=used_ns))
         used_ns = self._clock.monotonic_ns() - self._run_started_ns
-        record_near_limit(span, NearLimit("wall", used_ns / NS_PER_S / limits.wall_s))
+        record_near_limit(
+            span, LimitWarning("wall", used_ns / NS_PER_S / limits.wall_s)
+        )
 
     @property
     def _run_timeout_s(self) -> float:

@@ -6,7 +6,7 @@ from typing import Final, Literal, final
 from opentelemetry.trace import Span, TracerProvider
 
 from zerostate.execution.captured_output import tail_text
-from zerostate.execution.order import LimitName, NearLimit, Usage
+from zerostate.execution.order import LimitName, LimitWarning, Usage
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.propagation import TraceCarrier
@@ -120,7 +120,7 @@ def record_exit(span: Span, *, exit_code: int | None, trap: str) -> None:
         span.set_attribute(attr.TRAP_KIND, trap)
 
 
-def record_near_limit(span: Span, near: NearLimit) -> None:
+def record_near_limit(span: Span, near: LimitWarning) -> None:
     span.add_event(_NEAR_EVENTS[near.name], {attr.LIMIT_USED_RATIO: near.used_ratio})
 
 

@@ -77,7 +77,7 @@ _logger: Final = logging.getLogger("zerostate.guild")
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class DecryptedMessage:
     body: bytes = field(repr=False)
 
     tracestate: str
@@ -129,7 +129,7 @@ def open_body(
     author: PeerId,
     message_type: str,
     now_ns: int,
-) -> Opened:
+) -> DecryptedMessage:
     """Decrypt a message that `author` sealed with `seal_body` for the members of `guild_id`.
 
     `author` and `message_type` are those of the enclosing message. `now_ns` is on the
@@ -155,7 +155,7 @@ def open_body(
         sealed = pb.Sealed.FromString(plaintext)
     except DecodeError as exc:
         raise GuildKeyError("malformed", "plaintext is not a valid message") from exc
-    return Opened(
+    return DecryptedMessage(
         body=sealed.body,
         tracestate=sealed.tracestate.decode("latin-1"),
         baggage=sealed.baggage.decode("latin-1"),
@@ -294,7 +294,7 @@ class Messenger:
         if guild.membership.find(message.author) is None and epoch > guild.epoch:
             await self._await_key(guild, epoch)
 
-    async def _open(self, guild: Guild, message: Message) -> Opened:
+    async def _open(self, guild: Guild, message: Message) -> DecryptedMessage:
         try:
             return self._unseal(guild, message)
         except UnknownEpochError as exc:
@@ -315,7 +315,7 @@ class Messenger:
             _logger.warning("cannot fetch the key of %s: %s", guild.guild_id, exc)
         guild.require_open()
 
-    def _unseal(self, guild: Guild, message: Message) -> Opened:
+    def _unseal(self, guild: Guild, message: Message) -> DecryptedMessage:
         return open_body(
             guild.ring,
             message.body,

@@ -77,14 +77,16 @@ TELEMETRY_SHUTDOWN_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Ready:
+class ReadyInfo:
     peers: PeerNode
 
     ops_url: str | None
     """Base URL of the health and metrics server, if it is enabled."""
 
 
-async def run(config: NodeConfig, on_ready: Callable[[Ready], Awaitable[None]]) -> None:
+async def run(
+    config: NodeConfig, on_ready: Callable[[ReadyInfo], Awaitable[None]]
+) -> None:
     """Run one peer until cancelled.
 
     `on_ready` is called once, when the peer and its control socket are listening.
@@ -109,7 +111,7 @@ async def _serve(
     config: NodeConfig,
     identity: Identity,
     telemetry: TelemetryHandle,
-    on_ready: Callable[[Ready], Awaitable[None]],
+    on_ready: Callable[[ReadyInfo], Awaitable[None]],
 ) -> None:
     async with (
         _open_ops(config, telemetry) as (ops, ops_url),
@@ -129,7 +131,7 @@ async def _serve(
                 non_cancellable=NON_CANCELLABLE,
             )
             await nursery.start(server.serve)
-            await on_ready(Ready(layers.peers, ops_url))
+            await on_ready(ReadyInfo(layers.peers, ops_url))
             start_clean(nursery, layers.payments.reach_chain)
             supervise = layers.upkeep.run
             start_clean(nursery, supervise, "paying debts", layers.debts.run)

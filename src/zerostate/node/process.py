@@ -31,7 +31,7 @@ _PR_SET_PDEATHSIG: Final = 1
 
 def run_until_signalled(
     path: Path,
-    on_ready: Callable[[NodeConfig, app.Ready], None],
+    on_ready: Callable[[NodeConfig, app.ReadyInfo], None],
     *,
     parent_pid: int,
     verbose: bool,
@@ -79,7 +79,7 @@ def die_with_parent(parent_pid: int) -> None:
         raise SystemExit(1)
 
 
-def ready_fields(config: NodeConfig, ready: app.Ready) -> dict[str, object]:
+def ready_fields(config: NodeConfig, ready: app.ReadyInfo) -> dict[str, object]:
     return {
         "pid": os.getpid(),
         "peer_id": ready.peers.peer_id,
@@ -90,9 +90,9 @@ def ready_fields(config: NodeConfig, ready: app.Ready) -> dict[str, object]:
 
 
 async def _run(
-    config: NodeConfig, on_ready: Callable[[NodeConfig, app.Ready], None]
+    config: NodeConfig, on_ready: Callable[[NodeConfig, app.ReadyInfo], None]
 ) -> None:
-    async def report_ready(ready: app.Ready) -> None:
+    async def report_ready(ready: app.ReadyInfo) -> None:
         # Objects created at startup are long-lived; exclude them from collections.
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD)

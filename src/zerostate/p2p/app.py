@@ -12,7 +12,7 @@ from zerostate.p2p.config import P2PConfig
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import HostOpener
 from zerostate.p2p.node import PeerNode
-from zerostate.p2p.presence import HostEvents, Presence
+from zerostate.p2p.sessions import HostEvents, SessionTracker
 from zerostate.p2p.tracing import P2PTracer
 from zerostate.p2p.trust import AccessList, Trust
 
@@ -44,7 +44,7 @@ async def open_peer_node(
         PortInUseError: A listen address is in use.
     """
     async with open_background() as nursery:
-        presence = Presence()
+        presence = SessionTracker()
         counts: Counter[str] = Counter()
         access = AccessList(config, me=identity.peer_id, counts=counts)
         events = HostEvents(presence, access)

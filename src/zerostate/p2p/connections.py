@@ -10,9 +10,9 @@ from zerostate.errors import OverloadedError, PeerUnreachableError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import PeerAddress, parse_peer_address
 from zerostate.p2p.context import PeerContext
-from zerostate.p2p.limits import RecentDict
+from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.messages.requests import RequestStreams
-from zerostate.p2p.presence import Session
+from zerostate.p2p.sessions import Session
 from zerostate.p2p.tracing import CloseReason
 
 MAX_DHT_SHARE: Final = 2
@@ -106,7 +106,9 @@ class Connections:
         self._tracer = context.tracer
         self._streams = streams
         self._closing: set[PeerId] = set()
-        self._direct: RecentDict[PeerId, PeerAddress] = RecentDict(MAX_CACHED_ADDRESSES)
+        self._direct: BoundedDict[PeerId, PeerAddress] = BoundedDict(
+            MAX_CACHED_ADDRESSES
+        )
         self._dht_sessions = DhtSessions(context, streams)
         context.access.watch_bans(self._banned)
 

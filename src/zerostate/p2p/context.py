@@ -13,7 +13,7 @@ from zerostate.ids import PeerId
 from zerostate.p2p.background import start_clean
 from zerostate.p2p.config import P2PConfig
 from zerostate.p2p.host import Host
-from zerostate.p2p.presence import Presence
+from zerostate.p2p.sessions import SessionTracker
 from zerostate.p2p.tracing import P2PTracer
 from zerostate.p2p.trust import AccessList, Trust
 
@@ -25,7 +25,7 @@ class PeerContext:
     config: P2PConfig
     identity: Identity
     host: Host
-    presence: Presence
+    presence: SessionTracker
     access: AccessList
     trust: Trust
     tracer: P2PTracer

@@ -22,8 +22,8 @@ from zerostate.p2p.clock_offset import ClockMeasurer
 from zerostate.p2p.connections import Connections
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import Host
-from zerostate.p2p.limits import RecentDict
-from zerostate.p2p.presence import Session
+from zerostate.p2p.limits import BoundedDict
+from zerostate.p2p.sessions import Session
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping
@@ -236,7 +236,7 @@ class Health:
         self._pings = pings
         self._clocks = ClockMeasurer(context.host, context.clock, counts=context.counts)
         self._interval_s = context.config.health_interval_s
-        self._reports: RecentDict[PeerId, HealthReport] = RecentDict(MAX_REPORTS)
+        self._reports: BoundedDict[PeerId, HealthReport] = BoundedDict(MAX_REPORTS)
         self._buckets = [0] * (len(ROUND_TRIP_BOUNDS_S) + 1)
         self._sum_s = 0.0
         self._check_lock = trio.Lock()

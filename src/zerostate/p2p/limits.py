@@ -27,7 +27,7 @@ _Key = TypeVar("_Key")
 _Value = TypeVar("_Value")
 
 
-class RecentDict(OrderedDict[_Key, _Value]):
+class BoundedDict(OrderedDict[_Key, _Value]):
     """Bounded dictionary that evicts the least recently set entry."""
 
     def __init__(self, limit: int) -> None:
@@ -43,7 +43,7 @@ class RecentDict(OrderedDict[_Key, _Value]):
 
 
 @final
-class FairShares:
+class FairSharePool:
     """Pool of slots or bytes in which no peer may hold more than remains free.
 
     A single peer gets half, the next one half of the rest, and a peer that holds
@@ -125,7 +125,7 @@ class PeerSlots:
 
 
 @final
-class Pacer:
+class BlockingTokenBucket:
     """Blocking token bucket with a FIFO queue of at most `max_waiting` callers."""
 
     def __init__(self, *, rate_per_s: float, burst: int, max_waiting: int) -> None:

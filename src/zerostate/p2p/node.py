@@ -16,9 +16,9 @@ from zerostate.p2p.host import MESSAGE_PROTOCOL, ConnectionPath
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.requests import Requests, RequestStreams
 from zerostate.p2p.messages.server import Continues, RequestHandler, RequestServer
-from zerostate.p2p.presence import HostEvents
-from zerostate.p2p.redial import Redial
+from zerostate.p2p.redial import Redialler
 from zerostate.p2p.relay import Relay
+from zerostate.p2p.sessions import HostEvents
 from zerostate.p2p.trust import Relations
 from zerostate.p2p.types import Published
 
@@ -47,7 +47,7 @@ class PeerNode:
         self._gossip = Gossip(parts, self._codec)
         self._server = RequestServer(parts, self._codec, self._gossip)
         self._connections = Connections(parts, streams)
-        self._redial = Redial(parts, self._connections.connect_again)
+        self._redial = Redialler(parts, self._connections.connect_again)
 
         self.peer_id: Final = parts.me
         self.access: Final = parts.access

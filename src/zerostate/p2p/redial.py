@@ -34,7 +34,7 @@ def redial_backoff(config: P2PConfig) -> Backoff:
 
 
 @final
-class Redial:
+class Redialler:
     def __init__(
         self, context: PeerContext, connect: Callable[[str], Awaitable[PeerId]]
     ) -> None:

@@ -15,7 +15,7 @@ from zerostate.p2p.address import PeerAddress, parse_peer_address
 from zerostate.p2p.config import P2PConfig
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import RelayLimits
-from zerostate.p2p.redial import Redial, redial_backoff
+from zerostate.p2p.redial import Redialler, redial_backoff
 
 RENEW_AT_RATIO: Final = 0.5
 """Fraction of its lifetime after which a reservation is renewed, leaving time to retry."""
@@ -31,7 +31,7 @@ class Relay:
     it before expiry and after each reconnect.
     """
 
-    def __init__(self, parts: PeerContext, redial: Redial) -> None:
+    def __init__(self, parts: PeerContext, redial: Redialler) -> None:
         self._context = parts
         self._redial = redial
         self._reserved_until: dict[PeerId, float] = {}

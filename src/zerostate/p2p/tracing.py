@@ -13,8 +13,8 @@ from zerostate.p2p.types import Message
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.spans import SpanSpec
-from zerostate.telemetry.block import SpanBlock
 from zerostate.telemetry.propagation import TraceCarrier
+from zerostate.telemetry.span_context_manager import SpanContextManager
 from zerostate.telemetry.spans import LayerTracer
 from zerostate.telemetry.trust import Admission
 from zerostate.units import NS_PER_S
@@ -168,7 +168,7 @@ class P2PTracer(LayerTracer):
         **fields: str,
     ) -> AbstractContextManager[Span]:
         # Attach the entire context, so that the handler also gets the author's baggage.
-        return SpanBlock(
+        return SpanContextManager(
             self._tracer,
             spec.name.format(**fields),
             kind=SpanKind[spec.kind],

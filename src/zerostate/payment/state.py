@@ -41,7 +41,7 @@ _NOTHING = Minor(0)
 
 
 @dataclass(frozen=True, slots=True)
-class Proposed:
+class ProposedUpdate:
     """An in-flight update, signed only by the payer."""
 
     update: ChannelUpdate
@@ -49,7 +49,7 @@ class Proposed:
 
 
 @dataclass(frozen=True, slots=True)
-class Agreed:
+class CosignedUpdate:
     """An update that both parties have signed."""
 
     update: ChannelUpdate
@@ -62,10 +62,10 @@ class ChannelState:
     """One party's view of a channel. Create it with `new_channel`."""
 
     terms: ChannelTerms
-    agreed: Agreed | None = None
+    agreed: CosignedUpdate | None = None
     """The latest co-signed update; None until the channel is open."""
 
-    proposed: Proposed | None = None
+    proposed: ProposedUpdate | None = None
     """The update in flight, if any."""
 
     life: Lifecycle | None = None
@@ -144,7 +144,7 @@ class Supersede:
 class Compare:
     """The parties have synced their states."""
 
-    newer: Agreed | None = None
+    newer: CosignedUpdate | None = None
     """The counterparty's state if it is newer; it equals or supersedes our in-flight update."""
 
 
@@ -225,8 +225,8 @@ def check_next(
 
 def restore(
     terms: ChannelTerms,
-    agreed: Agreed | None,
-    proposed: Proposed | None,
+    agreed: CosignedUpdate | None,
+    proposed: ProposedUpdate | None,
     life: Lifecycle | None = None,
     *,
     unsynced: bool = False,
@@ -322,7 +322,7 @@ def _propose(state: ChannelState, change: Propose) -> ChannelState:
     _check_signature(
         "payer", state, change.update, change.signature, state.terms.payer_address
     )
-    proposed = Proposed(change.update, change.signature)
+    proposed = ProposedUpdate(change.update, change.signature)
     return replace(state, proposed=proposed)
 
 
@@ -349,7 +349,7 @@ def _counter_sign(state: ChannelState, change: CounterSign) -> ChannelState:
     _check_signature(
         "payee", state, update, change.signature, state.terms.payee_address
     )
-    agreed = Agreed(update, state.proposed.payer, change.signature)
+    agreed = CosignedUpdate(update, state.proposed.payer, change.signature)
     return replace(state, agreed=agreed, proposed=None)
 
 

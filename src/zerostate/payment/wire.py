@@ -44,7 +44,7 @@ MAX_BODY_BYTES: Final = MAX_STATE_BYTES + 64 * MAX_BATCH_TASKS
 
 
 @dataclass(frozen=True, slots=True)
-class Opening:
+class ChannelProposal:
     """The proposal in ``channel_open``."""
 
     proposal: bytes
@@ -84,7 +84,7 @@ class _Message(Protocol):
 M = TypeVar("M", bound=_Message)
 
 
-def encode_channel_open(opening: Opening) -> bytes:
+def encode_channel_open(opening: ChannelProposal) -> bytes:
     return pb.ChannelOpen(
         proposal=opening.proposal,
         deposit_payee=opening.deposit_payee,
@@ -93,9 +93,9 @@ def encode_channel_open(opening: Opening) -> bytes:
     ).SerializeToString()
 
 
-def decode_channel_open(body: bytes) -> Opening:
+def decode_channel_open(body: bytes) -> ChannelProposal:
     message = _parse(pb.ChannelOpen, body)
-    return Opening(
+    return ChannelProposal(
         message.proposal,
         Minor(message.deposit_payee),
         message.window_s,

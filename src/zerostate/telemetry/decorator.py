@@ -8,8 +8,8 @@ from typing import ParamSpec, TypeVar, cast, overload
 from opentelemetry import trace
 from opentelemetry.trace import SpanKind, TracerProvider
 
-from zerostate.telemetry.block import SpanBlock
 from zerostate.telemetry.helper import SpanOption, merged
+from zerostate.telemetry.span_context_manager import SpanContextManager
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -74,8 +74,8 @@ def _wrap(
     attributes = merged(options)
     tracer = trace.get_tracer(function.__module__, tracer_provider=provider)
 
-    def block() -> SpanBlock:
-        return SpanBlock(tracer, span_name, kind=kind, attributes=attributes)
+    def block() -> SpanContextManager:
+        return SpanContextManager(tracer, span_name, kind=kind, attributes=attributes)
 
     if inspect.iscoroutinefunction(function):
 

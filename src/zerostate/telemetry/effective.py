@@ -32,7 +32,12 @@ from zerostate.telemetry.setting_values import (
     parse_spool_dir,
     parse_timeout,
 )
-from zerostate.telemetry.variables import Origin, Settings, VariableProblem, warn_once
+from zerostate.telemetry.variables import (
+    Settings,
+    SettingSource,
+    VariableProblem,
+    warn_once,
+)
 from zerostate.units import parse_number
 
 if TYPE_CHECKING:
@@ -91,7 +96,7 @@ class EffectiveConfig:
     more_destinations: "tuple[DestinationConfig, ...]"
     resource_attributes: Mapping[str, str]
     logger: logging.Logger
-    origins: tuple[Origin, ...]
+    origins: tuple[SettingSource, ...]
     exporters: tuple[str, ...] = ("otlp",)
     """Exporter names; used only if `destinations` is None."""
     is_insecure: bool = True
@@ -299,11 +304,13 @@ def _sampler(config: TelemetryConfig, settings: Settings, service_name: str) -> 
     if config.sampler is not None:
         if rate is not None:
             settings.problems.append("sampler: cannot be combined with sampling_rate")
-        settings.origins.append(Origin("sampler", repr(config.sampler), "argument"))
+        settings.origins.append(
+            SettingSource("sampler", repr(config.sampler), "argument")
+        )
         return _adapt_sampler(config.sampler, settings)
     if rate is None:
         return sampler_setting(settings, service_name)
-    settings.origins.append(Origin("sampling_rate", str(rate), "argument"))
+    settings.origins.append(SettingSource("sampling_rate", str(rate), "argument"))
     if is_number(rate) and 0.0 <= rate <= 1.0:
         return parent_based(rate)
     settings.problems.append(f"sampling_rate: {rate!r} is not between 0 and 1")

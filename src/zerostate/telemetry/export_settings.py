@@ -19,7 +19,7 @@ from zerostate.telemetry.setting_values import (
     one_of,
     quoted,
 )
-from zerostate.telemetry.variables import Origin, Settings
+from zerostate.telemetry.variables import Settings, SettingSource
 
 PROTOCOLS: Final = ("http/protobuf", "http/json", "grpc")
 COMPRESSIONS: Final = ("none", "gzip", "zstd")
@@ -116,7 +116,7 @@ def _exporters(config: TelemetryConfig, settings: Settings) -> tuple[str, ...]:
             used = f"using {', '.join(exporters)} instead"
             settings.ignore(_EXPORTER, reason, used)
     shown = ", ".join(exporters) or "none"
-    settings.origins.append(Origin("exporters", shown, _EXPORTER))
+    settings.origins.append(SettingSource("exporters", shown, _EXPORTER))
     return exporters
 
 

@@ -10,7 +10,7 @@ from opentelemetry.trace import Link, Span, SpanKind, TracerProvider
 from opentelemetry.util.types import AttributeValue
 
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry.block import SpanBlock
+from zerostate.telemetry.span_context_manager import SpanContextManager
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 
 SpanOption = Mapping[str, AttributeValue]
@@ -59,7 +59,7 @@ class TraceHelper:
                 `extract_trace_context`. Defaults to the current context.
             links: Links to related spans.
         """
-        return SpanBlock(
+        return SpanContextManager(
             self._tracer,
             name,
             kind=kind,

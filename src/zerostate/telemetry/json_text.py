@@ -60,10 +60,10 @@ def shorten_json(text: str, max_chars: int, *, keeps_ends: bool = False) -> str 
     `keeps_ends` removes the middle of a string instead of its end. Use it only for redacted
     text: the end could hold a secret whose name was in the middle.
     """
-    return _Shortener(keeps_ends=keeps_ends).document(text, max_chars, 0)
+    return _Truncator(keeps_ends=keeps_ends).document(text, max_chars, 0)
 
 
-class _Shortener:
+class _Truncator:
     """JSON truncator. Methods return at most `budget` characters, or None if nothing fits."""
 
     def __init__(self, *, keeps_ends: bool) -> None:

@@ -65,7 +65,7 @@ _NOT_FIELDS: Final = frozenset(
 
 
 @final
-class Cleaner:
+class LogValueNormaliser:
     """Converter from arbitrary values to size-limited, sanitised JSON values.
 
     Args:
@@ -220,7 +220,7 @@ class JsonLineFormatter(logging.Formatter):
         super().__init__()
         self._service = service
         self._fields = dict(fields or {})
-        self._cleaner = Cleaner(sanitise)
+        self._cleaner = LogValueNormaliser(sanitise)
 
     @property
     def failed_values(self) -> int:

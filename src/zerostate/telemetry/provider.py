@@ -54,7 +54,7 @@ class DisabledProvider(trace.NoOpTracerProvider):
 
 
 @final
-class SwitchProvider(TracerProvider):
+class DelegatingTracerProvider(TracerProvider):
     """Proxy that delegates every call to the current provider.
 
     This includes SDK attributes such as `resource`, `add_span_processor` and `force_flush`.
@@ -101,21 +101,21 @@ class SwitchProvider(TracerProvider):
         attributes: Attributes = None,
     ) -> Tracer:
         name, version = instrumenting_module_name, instrumenting_library_version
-        return _SwitchTracer(self, name, version, schema_url, attributes)
+        return _DelegatingTracer(self, name, version, schema_url, attributes)
 
 
 def is_off(provider: TracerProvider) -> bool:
     """Return whether `provider` is currently a known no-op provider."""
-    if isinstance(provider, SwitchProvider):
+    if isinstance(provider, DelegatingTracerProvider):
         provider = provider.current
     return isinstance(provider, trace.NoOpTracerProvider | trace.ProxyTracerProvider)
 
 
 @final
-class _SwitchTracer(Tracer):
+class _DelegatingTracer(Tracer):
     def __init__(
         self,
-        switch: SwitchProvider,
+        switch: DelegatingTracerProvider,
         name: str,
         version: str | None,
         schema_url: str | None,
@@ -182,7 +182,7 @@ class _SwitchTracer(Tracer):
         )
 
 
-_SWITCH: Final = SwitchProvider()
+_SWITCH: Final = DelegatingTracerProvider()
 _LOCK: Final = threading.Lock()
 
 

@@ -7,7 +7,7 @@ failures see `zerostate.telemetry.outcome.record_error`.
 from opentelemetry.trace import Span
 
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry.block import open_block
+from zerostate.telemetry.span_context_manager import open_block
 
 
 def record_success(span: Span, duration_ms: float | None = None) -> None:

@@ -1,4 +1,4 @@
-"""`LayerTracer`, the span API for ZeroState's own layers, built on `SpanBlock`.
+"""`LayerTracer`, the span API for ZeroState's own layers, built on `SpanContextManager`.
 
 Success leaves the status unset, as the OpenTelemetry specification requires of
 instrumentation libraries.
@@ -20,7 +20,6 @@ from opentelemetry.trace import (
 from opentelemetry.util.types import AttributeValue
 
 from zerostate.semconv.spans import SpanSpec
-from zerostate.telemetry.block import NoOpBlock, SpanBlock, open_block
 from zerostate.telemetry.outcome import (
     MAX_MESSAGE_CHARS,
     error_type,
@@ -28,6 +27,11 @@ from zerostate.telemetry.outcome import (
     record_error,
 )
 from zerostate.telemetry.provider import is_off
+from zerostate.telemetry.span_context_manager import (
+    NoOpSpanContextManager,
+    SpanContextManager,
+    open_block,
+)
 
 __all__ = [
     "MAX_MESSAGE_CHARS",
@@ -86,12 +90,12 @@ class LayerTracer:
             if type(current) is NonRecordingSpan and is_off(
                 self._provider or trace.get_tracer_provider()
             ):
-                return NoOpBlock(current, attributes)
+                return NoOpSpanContextManager(current, attributes)
             if adopts:
                 block = open_block(current)
                 if block is not None and block.adopt(name, attributes):
                     return nullcontext(current)
-        return SpanBlock(
+        return SpanContextManager(
             self._tracer,
             name,
             kind=SpanKind[spec.kind],

@@ -9,7 +9,7 @@ from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.trace import NonRecordingSpan, Span, TracerProvider
 
-from zerostate.telemetry.provider import SwitchProvider
+from zerostate.telemetry.provider import DelegatingTracerProvider
 
 # Not stored in OpenTelemetry's context, because spans started on an empty or remote
 # context must be suppressed too.
@@ -62,6 +62,6 @@ def is_tracing_enabled(provider: TracerProvider | None = None) -> bool:
     if is_suppressed():
         return False
     active = trace.get_tracer_provider() if provider is None else provider
-    if isinstance(active, SwitchProvider):
+    if isinstance(active, DelegatingTracerProvider):
         active = active.current
     return not isinstance(active, trace.NoOpTracerProvider | trace.ProxyTracerProvider)

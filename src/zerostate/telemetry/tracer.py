@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider
 
     from zerostate.telemetry.export.metrics import MetricPoint
-    from zerostate.telemetry.log_sender import LogSender
+    from zerostate.telemetry.otlp_log_handler import OtlpLogHandler
 
 MAX_WAIT_S: Final = 86_400.0
 """Upper limit for timeouts; one day is treated as infinite."""
@@ -55,7 +55,7 @@ class TelemetryHandle:
         self._is_shut_down = False
         self._ended = threading.Event()
         self._is_flushed = True
-        self._logs: LogSender | None = None
+        self._logs: OtlpLogHandler | None = None
         self._ledger = SpanLedger()
         limits = config.limits
         self._sanitiser = build_sanitiser(
@@ -126,13 +126,13 @@ class TelemetryHandle:
         from zerostate.telemetry.log_lines import (  # noqa: PLC0415  # rarely needed
             JsonLineFormatter,
         )
-        from zerostate.telemetry.log_sender import (  # noqa: PLC0415  # likewise
-            LogSender,
+        from zerostate.telemetry.otlp_log_handler import (  # noqa: PLC0415  # likewise
+            OtlpLogHandler,
         )
 
         config = self._config
         redactor = Redactor(self._sanitiser)
-        self._logs = LogSender(
+        self._logs = OtlpLogHandler(
             logs_destination(config),
             lambda: redactor.attributes(recorder.resource_attributes),
             JsonLineFormatter(service=config.service_name, sanitise=self._sanitiser),

@@ -18,7 +18,7 @@ _T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class SettingSource:
     """A setting's display value and source."""
 
     name: str
@@ -58,7 +58,7 @@ class Settings:
         """Invalid arguments; these are errors."""
         self.ignored: list[VariableProblem] = []
         """Invalid variables; these are warnings."""
-        self.origins: list[Origin] = []
+        self.origins: list[SettingSource] = []
 
     def text(self, variable: str) -> str:
         """Return the value of `variable`, or "" if it is unset or blank."""
@@ -102,7 +102,7 @@ class Settings:
         for variable, reason in unusable:
             used = "***" if is_secret and value else mask_credentials(show(value))
             self.ignore(variable, reason, f"using {used} instead")
-        self.origins.append(Origin(name, shown, source))
+        self.origins.append(SettingSource(name, shown, source))
         return value
 
     def variable(self, name: str) -> str | None:

@@ -13,7 +13,7 @@ from typing_extensions import override
 from zerostate.errors import ConfigError
 
 
-class Supported(NamedTuple):
+class VersionRange(NamedTuple):
     package: str
     oldest: str
     below: str | None = None
@@ -26,10 +26,10 @@ class Supported(NamedTuple):
 
 
 SUPPORTED: Final = {
-    "opentelemetry": Supported("opentelemetry-api", "1.31", "2"),
-    "grpc": Supported("grpcio", "1.56"),
-    "structlog": Supported("structlog", "22.1"),
-    "zstandard": Supported("zstandard", "0.19"),
+    "opentelemetry": VersionRange("opentelemetry-api", "1.31", "2"),
+    "grpc": VersionRange("grpcio", "1.56"),
+    "structlog": VersionRange("structlog", "22.1"),
+    "zstandard": VersionRange("zstandard", "0.19"),
 }
 """Supported versions, keyed by import name."""
 

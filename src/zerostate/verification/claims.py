@@ -56,7 +56,7 @@ _RESOURCES: Final[Mapping[str, tuple[SpanSpec, ...]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class PaidClaim:
+class PaymentClaim:
     """A successful payment as reported by one span."""
 
     span: TraceSpan
@@ -70,7 +70,7 @@ class Claims:
     values: Mapping[str, tuple[str, ...]]
     """The distinct values of each claim, as strings."""
 
-    payments: tuple[PaidClaim, ...]
+    payments: tuple[PaymentClaim, ...]
 
     executions: tuple[TraceSpan, ...]
     """The spans that time the task's execution."""
@@ -107,12 +107,12 @@ def _values(
             yield name, span.resource.get(attr.PEER_ID)
 
 
-def _payments(by_name: Mapping[str, list[TraceSpan]]) -> Iterator[PaidClaim]:
+def _payments(by_name: Mapping[str, list[TraceSpan]]) -> Iterator[PaymentClaim]:
     for span in _matching_spans(by_name, _PAYMENT_SPANS):
         if not _has_failed(span):
             nonce = span.attributes.get(attr.PAYMENT_NONCE)
             amount = span.attributes.get(attr.PAYMENT_AMOUNT)
-            yield PaidClaim(
+            yield PaymentClaim(
                 span,
                 None if nonce is None else str(nonce),
                 None if amount is None else str(amount),

@@ -42,7 +42,7 @@ U = TypeVar("U")
 
 
 @dataclass(frozen=True, slots=True)
-class ProvenReceipt:
+class VerifiedReceipt:
     """A receipt with a valid executor signature."""
 
     receipt: Receipt
@@ -51,7 +51,7 @@ class ProvenReceipt:
 
 
 @dataclass(frozen=True, slots=True)
-class StateHolder:
+class StateOccurrence:
     """A co-signed channel state with the span and the event that carry it."""
 
     span: TraceSpan
@@ -61,13 +61,13 @@ class StateHolder:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    receipts: tuple[ProvenReceipt, ...]
+    receipts: tuple[VerifiedReceipt, ...]
     """Deduplicated, in order of appearance."""
 
     states: tuple[ChannelStateEvidence, ...]
     """Channel states with valid signatures from both parties, deduplicated."""
 
-    holders: tuple[StateHolder, ...]
+    holders: tuple[StateOccurrence, ...]
     """Every occurrence of `states` in the trace; payer and payee both record a payment."""
 
     forged: tuple[str, ...]
@@ -98,7 +98,7 @@ def extract_evidence(trace: Trace) -> Evidence:
         elif event.name == attr.EVENT_PAYMENT_STATE:
             state = states.verify(span, event, attr.PAYMENT_STATE_BYTES)
             if state is not None:
-                holders.append(StateHolder(span, event, state))
+                holders.append(StateOccurrence(span, event, state))
     # Deduplicate by hash, because the same bytes have several base64 encodings.
     distinct = {proven.sha256: proven for proven in receipts.proven()}
     return Evidence(
@@ -181,8 +181,8 @@ def _events(trace: Trace) -> Iterator[tuple[TraceSpan, SpanEvent]]:
     return ((span, event) for span in trace.spans for event in span.events)
 
 
-def _receipt(data: bytes) -> ProvenReceipt:
-    return ProvenReceipt(open_receipt(data), receipt_sha256(data))
+def _receipt(data: bytes) -> VerifiedReceipt:
+    return VerifiedReceipt(open_receipt(data), receipt_sha256(data))
 
 
 def _read_update(data: bytes) -> ChannelUpdate:

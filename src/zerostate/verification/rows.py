@@ -7,8 +7,8 @@ from typing import Final, Literal
 from zerostate.evidence.channel import ChannelStateEvidence
 from zerostate.evidence.receipt import Receipt
 from zerostate.units import NS_PER_S, Minor
-from zerostate.verification.claims import Claims, PaidClaim
-from zerostate.verification.evidence import ProvenReceipt
+from zerostate.verification.claims import Claims, PaymentClaim
+from zerostate.verification.evidence import VerifiedReceipt
 from zerostate.verification.settlement import Settlement, is_at_least
 
 RowVerdict = Literal["agrees", "differs", "not claimed", "not signed"]
@@ -65,10 +65,10 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Proven:
+class VerifiedEvidence:
     """The verified evidence that claims are compared with."""
 
-    receipt: ProvenReceipt | None
+    receipt: VerifiedReceipt | None
     payment: ChannelStateEvidence | None
     """The state that pays for the receipt."""
 
@@ -77,7 +77,7 @@ class Proven:
     """Nonces of the interim payments, whose amounts are not claims about the final price."""
 
 
-def rows_of(trace_id: str, claims: Claims, proven: Proven) -> Iterator[Row]:
+def rows_of(trace_id: str, claims: Claims, proven: VerifiedEvidence) -> Iterator[Row]:
     """Yield a comparison row for each field of the task."""
     receipt = proven.receipt.receipt if proven.receipt else None
     payment = proven.payment
@@ -137,7 +137,7 @@ def distinct(values: Iterable[str | None]) -> tuple[str, ...]:
 
 def _payment_rows(
     channel_ids: tuple[str, ...],
-    last: list[PaidClaim],
+    last: list[PaymentClaim],
     price: Minor | None,
     payment: ChannelStateEvidence | None,
 ) -> Iterator[Row]:
@@ -151,7 +151,7 @@ def _payment_rows(
     yield row("nonce", nonces, None, update and update.nonce)
 
 
-def _verified_rows(claims: Claims, proven: Proven) -> Iterator[Row]:
+def _verified_rows(claims: Claims, proven: VerifiedEvidence) -> Iterator[Row]:
     """Yield rows that compare the verification results in spans with the actual ones."""
     for name, signed, paid in (
         ("receipt_verified", proven.receipt, None),
@@ -204,7 +204,7 @@ def _lower_bound_row(
     return Row(name, claimed, None, _text(paid), _text(settled), verdict)
 
 
-def _last_claims(claims: Claims, proven: Proven) -> list[PaidClaim]:
+def _last_claims(claims: Claims, proven: VerifiedEvidence) -> list[PaymentClaim]:
     """Return the claims about the task's final payment."""
     if proven.payment is None:
         interim = proven.interim_nonces

@@ -8,8 +8,8 @@ from typing import Final, Literal
 from zerostate.evidence.channel import ChannelStateEvidence
 from zerostate.ids import TaskId
 from zerostate.verification.claims import Claims
-from zerostate.verification.evidence import Evidence, ProvenReceipt
-from zerostate.verification.rows import Proven, Row, distinct, rows_of
+from zerostate.verification.evidence import Evidence, VerifiedReceipt
+from zerostate.verification.rows import Row, VerifiedEvidence, distinct, rows_of
 from zerostate.verification.settlement import Settlement, contradictions
 
 Verdict = Literal[
@@ -37,7 +37,7 @@ class TraceVerdict:
     """Why the trace is not verified; empty if it is."""
 
     rows: tuple[Row, ...]
-    receipt: ProvenReceipt | None
+    receipt: VerifiedReceipt | None
     """The task's verified receipt, if any."""
 
     payment: ChannelStateEvidence | None
@@ -59,7 +59,7 @@ def judge(
     receipt = _receipt_of(trace_id, evidence)
     task_id = _task_of(receipt, claims, evidence)
     payment = _payment_of(task_id, receipt, evidence)
-    proven = Proven(
+    proven = VerifiedEvidence(
         receipt=receipt,
         payment=payment,
         settlement=settlement,
@@ -107,7 +107,7 @@ def _most_severe(
     return "verified", ()
 
 
-def _receipt_of(trace_id: str, evidence: Evidence) -> ProvenReceipt | None:
+def _receipt_of(trace_id: str, evidence: Evidence) -> VerifiedReceipt | None:
     """Return the receipt for `trace_id`, falling back to the first receipt."""
     named = [
         proven for proven in evidence.receipts if proven.receipt.trace_id == trace_id
@@ -116,7 +116,7 @@ def _receipt_of(trace_id: str, evidence: Evidence) -> ProvenReceipt | None:
 
 
 def _task_of(
-    receipt: ProvenReceipt | None, claims: Claims, evidence: Evidence
+    receipt: VerifiedReceipt | None, claims: Claims, evidence: Evidence
 ) -> TaskId | None:
     paid = [state.update.task_id for state in evidence.states if state.update.task_id]
     signed = [receipt.receipt.task_id] if receipt else []
@@ -125,7 +125,7 @@ def _task_of(
 
 
 def _payment_of(
-    task_id: TaskId | None, receipt: ProvenReceipt | None, evidence: Evidence
+    task_id: TaskId | None, receipt: VerifiedReceipt | None, evidence: Evidence
 ) -> ChannelStateEvidence | None:
     """Return the latest state that pays for the task, preferring those that name the receipt."""
     states = _states_of(task_id, evidence)
@@ -138,13 +138,13 @@ def _payment_of(
     return max(states, key=lambda state: state.update.nonce, default=None)
 
 
-def _is_interim(state: ChannelStateEvidence, receipt: ProvenReceipt) -> bool:
+def _is_interim(state: ChannelStateEvidence, receipt: VerifiedReceipt) -> bool:
     """Return whether `state` is an interim payment, which names the manifest hash."""
     return state.update.receipt_sha256 == receipt.receipt.manifest_sha256
 
 
 def _interim_nonces(
-    task_id: TaskId | None, receipt: ProvenReceipt | None, evidence: Evidence
+    task_id: TaskId | None, receipt: VerifiedReceipt | None, evidence: Evidence
 ) -> frozenset[str]:
     return frozenset(
         str(state.update.nonce)
@@ -171,7 +171,7 @@ def _pays_for(task_id: TaskId | None, state: ChannelStateEvidence) -> bool:
 
 
 def _unrelated_evidence(
-    task_id: TaskId | None, receipt: ProvenReceipt | None, evidence: Evidence
+    task_id: TaskId | None, receipt: VerifiedReceipt | None, evidence: Evidence
 ) -> Iterator[str]:
     """Yield a message for each receipt or state that belongs to another task."""
     for proven in evidence.receipts:
@@ -222,7 +222,7 @@ def _unsigned_payments(claims: Claims, evidence: Evidence) -> Iterator[str]:
 
 
 def _receipt_mismatches(
-    receipt: ProvenReceipt | None, evidence: Evidence
+    receipt: VerifiedReceipt | None, evidence: Evidence
 ) -> Iterator[str]:
     """Yield a message for each state that pays for another receipt or exceeds the price."""
     if receipt is None:
@@ -285,7 +285,7 @@ def _conflict(
 
 
 def _unpaid_amounts(
-    receipt: ProvenReceipt | None,
+    receipt: VerifiedReceipt | None,
     payment: ChannelStateEvidence | None,
     evidence: Evidence,
 ) -> Iterator[str]:

@@ -18,7 +18,7 @@ from zerostate.telemetry.export import (
     HttpTarget,
     SpanLedger,
 )
-from zerostate.telemetry.export.batch import Delivered, Retryable
+from zerostate.telemetry.export.batch import ExportSuccess, RetryableFailure
 
 LONG_S = 20
 
@@ -79,7 +79,7 @@ def test_rotation_deletes_oldest_file(tmp_path: Path) -> None:
     transport = target.open()
 
     for name in "abcdefg":
-        assert transport.send(line_of(name), LONG_S) == Delivered()
+        assert transport.send(line_of(name), LONG_S) == ExportSuccess()
     transport.close()
 
     files = sorted(tmp_path.iterdir())
@@ -117,5 +117,5 @@ def test_full_disk_is_retryable() -> None:
 
     outcome = transport.send(line_of("a"), LONG_S)
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "file"

@@ -28,7 +28,11 @@ from zerostate.telemetry.export import (
     SpanLedger,
     TlsConfig,
 )
-from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
+from zerostate.telemetry.export.batch import (
+    ExportSuccess,
+    PermanentFailure,
+    RetryableFailure,
+)
 
 LONG_S = 20
 
@@ -54,7 +58,7 @@ def test_request_includes_metadata(compression: Compression) -> None:
     with serving(service) as url:
         outcome = send_once(url, headers={"X-Key": "k"}, compression=compression)
 
-    assert outcome == Delivered()
+    assert outcome == ExportSuccess()
     assert service.bodies == [b"payload"]
     assert service.metadata[0]["x-key"] == "k"
     ours = f"zerostate-telemetry/{__version__} "
@@ -66,7 +70,7 @@ def test_grpc_target_name_is_supported(form: str) -> None:
     service = Service()
     with serving(service) as url:
         target = form.format(url.removeprefix("http://"))
-        assert send_once(target, is_insecure=True) == Delivered()
+        assert send_once(target, is_insecure=True) == ExportSuccess()
 
 
 def test_unix_socket_target_is_supported(tmp_path: Path) -> None:
@@ -74,7 +78,7 @@ def test_unix_socket_target_is_supported(tmp_path: Path) -> None:
     url = f"unix:{tmp_path / 's'}"
     server.add_insecure_port(url)
     server.start()
-    assert send_once(url, is_insecure=True) == Delivered()
+    assert send_once(url, is_insecure=True) == ExportSuccess()
     server.stop(None).wait()
 
 
@@ -91,28 +95,34 @@ def test_partial_success_is_parsed() -> None:
     response = ExportTraceServiceResponse()
     response.partial_success.rejected_spans = 3
     with serving(Service(response.SerializeToString())) as url:
-        assert send_once(url) == Delivered(3)
+        assert send_once(url) == ExportSuccess(3)
 
 
 @pytest.mark.parametrize(
     ("code", "metadata", "outcome"),
     [
-        ("UNAVAILABLE", (), Retryable("UNAVAILABLE", "gRPC UNAVAILABLE: scripted")),
-        ("ABORTED", (), Retryable("ABORTED", "gRPC ABORTED: scripted")),
+        (
+            "UNAVAILABLE",
+            (),
+            RetryableFailure("UNAVAILABLE", "gRPC UNAVAILABLE: scripted"),
+        ),
+        ("ABORTED", (), RetryableFailure("ABORTED", "gRPC ABORTED: scripted")),
         (
             "RESOURCE_EXHAUSTED",
             retry_info(7),
-            Retryable("RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: scripted", 7),
+            RetryableFailure(
+                "RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: scripted", 7
+            ),
         ),
         (
             "RESOURCE_EXHAUSTED",
             (),
-            Refused("RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: scripted"),
+            PermanentFailure("RESOURCE_EXHAUSTED", "gRPC RESOURCE_EXHAUSTED: scripted"),
         ),
         (
             "UNAUTHENTICATED",
             (),
-            Refused("UNAUTHENTICATED", "gRPC UNAUTHENTICATED: scripted"),
+            PermanentFailure("UNAUTHENTICATED", "gRPC UNAUTHENTICATED: scripted"),
         ),
     ],
 )
@@ -124,7 +134,7 @@ def test_status_codes_are_classified_per_otlp(code: str, metadata, outcome) -> N
 def test_connection_refused_is_retryable() -> None:
     outcome = send_once(f"http://{UNREACHABLE_ADDRESS}")
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "UNAVAILABLE"
 
 
@@ -133,7 +143,7 @@ def test_send_honours_timeout() -> None:
         started = monotonic()
         outcome = send_once(url, timeout_s=0.1)
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "DEADLINE_EXCEEDED"
     assert monotonic() - started < 5
 
@@ -185,7 +195,7 @@ def test_mutual_tls(tmp_path: Path) -> None:
         client_key_file=str(files.client_key),
     )
     with serving(Service(), credentials) as url:
-        assert send_once(url, tls=tls) == Delivered()
+        assert send_once(url, tls=tls) == ExportSuccess()
         without_certificate = send_once(url, tls=TlsConfig(ca_file=str(files.ca)))
 
-    assert isinstance(without_certificate, Retryable)
+    assert isinstance(without_certificate, RetryableFailure)

@@ -28,7 +28,11 @@ from zerostate.telemetry.export import (
     datadog,
     new_relic,
 )
-from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
+from zerostate.telemetry.export.batch import (
+    ExportSuccess,
+    PermanentFailure,
+    RetryableFailure,
+)
 from zerostate.telemetry.export.http_connection import MAX_BODY_BYTES, MAX_HEAD_BYTES
 
 IN_CHUNKS = (
@@ -63,7 +67,7 @@ def test_request_conforms_to_otlp() -> None:
         transport.close()
 
     [request] = receiver.requests
-    assert outcome == Delivered()
+    assert outcome == ExportSuccess()
     assert request.path == "/v1/traces?tenant=a"
     assert request.body == b"payload"
     assert request.headers["content-type"] == "application/x-protobuf"
@@ -106,7 +110,7 @@ def test_connection_is_reused() -> None:
     with Receiver() as receiver:
         transport = HttpTarget(url=receiver.url).open()
         for _ in range(5):
-            assert transport.send(b"x", LONG_S) == Delivered()
+            assert transport.send(b"x", LONG_S) == ExportSuccess()
         transport.close()
 
         assert receiver.connections == 1
@@ -118,7 +122,7 @@ def test_stale_connection_is_replaced_transparently() -> None:
         outcomes = [transport.send(b"x", LONG_S) for _ in range(3)]
         transport.close()
 
-        assert outcomes == [Delivered()] * 3
+        assert outcomes == [ExportSuccess()] * 3
         assert receiver.connections == 2
 
 
@@ -127,7 +131,7 @@ def test_transient_status_is_retryable(status: int) -> None:
     with Receiver(Reply(status, {"Retry-After": "7"})) as receiver:
         outcome = send_once(receiver)
 
-    assert outcome == Retryable(str(status), f"HTTP {status}", 7)
+    assert outcome == RetryableFailure(str(status), f"HTTP {status}", 7)
 
 
 @pytest.mark.parametrize("status", [301, 307, 400, 401, 403, 404, 413, 500, 501])
@@ -137,26 +141,26 @@ def test_other_statuses_and_redirects_are_permanent_failures(status: int) -> Non
     ) as receiver:
         outcome = send_once(receiver)
 
-        assert outcome == Refused(str(status), f"HTTP {status}")
+        assert outcome == PermanentFailure(str(status), f"HTTP {status}")
         assert len(receiver.requests) == 1
 
 
 @pytest.mark.parametrize("status", [200, 202, 204])
 def test_any_2xx_status_is_success(status: int) -> None:
     with Receiver(Reply(status)) as receiver:
-        assert send_once(receiver) == Delivered()
+        assert send_once(receiver) == ExportSuccess()
 
 
 def test_partial_success_is_parsed() -> None:
     with Receiver(partial_success(3, "too old")) as receiver:
-        assert send_once(receiver) == Delivered(3, "too old")
+        assert send_once(receiver) == ExportSuccess(3, "too old")
 
 
 def test_connection_reset_is_retryable() -> None:
     with Receiver(Reset()) as receiver:
         outcome = send_once(receiver)
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "connection"
 
 
@@ -167,7 +171,7 @@ def test_connection_refused_is_retryable() -> None:
 
     outcome = transport.send(b"x", LONG_S)
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "connection"
 
 
@@ -178,7 +182,7 @@ def test_send_times_out_on_stalled_response(reply) -> None:
         outcome = send_once(receiver, timeout_s=SHORT_S)
         took_s = monotonic() - started
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "timeout"
     assert took_s < SHORT_S + SLACK_S
 
@@ -190,7 +194,7 @@ def test_send_times_out_when_receiver_does_not_read() -> None:
         outcome = transport.send(b"x" * 20_000_000, SHORT_S)
         transport.close()
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "timeout"
 
 
@@ -209,7 +213,7 @@ def test_malformed_response_is_retryable(response: bytes) -> None:
     with Receiver(response) as receiver:
         outcome = send_once(receiver)
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.error_type == "connection"
 
 
@@ -224,8 +228,8 @@ def test_malformed_response_is_retryable(response: bytes) -> None:
 def test_interim_chunked_and_reasonless_responses_are_parsed(response: bytes) -> None:
     with Receiver(response) as receiver:
         transport = HttpTarget(url=receiver.url).open()
-        assert transport.send(b"x", LONG_S) == Delivered()
-        assert transport.send(b"x", LONG_S) == Delivered()
+        assert transport.send(b"x", LONG_S) == ExportSuccess()
+        assert transport.send(b"x", LONG_S) == ExportSuccess()
         transport.close()
 
         assert receiver.connections == 1
@@ -242,8 +246,8 @@ def test_interim_chunked_and_reasonless_responses_are_parsed(response: bytes) ->
 def test_oversized_response_body_is_truncated(response: bytes) -> None:
     with Receiver(response + b"x" * (4 * MAX_BODY_BYTES)) as receiver:
         transport = HttpTarget(url=receiver.url).open()
-        assert transport.send(b"x", LONG_S) == Delivered()
-        assert transport.send(b"x", LONG_S) == Delivered()
+        assert transport.send(b"x", LONG_S) == ExportSuccess()
+        assert transport.send(b"x", LONG_S) == ExportSuccess()
         transport.close()
 
         assert receiver.connections == 2

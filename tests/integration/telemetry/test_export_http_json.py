@@ -10,7 +10,12 @@ from zerostate import TelemetryConfig
 from zerostate.telemetry import TelemetryHandle
 from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import HttpTarget
-from zerostate.telemetry.export.batch import Delivered, Outcome, Refused, Retryable
+from zerostate.telemetry.export.batch import (
+    ExportSuccess,
+    Outcome,
+    PermanentFailure,
+    RetryableFailure,
+)
 
 LONG_S = 20
 JSON = {"Content-Type": "application/json; charset=utf-8"}
@@ -37,19 +42,19 @@ def test_environment_selects_json_protocol() -> None:
 @pytest.mark.parametrize(
     ("status", "body", "outcome"),
     [
-        (200, "{}", Delivered()),
-        (200, "[1]", Delivered()),
-        (200, "{", Delivered()),
-        (200, '{"partialSuccess": 1}', Delivered()),
+        (200, "{}", ExportSuccess()),
+        (200, "[1]", ExportSuccess()),
+        (200, "{", ExportSuccess()),
+        (200, '{"partialSuccess": 1}', ExportSuccess()),
         (
             200,
             '{"partialSuccess": {"rejectedSpans": "2", "errorMessage": "too\\nold"}}',
-            Delivered(2, "too old"),
+            ExportSuccess(2, "too old"),
         ),
-        (200, '{"partialSuccess": {"rejectedSpans": 2}}', Delivered(2)),
-        (200, '{"partialSuccess": {"rejectedSpans": -2}}', Delivered()),
-        (400, '{"code": 3, "message": "no"}', Refused("400", "HTTP 400: no")),
-        (503, '{"message": 5}', Retryable("503", "HTTP 503")),
+        (200, '{"partialSuccess": {"rejectedSpans": 2}}', ExportSuccess(2)),
+        (200, '{"partialSuccess": {"rejectedSpans": -2}}', ExportSuccess()),
+        (400, '{"code": 3, "message": "no"}', PermanentFailure("400", "HTTP 400: no")),
+        (503, '{"message": 5}', RetryableFailure("503", "HTTP 503")),
     ],
     ids=range(9),
 )

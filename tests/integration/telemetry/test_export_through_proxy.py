@@ -12,7 +12,11 @@ from kit.export.grpc_service import Service, serving
 from kit.export.receiver import Receiver, Reply
 from kit.export.tunnel import Tunnel
 from zerostate.telemetry.export import GrpcTarget, HttpTarget, TlsConfig
-from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
+from zerostate.telemetry.export.batch import (
+    ExportSuccess,
+    PermanentFailure,
+    RetryableFailure,
+)
 
 LONG_S = 20
 USER = {"proxy-authorization": "Basic bWU6c0BjcmV0"}
@@ -54,7 +58,7 @@ def test_plain_request_is_forwarded_by_proxy(monkeypatch) -> None:
         )
 
     request = proxy.requests[0]
-    assert outcomes == [Delivered(), Refused("407", "HTTP 407")]
+    assert outcomes == [ExportSuccess(), PermanentFailure("407", "HTTP 407")]
     assert request.path == f"http://localhost:{PORT}/v1/traces?a=b"
     assert request.headers["host"] == f"localhost:{PORT}"
     assert request.headers.items() >= USER.items()
@@ -68,7 +72,7 @@ def test_tls_request_uses_connect_tunnel(monkeypatch, files) -> None:
         outcomes = send(HttpTarget(url=receiver.url, tls=tls), times=2)
 
     [connect] = proxy.connects
-    assert outcomes == [Delivered()] * 2
+    assert outcomes == [ExportSuccess()] * 2
     assert connect.target == f"CONNECT 127.0.0.1:{receiver.port} HTTP/1.1"
     assert connect.headers.items() >= USER.items()
     assert USER.keys().isdisjoint(receiver.requests[0].headers)
@@ -80,14 +84,14 @@ def test_rejected_connect_error_names_proxy(monkeypatch) -> None:
         outcome = send(HttpTarget(url=f"https://localhost:{PORT}/"))
 
     text = f"proxy {proxy.address} responded with HTTP 407"
-    assert outcome == Retryable("connection", text)
+    assert outcome == RetryableFailure("connection", text)
 
 
 def test_no_proxy_bypasses_proxy(monkeypatch) -> None:
     with Tunnel() as proxy, Receiver() as receiver:
         monkeypatch.setenv("HTTP_PROXY", proxy.address)
         monkeypatch.setenv("NO_PROXY", "127.0.0.0/8")
-        assert send(HttpTarget(url=receiver.url)) == Delivered()
+        assert send(HttpTarget(url=receiver.url)) == ExportSuccess()
 
     assert proxy.connects == []
 
@@ -100,7 +104,7 @@ def test_grpc_uses_connect_tunnel(monkeypatch, files, scheme: str) -> None:
     service = Service()
     with Tunnel() as proxy, serving(service, credentials) as url:
         monkeypatch.setenv("HTTPS_PROXY", f"http://me:s%40cret@{proxy.address}")
-        assert send(GrpcTarget(url=url, tls=tls)) == Delivered()
+        assert send(GrpcTarget(url=url, tls=tls)) == ExportSuccess()
 
     [connect] = proxy.connects
     assert connect.target == f"CONNECT {url.partition('//')[2]} HTTP/1.1"
@@ -112,6 +116,6 @@ def test_no_proxy_bypasses_proxy_for_grpc(monkeypatch) -> None:
     with Tunnel() as proxy, serving(Service()) as url:
         monkeypatch.setenv("HTTPS_PROXY", f"http://{proxy.address}")
         monkeypatch.setenv("NO_PROXY", "127.0.0.1")
-        assert send(GrpcTarget(url=url)) == Delivered()
+        assert send(GrpcTarget(url=url)) == ExportSuccess()
 
     assert proxy.connects == []

@@ -11,7 +11,7 @@ from kit.export.certificates import Certificates, make_certificates
 from kit.export.receiver import Receiver
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export import HttpTarget, TlsConfig
-from zerostate.telemetry.export.batch import Delivered, Outcome, Retryable
+from zerostate.telemetry.export.batch import ExportSuccess, Outcome, RetryableFailure
 
 LONG_S = 20
 
@@ -46,7 +46,7 @@ def test_export_succeeds_with_trusted_ca(
     with Receiver(context=context) as receiver:
         outcomes = send(receiver, TlsConfig(ca_file=str(files.ca)), times=3)
 
-        assert outcomes == [Delivered()] * 3
+        assert outcomes == [ExportSuccess()] * 3
         assert receiver.connections == 1
         assert receiver.requests[0].body == b"payload"
 
@@ -56,7 +56,7 @@ def test_untrusted_server_certificate_is_rejected(files: Certificates) -> None:
     with Receiver(context=context) as receiver:
         [outcome] = send(receiver, TlsConfig())
 
-        assert isinstance(outcome, Retryable)
+        assert isinstance(outcome, RetryableFailure)
         assert "certificate verify failed" in outcome.message
         assert receiver.requests == []
 
@@ -79,7 +79,7 @@ def test_tls_to_plaintext_port_gives_hint() -> None:
         transport.close()
         responded.result()
 
-    assert isinstance(outcome, Retryable)
+    assert isinstance(outcome, RetryableFailure)
     assert outcome.message.startswith("the port does not speak TLS")
 
 
@@ -91,7 +91,7 @@ def test_client_certificate_is_presented(files: Certificates) -> None:
     )
     context = server_context(files, requires_client_cert=True)
     with Receiver(context=context) as receiver:
-        assert send(receiver, tls) == [Delivered()]
+        assert send(receiver, tls) == [ExportSuccess()]
 
 
 def test_export_fails_without_required_client_certificate(
@@ -101,7 +101,7 @@ def test_export_fails_without_required_client_certificate(
     with Receiver(context=context) as receiver:
         [outcome] = send(receiver, TlsConfig(ca_file=str(files.ca)))
 
-        assert isinstance(outcome, Retryable)
+        assert isinstance(outcome, RetryableFailure)
         assert receiver.requests == []
 
 

@@ -1,4 +1,4 @@
-"""Test harnesses for a single `Delivery` and for a complete pipeline."""
+"""Test harnesses for a single `DeliveryWorker` and for a complete pipeline."""
 
 from collections import deque
 from collections.abc import Iterator
@@ -6,12 +6,12 @@ from contextlib import contextmanager
 
 from kit.export.fakes import LOGGER, FakeTarget, Limits, destination, encode
 from zerostate.telemetry.export import ExportPipeline, SpanLedger
-from zerostate.telemetry.export.batch import Retryable
-from zerostate.telemetry.export.delivery import Delivery
+from zerostate.telemetry.export.batch import RetryableFailure
+from zerostate.telemetry.export.delivery import DeliveryWorker
 from zerostate.testing.clocks import FakeClock
 from zerostate.units import NS_PER_S
 
-DOWN = Retryable("503", "HTTP 503")
+DOWN = RetryableFailure("503", "HTTP 503")
 
 
 class Bench:
@@ -23,7 +23,7 @@ class Bench:
         self.queue: deque[object] = deque()
         self.ledger.watch(self.queue, 100)
         config = destination(target, **settings)
-        self.delivery = Delivery(
+        self.delivery = DeliveryWorker(
             config,
             self.ledger.account(config.name, "fake_exporter", ("", 0)),
             clock=self.clock,

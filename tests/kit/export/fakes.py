@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from zerostate.telemetry.export import DestinationConfig, Encoded, SpanLedger
-from zerostate.telemetry.export.batch import Delivered, Outcome
+from zerostate.telemetry.export.batch import ExportSuccess, Outcome
 
 BYTES_PER_SPAN = 10
 
@@ -68,8 +68,8 @@ class FakeTransport:
     def send(self, body: bytes, timeout_s: float) -> Outcome:
         target = self._target
         target.timeouts.append(timeout_s)
-        outcome = target.outcomes.popleft() if target.outcomes else Delivered()
-        if isinstance(outcome, Delivered):
+        outcome = target.outcomes.popleft() if target.outcomes else ExportSuccess()
+        if isinstance(outcome, ExportSuccess):
             target.bodies.append(body)
         return outcome
 

@@ -1,7 +1,7 @@
 """Detection of usage near a resource limit."""
 
 from zerostate.execution.manifest import Limits
-from zerostate.execution.order import NearLimit, near_limits, seconds_until_warning
+from zerostate.execution.order import LimitWarning, near_limits, seconds_until_warning
 from zerostate.units import NS_PER_S
 
 LIMITS = Limits(fuel=1000, memory_bytes=65_536, wall_s=10, output_bytes=100)
@@ -22,8 +22,8 @@ def test_limits_at_80_percent_are_reported():
     )
 
     assert near == (
-        NearLimit("fuel", 0.8),
-        NearLimit("memory", 1.0),
+        LimitWarning("fuel", 0.8),
+        LimitWarning("memory", 1.0),
     )
 
 

@@ -24,7 +24,7 @@ from zerostate.guild import keys, log, membership, messaging, transitions
 from zerostate.guild.keys import EpochKey, KeyRing, MemberKey, unwrap_key
 from zerostate.guild.log import GuildLog
 from zerostate.guild.membership import JoinRequest, sign_join, sign_leave
-from zerostate.guild.messaging import Opened, open_body
+from zerostate.guild.messaging import DecryptedMessage, open_body
 from zerostate.guild.transitions import create_transition, sign_transition
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "reference" / "protocol.md"
@@ -302,7 +302,7 @@ def test_documented_message_decrypts():
         now_ns=0,
     )
 
-    assert opened == Opened(BODY, TRACESTATE, BAGGAGE, EPOCH)
+    assert opened == DecryptedMessage(BODY, TRACESTATE, BAGGAGE, EPOCH)
 
 
 def test_wrapped_key_decrypts_with_bare_primitives():

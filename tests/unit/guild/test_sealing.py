@@ -12,7 +12,12 @@ from zerostate.errors import (
     UnknownEpochError,
 )
 from zerostate.guild.keys import GRACE_S, KeyRing, epoch_bytes, new_epoch_key
-from zerostate.guild.messaging import MAX_SEALED_BYTES, Opened, open_body, seal_body
+from zerostate.guild.messaging import (
+    MAX_SEALED_BYTES,
+    DecryptedMessage,
+    open_body,
+    seal_body,
+)
 from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.units import NS_PER_S
 
@@ -35,7 +40,7 @@ def seal(ring: KeyRing, body: bytes = b"the body", carrier=CARRIER) -> bytes:
 def test_sealed_message_round_trips(ring):
     opened = open_body(ring, seal(ring), **BINDING, now_ns=0)
 
-    assert opened == Opened(b"the body", "v=1", "task.id=7", 3)
+    assert opened == DecryptedMessage(b"the body", "v=1", "task.id=7", 3)
 
 
 def test_traceparent_is_not_sealed(ring):

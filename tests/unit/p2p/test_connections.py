@@ -15,7 +15,7 @@ from zerostate.errors import (
 )
 from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig
-from zerostate.p2p.presence import Presence
+from zerostate.p2p.sessions import SessionTracker
 from zerostate.p2p.trust import MAX_BANS
 from zerostate.testing import assert_trace
 from zerostate.testing.memory_relay import join
@@ -234,7 +234,7 @@ async def test_bans_are_limited_and_validated(autojump_clock):
 
 
 async def test_cancelled_wait_here_leaks_no_state(autojump_clock):
-    presence = Presence()
+    presence = SessionTracker()
     with trio.move_on_after(1):
         async with trio.open_nursery() as nursery:
             for n in range(100):

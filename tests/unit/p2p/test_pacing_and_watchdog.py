@@ -5,12 +5,12 @@ import trio
 
 from zerostate.errors import OverloadedError, PeerLostError
 from zerostate.p2p import P2PConfig
-from zerostate.p2p.limits import Pacer
+from zerostate.p2p.limits import BlockingTokenBucket
 from zerostate.testing.peers import open_memory_peers
 
 
 async def test_pacer_allows_burst_then_sustained_rate(autojump_clock):
-    pacer = Pacer(rate_per_s=100, burst=10, max_waiting=100)
+    pacer = BlockingTokenBucket(rate_per_s=100, burst=10, max_waiting=100)
     turns = []
 
     async def take():
@@ -26,7 +26,7 @@ async def test_pacer_allows_burst_then_sustained_rate(autojump_clock):
 
 
 async def test_pacer_accumulates_at_most_one_burst(autojump_clock):
-    pacer = Pacer(rate_per_s=100, burst=2, max_waiting=100)
+    pacer = BlockingTokenBucket(rate_per_s=100, burst=2, max_waiting=100)
     await trio.sleep(60)
     start = trio.current_time()
 
@@ -37,7 +37,7 @@ async def test_pacer_accumulates_at_most_one_burst(autojump_clock):
 
 
 async def test_pacer_rejects_callers_when_queue_is_full(autojump_clock):
-    pacer = Pacer(rate_per_s=1, burst=1, max_waiting=2)
+    pacer = BlockingTokenBucket(rate_per_s=1, burst=1, max_waiting=2)
     outcomes = Counter()
 
     async def take():

@@ -11,13 +11,13 @@ from zerostate.errors import OverloadedError, PeerUnreachableError
 from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig
 from zerostate.p2p.background import start_clean
-from zerostate.p2p.presence import Presence
 from zerostate.p2p.redial import (
     MAX_CONCURRENT_REDIALS,
     MAX_PERSISTENT_PEERS,
     STABLE_SESSION_S,
-    Redial,
+    Redialler,
 )
+from zerostate.p2p.sessions import SessionTracker
 from zerostate.testing.peers import open_memory_peers
 
 ME = Identity(b"m" * 32).peer_id
@@ -32,7 +32,7 @@ class Net:
     """Fake network with scripted dial outcomes that records dial times."""
 
     def __init__(self, nursery):
-        self.presence = Presence()
+        self.presence = SessionTracker()
         self.counts = Counter()
         self.dials = []
         self.in_flight = self.peak_in_flight = 0
@@ -45,7 +45,7 @@ class Net:
             counts=self.counts,
             start=partial(start_clean, nursery),
         )
-        self.redial = Redial(context, self.connect)
+        self.redial = Redialler(context, self.connect)
 
     async def connect(self, where):
         self.dials.append(trio.current_time())

@@ -14,7 +14,7 @@ from zerostate.p2p.tracing import P2PTracer
 from zerostate.payment.tracing import PaymentTracer
 from zerostate.telemetry import TelemetryConfig, init_tracer
 from zerostate.telemetry.export import DestinationConfig, FileTarget
-from zerostate.telemetry.provider import SwitchProvider
+from zerostate.telemetry.provider import DelegatingTracerProvider
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def test_sdk_methods_work_when_tracing_is_disabled(config):
 
 
 def test_unknown_attributes_are_not_delegated():
-    provider = SwitchProvider()
+    provider = DelegatingTracerProvider()
 
     assert not hasattr(provider, "nonsense")
     assert not hasattr(copy.copy(provider), "_private")

@@ -17,7 +17,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv.spans import SpanSpec
 from zerostate.telemetry import LayerTracer
 from zerostate.telemetry.bound_ids import bound_ids
-from zerostate.telemetry.provider import SwitchProvider
+from zerostate.telemetry.provider import DelegatingTracerProvider
 from zerostate.telemetry.spans import MAX_MESSAGE_CHARS
 from zerostate.testing import SpanRecorder, assert_trace
 
@@ -116,7 +116,7 @@ def test_span_without_provider_is_no_op():
 
 
 def test_disabled_tracing_binds_ids_and_propagates_context():
-    switch = SwitchProvider()
+    switch = DelegatingTracerProvider()
     tracer = LayerTracer("test", switch)
     parent = set_span_in_context(NonRecordingSpan(SpanContext(1, 2, is_remote=True)))
     token = attach(parent)
@@ -141,7 +141,7 @@ def test_disabled_tracing_does_not_modify_third_party_span(recorder):
 
 
 def test_tracer_follows_provider_switch(recorder):
-    switch = SwitchProvider()
+    switch = DelegatingTracerProvider()
     tracer = LayerTracer("test", switch)
     with tracer.span(WORK, {}):
         pass

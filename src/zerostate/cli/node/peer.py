@@ -25,7 +25,7 @@ from zerostate.errors import ConfigError
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
-    from zerostate.node.app import Ready
+    from zerostate.node.app import ReadyInfo
     from zerostate.node.config import NodeConfig
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -147,7 +147,7 @@ def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
         require_linux()
         from zerostate.node.process import ready_fields, run_until_signalled
 
-        def report(config: "NodeConfig", ready: "Ready") -> None:
+        def report(config: "NodeConfig", ready: "ReadyInfo") -> None:
             if as_json:
                 print_json({"event": "ready", **ready_fields(config, ready)})
             else:
@@ -198,7 +198,7 @@ def ban_line(response: Mapping[str, object], now_unix_ns: int) -> str:
     return f"banned {ban.peer_id}; expires {_expiry(ban, now_unix_ns)}"
 
 
-def _lines(config: "NodeConfig", ready: "Ready") -> Iterator[str]:
+def _lines(config: "NodeConfig", ready: "ReadyInfo") -> Iterator[str]:
     yield f"Peer id         {ready.peers.peer_id}"
     for address in ready.peers.addresses:
         yield f"Listening on    {address}"

@@ -62,7 +62,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 @final
 @dataclass(slots=True)
-class _Running:
+class _RunningTask:
     report: TaskReport
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
@@ -86,7 +86,7 @@ class TaskCommands:
         self._nursery = nursery
         self._clock = layers.clock
         self._trace_url = trace_url
-        self._running: dict[TaskId, _Running] = {}
+        self._running: dict[TaskId, _RunningTask] = {}
         self._crashed = 0
 
     def methods(self) -> dict[str, Method]:
@@ -300,7 +300,7 @@ class TaskCommands:
             _logger.info("%s", text, extra={attr.TASK_ID: report.task_id})
             task.add_stage(Stage(stage, text, data, self._clock.wall_ns()))
 
-        running = self._running[report.task_id] = _Running(report)
+        running = self._running[report.task_id] = _RunningTask(report)
         try:
             with running.scope as scope:
                 await run(progress, report, self.save)

@@ -32,9 +32,9 @@ from zerostate.p2p._libp2p.dht_query import (
 )
 from zerostate.p2p._libp2p.dht_server import (
     MAX_STREAMS,
+    BoundedProviderStore,
+    BoundedValueStore,
     KadServer,
-    LimitedProviders,
-    LimitedValues,
     RecordValidator,
 )
 from zerostate.p2p.dht_host import Contact, RecordRules, StoredValue
@@ -81,8 +81,10 @@ class Libp2pDht:
         server = KadServer(kad.handle_stream, rules.refused)
         self._host.set_stream_handler(TProtocol(KAD_PROTOCOL), server.handle)
         self._rules = rules
-        self._values = kad.value_store = LimitedValues(self._host, self._host.get_id())
-        self._providers = kad.provider_store = LimitedProviders(self._host)
+        self._values = kad.value_store = BoundedValueStore(
+            self._host, self._host.get_id()
+        )
+        self._providers = kad.provider_store = BoundedProviderStore(self._host)
         self._table = kad.routing_table
         self._peers = KadPeers(
             self._host,

@@ -70,7 +70,7 @@ class RecordValidator(NamespacedValidator):
 
 
 @final
-class LimitedValues(ValueStore):
+class BoundedValueStore(ValueStore):
     """Value store limited to `MAX_VALUES` valid entries.
 
     py-libp2p's store accepts 50,000 values of up to 1 MiB. Each author (the part of the
@@ -112,7 +112,7 @@ class LimitedValues(ValueStore):
 
 
 @final
-class LimitedProviders(ProviderStore):
+class BoundedProviderStore(ProviderStore):
     """Provider store with the newest `MAX_PROVIDERS` providers of `MAX_PROVIDER_KEYS` keys.
 
     py-libp2p's store has no key limit. It retains the first 20 providers of a key for

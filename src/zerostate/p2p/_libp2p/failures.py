@@ -80,7 +80,7 @@ def _inner(exc: BaseException) -> BaseException | None:
 
 
 @final
-class Guard:
+class ExceptionBarrier:
     """Exception barrier that keeps one peer's failing stream or task from stopping the host.
 
     In libp2p 0.8.1, an exception in any stream handler or service task stops the

@@ -37,7 +37,7 @@ class NotAdmittedError(SwarmException):
 
 
 @final
-class Gate:
+class ConnectionGate:
     """Connection gate that consults the listener and counts pending handshakes."""
 
     def __init__(

@@ -17,7 +17,7 @@ from libp2p.pubsub.utils import maybe_consume_signed_record
 from libp2p.utils.varint import read_varint_prefixed_bytes_limited
 from typing_extensions import override
 
-from zerostate.p2p._libp2p.failures import Guard
+from zerostate.p2p._libp2p.failures import ExceptionBarrier
 
 MAX_IDS: Final = 1024
 """Maximum IHAVE ids, and maximum IWANT ids, processed per RPC.
@@ -42,7 +42,7 @@ A peer has one topic for each of its 64 guilds, plus the announcement topic.
 class ReportingRouter(GossipSub):
     """GossipSub router that reports the neighbours for which a message was queued."""
 
-    def __init__(self, guard: Guard, **options: Any) -> None:  # noqa: ANN401  # passed to py-libp2p
+    def __init__(self, guard: ExceptionBarrier, **options: Any) -> None:  # noqa: ANN401  # passed to py-libp2p
         super().__init__(**options)
         self._guard = guard
         self._watched: dict[bytes, set[ID]] = {}
@@ -181,7 +181,9 @@ class SequentialPubsub(Pubsub):
     backpressure to a neighbour that sends too fast.
     """
 
-    def __init__(self, host: IHost, router: ReportingRouter, guard: Guard) -> None:
+    def __init__(
+        self, host: IHost, router: ReportingRouter, guard: ExceptionBarrier
+    ) -> None:
         super().__init__(host, router, max_subscriptions_per_rpc=MAX_SUBSCRIPTIONS)
         # libp2p seeds sequence numbers with the time in seconds. A peer that published
         # more than one message per second would reuse them after a restart and be

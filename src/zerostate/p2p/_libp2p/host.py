@@ -29,8 +29,12 @@ from zerostate.ids import PeerId
 from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.dht import Libp2pDht
 from zerostate.p2p._libp2p.dialler import Dialler
-from zerostate.p2p._libp2p.failures import NETWORK_ERRORS, Guard, translate_errors
-from zerostate.p2p._libp2p.gate import Gate
+from zerostate.p2p._libp2p.failures import (
+    NETWORK_ERRORS,
+    ExceptionBarrier,
+    translate_errors,
+)
+from zerostate.p2p._libp2p.gate import ConnectionGate
 from zerostate.p2p._libp2p.gossip import ReportingRouter
 from zerostate.p2p._libp2p.packets import packets_of
 from zerostate.p2p._libp2p.relay import Libp2pRelays
@@ -109,7 +113,7 @@ class Libp2pHost:
         router: ReportingRouter,
         *,
         listener: HostListener,
-        guard: Guard,
+        guard: ExceptionBarrier,
         nursery: trio.Nursery,
         connect_timeout_s: float,
     ) -> None:
@@ -127,7 +131,7 @@ class Libp2pHost:
         self._swarm = cast("Swarm", host.get_network())
         self._swarm.register_notifee(self._tracker)
         self.dht: Final = Libp2pDht(host, self, nursery)
-        gate = Gate(
+        gate = ConnectionGate(
             self._swarm,
             listener,
             UnreadLimit(partial(guard.count, "transport.unread_limit")),

@@ -35,7 +35,7 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 @final
-class Packets:
+class NoisePacketIO:
     """Noise packet reader and writer for one connection.
 
     A frame is always sent completely; see `zerostate.p2p._libp2p.yamux`.
@@ -258,11 +258,11 @@ def send_directly(muxed_conn: IMuxedConn) -> bool:
     secured = conn.secured_conn
     if socket is None or not isinstance(secured, SecureSession):
         return False
-    install(Packets(conn, secured, socket), conn, secured)
+    install(NoisePacketIO(conn, secured, socket), conn, secured)
     return True
 
 
-def install(packets: Packets, conn: Yamux, secured: SecureSession) -> None:
+def install(packets: NoisePacketIO, conn: Yamux, secured: SecureSession) -> None:
     """Patch `conn` to read and write through `packets`."""
     secured.read = packets.read  # type: ignore[method-assign]  # no public API; libp2p is pinned
     secured.write = packets.write  # type: ignore[method-assign]  # see above
@@ -271,10 +271,10 @@ def install(packets: Packets, conn: Yamux, secured: SecureSession) -> None:
     conn.streams_lock = UncontendedLock()  # type: ignore[assignment]  # see above
 
 
-def packets_of(conn: Yamux) -> Packets | None:
-    """Return the `Packets` installed on `conn`, or None for a relayed connection."""
+def packets_of(conn: Yamux) -> NoisePacketIO | None:
+    """Return the `NoisePacketIO` installed on `conn`, or None for a relayed connection."""
     packets = getattr(conn._write_frame, "__self__", None)  # noqa: SLF001  # see `install`
-    return packets if isinstance(packets, Packets) else None
+    return packets if isinstance(packets, NoisePacketIO) else None
 
 
 def _socket_of(conn: Yamux) -> trio.socket.SocketType | None:

@@ -32,7 +32,7 @@ from zerostate.p2p._libp2p.failures import (
     close_quietly,
     translate_errors,
 )
-from zerostate.p2p._libp2p.gate import Gate
+from zerostate.p2p._libp2p.gate import ConnectionGate
 from zerostate.p2p._libp2p.hop import HopService
 from zerostate.p2p._libp2p.stream import open_stream
 from zerostate.p2p.address import PeerAddress
@@ -56,7 +56,7 @@ class Libp2pRelays:
     def __init__(
         self,
         host: IHost,
-        gate: Gate,
+        gate: ConnectionGate,
         tracker: ConnectionTracker,
         *,
         timeout_s: float,

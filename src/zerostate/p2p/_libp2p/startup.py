@@ -21,7 +21,7 @@ from multiaddr import Multiaddr  # type: ignore[import-untyped]  # has no types
 
 from zerostate.errors import P2PError
 from zerostate.evidence.identity import Identity
-from zerostate.p2p._libp2p.failures import Guard
+from zerostate.p2p._libp2p.failures import ExceptionBarrier
 from zerostate.p2p._libp2p.gossip import ReportingRouter, SequentialPubsub
 from zerostate.p2p._libp2p.host import Libp2pHost
 from zerostate.p2p.background import open_background, start_clean
@@ -69,14 +69,16 @@ def build_host(identity: Identity, listen: tuple[str, ...]) -> IHost:
             max_connections_per_peer=1,
             min_connections=0,
             low_watermark=0,
-            # `Gate` decides which connections may be used.
+            # `ConnectionGate` decides which connections may be used.
             max_connections=UNLIMITED,
             high_watermark=UNLIMITED,
         ),
     )
 
 
-def build_gossip(host: IHost, guard: Guard) -> tuple[Pubsub, ReportingRouter]:
+def build_gossip(
+    host: IHost, guard: ExceptionBarrier
+) -> tuple[Pubsub, ReportingRouter]:
     """Build the gossip services for `host`. Must be called before the first connection."""
     degree, degree_low, degree_high = GOSSIP_DEGREE
     router = ReportingRouter(
@@ -102,7 +104,7 @@ def libp2p_host(config: P2PConfig, identity: Identity) -> HostOpener:
     @asynccontextmanager
     async def open_host(listener: HostListener) -> AsyncIterator[Host]:
         async with open_background() as nursery:
-            guard = Guard()
+            guard = ExceptionBarrier()
             host = build_host(identity, config.listen)
             guard.watch_streams(cast("Swarm", host.get_network()))
             pubsub, router = build_gossip(host, guard)
@@ -133,7 +135,7 @@ def libp2p_host(config: P2PConfig, identity: Identity) -> HostOpener:
 
 class _Service:
     def __init__(
-        self, host: IHost, pubsub: Pubsub, router: GossipSub, guard: Guard
+        self, host: IHost, pubsub: Pubsub, router: GossipSub, guard: ExceptionBarrier
     ) -> None:
         self._host = host
         self._guard = guard

@@ -10,7 +10,7 @@ from typing import Final, final
 from zerostate.errors import MessageRefusedError, OverloadedError, ZeroStateError
 from zerostate.ids import MessageId, PeerId
 from zerostate.p2p.context import PeerContext
-from zerostate.p2p.limits import FairShares, GossipRateLimiter, RecentDict
+from zerostate.p2p.limits import BoundedDict, FairSharePool, GossipRateLimiter
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.server import Continues
 from zerostate.p2p.types import Message, require_registered
@@ -156,10 +156,10 @@ class Gossip:
         self._context = context
         self._codec = codec
         self._gate = GossipRateLimiter(context.config, context.clock)
-        self._slots = FairShares(context.config.max_concurrent_handlers)
+        self._slots = FairSharePool(context.config.max_concurrent_handlers)
         self._subscribers: dict[str, _Subscriber] = {}
         self._gaps = SequenceGaps()
-        self._rate_limited: RecentDict[tuple[PeerId, MessageId], None] = RecentDict(
+        self._rate_limited: BoundedDict[tuple[PeerId, MessageId], None] = BoundedDict(
             MAX_RATE_LIMITED
         )
 

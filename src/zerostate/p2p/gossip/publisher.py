@@ -8,7 +8,7 @@ import trio
 from zerostate.errors import OverloadedError
 from zerostate.ids import MessageId, PeerId, new_message_id
 from zerostate.p2p.context import PeerContext
-from zerostate.p2p.limits import Pacer, RecentDict
+from zerostate.p2p.limits import BlockingTokenBucket, BoundedDict
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import check_size
 from zerostate.p2p.messages.message import MAX_TOPIC_CHARS
@@ -35,12 +35,12 @@ class Publisher:
         self._context = context
         self._host = context.host
         self._codec = codec
-        self._pacer = Pacer(
+        self._pacer = BlockingTokenBucket(
             rate_per_s=context.config.gossip_rate_per_s,
             burst=context.config.gossip_burst,
             max_waiting=context.config.max_gossip_queue,
         )
-        self._sequences: RecentDict[str, int] = RecentDict(MAX_NUMBERED_TOPICS)
+        self._sequences: BoundedDict[str, int] = BoundedDict(MAX_NUMBERED_TOPICS)
 
     async def publish(
         self,

@@ -48,7 +48,7 @@ _Key = tuple[PeerId, MessageId]
 
 
 @final
-class SeenMessages:
+class ReplayCache:
     """Replay cache of processed message ids, keyed by author.
 
     An id is retained until its message would be rejected as too old, so no message can
@@ -116,7 +116,7 @@ class MessageCodec:
     def __init__(self, config: P2PConfig, identity: Identity, clock: Clock) -> None:
         self._identity = identity
         self._clock = clock
-        self._seen = SeenMessages()
+        self._seen = ReplayCache()
         self.refused: Final[Counter[str]] = Counter()
         self.counts: Final[Counter[str]] = Counter()
         self.max_stream_bytes: Final = config.max_stream_message_bytes

@@ -13,7 +13,7 @@ from zerostate.errors import (
     PeerLostError,
 )
 from zerostate.p2p.host import Stream
-from zerostate.p2p.limits import FairShares
+from zerostate.p2p.limits import FairSharePool
 
 LENGTH_BYTES: Final = 4
 
@@ -121,7 +121,7 @@ class FrameWriter:
         stream: Stream,
         *,
         max_bytes: int,
-        budget: FairShares,
+        budget: FairSharePool,
         on_broken: Callable[[], Awaitable[None]],
     ) -> None:
         self._stream = stream

@@ -7,7 +7,7 @@ from typing import Final, final
 from zerostate.errors import ZeroStateError
 from zerostate.ids import MessageId, PeerId
 from zerostate.p2p.host import Stream
-from zerostate.p2p.limits import FairShares
+from zerostate.p2p.limits import FairSharePool
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import FrameWriter
 from zerostate.p2p.messages.message import MAX_CLOCK_SKEW_S
@@ -117,7 +117,7 @@ class ReplyWriter:
     """
 
     def __init__(
-        self, stream: Stream, codec: MessageCodec, *, budget: FairShares
+        self, stream: Stream, codec: MessageCodec, *, budget: FairSharePool
     ) -> None:
         self._stream = stream
         self._codec = codec

@@ -26,7 +26,7 @@ from zerostate.ids import MessageId, PeerId, new_message_id
 from zerostate.p2p.config import MAX_TIMEOUT_S
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import Stream
-from zerostate.p2p.limits import FairShares
+from zerostate.p2p.limits import FairSharePool
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import (
     MAX_UNSENT_BYTES,
@@ -77,7 +77,7 @@ class RequestStream:
         stream: Stream,
         codec: MessageCodec,
         *,
-        budget: FairShares,
+        budget: FairSharePool,
         counts: Counter[str],
     ) -> None:
         self._stream = stream
@@ -173,7 +173,7 @@ class RequestStreams:
     def __init__(self, context: PeerContext, codec: MessageCodec) -> None:
         self._context = context
         self._codec = codec
-        self._send_budget = FairShares(MAX_UNSENT_BYTES)
+        self._send_budget = FairSharePool(MAX_UNSENT_BYTES)
         self._streams: dict[PeerId, RequestStream] = {}
         self._opening: dict[PeerId, trio.Lock] = {}
 
@@ -226,7 +226,7 @@ class RequestStreams:
 
 
 @dataclass(frozen=True, slots=True)
-class _Sealed:
+class _SealedRequest:
     peer_id: PeerId
     message_id: MessageId
     data: bytes
@@ -276,7 +276,7 @@ class Requests:
                 keep_reply=attempts > 1,
             )
             check_size(len(data), max_bytes=self._codec.max_stream_bytes)
-            request = _Sealed(peer_id, message_id, data)
+            request = _SealedRequest(peer_id, message_id, data)
             reply = None
             try:
                 with trio.move_on_after(wait_s):
@@ -297,14 +297,14 @@ class Requests:
             body_size=published.body_size,
             relay=self._context.relay_to(peer_id),
         ):
-            request = _Sealed(peer_id, published.message_id, published.envelope)
+            request = _SealedRequest(peer_id, published.message_id, published.envelope)
             reply = None
             with trio.move_on_after(wait_s):
                 reply = await self._send(request)
             return _body_of(reply, request, wait_s) == ACK_DUPLICATE
 
     async def _send_with_retries(
-        self, request: _Sealed, wait_s: float, attempts: int
+        self, request: _SealedRequest, wait_s: float, attempts: int
     ) -> Message:
         """Resend the same message until a reply arrives; the last attempt's error propagates."""
         backoff = Backoff(INITIAL_BACKOFF_S, factor=BACKOFF_FACTOR)
@@ -320,7 +320,9 @@ class Requests:
             self._context.tracer.record_repeat(attempt, outcome)
         return await self._send(request)
 
-    async def _attempt(self, request: _Sealed, timeout_s: float) -> Message | P2PError:
+    async def _attempt(
+        self, request: _SealedRequest, timeout_s: float
+    ) -> Message | P2PError:
         """Send the request once and return the reply or a retryable error."""
         try:
             with trio.move_on_after(timeout_s) as scope:
@@ -333,11 +335,11 @@ class Requests:
             return OverloadedError(reply.error_message)
         return reply
 
-    async def _send(self, request: _Sealed) -> Message:
+    async def _send(self, request: _SealedRequest) -> Message:
         stream = await self._streams.to(request.peer_id)
         return await stream.request(request.data, request.message_id)
 
-    def _cancel(self, request: _Sealed, message_type: str) -> None:
+    def _cancel(self, request: _SealedRequest, message_type: str) -> None:
         """Send a cancellation notice for `request` if the peer is connected."""
         stream = self._streams.current(request.peer_id)
         if stream is None:
@@ -364,7 +366,7 @@ class Requests:
         return wait_s
 
 
-def _body_of(reply: Message | None, request: _Sealed, wait_s: float) -> bytes:
+def _body_of(reply: Message | None, request: _SealedRequest, wait_s: float) -> bytes:
     if reply is None:
         raise RequestTimeoutError(
             f"{request.peer_id} did not reply within {wait_s:g} s"

@@ -20,7 +20,7 @@ from zerostate.errors import (
 from zerostate.ids import MessageId, PeerId
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import Stream
-from zerostate.p2p.limits import FairShares, PeerSlots
+from zerostate.p2p.limits import FairSharePool, PeerSlots
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import MAX_UNSENT_BYTES, check_size, read_frame
 from zerostate.p2p.messages.replies import (
@@ -87,7 +87,7 @@ class DirectGossip(Protocol):
 class _MemoryReservation:
     """One request's reservation in the inbound memory budget."""
 
-    def __init__(self, budget: FairShares, peer_id: PeerId) -> None:
+    def __init__(self, budget: FairSharePool, peer_id: PeerId) -> None:
         self._budget = budget
         self._peer_id = peer_id
         self._size_bytes = 0
@@ -112,13 +112,13 @@ class _MemoryReservation:
 
 
 @dataclass(frozen=True, slots=True)
-class _Registered:
+class _Registration:
     handler: RequestHandler
     continues: Continues
 
 
 @dataclass(slots=True)
-class _Running:
+class _RunningHandler:
     request: Message
     reservation: _MemoryReservation
     replies: ReplyWriter
@@ -128,21 +128,21 @@ class _Running:
 
 
 @final
-class Handlers:
+class RequestDispatcher:
     """Request dispatcher with a concurrency limit and at-most-once execution."""
 
     def __init__(self, context: PeerContext, codec: MessageCodec) -> None:
         self._context = context
         self._codec = codec
-        self._registered: dict[str, _Registered] = {}
-        self._slots = FairShares(context.config.max_concurrent_handlers)
-        self._running: dict[tuple[PeerId, MessageId], _Running] = {}
+        self._registered: dict[str, _Registration] = {}
+        self._slots = FairSharePool(context.config.max_concurrent_handlers)
+        self._running: dict[tuple[PeerId, MessageId], _RunningHandler] = {}
         self._cache = ReplyCache()
 
     def register(
         self, message_type: str, handler: RequestHandler, continues: Continues
     ) -> None:
-        self._registered[require_registered(message_type)] = _Registered(
+        self._registered[require_registered(message_type)] = _Registration(
             handler, continues
         )
 
@@ -178,7 +178,7 @@ class Handlers:
         except ZeroStateError:
             self._slots.release(message.author)
             raise
-        running = _Running(message, reservation, replies)
+        running = _RunningHandler(message, reservation, replies)
         self._running[message.author, message.id] = running
         self._context.start(self._run, running, registered)
         return True
@@ -205,7 +205,7 @@ class Handlers:
             replies.send(reply)
         return True
 
-    async def _run(self, running: _Running, registered: _Registered) -> None:
+    async def _run(self, running: _RunningHandler, registered: _Registration) -> None:
         request = running.request
         reply = b""
         try:
@@ -235,7 +235,7 @@ class Handlers:
             await replies.aclose()
 
     async def _outcome(
-        self, message: Message, registered: _Registered
+        self, message: Message, registered: _Registration
     ) -> tuple[bytes, ZeroStateError | None]:
         counts = self._context.counts
         try:
@@ -275,11 +275,11 @@ class RequestServer:
         self._context = context
         self._codec = codec
         self._gossip = gossip
-        self._handlers = Handlers(context, codec)
+        self._handlers = RequestDispatcher(context, codec)
         self.handle: Final = self._handlers.register
         self._streams = PeerSlots(MAX_STREAMS_PER_PEER)
-        self._inbound = FairShares(MAX_INBOUND_BYTES)
-        self._unsent = FairShares(MAX_UNSENT_BYTES)
+        self._inbound = FairSharePool(MAX_INBOUND_BYTES)
+        self._unsent = FairSharePool(MAX_UNSENT_BYTES)
 
     async def serve(self, stream: Stream) -> None:
         """Serve requests on `stream` until it ends or violates the protocol. Never raises."""

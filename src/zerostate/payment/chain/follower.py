@@ -34,7 +34,7 @@ EventHandler = Callable[[Sequence[ChainEvent]], Awaitable[bool]]
 _log: Final = logging.getLogger(__name__)
 
 
-class Position(Protocol):
+class CheckpointStore(Protocol):
     """Persistent checkpoints: the blocks up to which events have been handled."""
 
     async def newest(self) -> BlockRef | None:
@@ -48,7 +48,7 @@ class Position(Protocol):
 
 
 @final
-class Follower:
+class EventFollower:
     """In-order, at-least-once reader of the contract's events.
 
     Events are replayed after a crash or reorg, so treat an event only as a hint of
@@ -65,7 +65,7 @@ class Follower:
 
     def __init__(
         self,
-        position: Position,
+        position: CheckpointStore,
         monotonic_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
         self.caught_up_ns: int | None = None

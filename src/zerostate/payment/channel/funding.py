@@ -24,7 +24,7 @@ from zerostate.evidence.channel_update import OPENING
 from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus, OnChainChannel
-from zerostate.payment.chain.follower import Follower
+from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.config import MAX_TTL_S, MIN_TTL_S
@@ -58,7 +58,7 @@ class Funder:
     def __init__(
         self,
         ctx: ChannelContext,
-        follower: Follower,
+        follower: EventFollower,
         on_funded: Callable[[PeerId], None],
     ) -> None:
         self._ctx = ctx
@@ -86,7 +86,7 @@ class Funder:
             deposit_payee=deposit_payee,
         )
 
-    def accept_terms(self, opening: wire.Opening) -> Lifecycle | None:
+    def accept_terms(self, opening: wire.ChannelProposal) -> Lifecycle | None:
         """Validate an incoming channel proposal and return its initial `Lifecycle`.
 
         Raises:
@@ -404,9 +404,9 @@ def _is_ready(state: ChannelState) -> bool:
     return state.is_open and (state.life is None or state.life.phase is Phase.OPEN)
 
 
-def _opening(proposal: bytes, life: Lifecycle | None) -> wire.Opening:
+def _opening(proposal: bytes, life: Lifecycle | None) -> wire.ChannelProposal:
     if life is None:
-        return wire.Opening(proposal)
-    return wire.Opening(
+        return wire.ChannelProposal(proposal)
+    return wire.ChannelProposal(
         proposal, life.deposit_payee, life.window_s, life.expires_unix_s
     )

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zerostate.ids import PeerId
-from zerostate.payment.chain.follower import Follower
+from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.closure import Closer
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.dispute import Disputer
@@ -17,7 +17,7 @@ from zerostate.payment.channel.sync import Synchroniser
 from zerostate.payment.channel.watcher import Watcher
 from zerostate.payment.channel.withdrawal import Withdrawer
 from zerostate.payment.model import Expects, ExpectsStream
-from zerostate.payment.store.payment_store import StoredPosition
+from zerostate.payment.store.payment_store import SqliteCheckpointStore
 
 OnOpened = Callable[[PeerId], None]
 
@@ -35,7 +35,9 @@ class ChannelHandlers:
     """
 
     def __init__(self, ctx: ChannelContext) -> None:
-        follower = Follower(StoredPosition(ctx.ledger.store), ctx.clock.monotonic_ns)
+        follower = EventFollower(
+            SqliteCheckpointStore(ctx.ledger.store), ctx.clock.monotonic_ns
+        )
         funder, settler = Funder(ctx, follower, self._funded), Settler(ctx)
         self._ctx: Final = ctx
         self._payer: Final = Payer(ctx)

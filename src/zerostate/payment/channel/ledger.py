@@ -24,7 +24,12 @@ from zerostate.evidence.channel import (
 from zerostate.evidence.ethereum import recover
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.payment.queues import KeyedLocks
-from zerostate.payment.state import Agreed, ChannelState, Proposed, restore
+from zerostate.payment.state import (
+    ChannelState,
+    CosignedUpdate,
+    ProposedUpdate,
+    restore,
+)
 from zerostate.payment.store.payment_store import PaymentStore
 from zerostate.payment.store.rows import ChannelRow, PaymentRow, PaymentStatus, Role
 from zerostate.units import Minor
@@ -69,7 +74,7 @@ class Ledger:
         """Called after each write. Must be fast and must not raise."""
 
         self._clock = clock
-        self._cache: OrderedDict[ChannelId, _Cached] = OrderedDict()
+        self._cache: OrderedDict[ChannelId, _CacheEntry] = OrderedDict()
         self._max_in_memory = max_in_memory
         self._writes = 0
 
@@ -202,7 +207,7 @@ class Ledger:
             return cached.row.agreed
         return agreed_bytes(state)
 
-    async def _read(self, channel_id: ChannelId) -> "_Cached | None":
+    async def _read(self, channel_id: ChannelId) -> "_CacheEntry | None":
         writes = self._writes
         row = await self.store.channel(channel_id)
         if channel_id in self._cache:
@@ -212,7 +217,7 @@ class Ledger:
         # The caller may not hold the lock, so do not cache a row that raced with a
         # write.
         if writes != self._writes:
-            return _Cached(load_row(row), row)
+            return _CacheEntry(load_row(row), row)
         return self._cache_put(load_row(row), row)
 
     async def _write(
@@ -238,12 +243,12 @@ class Ledger:
         self._cache_put(state, row)
         self.on_saved(state, row)
 
-    def _evict(self, channel_id: ChannelId) -> "_Cached | None":
+    def _evict(self, channel_id: ChannelId) -> "_CacheEntry | None":
         self._writes += 1
         return self._cache.pop(channel_id, None)
 
-    def _cache_put(self, state: ChannelState, row: ChannelRow) -> "_Cached":
-        cached = self._cache[state.channel_id] = _Cached(state, row)
+    def _cache_put(self, state: ChannelState, row: ChannelRow) -> "_CacheEntry":
+        cached = self._cache[state.channel_id] = _CacheEntry(state, row)
         if len(self._cache) > self._max_in_memory:
             self._cache.popitem(last=False)
         return cached
@@ -275,7 +280,7 @@ class Ledger:
 
 
 @dataclass(frozen=True, slots=True)
-class _Cached:
+class _CacheEntry:
     state: ChannelState
     row: ChannelRow
 
@@ -297,7 +302,7 @@ def load_row(row: ChannelRow) -> ChannelState:
         raise StoreCorruptError(f"channel {row.channel_id}: {exc}") from exc
 
 
-def agreed_of(terms: ChannelTerms, state: bytes) -> Agreed:
+def agreed_of(terms: ChannelTerms, state: bytes) -> CosignedUpdate:
     """Decode a co-signed state and recover its signers.
 
     Raises:
@@ -343,24 +348,24 @@ def _payments(
     )
 
 
-def _agreed(terms: ChannelTerms, state: SignedState) -> Agreed:
+def _agreed(terms: ChannelTerms, state: SignedState) -> CosignedUpdate:
     digest = state_digest(terms, state.update)
-    return Agreed(
+    return CosignedUpdate(
         state.update,
         recover(digest, state.payer_signature),
         recover(digest, state.payee_signature),
     )
 
 
-def _proposed(terms: ChannelTerms, state: SignedState) -> Proposed:
+def _proposed(terms: ChannelTerms, state: SignedState) -> ProposedUpdate:
     digest = state_digest(terms, state.update)
-    return Proposed(state.update, recover(digest, state.payer_signature))
+    return ProposedUpdate(state.update, recover(digest, state.payer_signature))
 
 
-def _agreed_bytes(terms: bytes, agreed: Agreed) -> bytes:
+def _agreed_bytes(terms: bytes, agreed: CosignedUpdate) -> bytes:
     payer, payee = agreed.payer.signature, agreed.payee.signature
     return encode_state(SignedState(terms, agreed.update, payer, payee))
 
 
-def _proposed_bytes(terms: bytes, proposed: Proposed) -> bytes:
+def _proposed_bytes(terms: bytes, proposed: ProposedUpdate) -> bytes:
     return encode_state(SignedState(terms, proposed.update, proposed.payer.signature))

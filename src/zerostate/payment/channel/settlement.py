@@ -274,7 +274,7 @@ def decode_settlement(stored: str) -> Settlement:
 
 
 @final
-class Rechecker:
+class ReorgMonitor:
     """Periodic check that resends transactions dropped by a reorg.
 
     Active while any channel is unsettled, and until the latest settlement and the

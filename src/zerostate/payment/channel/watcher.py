@@ -17,10 +17,10 @@ from zerostate.errors import (
 from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
 from zerostate.payment.chain import ChainEvent, Challenged, Claimed, Closing, Settled
-from zerostate.payment.chain.follower import Follower
+from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.maintenance import Inspector, Maintenance, Operations
-from zerostate.payment.channel.settlement import Rechecker
+from zerostate.payment.channel.settlement import ReorgMonitor
 from zerostate.payment.lifecycle import Dispute, LifecycleChange, RecordTransaction
 from zerostate.payment.store.rows import Role, any_live, due_channels
 
@@ -58,14 +58,14 @@ class Watcher:
     """
 
     def __init__(
-        self, ctx: ChannelContext, follower: Follower, operations: Operations
+        self, ctx: ChannelContext, follower: EventFollower, operations: Operations
     ) -> None:
         self.failures: Final[Counter[str]] = Counter()
         self._ctx: Final = ctx
         self._follower: Final = follower
         self._settler: Final = operations.settler
         self._maintenance: Final = Maintenance(ctx, operations)
-        self._rechecker: Final = Rechecker(ctx, operations.settler)
+        self._rechecker: Final = ReorgMonitor(ctx, operations.settler)
         self._inspector: Final = Inspector(ctx)
         self._requests: dict[ChannelId, wire.ChannelRequest] = {}
         self._executing: set[ChannelId] = set()

@@ -35,7 +35,7 @@ from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import EthAddress, address_bytes, keccak256
 from zerostate.payment.chain.config import LOCAL_CHAIN_ID, MAX_CHAIN_ID
 from zerostate.payment.config import MAX_WINDOW_S
-from zerostate.payment.devchain.keyvalue import KeyValueFile
+from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
@@ -131,7 +131,7 @@ class DevChain:
     contains all such blocks and at most one more.
     """
 
-    def __init__(self, db: KeyValueFile, genesis: Genesis, clock: Clock) -> None:
+    def __init__(self, db: SqliteKeyValueStore, genesis: Genesis, clock: Clock) -> None:
         self._db = db
         self._clock = clock
         self._lock = threading.RLock()
@@ -284,7 +284,9 @@ class DevChain:
         return max(parent.timestamp + 1, now_s)
 
 
-def record_windows(db: KeyValueFile, logs: Iterable[LogAPI], time_s: int) -> None:
+def record_windows(
+    db: SqliteKeyValueStore, logs: Iterable[LogAPI], time_s: int
+) -> None:
     """Record the challenge windows that a block's `logs` open and close."""
     for log in logs:
         topics = [topic.to_bytes(_WORD_BYTES) for topic in log.topics]

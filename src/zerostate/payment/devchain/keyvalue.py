@@ -33,14 +33,14 @@ SCHEMA: Final = Schema("chain database", (_VERSION_1,))
 
 
 @final
-class KeyValueFile(BaseDB):
+class SqliteKeyValueStore(BaseDB):
     """py-evm's database interface on SQLite. Not thread-safe."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
     @classmethod
-    def open(cls, path: Path) -> "KeyValueFile":
+    def open(cls, path: Path) -> "SqliteKeyValueStore":
         """Open and lock the database at `path`, creating it if necessary.
 
         Raises:

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, final
 from zerostate._base.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.clock import Clock
 from zerostate.payment.devchain.chain import DevChain, Genesis
-from zerostate.payment.devchain.keyvalue import KeyValueFile
+from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import (
     INTERNAL_ERROR,
@@ -119,7 +119,7 @@ def serve_devchain(
         PortInUseError: Another program listens on the port.
         StoreError: The database cannot be opened.
     """
-    file = KeyValueFile.open(db)
+    file = SqliteKeyValueStore.open(db)
     try:
         return DevChainServer(DevChain(file, genesis, clock), host, port)
     except BaseException:

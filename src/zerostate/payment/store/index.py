@@ -47,7 +47,7 @@ class BloomFilter:
 
 
 @final
-class InFlight:
+class InFlightIndex:
     """Index of in-flight payments by task; each channel has at most one in-flight state.
 
     The channel row fully describes these payments. Separate rows would be written

@@ -18,7 +18,7 @@ from typing import Final, Self, TypeVar, final
 
 import trio
 
-from zerostate._base.group_commit import Change, Committer
+from zerostate._base.group_commit import Change, GroupCommitter
 from zerostate._base.sqlite import open_database, translate_errors
 from zerostate.errors import ChannelFrozenError, InternalError
 from zerostate.ids import ChannelId, PeerId, TaskId
@@ -26,7 +26,7 @@ from zerostate.payment.chain import BlockHash, BlockRef
 from zerostate.payment.chain.follower import STEP_BLOCKS
 from zerostate.payment.store.index import (
     BloomFilter,
-    InFlight,
+    InFlightIndex,
     needs_no_row,
     traceparents,
 )
@@ -57,7 +57,7 @@ T = TypeVar("T")
 class PaymentStore:
     """Persistent store of channels and payments. I/O runs in a worker thread.
 
-    Concurrent writes are group-committed in call order (see `Committer`).
+    Concurrent writes are group-committed in call order (see `GroupCommitter`).
 
     Cancellation: a call that has started runs to completion and takes effect.
     """
@@ -65,7 +65,7 @@ class PaymentStore:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
         self._lock = threading.Lock()
-        self._committer = Committer(
+        self._committer = GroupCommitter(
             connection, self._lock, SCHEMA.name, apply_all, rows_of
         )
         self._tasks = BloomFilter()
@@ -74,7 +74,7 @@ class PaymentStore:
         self._recent: OrderedDict[TaskId, PaymentRow] = OrderedDict()
         """Cache of the most recently written payments."""
 
-        self._in_flight = InFlight()
+        self._in_flight = InFlightIndex()
         self._writing: dict[TaskId, Change[None]] = {}
         """The latest in-progress write for each task."""
 
@@ -296,7 +296,7 @@ class PaymentStore:
 
 
 @final
-class StoredPosition:
+class SqliteCheckpointStore:
     def __init__(self, store: PaymentStore) -> None:
         self._store: Final = store
 

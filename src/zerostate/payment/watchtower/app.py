@@ -29,7 +29,7 @@ TELEMETRY_SHUTDOWN_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Ready:
+class ReadyInfo:
     url: str
     """URL to which peers submit states."""
 
@@ -41,7 +41,7 @@ class Ready:
 
 
 async def run(
-    config: WatchtowerConfig, on_ready: Callable[[Ready], Awaitable[None]]
+    config: WatchtowerConfig, on_ready: Callable[[ReadyInfo], Awaitable[None]]
 ) -> None:
     """Run a watchtower until cancelled.
 
@@ -82,7 +82,7 @@ async def run(
 @asynccontextmanager
 async def open_tower(
     config: WatchtowerConfig, chain: Chain, tracer: PaymentTracer
-) -> AsyncIterator[Ready]:
+) -> AsyncIterator[ReadyInfo]:
     """Watch `chain` and accept states for the duration of the context.
 
     Raises:
@@ -103,7 +103,7 @@ async def open_tower(
             )
             thread.start()
             try:
-                yield Ready(server.url, chain.address, await store.count())
+                yield ReadyInfo(server.url, chain.address, await store.count())
             finally:
                 with trio.CancelScope(shield=True):
                     await trio.to_thread.run_sync(server.shutdown)

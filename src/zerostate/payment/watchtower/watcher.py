@@ -25,7 +25,7 @@ from zerostate.payment.chain import (
     Settled,
 )
 from zerostate.payment.chain.account import Account
-from zerostate.payment.chain.follower import Follower
+from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.contract import CosignedState
 from zerostate.payment.tracing import PaymentTracer
@@ -107,7 +107,7 @@ class Watcher:
         self._inspecting: set[ChannelId] = set()
         self._missed: set[ChannelId] = set()
         self._is_failing = False
-        self._follower: Final = Follower(store)
+        self._follower: Final = EventFollower(store)
         self._recovered = self._recovered_losses = 0
         self._closing_at_s = self._open_at_s = float("-inf")
         self._last_open = ChannelId("")

@@ -62,7 +62,7 @@ class Batch:
 
 
 @dataclass(frozen=True, slots=True)
-class Delivered:
+class ExportSuccess:
     """The receiver accepted the batch, possibly rejecting some spans."""
 
     rejected_spans: int = 0
@@ -70,7 +70,7 @@ class Delivered:
 
 
 @dataclass(frozen=True, slots=True)
-class Retryable:
+class RetryableFailure:
     """Transient failure; the same request may succeed later."""
 
     error_type: str
@@ -81,14 +81,14 @@ class Retryable:
 
 
 @dataclass(frozen=True, slots=True)
-class Refused:
+class PermanentFailure:
     """Permanent failure; the request must not be retried."""
 
     error_type: str
     message: str = ""
 
 
-Outcome = Delivered | Retryable | Refused
+Outcome = ExportSuccess | RetryableFailure | PermanentFailure
 
 
 class Transport(Protocol):

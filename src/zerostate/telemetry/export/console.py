@@ -10,9 +10,9 @@ from typing import Any, Final, final
 from typing_extensions import override
 
 from zerostate.telemetry.export.batch import (
-    Delivered,
+    ExportSuccess,
     Outcome,
-    Refused,
+    PermanentFailure,
     Target,
     Transport,
 )
@@ -74,8 +74,8 @@ class _ConsoleTransport(Transport):
             sys.stdout.flush()
         except (OSError, ValueError, AttributeError) as error:
             # Broken, closed or missing (None): retrying would not help.
-            return Refused("stdout", str(error))
-        return Delivered()
+            return PermanentFailure("stdout", str(error))
+        return ExportSuccess()
 
     @override
     def abort(self) -> None:

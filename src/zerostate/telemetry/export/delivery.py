@@ -10,17 +10,17 @@ from zerostate.clock import Clock
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import (
     Batch,
-    Delivered,
+    ExportSuccess,
     Outcome,
-    Refused,
-    Retryable,
+    PermanentFailure,
+    RetryableFailure,
     Transport,
 )
 from zerostate.telemetry.export.destination import DestinationConfig
 from zerostate.telemetry.export.destination_stats import DestinationStats
-from zerostate.telemetry.export.overflow import Overflow
+from zerostate.telemetry.export.durations import MAX_WAIT_S
+from zerostate.telemetry.export.overflow import OverflowHandler
 from zerostate.telemetry.export.rate_limited_log import RateLimitedLog
-from zerostate.telemetry.export.seconds import MAX_WAIT_S
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.units import NS_PER_S
 
@@ -46,7 +46,7 @@ _MIN_TIMEOUT_S: Final = 0.001
 
 
 @final
-class Delivery:
+class DeliveryWorker:
     """Worker that sends encoded batches to one destination in FIFO order.
 
     `offer`, `skip_backoff`, `drain`, `abandon` and `wait_for` are called from other threads. The
@@ -85,7 +85,7 @@ class Delivery:
         )  # file and custom targets may have no URL
         self._url_suffix = f" at {url.partition('?')[0]}" if url else ""
         self._transport: Transport | None = config.target.open()
-        self._overflow = Overflow(config, account, self._limited_log)
+        self._overflow = OverflowHandler(config, account, self._limited_log)
         self._reset()
 
     def _reset(self) -> None:
@@ -261,16 +261,16 @@ class Delivery:
             batch.first_attempt_ns = started_ns
         transport = self._open()
         if transport is None:
-            return Retryable("config")
+            return RetryableFailure("config")
         self._account.sending(batch)
         try:
             if batch.body is None:
                 batch.body = transport.prepare(batch.payload)
         except ValueError as error:
-            return Refused("encoding", str(error))
+            return PermanentFailure("encoding", str(error))
         outcome = transport.send(batch.body, self._timeout_s())
         elapsed_s = (self._clock.monotonic_ns() - started_ns) / NS_PER_S
-        error_type = "" if isinstance(outcome, Delivered) else outcome.error_type
+        error_type = "" if isinstance(outcome, ExportSuccess) else outcome.error_type
         self._account.record_duration(elapsed_s, error_type)
         return outcome
 
@@ -283,10 +283,10 @@ class Delivery:
         return min(timeout_s, max(remaining_s, _MIN_TIMEOUT_S))
 
     def _settle(self, batch: Batch, outcome: Outcome) -> None:
-        if isinstance(outcome, Retryable):
+        if isinstance(outcome, RetryableFailure):
             self._schedule_retry(batch, outcome)
             return
-        if isinstance(outcome, Refused):
+        if isinstance(outcome, PermanentFailure):
             self._report_failure(outcome)
             self._drop(batch, DropReason.REFUSED)
             return
@@ -310,7 +310,7 @@ class Delivery:
             self._overflow.done(batch)
         self._release(batch)
 
-    def _schedule_retry(self, batch: Batch, outcome: Retryable) -> None:
+    def _schedule_retry(self, batch: Batch, outcome: RetryableFailure) -> None:
         self._report_failure(outcome)
         self._failures += 1
         retry_after_s = outcome.retry_after_s
@@ -336,7 +336,7 @@ class Delivery:
             self._overflow.save_or_drop(batch, DropReason.GAVE_UP)
             self._release(batch)
 
-    def _report_failure(self, outcome: Retryable | Refused) -> None:
+    def _report_failure(self, outcome: RetryableFailure | PermanentFailure) -> None:
         if self._failures == 0:
             self._limited_log.warning(
                 outcome.error_type,

@@ -6,8 +6,8 @@ from typing import Final
 
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import Target
+from zerostate.telemetry.export.durations import is_positive_seconds
 from zerostate.telemetry.export.retry import RetryConfig
-from zerostate.telemetry.export.seconds import is_positive_seconds
 
 DEFAULT_MAX_PENDING_BYTES: Final = 8 * 1024 * 1024
 """Memory limit per destination: about 38,000 typical spans of 218 bytes, or 7 s at

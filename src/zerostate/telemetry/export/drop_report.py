@@ -12,7 +12,7 @@ REPORT_EVERY_S: Final = 60
 
 
 @final
-class DropReport:
+class DropReporter:
     """Reporter that logs the spans dropped since the previous report, by reason."""
 
     def __init__(self, ledger: SpanLedger, clock: Clock, logger: Logger) -> None:

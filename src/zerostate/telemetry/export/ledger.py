@@ -7,10 +7,10 @@ from itertools import repeat, starmap
 from typing import TYPE_CHECKING, final
 
 from zerostate.telemetry.export import metrics
+from zerostate.telemetry.export.atomic_counter import AtomicCounter
 from zerostate.telemetry.export.destination_stats import DestinationStats
 from zerostate.telemetry.export.metrics import MetricPoint
 from zerostate.telemetry.export.snapshot import DropReason, LedgerSnapshot
-from zerostate.telemetry.export.tally import Tally
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider
@@ -30,13 +30,13 @@ class SpanLedger:
 
     def __init__(self, items: str = "spans") -> None:
         self.items = items
-        self._started = Tally()
-        self._ended = Tally()
-        self._sampled_out = Tally()
-        self._lock_free_drops: dict[str, Tally] = {
-            DropReason.QUEUE_FULL: Tally(),
-            DropReason.SHUTDOWN: Tally(),
-            DropReason.NOT_SAMPLED: Tally(),
+        self._started = AtomicCounter()
+        self._ended = AtomicCounter()
+        self._sampled_out = AtomicCounter()
+        self._lock_free_drops: dict[str, AtomicCounter] = {
+            DropReason.QUEUE_FULL: AtomicCounter(),
+            DropReason.SHUTDOWN: AtomicCounter(),
+            DropReason.NOT_SAMPLED: AtomicCounter(),
         }
         self.started = self._started.add
         """Call when a recording span starts."""

@@ -9,9 +9,9 @@ from typing_extensions import override
 
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import (
-    Delivered,
+    ExportSuccess,
     Outcome,
-    Retryable,
+    RetryableFailure,
     Target,
     Transport,
 )
@@ -90,8 +90,8 @@ class _FileTransport(Transport):
             self._write(body)
         except OSError as error:
             self.close()
-            return Retryable("file", f"{self._path}: {error.strerror}")
-        return Delivered()
+            return RetryableFailure("file", f"{self._path}: {error.strerror}")
+        return ExportSuccess()
 
     def _write(self, line: bytes) -> None:
         descriptor = self._open()

@@ -11,8 +11,8 @@ from typing_extensions import override
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import (
     Outcome,
-    Refused,
-    Retryable,
+    PermanentFailure,
+    RetryableFailure,
     Target,
     Transport,
 )
@@ -160,7 +160,7 @@ class _GrpcTransport(Transport):
         )
         with self._lock:
             if self._is_aborted:
-                return Retryable("CANCELLED", "shut down")
+                return RetryableFailure("CANCELLED", "shut down")
             call = self._method().future(
                 body,
                 timeout=timeout_s,
@@ -232,5 +232,5 @@ def _failure(call: Any, error: Exception) -> Outcome:  # noqa: ANN401  # untyped
             wait_s = parse_status(value)[1]
     message = f"gRPC {name}: {text}" if text else f"gRPC {name}"
     if name in _RETRYABLE or (name == "RESOURCE_EXHAUSTED" and wait_s is not None):
-        return Retryable(name, message, wait_s)
-    return Refused(name, message)
+        return RetryableFailure(name, message, wait_s)
+    return PermanentFailure(name, message)

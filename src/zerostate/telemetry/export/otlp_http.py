@@ -8,10 +8,10 @@ from urllib.parse import urlsplit
 from typing_extensions import override
 
 from zerostate.telemetry.export.batch import (
-    Delivered,
+    ExportSuccess,
     Outcome,
-    Refused,
-    Retryable,
+    PermanentFailure,
+    RetryableFailure,
     Target,
     Transport,
 )
@@ -40,7 +40,7 @@ _RETRYABLE: Final = frozenset({429, 502, 503, 504})
 class _Format:
     content_type: str
     write: Callable[[bytes], bytes]
-    read_response: Callable[[bytes], Delivered]
+    read_response: Callable[[bytes], ExportSuccess]
     read_status: Callable[[bytes], str]
 
 
@@ -135,9 +135,9 @@ class _HttpTransport(Transport):
         try:
             response = self._connection.post(head, body, timeout_s)
         except TimeoutError:
-            return Retryable("timeout", f"no response within {timeout_s:g} s")
+            return RetryableFailure("timeout", f"no response within {timeout_s:g} s")
         except (OSError, ValueError) as error:  # ValueError: invalid TLS host name
-            return Retryable("connection", _error_message(error))
+            return RetryableFailure("connection", _error_message(error))
         return _outcome(response, self._format)
 
     @override
@@ -164,10 +164,10 @@ def _outcome(response: HttpResponse, expected: _Format) -> Outcome:
     content_type = response.headers.get("content-type", "")
     is_readable = content_type.startswith(expected.content_type)
     if response.status in _SUCCESS:
-        return expected.read_response(response.body) if is_readable else Delivered()
+        return expected.read_response(response.body) if is_readable else ExportSuccess()
     text = expected.read_status(response.body) if is_readable else ""
     message = f"HTTP {response.status}" + (f": {text}" if text else "")
     if response.status in _RETRYABLE:
         wait_s = parse_retry_after(response.headers.get("retry-after", ""))
-        return Retryable(str(response.status), message, wait_s)
-    return Refused(str(response.status), message)
+        return RetryableFailure(str(response.status), message, wait_s)
+    return PermanentFailure(str(response.status), message)

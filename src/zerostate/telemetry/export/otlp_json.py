@@ -13,7 +13,7 @@ from struct import Struct
 from typing import Any, Final
 
 from zerostate.telemetry.export import protobuf
-from zerostate.telemetry.export.batch import Delivered
+from zerostate.telemetry.export.batch import ExportSuccess
 from zerostate.telemetry.export.protobuf import Value
 from zerostate.telemetry.export.replies import clip
 
@@ -177,17 +177,17 @@ def _message(
     return result
 
 
-def parse_response(message: bytes) -> Delivered:
+def parse_response(message: bytes) -> ExportSuccess:
     """Parse an ``ExportTraceServiceResponse``.
 
     A malformed body counts as success, because the HTTP status indicated success.
     """
     partial = _object(message).get("partialSuccess")
     if not isinstance(partial, dict):
-        return Delivered()
+        return ExportSuccess()
     rejected = str(partial.get("rejectedSpans"))
     is_count = rejected.isascii() and rejected.isdecimal()
-    return Delivered(
+    return ExportSuccess(
         int(rejected[:20]) if is_count else 0, _clipped(partial.get("errorMessage"))
     )
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 @final
-class Overflow:
+class OverflowHandler:
     """Optional spool of one destination, with accounting. Thread-safe; writes block."""
 
     def __init__(

@@ -20,17 +20,17 @@ from opentelemetry.context import (
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import BatchLimits, Encoded
-from zerostate.telemetry.export.delivery import Delivery
+from zerostate.telemetry.export.delivery import DeliveryWorker
 from zerostate.telemetry.export.destination import DestinationConfig
-from zerostate.telemetry.export.drop_report import DropReport
-from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.export.retry import random_ratio
-from zerostate.telemetry.export.seconds import (
+from zerostate.telemetry.export.drop_report import DropReporter
+from zerostate.telemetry.export.durations import (
     MAX_WAIT_S,
     is_positive_seconds,
     is_seconds,
     wait_s,
 )
+from zerostate.telemetry.export.ledger import SpanLedger
+from zerostate.telemetry.export.retry import random_ratio
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.units import NS_PER_S
 
@@ -109,7 +109,7 @@ class ExportPipeline(Generic[SpanT]):
         self._queue: deque[SpanT] = deque()
         ledger.watch(cast("deque[object]", self._queue), batch.max_queue_spans)
         self._deliveries = [
-            Delivery(
+            DeliveryWorker(
                 config,
                 ledger.account(
                     config.name, config.target.component_type, config.target.server
@@ -122,7 +122,7 @@ class ExportPipeline(Generic[SpanT]):
             )
             for config in destinations
         ]
-        self._report = DropReport(ledger, self._clock, logger)
+        self._report = DropReporter(ledger, self._clock, logger)
         self._capacity = batch.max_queue_spans
         self._shutdown_lock = threading.Lock()
         self._is_shut_down = False
@@ -417,7 +417,7 @@ class ExportPipeline(Generic[SpanT]):
         self.shutdown(self._exit_timeout_s)
 
 
-def _abandon_all(deliveries: Sequence[Delivery]) -> None:
+def _abandon_all(deliveries: Sequence[DeliveryWorker]) -> None:
     for delivery in deliveries:
         delivery.abandon()
 

@@ -3,7 +3,7 @@
 from typing import Final
 
 from zerostate.telemetry.export import protobuf
-from zerostate.telemetry.export.batch import Delivered
+from zerostate.telemetry.export.batch import ExportSuccess
 from zerostate.telemetry.export.retry import MAX_RETRY_AFTER_S
 
 MAX_MESSAGE_CHARS: Final = 200
@@ -13,7 +13,7 @@ _RETRY_INFO: Final = b"google.rpc.RetryInfo"
 _NS_PER_S: Final = 1_000_000_000
 
 
-def parse_export_response(message: bytes) -> Delivered:
+def parse_export_response(message: bytes) -> ExportSuccess:
     """Parse an ``ExportTraceServiceResponse``.
 
     A malformed body counts as success, because the status indicated success.
@@ -29,8 +29,8 @@ def parse_export_response(message: bytes) -> Delivered:
                 elif inner == 2:  # noqa: PLR2004  # error_message
                     text = clip(protobuf.raw(part))
     except ValueError:
-        return Delivered()
-    return Delivered(rejected, text)
+        return ExportSuccess()
+    return ExportSuccess(rejected, text)
 
 
 def parse_status(message: bytes) -> tuple[str, float | None]:

@@ -7,7 +7,7 @@ from zerostate._base.backoff import Backoff
 from zerostate._base.retry_after import MAX_RETRY_AFTER_S as MAX_RETRY_AFTER_S  # noqa: PLC0414  # released here
 from zerostate._base.retry_after import parse_retry_after as parse_retry_after  # noqa: PLC0414  # released here
 from zerostate.errors import ConfigError
-from zerostate.telemetry.export.seconds import (
+from zerostate.telemetry.export.durations import (
     MAX_WAIT_S,
     is_positive_seconds,
     is_seconds,

@@ -44,7 +44,7 @@ def clean_value(value: object, max_chars: int | None) -> AnyValue:
 
     Exceptions raised by the value propagate; `store` is the non-raising wrapper.
     """
-    cleaner = _Cleaner(max_chars)
+    cleaner = _Normaliser(max_chars)
     cleaned = cleaner.clean(value, 0)
     is_truncated = cleaner.is_truncated or value.__class__ in TRUNCATED_TYPES
     return mark_truncated(cleaned) if is_truncated else cleaned
@@ -126,7 +126,7 @@ def evict(attributes: dict[str, AnyValue], max_count: int) -> int:
 
 
 @final
-class _Cleaner:
+class _Normaliser:
     """Normaliser for one value, with an item budget shared by all nesting levels."""
 
     __slots__ = ("_max_chars", "_remaining", "is_truncated")

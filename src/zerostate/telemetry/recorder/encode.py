@@ -241,7 +241,7 @@ class SpanEncoder:
         return text_bytes(text if self._clean_text is None else self._clean_text(text))
 
     def _scope_spans(self, scope: "Scope", spans: list[bytes]) -> bytes:
-        """Encode a ``ScopeSpans`` field, caching the encoded scope."""
+        """Return a ``ScopeSpans`` field; the scope itself is encoded once."""
         encoded_scope = self._scopes.get(scope)
         if encoded_scope is None:
             if len(self._scopes) >= MAX_SCOPES:

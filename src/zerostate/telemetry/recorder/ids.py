@@ -29,7 +29,7 @@ if hasattr(os, "register_at_fork"):
 
 
 @final
-class RandomIds:
+class RandomIdGenerator:
     """Id generator with the interface of the SDK's ``IdGenerator``."""
 
     def generate_trace_id(self) -> int:

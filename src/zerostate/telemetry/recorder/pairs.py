@@ -38,7 +38,7 @@ MAX_CHARS: Final = 64
 _Clean = Callable[[str, AttributeValue], AttributeValue | None]
 
 _Fields = dict[str, dict[AnyValue, bytes]]
-"""Cache of encoded fields, indexed by key and value."""
+"""Fields by key, then by value."""
 
 _SMALL: Final = 256
 """Lengths below this have precomputed prefixes (30 KB)."""
@@ -140,7 +140,7 @@ class AttributeEncoder:
         return b"".join([tag + part[1:] for part in parts if part])
 
     def truncated_keys_field(self, start: int = 0) -> bytes:
-        """Pop ``truncated_keys[start:]`` and encode them as an attribute."""
+        """Remove the truncated keys from index `start` and encode them as an attribute."""
         keys = tuple(dict.fromkeys(self.truncated_keys[start:]))
         del self.truncated_keys[start:]
         if self._count_truncated is None:

@@ -13,7 +13,7 @@ from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.recorder.attributes import clean_mapping
 from zerostate.telemetry.recorder.coerce import as_text
 from zerostate.telemetry.recorder.core import RecorderCore, SpanCounter
-from zerostate.telemetry.recorder.ids import RandomIds
+from zerostate.telemetry.recorder.ids import RandomIdGenerator
 from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.recorder.processors import Processors
 from zerostate.telemetry.recorder.redaction import Redactor
@@ -99,7 +99,7 @@ class RecorderProvider(TracerProvider):
         self._lock: Final = ForkSafeLock()
         self._tracers: dict[_Key, RecorderTracer] = {}
         self.sampler: Final = sampler
-        self.id_generator: Final = RandomIds()
+        self.id_generator: Final = RandomIdGenerator()
 
     @property
     def resource(self) -> "Resource":

@@ -15,7 +15,7 @@ from zerostate.telemetry.sampling.basic import (
     parent_based,
 )
 from zerostate.telemetry.sampling.contract import ComposableSampler, Sampler
-from zerostate.telemetry.variables import Origin, Settings, warn_once
+from zerostate.telemetry.variables import Settings, SettingSource, warn_once
 from zerostate.units import parse_number
 
 SAMPLER_VARIABLE: Final = "OTEL_TRACES_SAMPLER"
@@ -129,7 +129,7 @@ def sampler_setting(settings: Settings, service_name: str = "") -> Sampler:
     if shown.endswith("traceidratio"):
         shown += f" {valid.get(ARGUMENT_VARIABLE) or 1}"
     source = SAMPLER_VARIABLE if valid.get(SAMPLER_VARIABLE) else "default"
-    settings.origins.append(Origin("sampler", shown, source))
+    settings.origins.append(SettingSource("sampler", shown, source))
     return sampler
 
 

@@ -29,7 +29,7 @@ class Strategy:
 
 
 @final
-class ByOperation(ComposableSampler):
+class PerOperationSampler(ComposableSampler):
     """Sampler with a separate probability for each span name."""
 
     def __init__(self, default: float, rates: Mapping[str, float]) -> None:
@@ -44,7 +44,9 @@ class ByOperation(ComposableSampler):
 
     @override
     def __repr__(self) -> str:
-        return f"ByOperation({self._default!r}, {len(self._by_name)} operations)"
+        return (
+            f"PerOperationSampler({self._default!r}, {len(self._by_name)} operations)"
+        )
 
 
 def parse_strategy(body: bytes) -> Strategy:
@@ -61,7 +63,7 @@ def parse_strategy(body: bytes) -> Strategy:
                 "samplingRate"
             )
         return Strategy(
-            ByOperation(operations.rate("defaultSamplingProbability"), rates),
+            PerOperationSampler(operations.rate("defaultSamplingProbability"), rates),
             operations.number("defaultLowerBoundTracesPerSecond"),
         )
     # Older servers send the enum as a number.

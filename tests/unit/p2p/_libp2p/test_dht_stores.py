@@ -12,8 +12,8 @@ from zerostate.p2p._libp2p.dht_server import (
     MAX_PROVIDER_KEYS,
     MAX_VALUES,
     MAX_VALUES_PER_AUTHOR,
-    LimitedProviders,
-    LimitedValues,
+    BoundedProviderStore,
+    BoundedValueStore,
     RecordValidator,
 )
 from zerostate.p2p.dht.table import MAX_OWN_RECORDS
@@ -54,7 +54,7 @@ def peer(number):
 
 
 def test_provider_store_evicts_oldest_provider():
-    store = LimitedProviders(KeyOnlyHost())
+    store = BoundedProviderStore(KeyOnlyHost())
     providers_added = [peer(number) for number in range(MAX_PROVIDERS + 2)]
     for provider in providers_added[:MAX_PROVIDERS]:
         store.add_provider(b"key", provider)
@@ -72,7 +72,7 @@ def test_provider_store_evicts_oldest_provider():
 
 
 def test_provider_store_evicts_oldest_key():
-    store = LimitedProviders(KeyOnlyHost())
+    store = BoundedProviderStore(KeyOnlyHost())
     keys = [number.to_bytes(4, "big") for number in range(MAX_PROVIDER_KEYS + 1)]
     for key in keys:
         store.add_provider(key, peer(1))
@@ -81,7 +81,7 @@ def test_provider_store_evicts_oldest_key():
 
 
 def test_value_store_evicts_oldest_value():
-    store = LimitedValues(KeyOnlyHost(), peer(1).peer_id)
+    store = BoundedValueStore(KeyOnlyHost(), peer(1).peer_id)
     keys = [number.to_bytes(4, "big") for number in range(MAX_VALUES)]
     for key in keys:
         store.put_record(key, Record(key=key, value=b"v1"))
@@ -93,7 +93,7 @@ def test_value_store_evicts_oldest_value():
 
 
 def test_value_store_limits_values_per_author():
-    store = LimitedValues(KeyOnlyHost(), peer(1).peer_id)
+    store = BoundedValueStore(KeyOnlyHost(), peer(1).peer_id)
     other = b"/zerostate/peer/other/x"
     keys = [b"/zerostate/peer/one/%d" % n for n in range(MAX_VALUES_PER_AUTHOR)]
     for key in (other, *keys, keys[0]):
@@ -107,7 +107,7 @@ def test_value_store_limits_values_per_author():
 
 
 def test_remove_invalid_drops_invalid_values():
-    store = LimitedValues(KeyOnlyHost(), peer(1).peer_id)
+    store = BoundedValueStore(KeyOnlyHost(), peer(1).peer_id)
     store.put(b"good", b"ok")
     store.put(b"bad", b"odd")
     store.put(b"\xff", b"ok")

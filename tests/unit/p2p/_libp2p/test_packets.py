@@ -23,7 +23,7 @@ from libp2p.stream_muxer.yamux.yamux import (
 
 from zerostate.p2p._libp2p.packets import (
     MAX_READS_PER_TURN,
-    Packets,
+    NoisePacketIO,
     UncontendedLock,
     install,
 )
@@ -88,7 +88,7 @@ class End:
         self.socket = trio.socket.from_stdlib_socket(raw)
         self.conn = Muxed()
         secured = Secured(self.socket, left)
-        self.packets = Packets(self.conn, secured, self.socket)
+        self.packets = NoisePacketIO(self.conn, secured, self.socket)
 
     def fill(self):
         """Send numbered frames until the socket is full; return how many."""
@@ -318,7 +318,7 @@ async def test_partial_body_is_never_parsed_as_frames(break_it):
         conn=noise,
     )
     conn = Yamux(secured, secured.remote_peer, is_initiator=False)
-    packets = Packets(conn, secured, socket)
+    packets = NoisePacketIO(conn, secured, socket)
     install(packets, conn, secured)
     sealing = Noise()
 

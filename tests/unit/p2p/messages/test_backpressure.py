@@ -10,7 +10,7 @@ from zerostate.clock import SystemClock
 from zerostate.errors import MessageTooLargeError, OverloadedError, PeerLostError
 from zerostate.ids import PeerId
 from zerostate.p2p import P2PConfig
-from zerostate.p2p.limits import FairShares
+from zerostate.p2p.limits import FairSharePool
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import (
     FRAME_OVERHEAD_BYTES,
@@ -35,7 +35,7 @@ MAX_BYTES = 16 << 20
 
 
 def test_fair_shares_give_each_peer_half_of_remainder():
-    shares = FairShares(64)
+    shares = FairSharePool(64)
 
     def taken(peer_id):
         count = 0
@@ -48,7 +48,7 @@ def test_fair_shares_give_each_peer_half_of_remainder():
 
 
 def test_fair_shares_grant_single_slot():
-    shares = FairShares(1)
+    shares = FairSharePool(1)
 
     assert shares.take(A)
     assert not shares.take(B)
@@ -57,7 +57,7 @@ def test_fair_shares_grant_single_slot():
 
 
 async def test_fair_shares_wake_waiter_on_release(autojump_clock):
-    shares = FairShares(10)
+    shares = FairSharePool(10)
     assert shares.take(A, 5)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(shares.wait_and_take, B, 6)
@@ -97,7 +97,7 @@ class Writing:
 
     def __init__(self, nursery, capacity=10_000):
         self.stream = SlowStream()
-        self.budget = FairShares(capacity)
+        self.budget = FairSharePool(capacity)
         self.broken = 0
         self.writer = FrameWriter(
             self.stream, max_bytes=1000, budget=self.budget, on_broken=self._on_broken

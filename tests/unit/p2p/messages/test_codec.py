@@ -9,7 +9,7 @@ from zerostate.evidence.envelope import seal
 from zerostate.evidence.identity import Identity
 from zerostate.ids import MessageId, PeerId
 from zerostate.p2p import wire_pb2 as pb
-from zerostate.p2p.messages.codec import SeenMessages
+from zerostate.p2p.messages.codec import ReplayCache
 from zerostate.p2p.messages.message import (
     DOMAIN,
     MAX_CLOCK_SKEW_S,
@@ -157,7 +157,7 @@ def numbered(number: int, *, sent: int = NOW) -> Message:
 
 
 def test_replayed_message_is_rejected():
-    seen = SeenMessages()
+    seen = ReplayCache()
     seen.add(numbered(1), now_unix_ns=NOW)
 
     with pytest.raises(MessageRefusedError, match="replayed"):
@@ -168,7 +168,7 @@ def test_replayed_message_is_rejected():
 
 
 def test_id_is_evicted_only_after_skew_window():
-    seen = SeenMessages()
+    seen = ReplayCache()
     from_the_future = numbered(1, sent=NOW + SKEW_NS)
     seen.add(from_the_future, now_unix_ns=NOW)
 
@@ -180,7 +180,7 @@ def test_id_is_evicted_only_after_skew_window():
 
 
 def test_full_replay_cache_rejects_instead_of_evicting():
-    seen = SeenMessages(limit=2)
+    seen = ReplayCache(limit=2)
     seen.add(numbered(1), now_unix_ns=NOW)
     seen.add(numbered(2), now_unix_ns=NOW)
 
@@ -192,7 +192,7 @@ def test_full_replay_cache_rejects_instead_of_evicting():
 
 
 def test_replay_cache_is_limited_per_author():
-    seen = SeenMessages(author_limit=1)
+    seen = ReplayCache(author_limit=1)
     seen.add(numbered(1), now_unix_ns=NOW)
     with pytest.raises(MessageRefusedError, match="seen_full"):
         seen.add(numbered(2), now_unix_ns=NOW)

@@ -289,7 +289,10 @@ async def test_handlers_reject_malformed_bodies(pair):
         for body in (b"\xff\xff\xff", b"x" * 6000):
             with pytest.raises(WireError):
                 await handler(PAYER.peer_id, body)
-        for body in (b"", wire.encode_channel_open(wire.Opening(b"\x0a\x03abc"))):
+        for body in (
+            b"",
+            wire.encode_channel_open(wire.ChannelProposal(b"\x0a\x03abc")),
+        ):
             with pytest.raises((EvidenceError, PaymentError)):
                 await handler(PAYER.peer_id, body)
 

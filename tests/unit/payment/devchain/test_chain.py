@@ -10,7 +10,7 @@ from zerostate.payment.chain.transactions import Fees
 from zerostate.payment.contract import channel_contract
 from zerostate.payment.devchain import DevChain, Genesis
 from zerostate.payment.devchain.chain import CLOSING_TOPIC, SETTLED_TOPIC
-from zerostate.payment.devchain.keyvalue import KeyValueFile
+from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import RpcError
 from zerostate.testing import FakeClock
@@ -31,7 +31,7 @@ def clock():
 
 @pytest.fixture
 def chain(tmp_path, clock):
-    opened = DevChain(KeyValueFile.open(tmp_path / "chain.db"), GENESIS, clock)
+    opened = DevChain(SqliteKeyValueStore.open(tmp_path / "chain.db"), GENESIS, clock)
     yield opened
     opened.close()
 
@@ -113,7 +113,7 @@ def test_chain_persists_across_reopen(tmp_path, chain, clock):
     head = chain.head()
     chain.close()
 
-    again = DevChain(KeyValueFile.open(tmp_path / "chain.db"), GENESIS, clock)
+    again = DevChain(SqliteKeyValueStore.open(tmp_path / "chain.db"), GENESIS, clock)
 
     assert again.head().hash == head.hash
     code = channel_contract().runtime_bytecode
@@ -137,7 +137,7 @@ def test_empty_blocks_are_mined_until_window_ends(tmp_path, chain, clock):
     start_close(chain, deploy(chain))
     deadline_s = time_of(chain) + WINDOW_S
     chain.close()
-    chain = DevChain(KeyValueFile.open(tmp_path / "chain.db"), GENESIS, clock)
+    chain = DevChain(SqliteKeyValueStore.open(tmp_path / "chain.db"), GENESIS, clock)
 
     blocks = 0
     while chain.keep_awake() is not None:
@@ -305,7 +305,7 @@ def test_effective_gas_price_is_base_fee_plus_tip(chain):
 def test_genesis_contract_behaves_like_deployed_one(tmp_path, clock):
     code = channel_contract().runtime_bytecode
     genesis = Genesis(balances=GENESIS.balances, code={RECEIVER: code})
-    chain = DevChain(KeyValueFile.open(tmp_path / "other.db"), genesis, clock)
+    chain = DevChain(SqliteKeyValueStore.open(tmp_path / "other.db"), genesis, clock)
 
     assert rpc(chain, "eth_getCode", RECEIVER, "latest") == "0x" + code.hex()
     send(chain, 0, OTHER.address)
@@ -322,7 +322,7 @@ def test_reopening_with_different_genesis_fails(tmp_path, chain, clock):
         Genesis(chain_id=5, balances=GENESIS.balances),
         Genesis(balances=GENESIS.balances, code={RECEIVER: b"\x00"}),
     ):
-        file = KeyValueFile.open(tmp_path / "chain.db")
+        file = SqliteKeyValueStore.open(tmp_path / "chain.db")
         with pytest.raises(ConfigError, match="different genesis"):
             DevChain(file, other, clock)
         file.close()
@@ -330,7 +330,7 @@ def test_reopening_with_different_genesis_fails(tmp_path, chain, clock):
 
 def test_database_is_locked_exclusively(tmp_path, chain):
     with pytest.raises(StoreLockedError, match=r"chain\.db: .*another process"):
-        KeyValueFile.open(tmp_path / "chain.db")
+        SqliteKeyValueStore.open(tmp_path / "chain.db")
 
 
 def test_non_database_file_is_left_unchanged(tmp_path):
@@ -338,6 +338,6 @@ def test_non_database_file_is_left_unchanged(tmp_path):
     path.write_text("not a database" * 1000)
 
     with pytest.raises(StoreCorruptError, match="move the file away"):
-        KeyValueFile.open(path)
+        SqliteKeyValueStore.open(path)
 
     assert path.read_text().startswith("not a database")

@@ -20,7 +20,7 @@ from zerostate.payment.devchain import (
     serve_devchain,
 )
 from zerostate.payment.devchain.chain import MAX_CODE_BYTES
-from zerostate.payment.devchain.keyvalue import KeyValueFile
+from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.units import NS_PER_S
 
 JSON = {"Content-Type": "application/json"}
@@ -124,7 +124,7 @@ class ObservedChain:
     """A chain wrapper that signals `keep_awake` calls and can inject failures."""
 
     def __init__(self, path):
-        self.file = KeyValueFile.open(path)
+        self.file = SqliteKeyValueStore.open(path)
         self.chain = DevChain(self.file, Genesis(), SystemClock())
         self.polled, self.added = threading.Semaphore(0), threading.Semaphore(0)
         self.failures = []

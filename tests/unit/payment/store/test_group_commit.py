@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from zerostate._base.group_commit import MAX_QUEUED_WRITES, Committer
+from zerostate._base.group_commit import MAX_QUEUED_WRITES, GroupCommitter
 from zerostate._base.sqlite import Schema, open_database
 from zerostate.errors import InternalError, StoreUnavailableError, ZeroStateError
 from zerostate.payment.store.index import BloomFilter
@@ -24,7 +24,7 @@ class Disk:
     def __init__(self, connection):
         self.connection = connection
         self.lock = threading.Lock()
-        self.committer = Committer(connection, self.lock, "numbers")
+        self.committer = GroupCommitter(connection, self.lock, "numbers")
         self.commits = 0
         connection.set_trace_callback(self._count_commit)
 

@@ -21,7 +21,7 @@ from zerostate import TelemetryConfig
 from zerostate.telemetry import TelemetryHandle
 from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import ConsoleTarget
-from zerostate.telemetry.export.batch import Refused
+from zerostate.telemetry.export.batch import PermanentFailure
 from zerostate.telemetry.tracestate import W3CTraceState
 
 NOON_NS = 1_767_268_800_000_000_000
@@ -89,4 +89,4 @@ def test_missing_stdout_is_permanent_failure(monkeypatch, stream) -> None:
     monkeypatch.setattr(sys, "stdout", stream)
     transport = ConsoleTarget().open()
 
-    assert isinstance(transport.send(transport.prepare(b""), 1), Refused)
+    assert isinstance(transport.send(transport.prepare(b""), 1), PermanentFailure)

@@ -1,4 +1,4 @@
-"""`Delivery`, driven step by step with a fake clock."""
+"""`DeliveryWorker`, driven step by step with a fake clock."""
 
 import logging
 import math
@@ -8,9 +8,13 @@ import pytest
 from kit.export.bench import DOWN, Bench
 from kit.export.fakes import FakeTarget, decode
 from zerostate.telemetry.export import RetryConfig
-from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
+from zerostate.telemetry.export.batch import (
+    ExportSuccess,
+    PermanentFailure,
+    RetryableFailure,
+)
 from zerostate.telemetry.export.delivery import DRAIN_ATTEMPTS, DRAIN_WAIT_S
-from zerostate.telemetry.export.seconds import MAX_WAIT_S
+from zerostate.telemetry.export.durations import MAX_WAIT_S
 from zerostate.units import NS_PER_S
 
 
@@ -85,7 +89,7 @@ def test_retry_uses_exponential_backoff() -> None:
 
 
 def test_retry_after_is_honoured() -> None:
-    target = FakeTarget.returning(Retryable("429", retry_after_s=17))
+    target = FakeTarget.returning(RetryableFailure("429", retry_after_s=17))
     bench = Bench(target)
     bench.offer(1)
 
@@ -131,7 +135,7 @@ def test_zero_max_elapsed_disables_retries() -> None:
 
 
 def test_permanent_failure_is_not_retried() -> None:
-    target = FakeTarget.returning(Refused("400", "HTTP 400: no"))
+    target = FakeTarget.returning(PermanentFailure("400", "HTTP 400: no"))
     bench = Bench(target)
     bench.offer(1, 2)
     bench.offer(3)
@@ -143,7 +147,7 @@ def test_permanent_failure_is_not_retried() -> None:
 
 
 def test_partially_rejected_spans_are_counted(caplog) -> None:
-    bench = Bench(FakeTarget.returning(Delivered(2, "too old")))
+    bench = Bench(FakeTarget.returning(ExportSuccess(2, "too old")))
     bench.offer(1, 2, 3)
 
     bench.work()
@@ -183,7 +187,7 @@ def test_failure_and_recovery_are_logged_once(caplog) -> None:
 
 
 def test_failure_log_includes_url_without_query(caplog) -> None:
-    target = FakeTarget.returning(Refused("404", "HTTP 404"))
+    target = FakeTarget.returning(PermanentFailure("404", "HTTP 404"))
     target.url = "http://127.0.0.1:4318/traces?api-key=secret"
     bench = Bench(target)
     bench.offer(1)
@@ -237,7 +241,7 @@ def test_drain_caps_backoff_after_long_outage() -> None:
 
 
 def test_drain_gives_up_if_retry_is_past_deadline() -> None:
-    bench = Bench(FakeTarget.returning(Retryable("503", retry_after_s=60)))
+    bench = Bench(FakeTarget.returning(RetryableFailure("503", retry_after_s=60)))
     bench.offer(1)
     bench.work()
 
@@ -279,7 +283,7 @@ def test_wait_for_ignores_later_batches() -> None:
 
 
 def test_repeated_warning_is_rate_limited(caplog) -> None:
-    bench = Bench(FakeTarget.returning(*[Refused("401", "HTTP 401")] * 12))
+    bench = Bench(FakeTarget.returning(*[PermanentFailure("401", "HTTP 401")] * 12))
 
     for span in range(10):
         bench.offer(span)

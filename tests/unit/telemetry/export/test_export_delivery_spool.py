@@ -1,4 +1,4 @@
-"""`Delivery` with a spool, driven step by step with a fake clock."""
+"""`DeliveryWorker` with a spool, driven step by step with a fake clock."""
 
 from pathlib import Path
 
@@ -7,7 +7,7 @@ import pytest
 from kit.export.bench import DOWN, Bench
 from kit.export.fakes import FakeTarget
 from zerostate.telemetry.export import RetryConfig, SpoolConfig
-from zerostate.telemetry.export.batch import Refused
+from zerostate.telemetry.export.batch import PermanentFailure
 from zerostate.units import NS_PER_S
 
 
@@ -109,7 +109,7 @@ def test_full_spool_evicts_and_counts_oldest_batch(tmp_path: Path) -> None:
 def test_permanently_rejected_batch_is_deleted_from_spool(
     spooled, tmp_path: Path
 ) -> None:
-    bench = Bench(FakeTarget.returning(DOWN, Refused("400")), **spooled)
+    bench = Bench(FakeTarget.returning(DOWN, PermanentFailure("400")), **spooled)
     bench.offer(1)
     bench.step()
     bench.clock.advance(1)

@@ -5,9 +5,9 @@ from collections import deque
 import pytest
 
 from zerostate.telemetry.export import DropReason, SpanLedger
+from zerostate.telemetry.export.atomic_counter import AtomicCounter
 from zerostate.telemetry.export.batch import Batch
-from zerostate.telemetry.export.drop_report import DropReport
-from zerostate.telemetry.export.tally import Tally
+from zerostate.telemetry.export.drop_report import DropReporter
 from zerostate.testing.clocks import FakeClock
 
 
@@ -23,7 +23,7 @@ def values(ledger: SpanLedger) -> dict[tuple[str, str], object]:
 
 
 def test_tally_is_exact_under_concurrent_adds_and_reads() -> None:
-    tally = Tally()
+    tally = AtomicCounter()
     add = tally.add
     seen = []
 
@@ -44,7 +44,7 @@ def test_tally_is_exact_under_concurrent_adds_and_reads() -> None:
 
 
 def test_tally_reset_applies_to_bound_add() -> None:
-    tally = Tally()
+    tally = AtomicCounter()
     add = tally.add
     add()
     add()
@@ -226,7 +226,7 @@ def test_metrics_are_reported_to_meter_provider() -> None:
 def test_drop_report_is_logged_once_per_minute(caplog) -> None:
     ledger, clock = SpanLedger(), FakeClock()
     account = account_of(ledger)
-    report = DropReport(ledger, clock, logging.getLogger("test.drops"))
+    report = DropReporter(ledger, clock, logging.getLogger("test.drops"))
     report.report()
     for _ in range(3):
         ledger.dropped_queue_full()
@@ -249,7 +249,7 @@ def test_drop_report_is_logged_once_per_minute(caplog) -> None:
 
 def test_final_drop_report_ignores_rate_limit(caplog) -> None:
     ledger = SpanLedger()
-    report = DropReport(ledger, FakeClock(), logging.getLogger("test.drops"))
+    report = DropReporter(ledger, FakeClock(), logging.getLogger("test.drops"))
     ledger.dropped_queue_full()
     report.report()
     ledger.dropped_queue_full()

@@ -21,7 +21,7 @@ from kit.export.fakes import (
 )
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export import Encoded, ExportPipeline, SpanLedger
-from zerostate.telemetry.export.batch import Outcome, Refused, Retryable
+from zerostate.telemetry.export.batch import Outcome, PermanentFailure, RetryableFailure
 
 LONG_S = 20
 """Longer than any test, so that threads never wake by timeout."""
@@ -38,7 +38,7 @@ class BlockingTransport(FakeTransport):
         self._held.is_sending.set()
         assert self._held.may_respond.wait(LONG_S)
         if self._held.is_aborted:
-            return Retryable("connection")
+            return RetryableFailure("connection")
         return super().send(body, timeout_s)
 
     def abort(self) -> None:
@@ -135,7 +135,7 @@ def test_slow_destination_does_not_block_others() -> None:
 
 
 def test_destinations_are_counted_separately() -> None:
-    good, bad = FakeTarget(), FakeTarget.returning(Refused("401"))
+    good, bad = FakeTarget(), FakeTarget.returning(PermanentFailure("401"))
 
     with pipeline_to(good, bad) as (pipeline, ledger):
         put_all(pipeline, ledger, range(10))
@@ -379,7 +379,10 @@ def test_concurrent_puts_export_each_span_once() -> None:
 
 
 def test_drops_are_reported_at_shutdown(caplog) -> None:
-    with pipeline_to(FakeTarget.returning(Refused("400"))) as (pipeline, ledger):
+    with pipeline_to(FakeTarget.returning(PermanentFailure("400"))) as (
+        pipeline,
+        ledger,
+    ):
         put_all(pipeline, ledger, range(3))
         pipeline.shutdown(LONG_S)
 

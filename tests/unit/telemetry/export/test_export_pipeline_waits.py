@@ -15,7 +15,7 @@ from kit.export.fakes import (
 )
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export import ExportPipeline, RetryConfig, SpanLedger
-from zerostate.telemetry.export.batch import Retryable
+from zerostate.telemetry.export.batch import RetryableFailure
 
 LONG_S = 20
 """Longer than any test, so that threads never wake by timeout."""
@@ -46,7 +46,7 @@ def test_flush_and_shutdown_accept_any_timeout(timeout_s) -> None:
 
 
 def test_flush_respects_backoff() -> None:
-    target = FakeTarget.returning(Retryable("429"))
+    target = FakeTarget.returning(RetryableFailure("429"))
     hour = RetryConfig(initial_s=3600, max_s=3600, max_elapsed_s=math.inf)
     with pipeline_to(target, retry=hour) as (pipeline, ledger):
         put_all(pipeline, ledger, [1])
@@ -61,7 +61,10 @@ def test_flush_respects_backoff() -> None:
 
 
 def test_flush_waits_for_other_destinations_during_backoff() -> None:
-    resting, slow = FakeTarget.returning(Retryable("429")), FakeTarget.returning(DOWN)
+    resting, slow = (
+        FakeTarget.returning(RetryableFailure("429")),
+        FakeTarget.returning(DOWN),
+    )
     hour = RetryConfig(initial_s=3600, max_s=3600)
     moment = RetryConfig(initial_s=0.05, max_s=0.05)
     ledger = SpanLedger()
@@ -79,7 +82,7 @@ def test_flush_waits_for_other_destinations_during_backoff() -> None:
 
 
 def test_flush_waits_for_retry_within_timeout() -> None:
-    target = FakeTarget.returning(Retryable("503"))
+    target = FakeTarget.returning(RetryableFailure("503"))
     soon = RetryConfig(initial_s=0.01, max_s=0.01)
     with pipeline_to(target, retry=soon) as (pipeline, ledger):
         put_all(pipeline, ledger, [1])

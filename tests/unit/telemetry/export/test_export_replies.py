@@ -8,7 +8,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 
-from zerostate.telemetry.export.batch import Delivered
+from zerostate.telemetry.export.batch import ExportSuccess
 from zerostate.telemetry.export.replies import (
     MAX_MESSAGE_CHARS,
     parse_export_response,
@@ -30,7 +30,7 @@ def test_rejected_span_count_is_never_negative(rejected: int, text: str) -> None
 
 
 def test_empty_response_is_success() -> None:
-    assert parse_export_response(b"") == Delivered()
+    assert parse_export_response(b"") == ExportSuccess()
 
 
 @given(st.binary(max_size=60))

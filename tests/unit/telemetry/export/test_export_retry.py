@@ -6,13 +6,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zerostate.errors import ConfigError
+from zerostate.telemetry.export.durations import MAX_WAIT_S
 from zerostate.telemetry.export.retry import (
     MAX_RETRY_AFTER_S,
     RetryConfig,
     parse_retry_after,
     random_ratio,
 )
-from zerostate.telemetry.export.seconds import MAX_WAIT_S
 
 NOW = datetime(2026, 11, 22, 10, 0, 0, tzinfo=UTC)
 

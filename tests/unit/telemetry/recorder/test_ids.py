@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from zerostate.telemetry.recorder.ids import RandomIds, random_bits
+from zerostate.telemetry.recorder.ids import RandomIdGenerator, random_bits
 
 
 def test_ids_are_independent_of_random_seed(recording):
@@ -28,8 +28,8 @@ def test_id_generation_does_not_affect_global_random(recording):
 
 
 def test_all_id_bits_vary():
-    traces = [RandomIds().generate_trace_id() for _ in range(200)]
-    spans = [RandomIds().generate_span_id() for _ in range(200)]
+    traces = [RandomIdGenerator().generate_trace_id() for _ in range(200)]
+    spans = [RandomIdGenerator().generate_span_id() for _ in range(200)]
 
     ones, anded = 0, (1 << 128) - 1
     for trace_id in traces:
@@ -37,7 +37,7 @@ def test_all_id_bits_vary():
     assert (ones, anded) == ((1 << 128) - 1, 0)
     assert max(spans) < 1 << 64
     assert len(set(traces)) == len(set(spans)) == 200
-    assert RandomIds().is_trace_id_random()
+    assert RandomIdGenerator().is_trace_id_random()
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")

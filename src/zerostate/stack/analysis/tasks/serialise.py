@@ -7,7 +7,7 @@ from zerostate.stack.analysis.tasks.convert import read_trace
 from zerostate.stack.analysis.tasks.summary import summary_of
 from zerostate.stack.analysis.tasks.timeline import timeline_of
 from zerostate.stack.store import Trace
-from zerostate.verification.figures import figures_of
+from zerostate.verification.field_comparison import compare_fields
 from zerostate.verification.related_traces import StoredTaskTraces, verify_task_traces
 from zerostate.verification.settlement import Settlement
 from zerostate.verification.verdict import TraceVerdict
@@ -42,7 +42,7 @@ def task_details(
         **summary_of(converted, verdict, now_ns),
         "verdict": verdict.verdict,
         "reasons": verdict.reasons,
-        "figures": [asdict(figure) for figure in figures_of(verdict)],
+        "figures": [asdict(figure) for figure in compare_fields(verdict)],
         **timeline_of(converted),
         "receipt": _receipt(verdict),
         "payment": _payment(verdict),

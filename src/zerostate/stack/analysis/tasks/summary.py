@@ -7,7 +7,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.model import SpanSpec
 from zerostate.units import NS_PER_S
-from zerostate.verification.figures import judgement_of
+from zerostate.verification.field_comparison import judgement_of
 from zerostate.verification.traces import Trace, TraceSpan
 from zerostate.verification.verdict import TraceVerdict
 

@@ -31,7 +31,7 @@ def _fails(trace: Trace) -> bool:
     # Import lazily: most stacks never see a task, and signature checks need extra
     # libraries.
     from zerostate.stack.analysis.tasks.convert import read_trace  # noqa: PLC0415 - above
-    from zerostate.verification.figures import judgement_of  # noqa: PLC0415 - above
+    from zerostate.verification.field_comparison import judgement_of  # noqa: PLC0415 - above
     from zerostate.verification.related_traces import (  # noqa: PLC0415 - above
         StoredTaskTraces,
         verify_task_traces,

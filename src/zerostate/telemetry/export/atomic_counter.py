@@ -8,7 +8,7 @@ if TYPE_CHECKING:
 
 
 @final
-class Tally:
+class AtomicCounter:
     """Exact counter whose increment costs one C call.
 
     `add` is the atomic ``__next__`` of `itertools.count`. Reading also increments it,

@@ -38,7 +38,7 @@ def _ignore(_peer_id: PeerId) -> None:
 
 
 @final
-class Presence:
+class SessionTracker:
     """The sessions of the connected peers.
 
     Attributes:
@@ -106,7 +106,7 @@ class HostEvents:
     dropped.
     """
 
-    def __init__(self, presence: Presence, access: AccessList) -> None:
+    def __init__(self, presence: SessionTracker, access: AccessList) -> None:
         self._presence = presence
         self._access = access
         self._attached: Final = trio.Event()

@@ -52,7 +52,7 @@ _pack_flags: Final = Struct("<BI").pack
 
 
 @final
-class LogSender(logging.Handler):
+class OtlpLogHandler(logging.Handler):
     """Handler that encodes log records and queues them in a dedicated export pipeline.
 
     Never blocks or fails the caller. Retries, forks and the exit of the process are

@@ -27,7 +27,7 @@ _NOT_IN_RECEIPTS: Final = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Figure:
+class FieldComparison:
     """One field of a task and its value in each source; None if a source omits it."""
 
     name: str
@@ -52,7 +52,7 @@ def judgement_of(result: TraceVerdict) -> Judgement:
     return _JUDGEMENT_BY_VERDICT[result.verdict]
 
 
-def figures_of(result: TraceVerdict) -> Iterator[Figure]:
+def compare_fields(result: TraceVerdict) -> Iterator[FieldComparison]:
     """Yield a field comparison for each row of the verdict.
 
     Values from a forged receipt or payment are included so that the tampered field is
@@ -62,7 +62,7 @@ def figures_of(result: TraceVerdict) -> Iterator[Figure]:
     for row in result.rows:
         signed, paid = forged.signed(row), forged.paid(row)
         judgement, why = _judge_row(row, result, signed, paid)
-        yield Figure(
+        yield FieldComparison(
             name=row.name,
             claimed=row.claimed,
             signed=row.signed or signed,

@@ -34,7 +34,7 @@ from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 if TYPE_CHECKING:
     from contextvars import Token
 
-_OPEN_BLOCKS: Final[dict[int, "SpanBlock"]] = {}
+_OPEN_BLOCKS: Final[dict[int, "SpanContextManager"]] = {}
 """Innermost open block of each recording span, keyed by ``id(span)``.
 
 The block holds a reference to its span, so the id cannot be reused.
@@ -42,7 +42,7 @@ The block holds a reference to its span, so the id cannot be reused.
 
 
 @final
-class SpanBlock(AbstractContextManager[Span]):
+class SpanContextManager(AbstractContextManager[Span]):
     """Single-use context manager that starts a span, makes it current and ends it.
 
     A failure sets the status to ERROR with ``error.type``; cancellation sets
@@ -187,8 +187,8 @@ class SpanBlock(AbstractContextManager[Span]):
 
 
 @final
-class NoOpBlock(AbstractContextManager[Span]):
-    """No-op replacement for `SpanBlock` when tracing is off, at a third of the cost.
+class NoOpSpanContextManager(AbstractContextManager[Span]):
+    """No-op replacement for `SpanContextManager` when tracing is off, at a third of the cost.
 
     Yields `span`, the current non-recording span, and still binds the domain ids.
     Single use.
@@ -217,6 +217,6 @@ class NoOpBlock(AbstractContextManager[Span]):
             unbind(self._ids_token)
 
 
-def open_block(span: Span) -> SpanBlock | None:
+def open_block(span: Span) -> SpanContextManager | None:
     """Return the open block that owns `span`, or None."""
     return _OPEN_BLOCKS.get(id(span))

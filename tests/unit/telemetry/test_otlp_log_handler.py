@@ -12,9 +12,13 @@ from zerostate.telemetry import TelemetryConfig
 from zerostate.telemetry.destinations import logs_target
 from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import DestinationConfig
-from zerostate.telemetry.export.batch import Delivered, Refused, Retryable
+from zerostate.telemetry.export.batch import (
+    ExportSuccess,
+    PermanentFailure,
+    RetryableFailure,
+)
 from zerostate.telemetry.log_lines import JsonLineFormatter
-from zerostate.telemetry.log_sender import LogSender
+from zerostate.telemetry.otlp_log_handler import OtlpLogHandler
 from zerostate.testing import SpanRecorder
 
 
@@ -31,7 +35,7 @@ def _sender(target, sanitise=None):
     lines = JsonLineFormatter(service="shop", sanitise=sanitise)
     destination = DestinationConfig(target=target, name="logs")
     own = logging.getLogger("shop.orders.telemetry")
-    return LogSender(destination, lambda: {"service.name": "shop"}, lines, own)
+    return OtlpLogHandler(destination, lambda: {"service.name": "shop"}, lines, own)
 
 
 def test_record_is_exported_redacted_with_span_ids(logger):
@@ -79,9 +83,9 @@ def test_record_is_exported_redacted_with_span_ids(logger):
 @pytest.mark.parametrize(
     ("outcome", "dropped"),
     [
-        (Refused("400"), {"refused": 2}),
-        (Delivered(rejected_spans=1), {"rejected": 1}),
-        (Retryable("503", retry_after_s=60), {"shutdown": 2}),
+        (PermanentFailure("400"), {"refused": 2}),
+        (ExportSuccess(rejected_spans=1), {"rejected": 1}),
+        (RetryableFailure("503", retry_after_s=60), {"shutdown": 2}),
     ],
 )
 def test_lost_records_are_counted_and_logged(logger, caplog, outcome, dropped):
