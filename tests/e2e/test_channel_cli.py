@@ -273,7 +273,7 @@ def test_restored_store_syncs_state_from_counterparty(network):
         channel_id = network.pay()
         code, _, errors = network.run("key", "backup", *copies)
         assert code == 3
-        assert "another node runs in alice-data" in errors
+        assert "another node is running in alice-data" in errors
 
     backup = network.run_json("key", "backup", *copies)
     assert backup["channels"]["count"] == 1

@@ -66,7 +66,7 @@ class OneChannel:
 
     async def view(self, channel_id):
         if channel_id != CHANNEL:
-            raise ChannelNotFoundError(f"no channel {channel_id}")
+            raise ChannelNotFoundError(f"channel {channel_id} not found")
         return self.now
 
     async def close(self, channel_id, *, force=False, wait=False):

@@ -237,7 +237,7 @@ def test_cosigned_state_yields_parties_and_update():
             "malformed receipt hash",
         ),
         (lambda: cosigned(replace(OPENING, net=Minor(1))), "cannot pay"),
-        (lambda: cosigned(replace(UPDATE, nonce=1 << 63)), "above"),
+        (lambda: cosigned(replace(UPDATE, nonce=1 << 63)), "exceeds 2"),
         (
             lambda: cosigned(terms=make_terms(payee_address=None, payee_binding=b"")),
             "payee has not signed",
@@ -258,7 +258,7 @@ def test_cosigned_state_yields_parties_and_update():
         ),
         (lambda: b"", "must pay for a task|invalid channel terms|cannot pay"),
         (lambda: b"\xff" * 10, "not a channel state"),
-        (lambda: b"x" * (MAX_STATE_BYTES + 1), "the limit is"),
+        (lambda: b"x" * (MAX_STATE_BYTES + 1), "exceeds the limit"),
     ],
 )
 def test_invalid_cosigned_state_is_rejected(data, reason):

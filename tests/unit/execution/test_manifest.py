@@ -87,7 +87,10 @@ def test_all_problems_are_reported_with_their_fields():
     [
         (b"", "manifest: Invalid JSON"),
         (b"[]", "manifest: Input should be an object"),
-        (b" " * (MAX_MANIFEST_BYTES + 1), "manifest: 16385 bytes; the limit is 16384"),
+        (
+            b" " * (MAX_MANIFEST_BYTES + 1),
+            "manifest: size 16385 exceeds the limit of 16384",
+        ),
         (
             json.dumps(MINIMAL | {"limits": {"wall_s": float("nan")}}).encode(),
             "limits.wall_s: Input should be",

@@ -154,7 +154,7 @@ def test_invalid_proxy_warns():
     environ = {"HTTP_PROXY": "socks5://me:s3cret@127.0.0.1:9"}
 
     (line,) = warnings_for(environ)
-    assert line.startswith("HTTP_PROXY: not the URL of an HTTP proxy")
+    assert line.startswith("HTTP_PROXY: invalid HTTP proxy URL")
     assert "s3cret" not in line
     assert warnings_for(environ | {"NO_PROXY": "localhost"}) == []
 

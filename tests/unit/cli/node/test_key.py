@@ -167,7 +167,7 @@ def test_commands_reject_running_node(workdir, key):
             code, output, errors = key(*args, "--json")
             assert code == 3
             assert json.loads(output)["error"]["code"] == "store_locked"
-            assert "another node runs in data" in errors
+            assert "another node is running in data" in errors
             assert (workdir / "data" / "payment.key").read_bytes() == before
     assert not (workdir / "other.json").exists()
 

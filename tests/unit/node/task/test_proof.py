@@ -131,7 +131,7 @@ def test_receipt_with_forged_signer_is_rejected():
 
 
 def test_reported_outcome_must_match_receipt():
-    with pytest.raises(EvidenceError, match="outcome: 'trap', not 'deadline'"):
+    with pytest.raises(EvidenceError, match="outcome: expected 'deadline', got 'trap'"):
         check_failed(FAILED, outcome="deadline")
 
 

@@ -16,7 +16,7 @@ from zerostate.telemetry.sanitising import SanitiseConfig
         ({"attributes": {"a": "burn"}}, "a: 'burn' is not one of keep, truncate"),
         ({"patterns": {"p": "("}}, "p: invalid regular expression"),
         ({"patterns": {"p": "a*"}}, "p: matches the empty string"),
-        ({"patterns": {"p": "a" * 513}}, "p: 513 characters; the limit is 512"),
+        ({"patterns": {"p": "a" * 513}}, "p: length 513 exceeds the limit of 512"),
         (
             {"patterns": {str(n): "a" for n in range(33)}},
             "at most 32 are allowed, got 33",
