@@ -284,6 +284,6 @@ class RecordedSpan(RewritableView, Span):
         if self.bits & ENDING:
             return False
         self.origin.core.once.warn(
-            method, "telemetry: ignoring %s on ended span %r", method, self.name
+            method, "telemetry: %s on the ended span %r is ignored", method, self.name
         )
         return True

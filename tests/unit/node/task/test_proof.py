@@ -119,7 +119,7 @@ def test_receipt_with_mismatched_field_is_rejected(field, value):
 
 
 def test_receipt_from_other_executor_is_rejected():
-    with pytest.raises(EvidenceError, match=f"executor: '{OTHER.peer_id}'"):
+    with pytest.raises(EvidenceError, match=f"executor: .*got '{OTHER.peer_id}'"):
         check_done(replace(DONE, executor=OTHER.peer_id), signer=OTHER)
 
 
