@@ -31,7 +31,7 @@ class Usage:
     """A task's resource usage, as billed and signed in its receipt."""
 
     fuel_used: int
-    """The full budget if the actual usage is unknown (after a trap or a lost worker)."""
+    """Billed fuel; the full budget if the usage is unknown (after a trap or a lost worker)."""
 
     memory_peak_bytes: int
     """Peak size of linear memory; the limit if the worker was lost."""
@@ -49,8 +49,8 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
-class NearLimit:
-    """A limit of which at least `WARNING_RATIO` was used."""
+class LimitWarning:
+    """A resource limit whose usage reached `WARNING_RATIO`."""
 
     name: LimitName
     used_ratio: float
@@ -58,7 +58,7 @@ class NearLimit:
 
 def near_limits(
     limits: Limits, *, fuel_used: int, memory_bytes: int, output_bytes: int
-) -> tuple[NearLimit, ...]:
+) -> tuple[LimitWarning, ...]:
     """Return the limits that a run approached or exceeded.
 
     The wall-clock limit is checked separately during the run; see `seconds_until_warning`.
@@ -69,14 +69,14 @@ def near_limits(
         ("output", output_bytes, limits.output_bytes),
     )
     return tuple(
-        NearLimit(name, amount / limit)
+        LimitWarning(name, amount / limit)
         for name, amount, limit in used
         if limit and amount >= WARNING_RATIO * limit
     )
 
 
 def seconds_until_warning(limits: Limits, *, wall_ns: int) -> float:
-    """Return the seconds until a run that has used `wall_ns` nears its limit, at least 0."""
+    """Return the seconds left, after `wall_ns`, until the wall-clock warning is due; at least 0."""
     return max(0.0, WARNING_RATIO * limits.wall_s - wall_ns / NS_PER_S)
 
 

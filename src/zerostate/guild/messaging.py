@@ -77,7 +77,7 @@ _logger: Final = logging.getLogger("zerostate.guild")
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class DecryptedMessage:
     body: bytes = field(repr=False)
 
     tracestate: str
@@ -129,12 +129,11 @@ def open_body(
     author: PeerId,
     message_type: str,
     now_ns: int,
-) -> Opened:
+) -> DecryptedMessage:
     """Decrypt a message that `author` sealed with `seal_body` for the members of `guild_id`.
 
     `author` and `message_type` are those of the enclosing message. `now_ns` is on the
-    ring's
-    clock.
+    ring's clock.
 
     Raises:
         GuildKeyError: ``malformed``: not a sealed message; ``authentication``: sealed for
@@ -156,7 +155,7 @@ def open_body(
         sealed = pb.Sealed.FromString(plaintext)
     except DecodeError as exc:
         raise GuildKeyError("malformed", "plaintext is not a valid message") from exc
-    return Opened(
+    return DecryptedMessage(
         body=sealed.body,
         tracestate=sealed.tracestate.decode("latin-1"),
         baggage=sealed.baggage.decode("latin-1"),
@@ -262,7 +261,7 @@ class Messenger:
     async def _try_open(
         self, guild_id: GuildId, message: Message
     ) -> tuple[Message | None, GuildError | None]:
-        """Return the decrypted message, or the error for which it is rejected.
+        """Decrypt a message; return (message, None), or (None, error) if it is rejected.
 
         This runs before any span starts, because the tracestate is encrypted.
         """
@@ -286,7 +285,7 @@ class Messenger:
         return replace(message, body=opened.body, carrier=carrier), None
 
     async def _await_membership(self, guild: Guild, message: Message) -> None:
-        """Wait for the join of an unknown author whose message may have overtaken it.
+        """Wait for the membership update if a new member's message arrived ahead of it.
 
         Every join starts an epoch, so an unknown author with a newer epoch may be a new
         member.
@@ -295,7 +294,7 @@ class Messenger:
         if guild.membership.find(message.author) is None and epoch > guild.epoch:
             await self._await_key(guild, epoch)
 
-    async def _open(self, guild: Guild, message: Message) -> Opened:
+    async def _open(self, guild: Guild, message: Message) -> DecryptedMessage:
         try:
             return self._unseal(guild, message)
         except UnknownEpochError as exc:
@@ -316,7 +315,7 @@ class Messenger:
             _logger.warning("cannot fetch the key of %s: %s", guild.guild_id, exc)
         guild.require_open()
 
-    def _unseal(self, guild: Guild, message: Message) -> Opened:
+    def _unseal(self, guild: Guild, message: Message) -> DecryptedMessage:
         return open_body(
             guild.ring,
             message.body,

@@ -41,7 +41,7 @@ _NOTHING = Minor(0)
 
 
 @dataclass(frozen=True, slots=True)
-class Proposed:
+class ProposedUpdate:
     """An in-flight update, signed only by the payer."""
 
     update: ChannelUpdate
@@ -49,7 +49,7 @@ class Proposed:
 
 
 @dataclass(frozen=True, slots=True)
-class Agreed:
+class CosignedUpdate:
     """An update that both parties have signed."""
 
     update: ChannelUpdate
@@ -62,17 +62,17 @@ class ChannelState:
     """One party's view of a channel. Create it with `new_channel`."""
 
     terms: ChannelTerms
-    agreed: Agreed | None = None
+    agreed: CosignedUpdate | None = None
     """The latest co-signed update; None until the channel is open."""
 
-    proposed: Proposed | None = None
+    proposed: ProposedUpdate | None = None
     """The update in flight, if any."""
 
     life: Lifecycle | None = None
     """The on-chain lifecycle; None for an unfunded channel."""
 
     unsynced: bool = False
-    """Restored from a backup and not yet synced with the counterparty."""
+    """Whether the channel was restored from a backup and has not been synced since."""
 
     @property
     def channel_id(self) -> ChannelId:
@@ -120,7 +120,7 @@ class Propose:
 
 @dataclass(frozen=True, slots=True)
 class BindPayee:
-    """The payee's address became known from a verified binding."""
+    """The payee's address was obtained from a verified binding."""
 
     terms: ChannelTerms
     """The channel's terms with the payee's address (`with_payee`)."""
@@ -135,7 +135,7 @@ class CounterSign:
 
 @dataclass(frozen=True, slots=True)
 class Supersede:
-    """A state with this nonce is confirmed on the chain."""
+    """A state with `nonce` was confirmed on chain."""
 
     nonce: int
 
@@ -144,7 +144,7 @@ class Supersede:
 class Compare:
     """The parties have synced their states."""
 
-    newer: Agreed | None = None
+    newer: CosignedUpdate | None = None
     """The counterparty's state if it is newer; it equals or supersedes our in-flight update."""
 
 
@@ -218,15 +218,15 @@ def check_next(
         )
     if update.net != state.balance_payee + increment:
         raise PaymentError(
-            f"the payee's balance cannot become {update.net}: it is "
-            f"{state.balance_payee} and the payment is {increment}"
+            f"invalid payee balance {update.net}: expected {state.balance_payee} "
+            f"plus the payment of {increment}"
         )
 
 
 def restore(
     terms: ChannelTerms,
-    agreed: Agreed | None,
-    proposed: Proposed | None,
+    agreed: CosignedUpdate | None,
+    proposed: ProposedUpdate | None,
     life: Lifecycle | None = None,
     *,
     unsynced: bool = False,
@@ -302,7 +302,7 @@ def _check_accepts_payments(state: ChannelState) -> None:
             f"the deposit of {state.channel_id} is not confirmed on the chain yet; retry later"
         )
     reason = "a withdrawal is in progress" if life.phase is Phase.OPEN else life.phase
-    raise ChannelFrozenError(f"{state.channel_id} accepts no payments now: {reason}")
+    raise ChannelFrozenError(f"{state.channel_id} is not accepting payments: {reason}")
 
 
 def _check_payments(update: ChannelUpdate) -> None:
@@ -322,7 +322,7 @@ def _propose(state: ChannelState, change: Propose) -> ChannelState:
     _check_signature(
         "payer", state, change.update, change.signature, state.terms.payer_address
     )
-    proposed = Proposed(change.update, change.signature)
+    proposed = ProposedUpdate(change.update, change.signature)
     return replace(state, proposed=proposed)
 
 
@@ -349,7 +349,7 @@ def _counter_sign(state: ChannelState, change: CounterSign) -> ChannelState:
     _check_signature(
         "payee", state, update, change.signature, state.terms.payee_address
     )
-    agreed = Agreed(update, state.proposed.payer, change.signature)
+    agreed = CosignedUpdate(update, state.proposed.payer, change.signature)
     return replace(state, agreed=agreed, proposed=None)
 
 

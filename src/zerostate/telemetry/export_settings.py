@@ -19,7 +19,7 @@ from zerostate.telemetry.setting_values import (
     one_of,
     quoted,
 )
-from zerostate.telemetry.variables import Origin, Settings
+from zerostate.telemetry.variables import Settings, SettingSource
 
 PROTOCOLS: Final = ("http/protobuf", "http/json", "grpc")
 COMPRESSIONS: Final = ("none", "gzip", "zstd")
@@ -39,8 +39,10 @@ _CERTIFICATE: Final = (
     "OTEL_EXPORTER_OTLP_CERTIFICATE",
 )
 _BUNDLE: Final = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
-"""The OpenTelemetry SDK sends OTLP/HTTP with requests, which reads these. Companies whose
-proxies intercept TLS set them."""
+"""CA bundle variables read by requests, the OpenTelemetry SDK's HTTP client.
+
+They are common behind TLS-intercepting proxies.
+"""
 
 _NO_CERTIFICATE: Final = "connecting without a client certificate"
 _CLIENT_CERTIFICATE: Final = (
@@ -114,7 +116,7 @@ def _exporters(config: TelemetryConfig, settings: Settings) -> tuple[str, ...]:
             used = f"using {', '.join(exporters)} instead"
             settings.ignore(_EXPORTER, reason, used)
     shown = ", ".join(exporters) or "none"
-    settings.origins.append(Origin("exporters", shown, _EXPORTER))
+    settings.origins.append(SettingSource("exporters", shown, _EXPORTER))
     return exporters
 
 

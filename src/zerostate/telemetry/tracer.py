@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider
 
     from zerostate.telemetry.export.metrics import MetricPoint
-    from zerostate.telemetry.log_sender import LogSender
+    from zerostate.telemetry.otlp_log_handler import OtlpLogHandler
 
 MAX_WAIT_S: Final = 86_400.0
 """Upper limit for timeouts; one day is treated as infinite."""
@@ -46,8 +46,7 @@ class TelemetryHandle:
     """Handle to the tracing of this process, returned by `init_tracer`.
 
     As a context manager it shuts down on exit. Recording and export never raise, block
-    beyond
-    the given timeout, or drop a span without counting it in `stats`.
+    beyond the given timeout, or drop a span without counting it in `stats`.
     """
 
     def __init__(self, config: EffectiveConfig) -> None:
@@ -56,7 +55,7 @@ class TelemetryHandle:
         self._is_shut_down = False
         self._ended = threading.Event()
         self._is_flushed = True
-        self._logs: LogSender | None = None
+        self._logs: OtlpLogHandler | None = None
         self._ledger = SpanLedger()
         limits = config.limits
         self._sanitiser = build_sanitiser(
@@ -113,8 +112,7 @@ class TelemetryHandle:
         """Export this process's log records to the span receiver until `shutdown`.
 
         Records carry the current trace and span ids and are redacted like spans. Does
-        nothing
-        if telemetry is disabled.
+        nothing if telemetry is disabled.
 
         Args:
             level: Minimum level to export. Logger levels still apply.
@@ -128,13 +126,13 @@ class TelemetryHandle:
         from zerostate.telemetry.log_lines import (  # noqa: PLC0415  # rarely needed
             JsonLineFormatter,
         )
-        from zerostate.telemetry.log_sender import (  # noqa: PLC0415  # likewise
-            LogSender,
+        from zerostate.telemetry.otlp_log_handler import (  # noqa: PLC0415  # likewise
+            OtlpLogHandler,
         )
 
         config = self._config
         redactor = Redactor(self._sanitiser)
-        self._logs = LogSender(
+        self._logs = OtlpLogHandler(
             logs_destination(config),
             lambda: redactor.attributes(recorder.resource_attributes),
             JsonLineFormatter(service=config.service_name, sanitise=self._sanitiser),
@@ -210,19 +208,17 @@ class TelemetryHandle:
 def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
     """Start tracing this process, using ``OTEL_*`` variables for anything not in `config`.
 
-    Installs the global tracer provider and propagator. The propagator is installed even if
-    tracing is disabled, so that context is still forwarded; it is W3C unless
-    OTEL_PROPAGATORS
-    or ``set_global_textmap`` selects another. An existing third-party provider is left in
-    place with a warning, and spans created through the returned handle are still exported.
-    May be called again after `TelemetryHandle.shutdown`.
+    Installs the global tracer provider and propagator. The propagator is installed even
+    if tracing is disabled, so that context is still forwarded; it is W3C unless
+    OTEL_PROPAGATORS or ``set_global_textmap`` selects another. An existing third-party
+    provider is left in place with a warning, and spans created through the returned
+    handle are still exported. May be called again after `TelemetryHandle.shutdown`.
 
     Invalid ``OTEL_*`` variables are ignored with a warning.
 
     Raises:
         ConfigError: `config` is invalid or the installed OpenTelemetry version is
-            unsupported.
-            Nothing is installed in that case.
+            unsupported. Nothing is installed in that case.
     """
     from zerostate.telemetry.versions import check_opentelemetry  # noqa: PLC0415  # once
 

@@ -154,7 +154,7 @@ def test_invalid_proxy_warns():
     environ = {"HTTP_PROXY": "socks5://me:s3cret@127.0.0.1:9"}
 
     (line,) = warnings_for(environ)
-    assert line.startswith("HTTP_PROXY: not the URL of an HTTP proxy")
+    assert line.startswith("HTTP_PROXY: invalid HTTP proxy URL")
     assert "s3cret" not in line
     assert warnings_for(environ | {"NO_PROXY": "localhost"}) == []
 
@@ -174,7 +174,7 @@ def test_remote_sampler_starts_with_initial_rate():
     ("argument", "problem"),
     [
         ("endpoint=x:1", "not an http or https URL"),
-        ("endpoint=http://x:1,initialSamplingRate=2", "2.0 is not a probability"),
+        ("endpoint=http://x:1,initialSamplingRate=2", "between 0 and 1, got 2.0"),
         ("pollingIntervalMs=-5", "a number of milliseconds"),
         ("0.25", "'0.25' is unknown"),
     ],

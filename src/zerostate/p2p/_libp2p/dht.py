@@ -32,9 +32,9 @@ from zerostate.p2p._libp2p.dht_query import (
 )
 from zerostate.p2p._libp2p.dht_server import (
     MAX_STREAMS,
+    BoundedProviderStore,
+    BoundedValueStore,
     KadServer,
-    LimitedProviders,
-    LimitedValues,
     RecordValidator,
 )
 from zerostate.p2p.dht_host import Contact, RecordRules, StoredValue
@@ -81,8 +81,10 @@ class Libp2pDht:
         server = KadServer(kad.handle_stream, rules.refused)
         self._host.set_stream_handler(TProtocol(KAD_PROTOCOL), server.handle)
         self._rules = rules
-        self._values = kad.value_store = LimitedValues(self._host, self._host.get_id())
-        self._providers = kad.provider_store = LimitedProviders(self._host)
+        self._values = kad.value_store = BoundedValueStore(
+            self._host, self._host.get_id()
+        )
+        self._providers = kad.provider_store = BoundedProviderStore(self._host)
         self._table = kad.routing_table
         self._peers = KadPeers(
             self._host,
@@ -97,7 +99,7 @@ class Libp2pDht:
         return self._table.size()
 
     async def put(self, key: str, value: bytes) -> StoredValue:
-        """Store `value` at the closest peers, unless they hold a better one."""
+        """Store `value` on the closest peers, unless an existing value takes precedence."""
         closest, seen = await self._look_up(key)
         better = self._best(key, [*seen.values(), value])
         if better is not None and better != value:
@@ -139,7 +141,7 @@ class Libp2pDht:
         return addresses
 
     async def provide(self, key: str) -> int:
-        """Register as a provider with the closest peers; return how many list this peer."""
+        """Register as a provider on the closest peers; return the number that confirmed."""
         addresses = [Multiaddr(address) for address in self._addresses()]
         if not addresses:
             return 0
@@ -186,7 +188,7 @@ class Libp2pDht:
         await self._peers.announce()
 
     async def refresh(self) -> None:
-        """Remove expired entries and look up the peers closest to this one."""
+        """Remove expired entries and refresh the routing table with a self-lookup."""
         self._values.remove_invalid(self._rules)
         self._providers.cleanup_expired()
         await self._peers.refresh()

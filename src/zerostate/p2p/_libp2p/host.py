@@ -29,8 +29,12 @@ from zerostate.ids import PeerId
 from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker, path_of
 from zerostate.p2p._libp2p.dht import Libp2pDht
 from zerostate.p2p._libp2p.dialler import Dialler
-from zerostate.p2p._libp2p.failures import NETWORK_ERRORS, Guard, translate_errors
-from zerostate.p2p._libp2p.gate import Gate
+from zerostate.p2p._libp2p.failures import (
+    NETWORK_ERRORS,
+    ExceptionBarrier,
+    translate_errors,
+)
+from zerostate.p2p._libp2p.gate import ConnectionGate
 from zerostate.p2p._libp2p.gossip import ReportingRouter
 from zerostate.p2p._libp2p.packets import packets_of
 from zerostate.p2p._libp2p.relay import Libp2pRelays
@@ -61,7 +65,7 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 def check_bindable(address: str) -> None:
-    """Check that ``/ip4/<ip>/tcp/<port>`` (or ``ip6``) is free.
+    """Check that the listen address ``/ip4/<ip>/tcp/<port>`` (or ``ip6``) can be bound.
 
     libp2p listens with SO_REUSEPORT, so two peers could use the same port: each would
     get some of the other's connections.
@@ -95,7 +99,7 @@ async def close_connection(conn: INetConn) -> None:
             await conn.close()
             nursery.cancel_scope.cancel()
     except* NETWORK_ERRORS as group:
-        _logger.debug("closing a connection: %r", group.exceptions)
+        _logger.debug("failed to close a connection: %r", group.exceptions)
 
 
 @final
@@ -109,7 +113,7 @@ class Libp2pHost:
         router: ReportingRouter,
         *,
         listener: HostListener,
-        guard: Guard,
+        guard: ExceptionBarrier,
         nursery: trio.Nursery,
         connect_timeout_s: float,
     ) -> None:
@@ -127,7 +131,7 @@ class Libp2pHost:
         self._swarm = cast("Swarm", host.get_network())
         self._swarm.register_notifee(self._tracker)
         self.dht: Final = Libp2pDht(host, self, nursery)
-        gate = Gate(
+        gate = ConnectionGate(
             self._swarm,
             listener,
             UnreadLimit(partial(guard.count, "transport.unread_limit")),
@@ -145,11 +149,7 @@ class Libp2pHost:
             )
 
     async def listen(self, addresses: tuple[str, ...]) -> None:
-        """Listen on each of `addresses`.
-
-        Raises:
-            PortInUseError: One of them cannot be bound.
-        """
+        """Listen on `addresses`; raise `PortInUseError` if any cannot be bound."""
         for address in addresses:
             check_bindable(address)
             # One by one: libp2p reports only whether any of several succeeded.
@@ -157,7 +157,7 @@ class Libp2pHost:
                 raise PortInUseError(f"libp2p cannot listen on {address}")
 
     async def stop_auto_dials(self) -> None:
-        """Keep libp2p from dialling known peers on its own.
+        """Disable libp2p's automatic dialling of known peers.
 
         The watermarks cannot prevent this: libp2p dials up to their midpoint.
         """
@@ -197,7 +197,7 @@ class Libp2pHost:
         )
 
     async def ping(self, peer_id: PeerId) -> float:
-        """Return the round trip in seconds (libp2p specs, ping: 32 random bytes)."""
+        """Ping a peer with 32 random bytes (libp2p ping); return the round-trip time in seconds."""
         stream, used_s = self._ping_streams.pop(peer_id, (None, -inf))
         if stream and trio.current_time() - used_s > PING_STREAM_IDLE_S:
             await stream.aclose()
@@ -249,7 +249,9 @@ class Libp2pHost:
         if scope.cancelled_caught:
             # Only the notification failed; neighbours will send some unwanted messages.
             self._guard.count("transport.topics_left_untold")
-            _logger.warning("gossip left a topic, but could not notify all neighbours")
+            _logger.warning(
+                "unsubscribed from a topic, but could not notify all neighbours"
+            )
 
     async def publish(self, topic: str, data: bytes) -> int:
         with (

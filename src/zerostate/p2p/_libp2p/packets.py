@@ -35,7 +35,7 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 @final
-class Packets:
+class NoisePacketIO:
     """Noise packet reader and writer for one connection.
 
     A frame is always sent completely; see `zerostate.p2p._libp2p.yamux`.
@@ -61,7 +61,7 @@ class Packets:
         self._wait_for_body = conn._read_data_body  # noqa: SLF001  # see above
 
     def send_now(self, frame: bytes) -> bool:
-        """Send `frame` if nothing else is waiting to be sent; return whether it was.
+        """Send `frame` without blocking; return False if other data is pending.
 
         A background task sends what the socket does not accept immediately.
         """
@@ -197,7 +197,7 @@ class Packets:
         return b"".join(parts)
 
     def _decrypt_next(self) -> bool:
-        """Decrypt one packet if there is a complete one; return whether there was."""
+        """Decrypt the next packet; return False if no complete packet is buffered."""
         received = self._received
         start = SIZE_NOISE_MESSAGE_LEN
         end = start + int.from_bytes(received[:start], "big")
@@ -222,7 +222,7 @@ class Packets:
         except OSError as exc:
             raise ConnectionClosedError(f"cannot receive: {exc}") from exc
         if not data:
-            raise IncompleteReadError("the connection has ended", received_bytes=0)
+            raise IncompleteReadError("connection closed", received_bytes=0)
         self.last_received_s = trio.current_time()
         self._received += data
 
@@ -258,11 +258,11 @@ def send_directly(muxed_conn: IMuxedConn) -> bool:
     secured = conn.secured_conn
     if socket is None or not isinstance(secured, SecureSession):
         return False
-    install(Packets(conn, secured, socket), conn, secured)
+    install(NoisePacketIO(conn, secured, socket), conn, secured)
     return True
 
 
-def install(packets: Packets, conn: Yamux, secured: SecureSession) -> None:
+def install(packets: NoisePacketIO, conn: Yamux, secured: SecureSession) -> None:
     """Patch `conn` to read and write through `packets`."""
     secured.read = packets.read  # type: ignore[method-assign]  # no public API; libp2p is pinned
     secured.write = packets.write  # type: ignore[method-assign]  # see above
@@ -271,10 +271,10 @@ def install(packets: Packets, conn: Yamux, secured: SecureSession) -> None:
     conn.streams_lock = UncontendedLock()  # type: ignore[assignment]  # see above
 
 
-def packets_of(conn: Yamux) -> Packets | None:
-    """Return the `Packets` installed on `conn`, or None for a relayed connection."""
+def packets_of(conn: Yamux) -> NoisePacketIO | None:
+    """Return the `NoisePacketIO` installed on `conn`, or None for a relayed connection."""
     packets = getattr(conn._write_frame, "__self__", None)  # noqa: SLF001  # see `install`
-    return packets if isinstance(packets, Packets) else None
+    return packets if isinstance(packets, NoisePacketIO) else None
 
 
 def _socket_of(conn: Yamux) -> trio.socket.SocketType | None:

@@ -21,7 +21,7 @@ from multiaddr import Multiaddr  # type: ignore[import-untyped]  # has no types
 
 from zerostate.errors import P2PError
 from zerostate.evidence.identity import Identity
-from zerostate.p2p._libp2p.failures import Guard
+from zerostate.p2p._libp2p.failures import ExceptionBarrier
 from zerostate.p2p._libp2p.gossip import ReportingRouter, SequentialPubsub
 from zerostate.p2p._libp2p.host import Libp2pHost
 from zerostate.p2p.background import open_background, start_clean
@@ -36,12 +36,10 @@ GOSSIP_PROTOCOLS: Final = (TProtocol("/meshsub/1.2.0"), TProtocol("/meshsub/1.1.
 """Supported gossipsub versions, the newest first."""
 
 GOSSIP_DEGREE: Final = (6, 4, 12)
-"""Preferred, smallest and largest number of mesh neighbours (D, D_lo and D_hi of the
-gossipsub 1.1 specification)."""
+"""Target, minimum and maximum mesh degree (D, D_lo and D_hi in gossipsub 1.1)."""
 
 GOSSIP_HEARTBEAT_S: Final = 1
-"""Seconds between mesh repairs (gossipsub's recommendation; py-libp2p's default is
-120)."""
+"""Gossipsub heartbeat interval, as the specification recommends; py-libp2p uses 120 s."""
 
 UNLIMITED: Final = 1 << 20
 """Connection limit that is never reached."""
@@ -57,7 +55,7 @@ _logger: Final = logging.getLogger("zerostate.p2p")
 
 
 def build_host(identity: Identity, listen: tuple[str, ...]) -> IHost:
-    """Return a host over TCP with Noise and Yamux only, not yet running."""
+    """Build an unstarted host that supports only TCP, Noise and Yamux."""
     key_pair = create_new_key_pair(identity.seed)
     noise = NoiseTransport(key_pair, noise_privkey=create_x25519_key_pair().private_key)
     return new_host(
@@ -71,15 +69,17 @@ def build_host(identity: Identity, listen: tuple[str, ...]) -> IHost:
             max_connections_per_peer=1,
             min_connections=0,
             low_watermark=0,
-            # `Gate` decides which connections may be used.
+            # `ConnectionGate` decides which connections may be used.
             max_connections=UNLIMITED,
             high_watermark=UNLIMITED,
         ),
     )
 
 
-def build_gossip(host: IHost, guard: Guard) -> tuple[Pubsub, ReportingRouter]:
-    """Return the gossip services of `host`. Call it before the first connection."""
+def build_gossip(
+    host: IHost, guard: ExceptionBarrier
+) -> tuple[Pubsub, ReportingRouter]:
+    """Build the gossip services for `host`. Must be called before the first connection."""
     degree, degree_low, degree_high = GOSSIP_DEGREE
     router = ReportingRouter(
         guard,
@@ -104,7 +104,7 @@ def libp2p_host(config: P2PConfig, identity: Identity) -> HostOpener:
     @asynccontextmanager
     async def open_host(listener: HostListener) -> AsyncIterator[Host]:
         async with open_background() as nursery:
-            guard = Guard()
+            guard = ExceptionBarrier()
             host = build_host(identity, config.listen)
             guard.watch_streams(cast("Swarm", host.get_network()))
             pubsub, router = build_gossip(host, guard)
@@ -135,7 +135,7 @@ def libp2p_host(config: P2PConfig, identity: Identity) -> HostOpener:
 
 class _Service:
     def __init__(
-        self, host: IHost, pubsub: Pubsub, router: GossipSub, guard: Guard
+        self, host: IHost, pubsub: Pubsub, router: GossipSub, guard: ExceptionBarrier
     ) -> None:
         self._host = host
         self._guard = guard

@@ -10,7 +10,7 @@ from typing import Final, final
 from zerostate.errors import MessageRefusedError, OverloadedError, ZeroStateError
 from zerostate.ids import MessageId, PeerId
 from zerostate.p2p.context import PeerContext
-from zerostate.p2p.limits import FairShares, GossipRateLimiter, RecentDict
+from zerostate.p2p.limits import BoundedDict, FairSharePool, GossipRateLimiter
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.server import Continues
 from zerostate.p2p.types import Message, require_registered
@@ -38,7 +38,7 @@ MAX_RATE_LIMITED: Final = 4096
 """Maximum rate-limited message ids remembered (about 1 MiB); duplicates arrive in seconds."""
 
 GossipHandler = Callable[[Message], Awaitable[None]]
-"""Processes a message; may run for minutes."""
+"""Handler for a gossip message; it may be long-running."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -156,10 +156,10 @@ class Gossip:
         self._context = context
         self._codec = codec
         self._gate = GossipRateLimiter(context.config, context.clock)
-        self._slots = FairShares(context.config.max_concurrent_handlers)
+        self._slots = FairSharePool(context.config.max_concurrent_handlers)
         self._subscribers: dict[str, _Subscriber] = {}
         self._gaps = SequenceGaps()
-        self._rate_limited: RecentDict[tuple[PeerId, MessageId], None] = RecentDict(
+        self._rate_limited: BoundedDict[tuple[PeerId, MessageId], None] = BoundedDict(
             MAX_RATE_LIMITED
         )
 
@@ -185,9 +185,9 @@ class Gossip:
         return {name: count for name, count in measured.items() if count}
 
     def arrived(self, topic: str, forwarder: PeerId, data: bytes) -> bool:
-        """Receive a message from the mesh; return whether to forward it.
+        """Handle a message from the mesh; return whether to forward it.
 
-        Never raises: it is called from inside the transport.
+        Called by the transport, so it never raises.
         """
         access = self._context.access
         try:
@@ -284,7 +284,7 @@ class Gossip:
             self._slots.release(message.author)
 
     async def _deliver(self, message: Message, forwarder: PeerId | None) -> None:
-        """Handle a message from `forwarder`, or directly from its author."""
+        """Dispatch a message to its handler. `forwarder` is None for direct delivery."""
         may_continue = self._continues_trace(message)
         tracer = self._context.tracer
         if forwarder is None:

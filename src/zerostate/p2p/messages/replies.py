@@ -7,7 +7,7 @@ from typing import Final, final
 from zerostate.errors import ZeroStateError
 from zerostate.ids import MessageId, PeerId
 from zerostate.p2p.host import Stream
-from zerostate.p2p.limits import FairShares
+from zerostate.p2p.limits import FairSharePool
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import FrameWriter
 from zerostate.p2p.messages.message import MAX_CLOCK_SKEW_S
@@ -71,7 +71,7 @@ class ReplyCache:
         return author.replies.get(message.id) if author is not None else None
 
     def add(self, message: Message, reply: bytes, *, now_unix_ns: int) -> None:
-        """Store the first reply to `message`, unless it is too large."""
+        """Cache the first reply to `message`; oversized replies are not cached."""
         self._remove_old(now_unix_ns)
         horizon = message.sent_unix_ns + MAX_CLOCK_SKEW_S * NS_PER_S
         if len(reply) > self._limit_bytes // AUTHOR_SHARE or horizon < now_unix_ns:
@@ -117,7 +117,7 @@ class ReplyWriter:
     """
 
     def __init__(
-        self, stream: Stream, codec: MessageCodec, *, budget: FairShares
+        self, stream: Stream, codec: MessageCodec, *, budget: FairSharePool
     ) -> None:
         self._stream = stream
         self._codec = codec

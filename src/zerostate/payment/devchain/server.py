@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, final
 from zerostate._base.loopback_http import LoopbackHandler, LoopbackServer
 from zerostate.clock import Clock
 from zerostate.payment.devchain.chain import DevChain, Genesis
-from zerostate.payment.devchain.keyvalue import KeyValueFile
+from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import (
     INTERNAL_ERROR,
@@ -119,7 +119,7 @@ def serve_devchain(
         PortInUseError: Another program listens on the port.
         StoreError: The database cannot be opened.
     """
-    file = KeyValueFile.open(db)
+    file = SqliteKeyValueStore.open(db)
     try:
         return DevChainServer(DevChain(file, genesis, clock), host, port)
     except BaseException:
@@ -128,7 +128,7 @@ def serve_devchain(
 
 
 def run_until_signalled(server: DevChainServer) -> None:
-    """Serve until SIGTERM or SIGINT, then close; only in the main thread."""
+    """Serve until SIGTERM or SIGINT, then close. Must be called in the main thread."""
 
     def on_signal(_number: int, _frame: FrameType | None) -> None:
         # Use a thread, because `close` waits for the loop that this signal interrupted.

@@ -25,7 +25,7 @@ from zerostate.payment.chain import (
     Settled,
 )
 from zerostate.payment.chain.account import Account
-from zerostate.payment.chain.follower import Follower
+from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.contract import CosignedState
 from zerostate.payment.tracing import PaymentTracer
@@ -64,7 +64,7 @@ _log: Final = logging.getLogger(__name__)
 @dataclass(slots=True)
 class _Inspection:
     at_s: float
-    """Earliest time, by trio's clock."""
+    """Earliest time of the inspection, on trio's clock."""
 
     failures: int = 0
 
@@ -107,7 +107,7 @@ class Watcher:
         self._inspecting: set[ChannelId] = set()
         self._missed: set[ChannelId] = set()
         self._is_failing = False
-        self._follower: Final = Follower(store)
+        self._follower: Final = EventFollower(store)
         self._recovered = self._recovered_losses = 0
         self._closing_at_s = self._open_at_s = float("-inf")
         self._last_open = ChannelId("")
@@ -137,7 +137,7 @@ class Watcher:
                 await trio.sleep(0 if is_behind else self._poll_s)
 
     async def _is_node_reachable(self) -> bool:
-        """Return whether the node responds at all; it may reject only log queries."""
+        """Return whether the RPC node is reachable, even if it rejects log queries."""
         try:
             await self._chain.head()
         except ChainError:

@@ -10,16 +10,16 @@ from typing import Any, Final, final
 from typing_extensions import override
 
 from zerostate.telemetry.export.batch import (
-    Delivered,
+    ExportSuccess,
     Outcome,
-    Refused,
+    PermanentFailure,
     Target,
     Transport,
 )
 from zerostate.telemetry.export.otlp_json import document
 
 COMPONENT_TYPE: Final = "console_span_exporter"
-"""The semantic conventions define no type for the console; this follows their pattern."""
+"""Value of ``otel.component.type``, modelled on those in the semantic conventions."""
 
 _KINDS: Final = ("INTERNAL", "INTERNAL", "SERVER", "CLIENT", "PRODUCER", "CONSUMER")
 """Span kinds indexed by OTLP enum value; unspecified is treated as internal."""
@@ -74,8 +74,8 @@ class _ConsoleTransport(Transport):
             sys.stdout.flush()
         except (OSError, ValueError, AttributeError) as error:
             # Broken, closed or missing (None): retrying would not help.
-            return Refused("stdout", str(error))
-        return Delivered()
+            return PermanentFailure("stdout", str(error))
+        return ExportSuccess()
 
     @override
     def abort(self) -> None:

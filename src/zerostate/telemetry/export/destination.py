@@ -6,8 +6,8 @@ from typing import Final
 
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import Target
+from zerostate.telemetry.export.durations import is_positive_seconds
 from zerostate.telemetry.export.retry import RetryConfig
-from zerostate.telemetry.export.seconds import is_positive_seconds
 
 DEFAULT_MAX_PENDING_BYTES: Final = 8 * 1024 * 1024
 """Memory limit per destination: about 38,000 typical spans of 218 bytes, or 7 s at
@@ -60,13 +60,13 @@ class DestinationConfig:
     """Memory limit for encoded batches; beyond it, new batches are spooled or dropped."""
 
     max_request_bytes: int = DEFAULT_MAX_REQUEST_BYTES
-    """Larger batches are split.
+    """Maximum request size; larger batches are split.
 
     Spans are encoded once, so the smallest limit of all destinations applies.
     """
 
     spool: SpoolConfig | None = None
-    """Without a spool, undeliverable spans are dropped and counted."""
+    """Disk spool settings. If None, undeliverable spans are dropped and counted."""
 
     def __post_init__(self) -> None:
         problems = []

@@ -9,16 +9,16 @@ from typing_extensions import override
 
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.batch import (
-    Delivered,
+    ExportSuccess,
     Outcome,
-    Retryable,
+    RetryableFailure,
     Target,
     Transport,
 )
 from zerostate.telemetry.export.otlp_json import json_line
 
 COMPONENT_TYPE: Final = "otlp_file_span_exporter"
-"""The semantic conventions define no type for files; this follows their pattern."""
+"""Value of ``otel.component.type``, modelled on those in the semantic conventions."""
 
 _PRIVATE_FILE: Final = 0o600
 _MAX_FILES: Final = 1000
@@ -65,7 +65,7 @@ class FileTarget(Target):
 
     @override
     def open(self) -> Transport:
-        """Return a transport, which opens the file when it is first used."""
+        """Create a transport that opens the file lazily."""
         parent = Path(self.path).parent
         if not parent.is_dir():
             raise ConfigError(f"path: {parent} is not a directory; create it first")
@@ -90,8 +90,8 @@ class _FileTransport(Transport):
             self._write(body)
         except OSError as error:
             self.close()
-            return Retryable("file", f"{self._path}: {error.strerror}")
-        return Delivered()
+            return RetryableFailure("file", f"{self._path}: {error.strerror}")
+        return ExportSuccess()
 
     def _write(self, line: bytes) -> None:
         descriptor = self._open()

@@ -13,7 +13,7 @@ from struct import Struct
 from typing import Any, Final
 
 from zerostate.telemetry.export import protobuf
-from zerostate.telemetry.export.batch import Delivered
+from zerostate.telemetry.export.batch import ExportSuccess
 from zerostate.telemetry.export.protobuf import Value
 from zerostate.telemetry.export.replies import clip
 
@@ -144,12 +144,12 @@ _REQUEST: Final = {1: _Field("resourceSpans", _RESOURCE_SPANS, is_repeated=True)
 
 
 def document(request: bytes) -> dict[str, Any]:
-    """Convert an ``ExportTraceServiceRequest`` to JSON objects; `ValueError` if malformed."""
+    """Decode an ``ExportTraceServiceRequest`` to a dict; raise `ValueError` if malformed."""
     return _message(request, _REQUEST, MAX_DEPTH)
 
 
 def json_line(request: bytes) -> bytes:
-    """Convert an ``ExportTraceServiceRequest`` to a JSON line; `ValueError` if malformed."""
+    """Convert an ``ExportTraceServiceRequest`` to a JSON line; raise `ValueError` if malformed."""
     text = json.dumps(document(request), separators=(",", ":"), ensure_ascii=False)
     return text.encode("utf-8") + b"\n"
 
@@ -177,23 +177,23 @@ def _message(
     return result
 
 
-def parse_response(message: bytes) -> Delivered:
+def parse_response(message: bytes) -> ExportSuccess:
     """Parse an ``ExportTraceServiceResponse``.
 
     A malformed body counts as success, because the HTTP status indicated success.
     """
     partial = _object(message).get("partialSuccess")
     if not isinstance(partial, dict):
-        return Delivered()
+        return ExportSuccess()
     rejected = str(partial.get("rejectedSpans"))
     is_count = rejected.isascii() and rejected.isdecimal()
-    return Delivered(
+    return ExportSuccess(
         int(rejected[:20]) if is_count else 0, _clipped(partial.get("errorMessage"))
     )
 
 
 def parse_status(message: bytes) -> str:
-    """Return the text of a ``google.rpc.Status``; "" if there is none."""
+    """Return the message of a ``google.rpc.Status``, or "" if it has none."""
     return _clipped(_object(message).get("message"))
 
 

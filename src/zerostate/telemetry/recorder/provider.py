@@ -13,7 +13,7 @@ from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.recorder.attributes import clean_mapping
 from zerostate.telemetry.recorder.coerce import as_text
 from zerostate.telemetry.recorder.core import RecorderCore, SpanCounter
-from zerostate.telemetry.recorder.ids import RandomIds
+from zerostate.telemetry.recorder.ids import RandomIdGenerator
 from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.recorder.processors import Processors
 from zerostate.telemetry.recorder.redaction import Redactor
@@ -99,7 +99,7 @@ class RecorderProvider(TracerProvider):
         self._lock: Final = ForkSafeLock()
         self._tracers: dict[_Key, RecorderTracer] = {}
         self.sampler: Final = sampler
-        self.id_generator: Final = RandomIds()
+        self.id_generator: Final = RandomIdGenerator()
 
     @property
     def resource(self) -> "Resource":
@@ -150,10 +150,8 @@ class RecorderProvider(TracerProvider):
 
         ``on_start`` receives the live span and ``on_end`` an SDK ``ReadableSpan``, both
         redacted and on the application's thread. Building the latter costs slightly
-        more than
-        an SDK span. Without a call to `shutdown`, the processor is shut down at process
-        exit,
-        with a timeout of five seconds.
+        more than an SDK span. Without a call to `shutdown`, the processor is shut down
+        at process exit, with a timeout of five seconds.
         """
         self._processors.add(span_processor)
 
@@ -162,8 +160,7 @@ class RecorderProvider(TracerProvider):
 
         Returns:
             True if all finished within `timeout_millis`. Otherwise a daemon thread may
-                still
-            be flushing.
+                still be flushing.
         """
         deadline_s = monotonic() + timeout_millis / 1000
         done = True

@@ -119,7 +119,7 @@ def test_receipt_with_mismatched_field_is_rejected(field, value):
 
 
 def test_receipt_from_other_executor_is_rejected():
-    with pytest.raises(EvidenceError, match=f"executor: '{OTHER.peer_id}'"):
+    with pytest.raises(EvidenceError, match=f"executor: .*got '{OTHER.peer_id}'"):
         check_done(replace(DONE, executor=OTHER.peer_id), signer=OTHER)
 
 
@@ -131,7 +131,7 @@ def test_receipt_with_forged_signer_is_rejected():
 
 
 def test_reported_outcome_must_match_receipt():
-    with pytest.raises(EvidenceError, match="outcome: 'trap', not 'deadline'"):
+    with pytest.raises(EvidenceError, match="outcome: expected 'deadline', got 'trap'"):
         check_failed(FAILED, outcome="deadline")
 
 

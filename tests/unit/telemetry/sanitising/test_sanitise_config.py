@@ -16,10 +16,10 @@ from zerostate.telemetry.sanitising import SanitiseConfig
         ({"attributes": {"a": "burn"}}, "a: 'burn' is not one of keep, truncate"),
         ({"patterns": {"p": "("}}, "p: invalid regular expression"),
         ({"patterns": {"p": "a*"}}, "p: matches the empty string"),
-        ({"patterns": {"p": "a" * 513}}, "p: 513 characters; the limit is 512"),
+        ({"patterns": {"p": "a" * 513}}, "p: length 513 exceeds the limit of 512"),
         (
             {"patterns": {str(n): "a" for n in range(33)}},
-            "33 patterns; the limit is 32",
+            "at most 32 are allowed, got 33",
         ),
         ({"hash_key": b"short"}, "must be at least 16 bytes, got 5"),
         ({"truncate_chars": 0}, "truncate_chars: must be >= 1, got 0"),

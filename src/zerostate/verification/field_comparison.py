@@ -1,4 +1,4 @@
-"""Display form of a task's claimed, signed and paid values, each with a judgement."""
+"""Per-field comparison of a task's claimed, signed and paid values, for display."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from zerostate.verification.rows import Row
 from zerostate.verification.verdict import TraceVerdict, Verdict
 
 Judgement = Literal["confirmed", "contradicts", "unchecked"]
-"""Backed by signed evidence, contradicted by another source, or without proof."""
+"""Whether a value is backed by signed evidence, contradicted by another source, or unverifiable."""
 
 _JUDGEMENT_BY_VERDICT: Final[Mapping[Verdict, Judgement]] = {
     "verified": "confirmed",
@@ -27,7 +27,7 @@ _NOT_IN_RECEIPTS: Final = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Figure:
+class FieldComparison:
     """One field of a task and its value in each source; None if a source omits it."""
 
     name: str
@@ -52,8 +52,8 @@ def judgement_of(result: TraceVerdict) -> Judgement:
     return _JUDGEMENT_BY_VERDICT[result.verdict]
 
 
-def figures_of(result: TraceVerdict) -> Iterator[Figure]:
-    """Yield a figure for each row of the verdict.
+def compare_fields(result: TraceVerdict) -> Iterator[FieldComparison]:
+    """Yield a field comparison for each row of the verdict.
 
     Values from a forged receipt or payment are included so that the tampered field is
     visible, but they never confirm a claim.
@@ -62,7 +62,7 @@ def figures_of(result: TraceVerdict) -> Iterator[Figure]:
     for row in result.rows:
         signed, paid = forged.signed(row), forged.paid(row)
         judgement, why = _judge_row(row, result, signed, paid)
-        yield Figure(
+        yield FieldComparison(
             name=row.name,
             claimed=row.claimed,
             signed=row.signed or signed,
