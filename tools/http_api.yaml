@@ -95,7 +95,8 @@ fields:
   calls: number of calls
   ServiceGraph.calls: edges; durations are measured by the client
   errors: number of failed calls
-  callsPerSecond: mean rate
+  callsPerSecond: mean rate over the covered time
+  dataStart: start of the oldest stored span, as Unix time in µs; 0 if there is none
   errorRatio: "`errors` divided by `calls`"
   estimated: "`true` if the figures are extrapolated from sampled spans"
   environments: the deployment environments that have spans, regardless of the filter

@@ -55,8 +55,15 @@ def restrict(actual, recorded):
     return actual
 
 
+def without_rate(fields):
+    """Drop the rate, which 14f290e9 divided by the whole range instead of the covered time."""
+    return {key: value for key, value in fields.items() if key != "callsPerSecond"}
+
+
 def assert_recorded_responses(released, stack, client):
-    responses = json.loads((released.directory / "responses.json").read_text())
+    responses = json.loads(
+        (released.directory / "responses.json").read_text(), object_hook=without_rate
+    )
     for path, recorded in responses.items():
         actual = client.get(stack.ready["ui"] + path).raise_for_status().json()
         assert restrict(actual, recorded) == recorded, path

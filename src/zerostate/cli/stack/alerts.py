@@ -163,6 +163,8 @@ def report(rules: list[Any], since: str) -> Iterator[str]:
             else "not have fired"
         )
         yield f"{name}: would {times}"
+        if interval_s := rule.get("widenedIntervalSeconds"):
+            yield f"  approximate: evaluated only every {format_age(interval_s)}"
         if len(fired) > MAX_SHOWN:
             yield f"  … showing the last {MAX_SHOWN}:"
         for alert in fired[-MAX_SHOWN:]:

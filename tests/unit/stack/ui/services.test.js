@@ -10,7 +10,7 @@ import { durationTicks, heatOf, readRegion, regionOf, regionParams, timeTicks } 
 import { curve, drawingOf } from "./static/services/layout.js";
 import { serviceUrl, withParams } from "./static/services/urls.js";
 import { callQuery, conditionsOf, equals, spansWith, tracesUrl } from "./static/services/queries.js";
-import { fillGaps, stepsOf } from "./static/services/steps.js";
+import { fillGaps, fitSteps, stepsOf } from "./static/services/steps.js";
 import { sorted } from "./static/services/table.js";
 import { chosenVersions } from "./static/services/versions.js";
 import { centreOn, fitView, zoomed } from "./static/services/zoom.js";
@@ -28,7 +28,7 @@ test("formatRatio rounds to a short percentage", () => {
   assert.deepEqual([0, 0.0004, 0.0213, 0.5, 1].map(formatRatio), ["0%", "<0.1%", "2.1%", "50%", "100%"]);
 });
 
-test("steps align with the range end and rates use elapsed time", () => {
+test("steps align with the range end and gaps are null", () => {
   const late = { startMs: T0_MS, endMs: T0_MS + 59.5 * MINUTE_MS };
   const steps = stepsOf(late, 30);
   assert.deepEqual(steps, { startMs: T0_MS, endMs: late.endMs, stepMin: 2 });
@@ -36,7 +36,15 @@ test("steps align with the range end and rates use elapsed time", () => {
   const { timesS, at } = fillGaps(steps, [last]);
   assert.equal(timesS.length, 30);
   assert.equal(at[0], null);
-  assert.equal(at[29].callsPerSecond, 1);
+  assert.equal(at[29], last);
+});
+
+test("fitSteps drops the time before the first span and refines the steps", () => {
+  const endMs = T0_MS + 1440 * MINUTE_MS;
+  const day = stepsOf({ startMs: T0_MS, endMs }, 48);
+  assert.deepEqual(fitSteps(day, endMs - 80.5 * MINUTE_MS), { startMs: endMs - 82 * MINUTE_MS, endMs, stepMin: 2 });
+  assert.deepEqual(fitSteps(day, endMs - 35_000), { startMs: endMs - 5 * MINUTE_MS, endMs, stepMin: 1 });
+  for (const dataStartMs of [0, T0_MS + MINUTE_MS, endMs + 1]) assert.equal(fitSteps(day, dataStartMs), day);
 });
 
 test("graphOf keeps a database distinct from a service of the same name", () => {

@@ -11,6 +11,7 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.api.native.self_time import sample_self_times_ns
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery
+from zerostate.stack.store.coverage import Coverage
 from zerostate.stack.store.service_identity import NAMESPACE_KEY, Service, display_names
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -213,7 +214,7 @@ def _durations(*times_ns: float) -> str:
 
 
 async def compare_operations(
-    reader: Reader, selection: SpanSet, baseline: SpanSet
+    reader: Reader, selection: SpanSet, baseline: SpanSet, now_ns: int
 ) -> dict[str, object]:
     """Return `operations` and, if one of them changed significantly, a `summary` sentence."""
     now, before = await calls_of(reader, *selection), await calls_of(reader, *baseline)
@@ -223,9 +224,8 @@ async def compare_operations(
         services = {service for service, _, _ in now}
         before = {key: calls for key, calls in before.items() if key[0] in services}
     else:
-        lengths_s = [
-            (end - start) / NS_PER_S for _, (start, end) in (selection, baseline)
-        ]
+        coverage = Coverage.of(await reader.start_range(), now_ns, now_ns)
+        lengths_s = [coverage.seconds(*times) for _, times in (selection, baseline)]
     body: dict[str, object] = {"operations": changes(now, before, lengths_s)}
     if is_estimated := any(
         calls.weight > 1 for calls in (*now.values(), *before.values())
@@ -287,7 +287,7 @@ def changes(
     Args:
         now: Metrics of the selection.
         before: Metrics of the baseline.
-        lengths_s: Lengths of the two time ranges, or None to omit rates.
+        lengths_s: Covered time of the two ranges, or None to omit rates.
     """
 
     def order(key: Operation) -> tuple[float, float, float, int, Operation]:

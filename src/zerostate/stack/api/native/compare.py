@@ -100,7 +100,7 @@ class CompareApi:
             selected, _ = await self._count(base_query, _ALL_SPANS, times)
             others, _ = await self._count(base_query, _ALL_SPANS, before)
             operations = await compare_operations(
-                self._reader, (base_query, times), (base_query, before)
+                self._reader, (base_query, times), (base_query, before), now_ns
             )
         elif selection is None:
             raise InvalidQueryError(
@@ -152,7 +152,9 @@ class CompareApi:
         older = restricted(base_query, Unary("!", condition, Type.BOOLEAN))
         if newer is None or older is None:
             return {}
-        return await compare_operations(self._reader, (newer, times), (older, times))
+        return await compare_operations(
+            self._reader, (newer, times), (older, times), self._clock.wall_ns()
+        )
 
     async def _self_time(self, request: Request) -> Response:
         params = request.query_params

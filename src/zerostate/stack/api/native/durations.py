@@ -13,6 +13,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.native.operations import (
+    RedQuery,
     aggregate_red_fields,
     in_environment,
     parse_metrics_query,
@@ -21,7 +22,7 @@ from zerostate.stack.api.native.operations import (
 )
 from zerostate.stack.api.params import get_param, parse_kind
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.call_metrics import RECEIVERS
 from zerostate.stack.store.span_metrics import (
     BUCKETS_PER_OCTAVE,
@@ -49,7 +50,7 @@ class DurationsApi:
 
     async def _durations(self, request: Request) -> Response:
         params = request.query_params
-        query = parse_metrics_query(params, self._clock.wall_ns())
+        query = await parse_metrics_query(params, self._reader, self._clock.wall_ns())
         if query.service is None:
             raise InvalidQueryError("parameter 'service' is required")
         metrics, environments = await in_environment(self._reader, query)
@@ -83,19 +84,18 @@ def _select(
 
 
 def _durations_response(
-    query: MetricsQuery, metrics: Sequence[OperationMetrics], environments: list[str]
+    query: RedQuery, metrics: Sequence[OperationMetrics], environments: list[str]
 ) -> Response:
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
     for item in metrics:
         points[item.minute].append(item)
-    minutes = query.last_minute - query.first_minute + 1
     rows = {minute: _rows(group) for minute, group in sorted(points.items())}
     numbers = {row for counts in rows.values() for row in counts}
     row_range = range(min(numbers), max(numbers) + 1) if numbers else range(0)
     return json_response(
         {
             **time_fields(query),
-            **aggregate_red_fields(metrics, minutes),
+            **aggregate_red_fields(metrics, query.seconds()),
             **({"environments": environments} if environments else {}),
             "receivesCalls": any(item.kind in RECEIVERS for item in metrics),
             "slowest": slowest_of(metrics) if metrics else None,
@@ -107,9 +107,7 @@ def _durations_response(
             "points": [
                 {
                     "start": minute * MINUTE_NS // NS_PER_US,
-                    **aggregate_red_fields(
-                        points[minute], query.step_minutes or minutes
-                    ),
+                    **aggregate_red_fields(points[minute], query.seconds(minute)),
                     "counts": [round(counts[row]) for row in row_range],
                 }
                 for minute, counts in rows.items()

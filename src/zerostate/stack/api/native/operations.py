@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, final
 
@@ -28,12 +28,27 @@ from zerostate.stack.api.responses import build_in_thread, json_response, v3_err
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store.coverage import Coverage
 from zerostate.stack.store.service_identity import display_names
 from zerostate.stack.store.span_metrics import MINUTE_NS
-from zerostate.units import NS_PER_S, NS_PER_US
+from zerostate.units import NS_PER_US
 
 MAX_POINTS: Final = 1_500
 """Maximum points per series: about a day at one-minute resolution."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RedQuery(MetricsQuery):
+    """A metrics query, with the covered time by which its rates are divided."""
+
+    coverage: Coverage = field(compare=False)
+
+    def seconds(self, step_minute: int | None = None) -> float:
+        """Return the covered time of the step that starts at a minute, or of the range."""
+        first, end = self.first_minute, self.last_minute + 1
+        if step_minute is not None and self.step_minutes:
+            first, end = step_minute, min(step_minute + self.step_minutes, end)
+        return self.coverage.seconds(first * MINUTE_NS, end * MINUTE_NS)
 
 
 @final
@@ -49,12 +64,14 @@ class OperationsApi:
 
     async def _operations(self, request: Request) -> Response:
         params = request.query_params
-        query = parse_metrics_query(params, self._clock.wall_ns())
+        query = await parse_metrics_query(params, self._reader, self._clock.wall_ns())
         rows = await self._reader.operation_metrics(query)
         return await build_in_thread(partial(_operations_response, query, rows))
 
 
-def parse_metrics_query(params: QueryParams, now_ns: int) -> MetricsQuery:
+async def parse_metrics_query(
+    params: QueryParams, reader: Reader, now_ns: int
+) -> RedQuery:
     """Parse the parameters ``service``, ``environment``, ``step`` and the time range.
 
     Raises:
@@ -62,12 +79,13 @@ def parse_metrics_query(params: QueryParams, now_ns: int) -> MetricsQuery:
     """
     start_ns, end_ns = bounds_ns(params, now_ns)
     last = end_ns // MINUTE_NS
-    query = MetricsQuery(
+    query = RedQuery(
         service=params.get("service") or None,
         environment=params.get("environment") or None,
         first_minute=start_ns // MINUTE_NS,
         last_minute=last,
         step_minutes=_step_minutes(params),
+        coverage=Coverage.of(await reader.start_range(), end_ns, now_ns),
     )
     minutes = last - query.first_minute + 1
     if query.step_minutes and minutes > MAX_POINTS * query.step_minutes:
@@ -99,21 +117,22 @@ def _step_minutes(params: QueryParams) -> int | None:
     return step
 
 
-def time_fields(query: MetricsQuery) -> TimeRange:
+def time_fields(query: RedQuery) -> TimeRange:
     """Return the effective time range, widened to the whole minutes of the rollups."""
     return {
         "start": query.first_minute * MINUTE_NS // NS_PER_US,
         "end": (query.last_minute + 1) * MINUTE_NS // NS_PER_US,
+        "dataStart": query.coverage.start_ns // NS_PER_US,
     }
 
 
-def red_fields(calls: Durations, errors: float, minutes: int) -> RedMetrics:
+def red_fields(calls: Durations, errors: float, covered_s: float) -> RedMetrics:
     """Return the rate, error and duration fields; durations are in microseconds."""
     count = calls.weight
     fields: RedMetrics = {
         "calls": round(count),
         "errors": round(errors),
-        "callsPerSecond": count / (minutes * MINUTE_NS / NS_PER_S),
+        "callsPerSecond": count / covered_s if count else 0.0,
         "errorRatio": min(errors / count, 1.0) if count else 0.0,
         "total": calls.total_ns / NS_PER_US,
         **quantiles(calls),  # type: ignore[typeddict-item]  # an optional key follows
@@ -130,34 +149,35 @@ def quantiles(durations: Durations) -> Quantiles:
     return {"p50": p50, "p95": p95, "p99": p99}
 
 
-def aggregate_red_fields(rows: Iterable[OperationMetrics], minutes: int) -> RedMetrics:
+def aggregate_red_fields(
+    rows: Iterable[OperationMetrics], covered_s: float
+) -> RedMetrics:
     """Aggregate `rows` and return their `red_fields`."""
     group = list(rows)
     failed = (row.durations for row in group if row.status == StatusCode.ERROR)
     errors = sum(durations.weight for durations in failed)
-    return red_fields(Durations.union(row.durations for row in group), errors, minutes)
+    return red_fields(
+        Durations.union(row.durations for row in group), errors, covered_s
+    )
 
 
-def _operations_response(
-    query: MetricsQuery, rows: Sequence[OperationMetrics]
-) -> Response:
+def _operations_response(query: RedQuery, rows: Sequence[OperationMetrics]) -> Response:
     names = display_names((row.identity for row in rows), query.service)
     operations: defaultdict[tuple[str, str, int], list[OperationMetrics]]
     operations = defaultdict(list)
     for row in rows:
         operations[names[row.identity], row.operation, row.kind].append(row)
-    minutes = query.last_minute - query.first_minute + 1
     results = []
     for (service, operation, kind), group in sorted(operations.items()):
         fields: OperationRow = {
             "service": service,
             "operation": operation,
             "kind": kind_name(kind),
-            **aggregate_red_fields(group, minutes),  # type: ignore[typeddict-item]  # optional keys follow
+            **aggregate_red_fields(group, query.seconds()),  # type: ignore[typeddict-item]  # optional keys follow
             "slowest": slowest_of(group),
         }
         if query.step_minutes:
-            fields["points"] = points_of(group, query.step_minutes)
+            fields["points"] = points_of(group, query)
         results.append(fields)
     return json_response(Operations(**time_fields(query), operations=results))
 
@@ -172,15 +192,15 @@ def slowest_of(rows: Iterable[OperationMetrics]) -> SlowestSpan:
     }
 
 
-def points_of(rows: Iterable[OperationMetrics], minutes: int) -> list[Point]:
-    """Return the aggregate of each non-empty step; `minutes` is the step length."""
+def points_of(rows: Iterable[OperationMetrics], query: RedQuery) -> list[Point]:
+    """Return the aggregate of each non-empty step."""
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
     for row in rows:
         points[row.minute].append(row)
     return [
         {
             "start": minute * MINUTE_NS // NS_PER_US,
-            **aggregate_red_fields(group, minutes),
+            **aggregate_red_fields(group, query.seconds(minute)),
         }
         for minute, group in sorted(points.items())
     ]

@@ -57,6 +57,7 @@ class Edge(RedMetrics):
 class TimeRange(TypedDict):
     start: int
     end: int
+    dataStart: int
 
 
 class Operations(TimeRange):

@@ -12,6 +12,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.stack.api.native.durations import inbound_calls
 from zerostate.stack.api.native.operations import (
+    RedQuery,
     aggregate_red_fields,
     in_environment,
     parse_metrics_query,
@@ -25,7 +26,6 @@ from zerostate.stack.api.responses import build_in_thread, json_response, v3_err
 from zerostate.stack.store import (
     CallMetrics,
     Connection,
-    MetricsQuery,
     OperationMetrics,
     Reader,
 )
@@ -48,7 +48,9 @@ class ServiceGraphApi:
         ]
 
     async def _graph(self, request: Request) -> Response:
-        query = parse_metrics_query(request.query_params, self._clock.wall_ns())
+        query = await parse_metrics_query(
+            request.query_params, self._reader, self._clock.wall_ns()
+        )
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         spans, environments = await in_environment(self._reader, query)
 
@@ -63,7 +65,9 @@ class ServiceGraphApi:
         return await build_in_thread(respond)
 
     async def _services(self, request: Request) -> Response:
-        query = parse_metrics_query(request.query_params, self._clock.wall_ns())
+        query = await parse_metrics_query(
+            request.query_params, self._reader, self._clock.wall_ns()
+        )
         spans, environments = await in_environment(self._reader, query)
         return await build_in_thread(
             lambda: json_response(_services(query, spans, environments))
@@ -71,7 +75,7 @@ class ServiceGraphApi:
 
 
 def _services(
-    query: MetricsQuery,
+    query: RedQuery,
     spans: Sequence[OperationMetrics],
     environments: list[str],
     names: Mapping[Service, str] | None = None,
@@ -84,7 +88,12 @@ def _services(
         _service(service, rows, query) for service, rows in sorted(by_service.items())
     ]
     times = time_fields(query)
-    response = Services(start=times["start"], end=times["end"], services=services)
+    response = Services(
+        start=times["start"],
+        end=times["end"],
+        dataStart=times["dataStart"],
+        services=services,
+    )
     if environments:
         response["environments"] = environments
     return response
@@ -100,33 +109,31 @@ def _service_ends(edge: CallMetrics) -> tuple[Service | None, Service | None]:
     return client, server if is_service else None
 
 
-def _edge(edge: CallMetrics, query: MetricsQuery, names: Mapping[Service, str]) -> Edge:
-    minutes = query.last_minute - query.first_minute + 1
+def _edge(edge: CallMetrics, query: RedQuery, names: Mapping[Service, str]) -> Edge:
     client, server = _service_ends(edge)
     at_server = edge.server_durations
     return {
         "client": names[client] if client else edge.client,
         "server": names[server] if server else edge.server,
         "connection": edge.connection.name.lower(),
-        **red_fields(edge.client_durations, edge.failed, minutes),
+        **red_fields(edge.client_durations, edge.failed, query.seconds()),
         "atServer": quantiles(at_server if at_server.counts else edge.client_durations),
         "peers": list(edge.peers),
     }
 
 
 def _service(
-    service: str, spans: Iterable[OperationMetrics], query: MetricsQuery
+    service: str, spans: Iterable[OperationMetrics], query: RedQuery
 ) -> ServiceRow:
     """Return a service's inbound call metrics, plus its span metrics if it has no calls."""
-    minutes = query.last_minute - query.first_minute + 1
     measured = inbound_calls(spans)
     received = [row for row in measured if row.kind in RECEIVERS]
     fields: ServiceRow = {
         "service": service,
-        **aggregate_red_fields(received, minutes),  # type: ignore[typeddict-item]  # optional keys follow
+        **aggregate_red_fields(received, query.seconds()),  # type: ignore[typeddict-item]  # optional keys follow
     }
     if not received:
-        fields["spans"] = aggregate_red_fields(measured, minutes)
+        fields["spans"] = aggregate_red_fields(measured, query.seconds())
     if query.step_minutes:
-        fields["points"] = points_of(measured, query.step_minutes)
+        fields["points"] = points_of(measured, query)
     return fields

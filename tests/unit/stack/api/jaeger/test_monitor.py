@@ -121,7 +121,7 @@ def test_operations_have_rates_errors_percentiles_and_points(client):
 
     assert (inner["kind"], look["kind"]) == ("internal", "server")
     assert (pay["calls"], pay["errors"], pay["errorRatio"]) == (100, 25, 0.25)
-    assert pay["callsPerSecond"] == pytest.approx(100 / 180)
+    assert pay["callsPerSecond"] == pytest.approx(100 / 120, 1e-4)
     exact = statistics.quantiles(range(1, 101), n=100, method="inclusive")
     for name, percent in (("p50", 50), ("p95", 95), ("p99", 99)):
         assert pay[name] == pytest.approx(exact[percent - 1] * 1000, rel=0.02)
@@ -163,5 +163,7 @@ def test_service_graph_has_nodes_and_edges():
     assert (edge["calls"], edge["errors"], edge["callsPerSecond"]) == (1, 1, 1 / 60)
     assert edge["p95"] == pytest.approx(4000, rel=0.01)
     services_only = client.get("/api/zs/services", params=params).json()
-    assert services_only == {name: body[name] for name in ("start", "end", "services")}
+    assert services_only == {
+        name: body[name] for name in ("start", "end", "dataStart", "services")
+    }
     assert edge["atServer"]["p95"] == pytest.approx(2000, rel=0.01)

@@ -87,7 +87,7 @@ def test_time_range_is_compared_with_baseline():
 
 def test_baseline_comparison_reports_operation_changes():
     day_ms = 24 * _HOUR_MS
-    before = _traffic(ago_ms=day_ms + 60_000, first=100, failing=6, duration_ms=50)
+    before = _traffic(ago_ms=day_ms + 1_800_000, first=100, failing=6, duration_ms=50)
     now = _traffic(failing=0, duration_ms=100)
     result = _compare("{ }", now, before, ago_s=day_ms // 1000)
 
@@ -108,7 +108,9 @@ def test_baseline_comparison_reports_operation_changes():
         "ERRORS",
         "P95",
     ]
-    assert row.endswith("0.0167 → 0.0167  10.0% → 0.0%  50 ms → 100 ms")
+    # The store covers only the second half of the baseline hour.
+    assert then["callsPerSecond"] == pytest.approx(60 / 1800, rel=0.05)
+    assert row.endswith(" → 0.0167  10.0% → 0.0%  50 ms → 100 ms")
 
 
 def test_two_filters_are_compared():

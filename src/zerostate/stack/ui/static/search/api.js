@@ -4,13 +4,16 @@
 /** @import { Summary } from "../base/api.js" */
 /** @import { AnyValue, KeyValue, OtlpSpan, ResourceSpans } from "../base/otlp.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-import { ApiError, getJson } from "../base/api.js";
+import { ApiError, getJson, getOldest } from "../base/api.js";
 import { attribute, displayValue } from "../base/otlp.js";
 import { quoted } from "../base/queries.js";
 import { literals } from "./suggest.js";
 import { attributeField, unquoted } from "./tokens.js";
 
 const TARGET_STEPS = 240;
+
+/** Fitting a chart to the stored data leaves at least this range. */
+const MIN_FITTED_MS = 300_000;
 
 /** A step is a multiple of the largest of these that fits. */
 const STEP_UNITS_MS = [3_600_000, 300_000, 60_000, 15_000, 5_000, 1_000, 50];
@@ -120,7 +123,10 @@ function spansOf({ resource, scopeSpans }) {
  * @param {AbortSignal} signal
  * @returns {Promise<{series: SeriesResult[], problem: string}>}
  */
-export async function findSeries(query, { startMs, endMs }, signal) {
+export async function findSeries(query, range, signal) {
+  const { endMs } = range;
+  const oldestMs = Number((await getOldest(signal)) / 1_000_000n);
+  const startMs = Math.max(range.startMs, Math.min(oldestMs, endMs - MIN_FITTED_MS));
   const targetMs = (endMs - startMs) / TARGET_STEPS;
   const unitMs = STEP_UNITS_MS.find((unit) => unit <= targetMs) ?? 1;
   const stepMs = Math.max(1, Math.floor(targetMs / unitMs)) * unitMs;

@@ -4,6 +4,7 @@
 /** @import { Scope } from "./queries.js" */
 /** @import { Steps } from "./steps.js" */
 import { getJson } from "../base/api.js";
+import { fitSteps } from "./steps.js";
 
 /**
  * @typedef {object} Metrics
@@ -36,6 +37,7 @@ import { getJson } from "../base/api.js";
  * @typedef {Metrics & CallOnly} Call
  *
  * @typedef {object} Graph
+ * @property {Steps} steps
  * @property {Service[]} services
  * @property {Call[]} calls
  * @property {string[]} [environments]
@@ -49,6 +51,7 @@ import { getJson } from "../base/api.js";
  * @typedef {Metrics & OperationOnly} Operation
  *
  * @typedef {object} HistoryOnly
+ * @property {Steps} steps
  * @property {number} start
  * @property {number} end
  * @property {boolean} receivesCalls Whether the metrics cover incoming requests only.
@@ -75,13 +78,25 @@ function request(name, { startMs, endMs, stepMin, environment }, params, signal)
 }
 
 /**
+ * Like `request`, but fit the steps to the stored data. The result has them as `steps`.
+ *
+ * @type {typeof request}
+ */
+async function requestFitted(name, steps, params, signal) {
+  const response = await request(name, steps, params, signal);
+  const fitted = fitSteps(steps, response.dataStart / 1000);
+  // Steps are aligned with the end, so those of the same length are already in the response.
+  return { ...(fitted.stepMin === steps.stepMin ? response : await request(name, fitted, params, signal)), steps: fitted };
+}
+
+/**
  * @param {Steps} steps
  * @param {AbortSignal} signal
  * @param {string} [service] Restricts the graph to this service and its calls.
  * @returns {Promise<Graph>}
  */
 export function getGraph(steps, signal, service) {
-  return request("service-graph", steps, { service }, signal);
+  return requestFitted("service-graph", steps, { service }, signal);
 }
 
 /**
@@ -95,11 +110,21 @@ export async function getMeasuredOperations(service, steps, signal) {
 }
 
 /**
+ * @param {string} service
+ * @param {Steps} steps
+ * @param {AbortSignal} signal
+ * @returns {Promise<{operations: Operation[], steps: Steps}>}
+ */
+export function getOperationTrends(service, steps, signal) {
+  return requestFitted("operations", steps, { service }, signal);
+}
+
+/**
  * @param {Scope} scope
  * @param {Steps} steps
  * @param {AbortSignal} signal
  * @returns {Promise<History>}
  */
 export function getHistory({ service, operation, kind }, steps, signal) {
-  return request("durations", steps, { service, operation, kind }, signal);
+  return requestFitted("durations", steps, { service, operation, kind }, signal);
 }

@@ -5,12 +5,11 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { History, Operation } from "./api.js" */
 /** @import { Scope } from "./queries.js" */
-/** @import { Steps } from "./steps.js" */
 import { h, notice, untrustedText } from "../base/dom.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { rangePicker } from "../base/timerange.js";
 import { historyCharts } from "./charts.js";
-import { getHistory, getMeasuredOperations } from "./api.js";
+import { getHistory, getOperationTrends } from "./api.js";
 import { environmentPicker } from "./environment.js";
 import { ESTIMATE_HINT, formatMicros, formatRate, formatRatio } from "./format.js";
 import { readRegion, regionParams } from "./heat.js";
@@ -44,7 +43,7 @@ export function show(page) {
   /** @param {History} metrics */
   const draw = (metrics) => {
     filters.prepend(...environmentPicker(page, metrics.environments ?? []));
-    return drawDetails(page, scope, range, steps, metrics);
+    return drawDetails(page, scope, range, metrics);
   };
   page.view.replaceChildren(
     head(page, scope, range, filters),
@@ -79,10 +78,9 @@ function head(page, { service, operation }, range, filters) {
  * @param {Page} page
  * @param {Scope} scope
  * @param {TimeRange} range
- * @param {Steps} steps
  * @param {History} metrics
  */
-function drawDetails(page, scope, range, steps, metrics) {
+function drawDetails(page, scope, range, metrics) {
   if (!metrics.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
   // Without an operation, the server counts incoming requests, or all spans if there are none.
   const receives = scope.operation !== undefined || metrics.receivesCalls;
@@ -96,7 +94,7 @@ function drawDetails(page, scope, range, steps, metrics) {
     drawWhy();
   };
   const heat = heatMap({
-    steps,
+    steps: metrics.steps,
     history: metrics,
     selected: readRegion(page.url.searchParams),
     onSelect: (region) => choose(withParams(new URL(location.href), { ...regionParams(region), compare: "" })),
@@ -105,7 +103,7 @@ function drawDetails(page, scope, range, steps, metrics) {
   return [
     summaryStats(scope, range, metrics, conditions),
     ...(metrics.estimated ? [h("p", { class: "service-hint" }, ESTIMATE_HINT)] : []),
-    historyCharts(page, steps, metrics, conditions),
+    historyCharts(page, metrics.steps, metrics, conditions),
     h(
       "section",
       { class: "card" },
@@ -147,12 +145,11 @@ function summaryStats(scope, range, metrics, conditions) {
  * @param {TimeRange} range
  */
 function operations(page, { service, environment }, range) {
-  const steps = stepsOf(range, TREND_POINTS);
   return h(
     "section",
     { class: "card" },
     h("h2", {}, "Operations"),
-    asyncSection(page, getMeasuredOperations(service, steps, page.signal), (measured) => [
+    asyncSection(page, getOperationTrends(service, stepsOf(range, TREND_POINTS), page.signal), ({ operations: measured, steps }) => [
       sortedTable({
         label: "Operations",
         param: "sort",

@@ -142,6 +142,6 @@ function tablesOf(page, range, response, graph, filterText) {
     "div",
     {},
     h("nav", { class: "tabs", "aria-label": "Tables" }, tab("", plural(services.length, "service")), tab("calls", plural(calls.length, "connection"))),
-    isCalls ? callsTable(calls, range) : servicesTable(services, range, stepsOf(range, POINTS)),
+    isCalls ? callsTable(calls, range) : servicesTable(services, range, response.steps),
   );
 }

@@ -11,6 +11,9 @@ export const LENGTHS_MIN = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440];
 /** A shorter partial step gives an unreliable rate. */
 const MIN_PARTIAL_STEP_S = 20;
 
+/** Fitting a range to the data leaves at least this many minutes. */
+const MIN_FITTED_MIN = 5;
+
 /**
  * @typedef {object} Steps
  * @property {number} startMs Aligned to a minute.
@@ -36,8 +39,23 @@ export function stepsOf({ startMs, endMs, environment }, points) {
 }
 
 /**
- * Return each step's start time and point, with null for gaps. Rates use the elapsed part of a
- * step.
+ * Drop the time before the oldest stored span, and divide the rest into about as many steps.
+ *
+ * @param {Steps} steps
+ * @param {number} dataStartMs
+ * @returns {Steps}
+ */
+export function fitSteps(steps, dataStartMs) {
+  const { startMs, endMs, stepMin } = steps;
+  const fromMs = Math.min(dataStartMs, endMs - MIN_FITTED_MIN * MINUTE_MS);
+  if (dataStartMs >= endMs || fromMs < startMs + stepMin * MINUTE_MS) return steps;
+  const fitted = stepsOf({ ...steps, startMs: fromMs }, (endMs - startMs) / MINUTE_MS / stepMin);
+  // Rounding must not cut off the first spans.
+  return fitted.startMs > fromMs ? { ...fitted, startMs: fitted.startMs - fitted.stepMin * MINUTE_MS } : fitted;
+}
+
+/**
+ * Return each step's start time and point, with null for gaps.
  *
  * @template {Point} T
  * @param {Steps} steps
@@ -52,10 +70,9 @@ export function fillGaps({ startMs, endMs, stepMin }, points) {
   const at = [];
   for (let atS = startMs / 1000; atS < endMs / 1000; atS += stepMin * 60) {
     const passedS = Math.min(stepMin * 60, endMs / 1000 - atS);
-    if (passedS < MIN_PARTIAL_STEP_S && timesS.length) break;
-    const point = known.get(atS);
+    if (passedS < MIN_PARTIAL_STEP_S && at.some(Boolean)) break;
     timesS.push(atS);
-    at.push(point ? { ...point, callsPerSecond: point.calls / Math.max(1, passedS) } : null);
+    at.push(known.get(atS) ?? null);
   }
   return { timesS, at };
 }
