@@ -102,8 +102,9 @@ def parse_quantity(text: str, units: Mapping[str, int]) -> int:
 def parse_number(text: str, expected: str = "a number such as 2500 or 1.5") -> float:
     """Return a finite, non-negative number, written in the notation of any locale.
 
-    The decimal separator is a point or a comma. Digits may be grouped by the other of
-    the two, or by spaces, apostrophes or underscores. Errors name what is `expected`.
+    The decimal separator is a point or a comma. Digits may be grouped with whichever of
+    the two is not the decimal separator, or with spaces, apostrophes or underscores.
+    `expected` describes the value in error messages.
 
     Raises:
         ValueError: `text` is malformed, or ambiguous like ``1,500`` and ``1.500``.

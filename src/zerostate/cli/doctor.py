@@ -382,7 +382,7 @@ async def _dropped_by(query: QueryClient, trace_id: str) -> tuple[str, str] | No
 
 
 async def _request_optional(query: QueryClient, path: str) -> object:
-    """Return the response, or None from Jaeger or an older stack that lacks the route."""
+    """Return the response, or None if the backend does not support the endpoint."""
     try:
         return await query.request(path)
     except (QueryError, TraceNotFoundError):

@@ -33,7 +33,7 @@ _EXTRAS_OF_MODULES: Final = {"clickhouse_connect": "stack,clickhouse"}
 _ANY_COMMAND: Final = "cli"
 
 _NEWEST_PEER_PYTHON: Final = (3, 13)
-"""The ``node`` extra is empty on later versions; see pyproject.toml."""
+"""Newest Python version that the ``node`` extra supports; see pyproject.toml."""
 
 _EVIDENCE_MODULES: Final = {"base58", "eth_keys", "google", "nacl", "sha3"}
 """Dependencies of ``trace verify`` without ``--chain``, also in the ``stack`` extra."""
@@ -54,7 +54,7 @@ def missing_package(
     arguments: Sequence[str],
     python: tuple[int, int] = sys.version_info[:2],
 ) -> str | None:
-    """Return an installation hint, or None unless `error` is a missing third-party module.
+    """Return an installation hint if `error` is a missing third-party module, otherwise None.
 
     `arguments` is the command line without the program name.
     """

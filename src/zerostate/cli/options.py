@@ -25,7 +25,7 @@ StackUrl = Annotated[
 Verbose = Annotated[
     bool, typer.Option("-v", "--verbose", help="Show a traceback on errors.")
 ]
-"""Commands declare this as ``_verbose``; `main` reads it from the arguments on failure."""
+"""The ``--verbose`` flag. Commands only declare it; `main` checks the arguments on failure."""
 
 JsonLines = Annotated[
     bool,

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @final
 class Progress:
-    """Prints one line per step, prefixed with the elapsed time.
+    """Progress reporter that prints one line per step, prefixed with the elapsed time.
 
     On a terminal, a spinner shows the current activity. Stdout is never used, and write
     errors are ignored.

@@ -46,7 +46,7 @@ CA_FILE_VARIABLES: Final = (
     "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE",
     "OTEL_EXPORTER_OTLP_CERTIFICATE",
 )
-"""Variables with the CA file, shared with exporters since all ports may use one certificate."""
+"""Environment variables for the CA file, shared with the OTLP exporters."""
 
 _BAD_REQUEST: Final = 400
 _UNAUTHORIZED: Final = 401
@@ -59,7 +59,7 @@ _OK: Final = 200
 class LinkedTrace:
     trace_id: str
     root: str
-    """Name of its root span."""
+    """Name of the linked trace's root span."""
     service: str
     span_names: tuple[str, ...]
 
@@ -116,7 +116,7 @@ class QueryClient:
         return trace
 
     async def linked_traces(self, trace_id: str) -> tuple[LinkedTrace, ...]:
-        """Return the distinct traces linked to this one in either direction."""
+        """Return the distinct traces that link to, or are linked from, the given trace."""
         status, body = await self._get(f"/api/zs/links/{trace_id}")
         return (
             () if status == _NOT_FOUND else _parse_links(self._document(status, body))
@@ -290,7 +290,7 @@ def ssl_context_for(
 
 
 def connection_error(url: str, error: Exception, message: str) -> QueryError:
-    """Return the error for a failed connection: an untrusted certificate, or `message`."""
+    """Build a connection error with `message`, or a specific error for an untrusted certificate."""
     # httpx exposes only the text of OpenSSL's error.
     if "CERTIFICATE_VERIFY_FAILED" not in str(error):
         return QueryError(message)

@@ -29,10 +29,10 @@ class ProcessEntry:
     role: str
     """``requester``, ``executor``, ``member``, ``chain`` or ``stack``."""
     service: str
-    """Its ``service.name``."""
+    """The ``service.name`` of the process."""
     pid: int
     peer_id: str | None
-    """None for the chain and the stack."""
+    """Peer id, or None for the chain and the stack."""
 
 
 @dataclass(slots=True, kw_only=True)

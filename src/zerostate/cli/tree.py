@@ -38,7 +38,7 @@ class TreeRow:
     """Span name, or the text of a placeholder row."""
 
     span: TraceSpan | None = None
-    """None for a placeholder row, such as a missing parent."""
+    """The span, or None for a placeholder row such as a missing parent."""
 
 
 def tree_rows(trace: Trace) -> Iterator[TreeRow]:

@@ -53,7 +53,7 @@ class DemoOptions:
     """WebAssembly module. Defaults to the bundled SHA-256 example."""
 
     data_dir: Path | None = None
-    """Trace directory. If None, use the default, or a temporary one if that is locked."""
+    """Data directory. None selects the default, or a temporary directory if the default is locked."""
 
     peers: int = MIN_PEERS
     """Number of peers, not counting the stack and the chain."""

@@ -80,10 +80,8 @@ def run_fork_server(
     """Run a fork server that preloads `programs` and `lazy_imports` during the block.
 
     Call this before starting any thread or event loop. Remaining children are killed
-    when the
-    block exits or this process dies. A program is ``module:function``, or ``module``
-    for its
-    ``main``, and returns an exit code.
+    when the block exits or this process dies. Each program is ``module:function``, or
+    ``module`` as shorthand for ``module:main``, and returns an exit code.
     """
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     parent_pid = os.getpid()

@@ -150,7 +150,7 @@ def _locate(path: Path) -> tuple[Path, int | None]:
 
 
 def _open_to_copy(path: Path) -> int | None:
-    """Open `path` for copying; return None if another process can open it itself."""
+    """Open `path` for copying; return None if a child process can open the path directly."""
     own = _own_descriptor(path)
     try:
         if own is not None:

@@ -113,7 +113,7 @@ class Network:
 def fork_servers(programs: Programs) -> Iterator[tuple[ForkServer, ForkServer]]:
     """Run two fork servers, one for the peers and the chain and one for the stack.
 
-    Both take about equally long to import, so they load in parallel.
+    The two sets of imports take about equally long and run in parallel.
     """
     environ = child_environment(os.environ)
 
@@ -152,7 +152,7 @@ async def start_network(
 
 
 async def connect_all(network: Network) -> None:
-    """Connect every peer to every other, each pair once.
+    """Connect the peers in a full mesh.
 
     Raises:
         ControlError: A peer cannot reach another.

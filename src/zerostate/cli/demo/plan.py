@@ -18,7 +18,7 @@ MIN_PEERS: Final = 3
 """The smallest guild: a requester, an executor and one other member."""
 
 MAX_PEERS: Final = 12
-"""Each peer needs about 100 MB of memory and a second of CPU time to start."""
+"""Maximum number of peers. Each needs about 100 MB of memory and 1 s of CPU time to start."""
 
 EXPORT_DELAY_S: Final = 0.2
 """Span export interval. A killed peer loses the spans that it has not exported yet."""
@@ -87,10 +87,10 @@ class NetworkPlan:
     data_dir: Path
 
     is_data_dir_explicit: bool
-    """Whether the user chose `data_dir`. If not, a locked one is replaced by a temporary one."""
+    """Whether the user set `data_dir`. If not, a temporary directory is used when it is locked."""
 
     run_dir: Path
-    """Private directory for everything else."""
+    """Private directory for keys, sockets, configuration files and logs."""
 
     verbose: bool = False
 
@@ -220,7 +220,7 @@ def chain_settings(port: int) -> dict[str, object]:
 
 
 def _reserve_port(port: int, held: list[socket.socket]) -> int:
-    """Bind `port`, or else any free port, and keep the socket open to avoid duplicates."""
+    """Bind `port`, or any free port, and keep the socket open so that it is not chosen twice."""
     for candidate in (port, 0):
         bound = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         held.append(bound)

@@ -38,7 +38,7 @@ TAIL_LINES: Final = 12
 """Number of recent log lines to show when a process fails."""
 
 MAX_LINE_BYTES: Final = 4096
-"""Longer lines are split."""
+"""Maximum length of a log line. Longer lines are split."""
 
 _PASSPHRASE_VARIABLE: Final = "ZEROSTATE_PAYMENT_PASSPHRASE"  # noqa: S105  # a variable name; importing it from keystore is slow
 _READ_BYTES: Final = 64 << 10
@@ -60,7 +60,7 @@ class ProcessSpec:
     log_path: Path
 
     is_server: bool = False
-    """Whether to stop it last because other processes use it until they exit."""
+    """Whether other processes depend on this process, which is therefore stopped last."""
 
 
 @final
@@ -198,7 +198,7 @@ class Supervisor:
     def __init__(
         self, *fork_servers: ForkServer, echo: Callable[[str], None] | None = None
     ) -> None:
-        """The fork servers must outlive the processes. `echo` receives every log line."""
+        """Supervise children of fork servers that outlive them, sending log lines to `echo`."""
         self._servers = {
             name: server for server in fork_servers for name in server.programs
         }

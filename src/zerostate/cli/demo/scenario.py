@@ -41,7 +41,7 @@ _POLL_INTERVAL_S: Final = 0.1
 
 @final
 class Scenario:
-    """Runs one task on a network, updating the report as results arrive."""
+    """Runner that executes one task on a network and updates the report as results arrive."""
 
     def __init__(
         self,

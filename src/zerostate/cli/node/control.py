@@ -46,9 +46,8 @@ class ControlClient:
     ) -> None:
         """Create a client for the node `name` without connecting.
 
-        `unreachable` is raised if the connection fails, as on a stale socket, or closes
-        before
-        the response.
+        `unreachable` is raised if the connection fails (e.g. a stale socket) or closes
+        before the response arrives.
         """
         self._name = name
         self._path = path

@@ -168,13 +168,13 @@ class PeerEntry(NamedTuple):
 class BanEntry(NamedTuple):
     peer_id: str
     until_unix_ns: int | None
-    """None for a permanent ban."""
+    """Expiry time, or None for a permanent ban."""
 
 
 class _Peers(NamedTuple):
     count: int  # type: ignore[assignment]  # JSON key; shadows tuple.count
     peers: tuple[PeerEntry, ...]
-    """Truncated if the full list does not fit in one response."""
+    """The connected peers, truncated if the list does not fit in one response."""
     bans: tuple[BanEntry, ...]
 
 

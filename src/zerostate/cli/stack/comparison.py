@@ -16,7 +16,7 @@ MAX_SHOWN: Final = 20
 """Maximum number of attributes to print. ``--json`` includes all."""
 
 _MIN_SPANS: Final = 10
-"""Sets with fewer spans are too small for a meaningful comparison."""
+"""Minimum number of spans per set for a meaningful comparison."""
 _MAX_COLUMNS: Final = 48
 _MAX_HEADLINE_COLUMNS: Final = 120
 _UNCHANGED: Final = "No operation changed significantly in latency or errors."

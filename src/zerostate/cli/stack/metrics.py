@@ -58,7 +58,7 @@ Values = Sequence[float | None]
 _EIGHTHS: Final = " ▁▂▃▄▅▆▇█"
 
 _PLAIN_S: Final = 1_000
-"""Durations from this length on are formatted as thousands of seconds."""
+"""Threshold in seconds from which durations are formatted with an SI prefix."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +136,7 @@ def draw(
     columns: int,
     write: Callable[[float], str] = number,
 ) -> Iterator[str]:
-    """Yield a bar chart for a single series, or one sparkline for each of several.
+    """Yield a bar chart for a single series, or one sparkline per series.
 
     All series share a scale from 0 to the highest value. `write` formats values.
     """

@@ -36,7 +36,7 @@ class Operation:
     service: str
     name: str
     kind: str
-    """In lower case, such as ``server``."""
+    """Span kind in lower case, such as ``server``."""
     calls: int = 0
     calls_per_second: float = 0.0
     error_ratio: float = 0.0

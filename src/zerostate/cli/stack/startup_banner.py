@@ -22,7 +22,7 @@ from zerostate.units import NS_PER_S
 _log: Final = logging.getLogger(__name__)
 
 PLACEHOLDER: Final = "TOKEN"
-"""Shown instead of a token in output that may be logged."""
+"""Placeholder for the token in output that may be logged."""
 
 _AUTH_LABELS: Final[Mapping[Protection, str]] = {
     "none": "no authentication",

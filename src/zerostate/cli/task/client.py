@@ -46,7 +46,7 @@ TASK_OVERHEAD_S: Final = 120.0
 """Allowance for guild formation, bidding and payment, on top of the task's deadline."""
 
 MAX_WAIT_S: Final = 3600.0
-"""Maximum wait for a result that a node accepts."""
+"""Maximum result timeout that a node accepts."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,18 +39,18 @@ COMPILE_S_PER_MIB: Final = 4
 class TaskOptions:
     module: Path
     args: Sequence[str] = ()
-    """If non-empty, these replace the manifest's arguments."""
+    """Module arguments. If non-empty, they replace those in the manifest."""
     input: Path | None
-    """None means empty input."""
+    """Input file, or None for empty input."""
     files: Sequence[str] = ()
-    """Each as ``PATH`` or ``NAME=PATH``."""
+    """Input files, each as ``PATH`` or ``NAME=PATH``."""
     env: Sequence[str] = ()
-    """Each as ``NAME=VALUE``; merged with the manifest's variables."""
+    """Environment variables as ``NAME=VALUE``, merged with those in the manifest."""
     manifest: Path | None
     """JSON or TOML file with manifest fields."""
     members: int = 1
     deadline_s: float | None = None
-    """Defaults to `default_deadline_s`."""
+    """Task deadline; None selects `default_deadline_s`."""
     queue_s: float = 0.0
     """Maximum wait for a free executor."""
 
@@ -176,7 +176,7 @@ def parse_file_options(values: Iterable[str]) -> dict[str, str]:
 
 
 def variables(values: Iterable[str]) -> dict[str, str]:
-    """Parse ``NAME=VALUE`` values; raise `ConfigError` if one has no ``=``."""
+    """Parse ``NAME=VALUE`` options; raise `ConfigError` for an option without ``=``."""
     env: dict[str, str] = {}
     for text in values:
         name, equals, value = text.partition("=")

@@ -120,9 +120,9 @@ class ReceiptVerdict:
     verdict: "Verdict"
     reasons: tuple[str, ...]
     receipt: "Receipt | None"
-    """None if the receipt is malformed or its signature is invalid."""
+    """The receipt, or None if it is malformed or its signature is invalid."""
     rerun: "RerunVerdict | None"
-    """None if the module was not rerun; see `notes`."""
+    """The re-execution verdict, or None if the module was not rerun; see `notes`."""
     witness: "ReceiptWitness | None" = None
     notes: tuple[str, ...] = ()
     """Caveats and skipped checks; empty if the receipt is contradicted."""

@@ -18,7 +18,7 @@ MAX_OUTPUT_LINES: Final = 3
 _TITLES: Final = ("TASK", "STATE", "PROGRAM", "PRICE", "SUBMITTED", "EXECUTOR")
 
 Line = tuple[str, bool]
-"""``(text, is_error)``."""
+"""An output line as ``(text, is_error)``."""
 
 
 class _Task(NamedTuple):

@@ -11,7 +11,7 @@ from zerostate.verification.traces import Trace
 async def fetch_error_origin(
     query: QueryClient, trace: Trace
 ) -> Mapping[str, object] | None:
-    """Return the error origin; None without errors, or if the stack does not provide it."""
+    """Fetch a trace's error origin; return None if it has no errors or the query is unsupported."""
     if all(span.status != "ERROR" for span in trace.spans):
         return None
     try:

@@ -68,7 +68,7 @@ MAX_RETRY_DELAY_S: Final = 10
 
 _LOG_BATCH_BYTES: Final = 1 << 20
 _LOG_BATCH_RECORDS: Final = 500
-"""With their resources, log batches of this size stay below the request limit of 4 MiB."""
+"""Log records per batch, chosen to keep requests below the 4 MiB limit."""
 
 _PATH: Final = "/v1/traces"
 _LOGS_PATH: Final = "/v1/logs"
@@ -86,7 +86,7 @@ class ImportedFile:
     span_count: int = 0
     log_count: int = 0
     trace_ids: dict[str, None] = field(default_factory=dict)
-    """In order of appearance, at most `MAX_COUNTED_TRACES`."""
+    """Ordered set of the imported trace ids, limited to `MAX_COUNTED_TRACES`."""
     left_out: Counter[tuple[str, str]] = field(default_factory=Counter)
     """Counts of skipped items by kind and reason."""
     failure: Failure | None = None
@@ -246,7 +246,7 @@ def discover_receiver(url: str) -> str:
 
 
 def receiver_from_about(about: object, ui_url: str) -> str:
-    """Return the receiver from ``/api/zs/about`` as seen from here, or raise `QueryError`."""
+    """Return the receiver URL from an ``/api/zs/about`` response, or raise `QueryError`."""
     match about:
         case {"otlpHttp": str(endpoint)} if endpoint:
             host = urlsplit(ui_url).hostname or ""

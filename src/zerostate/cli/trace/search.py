@@ -53,9 +53,9 @@ class Conditions:
     service: str = ""
     operation: str = ""
     tags: tuple[str, ...] = ()
-    """Each as ``key=value``."""
+    """Attribute filters, each as ``key=value``."""
     min_duration: str = ""
-    """Such as ``1.5ms``."""
+    """Minimum span duration, such as ``1.5ms``."""
     max_duration: str = ""
 
     def params(self, start_ns: int, limit: int) -> dict[str, str]:
@@ -94,7 +94,7 @@ class TraceSummary:
     spans: int
     errors: int
     service: str
-    """Service of the root span. This and `name` are empty if the root is missing."""
+    """Service of the root span. `service` and `name` are empty if the root span is missing."""
     name: str
 
     @classmethod
@@ -194,11 +194,11 @@ async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
 
 @final
 class Tail:
-    """Tracks polling results to detect new traces that have stopped changing."""
+    """Poll state for detecting new traces that have stopped changing."""
 
     def __init__(self) -> None:
         self.has_missed = False
-        """Whether the last two polls had no trace in common, so some may have been missed."""
+        """Whether traces may have been missed because the last two polls did not overlap."""
         self._seen: dict[str, TraceSummary] = {}
         self._reported: set[str] = set()
         self._is_first = True
@@ -242,7 +242,7 @@ def _print_all(traces: list[TraceSummary], *, as_json: bool) -> bool:
 
 
 def _go_duration(option: str, text: str) -> str:
-    """Return a duration option in the stricter grammar of the query API."""
+    """Convert a duration option to the Go syntax that the query API requires."""
     if not text:
         return ""
     duration_ns = duration_ns_of(option, text)

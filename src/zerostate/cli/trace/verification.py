@@ -43,7 +43,7 @@ MAX_SETTLEMENTS: Final = 8
 """Maximum number of settlement traces to read. Payer and payee record one each."""
 
 MAX_VALUE_CHARS: Final = 24
-"""Longer table values are elided in the middle. Mismatches are listed in full below it."""
+"""Maximum width of a table value. Mismatched values are also listed in full below the table."""
 
 VERDICT_EXIT_CODES: Final[Mapping[Verdict, int]] = {
     "verified": EXIT_OK,

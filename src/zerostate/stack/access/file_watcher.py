@@ -18,7 +18,7 @@ class FileWatcher:
         every_s: float = POLL_INTERVAL_S,
         clock: Clock | None = None,
     ) -> None:
-        """Record the files' current state. Read them afterwards, so no change is missed."""
+        """Snapshot the files' state. Create the watcher before reading them, to miss no change."""
         self._paths = paths
         self._interval_ns = round(every_s * NS_PER_S)
         self._clock = clock or SystemClock()

@@ -1,4 +1,4 @@
-"""TLS settings. Separate from `certificates`, so that option parsing imports little."""
+"""TLS settings, separate from `certificates` to keep CLI startup fast."""
 
 from dataclasses import dataclass
 from pathlib import Path

@@ -24,7 +24,7 @@ TOKENS_FILE: Final = "tokens.json"
 FORMAT_VERSION: Final = 1
 
 MAX_SECRET_CHARS: Final = 512
-"""Longer secrets are rejected without being hashed."""
+"""Maximum length of a secret. Longer values are rejected without being hashed."""
 
 _SECRET_BYTES: Final = 32
 """Entropy of a secret. 256 bits cannot be brute-forced, so an unsalted hash suffices."""
@@ -34,7 +34,7 @@ _log: Final = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Token:
-    """A stored token. It can verify a secret, but does not reveal it."""
+    """A stored token, which holds only a hash of its secret."""
 
     name: str
     permissions: frozenset[Permission]
@@ -75,7 +75,7 @@ def full_access_token(secret: str) -> Token:
 
 @final
 class Tokens:
-    """The valid tokens: those in the token file, reloaded on change, plus `more`."""
+    """The set of valid tokens: the token file, reloaded on change, plus in-memory tokens."""
 
     def __init__(
         self,

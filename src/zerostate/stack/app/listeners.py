@@ -90,7 +90,7 @@ class Listeners:
 def open_listeners(
     config: StackConfig, pipelines: Configuration
 ) -> Iterator[Listeners]:
-    """Bind all ports, or none if one fails.
+    """Bind all ports; if any bind fails, no socket is left open.
 
     Raises:
         PortInUseError: A port is in use; reports the port and its option.

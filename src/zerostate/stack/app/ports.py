@@ -49,7 +49,8 @@ class ReceiverPort(Port):
 def ui_port_settings(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -> Port:
     """Return the port of the web UI and query API.
 
-    If any port uses TLS, so does this one, with a receiver's certificate if necessary.
+    The port uses TLS if any other port does, with a receiver's certificate if
+    necessary.
     """
     needs_token = config.requires_tokens or not is_loopback(config.host)
     tls = config.tls or next((port.tls for port in receivers if port.tls), None)
@@ -93,7 +94,7 @@ def receiver_ports(
 
 
 def sampling_port(config: StackConfig, file: Configuration, page: Port) -> Port | None:
-    """Return the remote sampling port, if configured. It uses TLS if `page` does."""
+    """Return the remote sampling port, if configured, with the TLS settings of the UI port."""
     for extension in file.extensions:
         if isinstance(extension.settings, RemoteSamplingSettings):
             host, number = extension.settings.http.address

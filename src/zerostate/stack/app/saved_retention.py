@@ -26,7 +26,7 @@ _MB: Final = 10**6
 _DAY_S: Final = 86_400
 
 _SLACK_NS: Final = 300 * NS_PER_S
-"""How long an enforced limit may be exceeded: a few maintenance rounds."""
+"""Grace period before a limit counts as exceeded: a few maintenance rounds."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ def _option(name: str) -> str:
 
 
 def save_retention(config: StackConfig) -> None:
-    """Save the options in the data directory, which must be locked; log a failure."""
+    """Save the retention options in the locked data directory. Failures are only logged."""
     path, options = config.data_dir / RETENTION_FILE, config.retention
     if options is None or config.store or config.read_only:
         return
@@ -112,7 +112,7 @@ def _inferred(data_dir: Path, explicit: Mapping[str, str]) -> dict[str, str]:
 
 
 def _exceeded(data_dir: Path, bounds: StoreBounds) -> Iterator[tuple[str, str]]:
-    """Yield each exceeded limit with twice the amount that is stored."""
+    """Yield ``(option, new value)`` for each exceeded limit; the value is twice the usage."""
     oldest_s = 0.0
     for name, directory, max_bytes in (
         ("max_disk", data_dir, bounds.max_bytes),

@@ -72,11 +72,11 @@ DRAIN_DEADLINE_S: Final = 10.0
 """Maximum time from the first stop signal to process exit."""
 
 _REQUESTS_DRAIN_S: Final = 5.0
-"""The part of that deadline that in-flight requests may use."""
+"""The part of `DRAIN_DEADLINE_S` that is available to in-flight requests."""
 
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
-"""Decoded spans are long-lived and have no cycles. With the default thresholds (700, 10,
-10), the collector would scan them on every batch."""
+"""Garbage collection thresholds. Decoded spans are long-lived and acyclic; with the
+defaults (700, 10, 10), they would be rescanned on every batch."""
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 

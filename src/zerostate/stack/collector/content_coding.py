@@ -11,7 +11,7 @@ CODINGS: Final = ("identity", "gzip", "deflate", "zstd")
 MAX_GZIP_MEMBERS: Final = 16
 """Maximum gzip members or zstd frames per body.
 
-Clients write one; each costs a decompressor and a copy.
+Clients write only one, and each additional member costs a decompressor and a copy.
 """
 
 _MAX_EXPANSION: Final = {"identity": 1, "gzip": 1032, "deflate": 1032, "zstd": 32_768}

@@ -77,7 +77,7 @@ def health_route(
     firing_alerts: Callable[[], int] | None = None,
     warnings: Callable[[], Mapping[str, str]] = dict,
 ) -> Route:
-    """Return the ``GET /healthz`` route, which responds with 503 if `problem` reports one.
+    """Return the ``GET /healthz`` route, which responds with 503 if `problem` returns a reason.
 
     The response includes the number of firing alerts if rules are configured. Alerts
     concern other services and do not affect the status. With `warnings` about corrupt
@@ -101,7 +101,7 @@ def health_route(
 
 
 def readiness_route(problem: Callable[[], str]) -> Route:
-    """Return the ``GET /readyz`` route, whose response format matches a peer's."""
+    """Return the ``GET /readyz`` route, which uses the same response format as a node."""
 
     async def readyz(_request: Request) -> Response:
         if reason := problem():

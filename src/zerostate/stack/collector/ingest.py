@@ -139,7 +139,7 @@ class Ingest:
     async def _store_once(
         self, writer: ProtobufWriter, body: bytes, transport: Transport
     ) -> Accepted:
-        """Store a request, or join the in-flight write of an identical one."""
+        """Store a request, or await the in-flight write of an identical request."""
         key = hash(body)
         if task := self._in_flight.get(key):
             self.ledger.repeated_requests += 1

@@ -10,7 +10,7 @@ from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.serial_executor import BUSY, MAX_WAIT_S, MAX_WAITING
 
 MIN_SLICE_S: Final = 0.001
-"""CPU time below which a loop iteration counts as idle overhead and runs only one job."""
+"""CPU time threshold below which a loop iteration is considered idle and runs only one job."""
 
 MAX_SLICE_S: Final = 0.1
 """Maximum CPU time for consecutive jobs. The last job may overrun it."""
@@ -22,9 +22,9 @@ _Result = TypeVar("_Result")
 class LoopScheduler:
     """FIFO queue of short jobs that run on the event loop.
 
-    In each loop iteration, jobs get as much CPU time as other callbacks used since the
-    previous one. The loop stays responsive, and a flood of new requests cannot starve
-    the queued ones.
+    In each loop iteration, jobs get as much CPU time as other callbacks have used since
+    the previous iteration. The loop stays responsive, and new requests cannot starve
+    queued jobs.
     """
 
     def __init__(

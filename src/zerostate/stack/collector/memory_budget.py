@@ -5,8 +5,7 @@ from contextlib import contextmanager
 from typing import Final, final
 
 MAX_BUFFERED_BYTES: Final = 128 * 1024 * 1024
-"""Total size of the bodies, compressed or not, that both receivers may buffer: eight of
-the maximum size.
+"""Memory budget for request bodies, shared by both receivers: eight maximum-size bodies.
 """
 
 
@@ -44,7 +43,7 @@ class MemoryBudget:
 
 @final
 class Reservation:
-    """One request's part of the budget: its compressed body, its decoded body, or briefly both."""
+    """Memory reserved for one request's compressed body, decompressed body, or briefly both."""
 
     def __init__(self, budget: MemoryBudget) -> None:
         self.count_bytes = 0

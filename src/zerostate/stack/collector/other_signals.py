@@ -46,7 +46,7 @@ class OtherSignals:
     def for_pipelines(
         self, logs: LogWriter | None, redact: Callable[[str], str]
     ) -> "OtherSignals":
-        """Return a view for one receiver, whose log records go to the pipelines `logs`.
+        """Return a per-receiver view that sends log records to the `logs` pipelines.
 
         The pipelines count what is stored, because they may filter or forward records.
         `redact` masks the service names in warnings.
@@ -102,7 +102,7 @@ class OtherSignals:
         return accepted.rejected_spans, accepted.rejected_because or problem
 
     def _warn_once(self, signal: SignalName, services: Iterable[str]) -> bool:
-        """Log a warning for each service not seen before, and return whether there was one."""
+        """Log a warning once per service, and return whether any warning was logged."""
         new = {(signal, service) for service in services} - self._warned
         if not new or len(self._warned) >= MAX_SERVICES:
             return False

@@ -36,7 +36,7 @@ class ReceiveSlots:
         contended_timeout_s: float = CONTENDED_TIMEOUT_S,
         max_wait_s: float = MAX_WAIT_S,
     ) -> None:
-        """While other calls are waiting, a slot is held for at most `contended_timeout_s`."""
+        """Create the limiter. `contended_timeout_s` applies while other calls are waiting."""
         self._free = count
         self._waiting: list[asyncio.Future[None]] = []
         self._held_since_s: dict[asyncio.Timeout, float] = {}

@@ -1,4 +1,4 @@
-"""Storage limits. Separate from the store, so that option parsing imports little."""
+"""Storage limits, separate from the store to keep CLI startup fast."""
 
 from dataclasses import dataclass, replace
 
@@ -23,8 +23,8 @@ class StoreBounds:
     """Span count at which a memtable is sealed. At most half of `max_spans`."""
 
     generation_bytes: int = 64 * 1024 * 1024
-    """Request bytes at which a memtable is sealed. At most half of `max_bytes`. The active
-    memtable and up to three full ones are held in memory, decoded."""
+    """Total request size at which a memtable is sealed. At most half of `max_bytes`.
+    The active memtable and up to three sealed memtables are held in memory, decoded."""
 
     def of_logs(self) -> "StoreBounds":
         """Return the limits for the log store."""

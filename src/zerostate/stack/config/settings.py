@@ -61,9 +61,9 @@ class StackConfig:
     """The retention limits."""
 
     retention: Mapping[str, str] | None = None
-    """The retention options given, as arguments of `store_bounds`. Unless None, they
-    override those saved in `data_dir`, are saved in turn, and the result replaces
-    `bounds`."""
+    """Explicit retention options, as keyword arguments of `store_bounds`. If not None,
+    they are merged over the options saved in `data_dir`; the result is saved and
+    replaces `bounds`."""
 
     read_only: bool = False
     """Serve queries only, and change no file in `data_dir`."""
@@ -174,9 +174,9 @@ class StackUrls:
 
 
 def explicit_retention(**options: str) -> dict[str, str]:
-    """Return `StackConfig.retention` for the options as typed.
+    """Convert command-line retention options to a `StackConfig.retention` mapping.
 
-    Empty ones are omitted, and ``default`` becomes empty, which resets the saved value.
+    Empty options are omitted. ``default`` maps to "", which resets the saved value.
     """
     return {
         name: "" if text.strip().lower() == "default" else text

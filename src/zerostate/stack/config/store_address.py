@@ -1,4 +1,4 @@
-"""Parsing of ClickHouse URLs. Separate from the store, so that it imports little."""
+"""Parsing of ClickHouse URLs, separate from the store to keep CLI startup fast."""
 
 from dataclasses import dataclass, field
 from typing import Final

@@ -22,10 +22,10 @@ _UNQUOTED: Final = re.compile(r"^[\s-]*([\w.]+):\s*\{(?!\s*[\w.]+:\s)")
 
 _TAB: Final = re.compile(r"^ *\t")
 _SYNTAX_SPACE: Final = re.compile(r"(?:^|^-|^[\w.]+:)[^\0-\x7f]|[^\0-\x7f](?:#|$)")
-"""A non-ASCII space where YAML would have taken an ordinary one as syntax."""
+"""A non-ASCII space in a position where an ASCII space would be YAML syntax."""
 
 _MAX_DIAGNOSED_CHARS: Final = 100_000
-"""Finding the invisible cause of a syntax error parses the text up to 18 times."""
+"""Size limit for diagnosing invisible characters, which parses the text up to 18 times."""
 
 _NULL: Final = "tag:yaml.org,2002:null"
 
@@ -57,7 +57,7 @@ class YamlDocument:
             self._check_unquoted(text)
 
     def error(self, node: yaml.Node | None, problem: str) -> ConfigError:
-        """Return the error for a problem with `node`, naming any invisible character."""
+        """Build a `ConfigError` located at `node` that names any invisible character in it."""
         if isinstance(node, yaml.ScalarNode) and describe_invisible(node.value):
             problem += f"; it contains the {describe_invisible(node.value)}"
         return ConfigError(self.place(node) + problem)
@@ -69,7 +69,7 @@ class YamlDocument:
         )
 
     def line(self, node: yaml.Node) -> int:
-        """Return the number of the line on which `node` starts, from 1."""
+        """Return the 1-based line number on which `node` starts."""
         return bisect_right(self._line_starts, node.start_mark.index) + 1
 
     def is_null(self, node: yaml.Node) -> bool:
@@ -178,8 +178,8 @@ class YamlDocument:
 def _invisible_cause(text: str) -> int | None:
     """Return the index of an invisible character that breaks the syntax, if any.
 
-    The parser may fail lines later, and such characters are harmless in comments and
-    values. So this bisects over how many of them can be kept while the text still parses.
+    The parser may fail several lines later, and such characters are harmless in
+    comments and values, so the culprit is found by bisection.
     """
     indexes = [index for index, char in enumerate(text) if is_invisible(char)]
     if not indexes or len(text) > _MAX_DIAGNOSED_CHARS:

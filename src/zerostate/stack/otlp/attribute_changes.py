@@ -35,16 +35,16 @@ class RewriteRules(Protocol):
     """Replacement rules for the parts of a request. Results must be deterministic."""
 
     def attribute(self, attribute: KeyValue) -> tuple[str, KeyValue | None]:
-        """Return a mark (empty for none) and the replacement; None removes it."""
+        """Return the action taken ("" for none) and the new attribute, or None to remove it."""
 
     def body(self, body: AnyValue) -> tuple[Marks, AnyValue]:
-        """Return marks and the replacement for the body of a log record."""
+        """Return the actions taken and the new body of a log record."""
 
     def text(self, text: str) -> str:
         """Return the replacement for a text field, such as a name."""
 
     def summary(self, marks: Marks) -> Attributes:
-        """Return the attributes to add for `marks`."""
+        """Return the attributes that summarise the actions in `marks`."""
 
 
 @final
@@ -57,7 +57,7 @@ class RequestRewriter:
         self._texts: dict[str, str] = {}
 
     def apply(self, request: bytes, signal: PipelineSignal) -> bytes:
-        """Return the rewritten request, without unknown fields, which no rule can check."""
+        """Return the rewritten request. Unknown fields are dropped, as rules cannot inspect them."""
         message = parse_request(request, signal)
         message.DiscardUnknownFields()
         for group in _groups(message, signal):
@@ -177,7 +177,7 @@ def edit_resources(
 def edit_span(
     span: bytes, attributes: Attributes, edit_nested: AttributeEdit | None
 ) -> bytes:
-    """Return a ``Span`` with new attributes, and those of events and links edited."""
+    """Replace a serialized span's attributes, and apply `edit_nested` to its events and links."""
     message = trace_pb2.Span.FromString(span)
     del message.attributes[:]
     message.attributes.extend(encode_attributes(attributes))

@@ -18,7 +18,7 @@ from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
 
 
 class Spans(NamedTuple):
-    """Span columns. Those up to `status_end` are offsets into `Columns.data`."""
+    """Span columns. The fields up to `status_end` are offsets into `Columns.data`."""
 
     begin: Numbers
     """Start of the ``Span`` message."""
@@ -49,7 +49,7 @@ class Spans(NamedTuple):
 
 
 class Events(NamedTuple):
-    """Event columns. Those up to `name_end` are offsets."""
+    """Event columns. The fields up to `name_end` are offsets into `Columns.data`."""
 
     time: Numbers
     name: Numbers
@@ -59,7 +59,7 @@ class Events(NamedTuple):
 
 
 class Links(NamedTuple):
-    """Link columns. Those up to `flags` are offsets."""
+    """Link columns. The fields up to `flags` are offsets into `Columns.data`."""
 
     trace_id: Numbers
     span_id: Numbers
@@ -109,7 +109,7 @@ class Requests:
         )
 
     def times(self, offsets: Numbers, fallback: Numbers) -> Numbers:
-        """Return the timestamps at `offsets`, using those at `fallback` for unset ones."""
+        """Return the timestamps at `offsets`, or at `fallback` where they are unset."""
         times = self.values(offsets, "<u8")
         if times.all():
             return times
@@ -225,7 +225,7 @@ class Concatenation:
     def rows(
         self, parts: Sequence[Numbers], offset_columns: int = len(Extents._fields)
     ) -> Numbers:
-        """Concatenate columns, rebasing the first `offset_columns` of them."""
+        """Concatenate column arrays, rebasing the first `offset_columns` columns."""
         joined = np.concatenate(parts, axis=1)
         joined[:offset_columns] += np.repeat(
             self._bases, [part.shape[1] for part in parts]

@@ -12,7 +12,7 @@ _FORMAT_VERSION: Final = 1
 """Version of the packed format. Increment it when the columns change."""
 
 _DTYPE: Final = np.dtype("<u4")
-"""32 bits suffice: receivers limit requests to far less than 4 GiB, and OTLP counts are uint32."""
+"""Column type. 32 bits suffice: requests are far below 4 GiB, and OTLP counts are uint32."""
 
 _ROWS: Final = {
     "spans": len(Spans._fields),
@@ -53,7 +53,7 @@ def pack_columns(columns: Columns) -> bytes:
 
 
 def unpack_columns(packed: bytes, body: bytes) -> Columns | None:
-    """Restore the columns of the request `body`, or return None for another format version."""
+    """Restore the columns of the request `body`; return None if the format version differs."""
     rows = _Rows(packed)
     [[layout, resource_count]] = rows.next(1).tolist()
     if layout != _FORMAT_VERSION:

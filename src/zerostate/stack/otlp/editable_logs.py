@@ -65,7 +65,8 @@ class LogEntry:
 def decode_entries(request: bytes) -> list[LogEntry]:
     """Return the records of a validated ``ExportLogsServiceRequest``.
 
-    Malformed ids are cleared, as in the store: other receivers reject the whole request.
+    Malformed ids are cleared, as in the store, because downstream receivers would
+    reject the whole request.
     """
     entries = []
     for group in parse_request(request, "logs").resource_logs:

@@ -17,8 +17,7 @@ from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
 from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 Counts: TypeAlias = tuple[int, int, str]
-"""Accepted items, items rejected for malformed ids, and a message for the client (the
-reason for the first rejection, or that the request had no items).
+"""Accepted count, count rejected for malformed ids, and a message for the client.
 """
 
 _Decoded = TypeVar("_Decoded")

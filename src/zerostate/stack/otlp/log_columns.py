@@ -15,7 +15,7 @@ from zerostate.stack.otlp.protobuf_decode import value_of
 
 
 class Records(NamedTuple):
-    """Log record columns. Those up to `event_name_end` are offsets."""
+    """Log record columns. The fields up to `event_name_end` are offsets into the request data."""
 
     time: Numbers
     observed: Numbers

@@ -56,7 +56,7 @@ def decode_logs(
 
 
 def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
-    """Return a request in which records without any time were observed at `arrival_ns`.
+    """Set the observed time of records that have no timestamp to `arrival_ns`.
 
     The time is written into the request so that it survives a replay of the write-ahead
     log. A request that needs no change, or is malformed, is returned as it is.

@@ -17,9 +17,8 @@ from google.protobuf.message_factory import GetMessageClass
 def repair_utf8(body: bytes, request: str) -> bytes:
     """Return `body` with invalid UTF-8 replaced by U+FFFD.
 
-    `request` is the fully qualified name of its message type. Raises ``DecodeError`` if
-    `body`
-    is malformed in another way.
+    `request` is the fully qualified name of the message type. Raises ``DecodeError`` if
+    `body` is otherwise malformed.
     """
     message = _lenient(request).FromString(body)
     _repair(message)

@@ -39,7 +39,7 @@ def export_response_json(rejected_spans: int, message: str) -> bytes:
 
 
 def status_protobuf(code: int, message: str) -> bytes:
-    """Return a ``google.rpc.Status`` with a code of ``google/rpc/code.proto``."""
+    """Encode a ``google.rpc.Status``. The codes are defined in ``google/rpc/code.proto``."""
     status: bytes = RpcStatus(code=code, message=message).SerializeToString()
     return status
 

@@ -10,13 +10,13 @@ from zerostate.stack.otlp.json_fields import UINT64_MAX
 
 
 def latest_timestamp_ns(traces: bytes, logs: bytes) -> int:
-    """Return the latest timestamp in both requests, or 0 if there is none."""
+    """Return the latest timestamp in a trace request and a log request, or 0 if there is none."""
     fields = _time_fields(TracesData.FromString(traces), LogsData.FromString(logs))
     return max((getattr(message, name) for message, name in fields), default=0)
 
 
 def shift_timestamps(traces: bytes, logs: bytes, offset_ns: int) -> tuple[bytes, bytes]:
-    """Return both requests with `offset_ns` added to every timestamp that is set."""
+    """Add `offset_ns` to every non-zero timestamp of a trace request and a log request."""
     traces_data, logs_data = TracesData.FromString(traces), LogsData.FromString(logs)
     for message, name in _time_fields(traces_data, logs_data):
         # Zero means unset, as in the end time of an unfinished span.

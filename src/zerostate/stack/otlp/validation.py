@@ -27,7 +27,7 @@ _SURROGATES: Final = re.compile("[\ud800-\udfff]")
 
 
 def valid_text(text: str) -> str:
-    """Replace lone surrogates, which truncated strings often end with, by U+FFFD.
+    """Replace lone surrogates, which are common in truncated strings, with U+FFFD.
 
     This matches how ``bytes.decode(errors="replace")`` treats invalid UTF-8.
     """

@@ -14,7 +14,7 @@ from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.units import NS_PER_S
 
 READ_PER_S: Final = 10
-"""Requests inspected per second, at a cost of about 10 ms. Counts are extrapolated from them."""
+"""Maximum requests decoded per second (about 10 ms of work); counts are extrapolated."""
 
 MAX_OPERATIONS: Final = 10_000
 
@@ -43,7 +43,7 @@ class AdaptiveSampling:
         clock: Clock | None = None,
         redact: Callable[[str], str] = str,
     ) -> None:
-        """Create an estimator that never reports operations whose names `redact` changes."""
+        """Create an estimator. Operations whose names `redact` would mask are never reported."""
         self._redact = redact
         self._settings = settings
         self._clock = clock or SystemClock()

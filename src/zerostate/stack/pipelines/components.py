@@ -100,7 +100,7 @@ STORE: Final = Kind(NoSettings)
 """The exporter that writes to the local store."""
 
 SPAN_METRICS: Final = Kind(NoSettings, supports_logs=False)
-"""The connector that counts spans which a sampler keeps out of the store."""
+"""The connector that computes span metrics before sampling."""
 
 FILE_STORAGE: Final = Kind(FileStorageSettings)
 
@@ -140,7 +140,7 @@ KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
 }
 
 BUILT_IN_PROCESSORS: Final = frozenset({"adaptive_sampling", "batch"})
-"""Processors whose function is built into the stack."""
+"""Processors whose functionality is built into the stack."""
 
 METRICS_CONNECTORS: Final = frozenset(
     {"servicegraph", "service_graph", "spanmetrics", "span_metrics"}

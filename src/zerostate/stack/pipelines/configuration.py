@@ -72,7 +72,7 @@ def _default_pipeline(signal: PipelineSignal) -> Pipeline:
 DEFAULT: Final = Configuration(
     (_default_pipeline("traces"),), log_pipelines=(_default_pipeline("logs"),)
 )
-"""The configuration without a file, which stores all spans and log records unchanged."""
+"""The default configuration, which stores all spans and log records unchanged."""
 
 
 def read_configuration(
@@ -203,7 +203,7 @@ class _ConfigParser:
         )
 
     def _log_pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
-        """Return a logs pipeline, or None if it is disabled with a warning."""
+        """Parse a logs pipeline; warn and return None if it has to be disabled."""
         entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
         exporters = self._resolve(entries, "exporters", "exporters", "connectors")
         receivers = self._resolve(entries, "receivers", "receivers", "connectors")
@@ -217,7 +217,7 @@ class _ConfigParser:
         return Pipeline(name, receivers, processors, exporters, "logs")
 
     def _pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
-        """Return a traces pipeline; without exporters if it has only metrics connectors."""
+        """Parse a traces pipeline. Metrics connectors are not included in its exporters."""
         entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
         receivers = self._resolve(entries, "receivers", "receivers", "connectors")
         processors = self._resolve(entries, "processors", "processors")
@@ -247,7 +247,7 @@ class _ConfigParser:
     def _with_span_metrics(
         self, pipelines: tuple[Pipeline, ...]
     ) -> tuple[Pipeline, ...]:
-        """Run ``spanmetrics`` where it precedes sampling; drop other metrics pipelines."""
+        """Attach ``spanmetrics`` to unsampled pipelines, and drop those left without exporters."""
         is_sampled = any(
             _stores(pipe.exporters) and _samples(pipe) for pipe in pipelines
         )

@@ -1,7 +1,7 @@
 """Free-space checks for on-disk queues and spools.
 
-They must not fill the disk, because SQLite needs space in its write-ahead log even to
-delete.
+Queues and spools must not fill the disk, because SQLite needs write-ahead log space
+even to delete rows.
 """
 
 import shutil

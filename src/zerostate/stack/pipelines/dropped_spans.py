@@ -57,14 +57,14 @@ class DroppedSpans:
     def __init__(
         self, clock: Clock | None = None, redact: Callable[[str], str] = str
     ) -> None:
-        """`redact` masks names, because spans may be dropped before they are redacted."""
+        """Create an empty buffer. `redact` masks the names of spans dropped before redaction."""
         self._redact = redact
         self._clock = clock or SystemClock()
         self._groups: deque[_Group] = deque()
         self._count = 0
 
     def note(self, component: str, reason: str, spans: Batch) -> None:
-        """Record the most recent of `spans`. Log records are ignored; the caller counts them."""
+        """Record the last spans of a dropped batch. Log batches are ignored."""
         if isinstance(spans, LogBatch):
             return
         last = spans[-MAX_DROPPED_SPANS:]

@@ -23,7 +23,7 @@ class DeliveryTracker:
 
     @contextmanager
     def track(self, request: bytes) -> Iterator[set[int]]:
-        """Yield the indices of the consumers that have `request`, for the caller to extend.
+        """Yield the mutable set of indices of the consumers that have accepted `request`.
 
         If the block raises, the set is retained for the retry.
         """

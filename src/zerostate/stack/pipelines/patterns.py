@@ -18,7 +18,7 @@ def compile_patterns(setting: str, strings: Iterable[str]) -> list[Pattern]:
 
 
 def matches_any(patterns: Iterable[Pattern], text: str) -> bool:
-    """Return whether a pattern matches somewhere in `text`."""
+    """Return whether any of the patterns matches a substring of `text`."""
     # With bytes, the library does not convert match offsets back to characters.
     data = text.encode()
     return any(pattern.search(data) for pattern in patterns)

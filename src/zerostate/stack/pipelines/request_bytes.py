@@ -53,9 +53,8 @@ def encode_spans(
 ) -> bytes:
     """Build an ``ExportTraceServiceRequest`` from the spans at `locations` in `data`.
 
-    `resources` and `scopes` are serialized without their spans. `replaced` holds
-    replacement
-    ``Span`` messages by row.
+    `resources` and `scopes` are serialized without their spans. `replaced` maps rows to
+    replacement ``Span`` messages.
     """
     request: list[bytes] = []
     runs = zip(*(column.tolist() for column in _runs(locations, replaced)), strict=True)
@@ -76,7 +75,7 @@ def encode_spans(
 def _runs(
     locations: SpanLocations, replaced: Mapping[int, bytes]
 ) -> tuple[Numbers, ...]:
-    """Merge adjacent spans into runs, each with the size of its first span."""
+    """Merge adjacent spans into runs, recording the size of each run's first span."""
     row, start, stop = locations.row, locations.begin, locations.stop
     size = stop - start
     # Each message is preceded by its tag and length.

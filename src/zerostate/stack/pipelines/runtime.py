@@ -110,7 +110,7 @@ class Pipelines:
         return Entry(self._starts_of(receiver, "traces"))
 
     def log_entry(self, receiver: str) -> LogWriter | None:
-        """Return a writer that feeds the logs pipelines of `receiver`, or None if it has none."""
+        """Return a writer for the logs pipelines of `receiver`, or None if there are none."""
         starts = self._starts_of(receiver, "logs")
         return Entry(starts, "logs") if starts else None
 

@@ -16,7 +16,8 @@ from zerostate.stack.pipelines.processors.redaction import (
 def name_redactor(pipelines: Iterable[Pipeline]) -> Callable[[str], str]:
     """Return a function that masks the blocked values of all redaction processors.
 
-    It is for span and service names that the stack reports outside of any pipeline.
+    The function is applied to span and service names that the stack reports outside of
+    any pipeline.
     """
     settings = {
         processor.id: processor.settings
@@ -35,7 +36,7 @@ def name_redactor(pipelines: Iterable[Pipeline]) -> Callable[[str], str]:
 
 
 def spool_errors(pipeline: Pipeline) -> Iterator[str]:
-    """Yield an error for each redaction that follows a processor with a spool."""
+    """Yield an error for each redaction processor that follows a spooling processor."""
     for spooling, later in _after_spool(pipeline):
         if _is_redaction(later):
             yield (
@@ -45,7 +46,7 @@ def spool_errors(pipeline: Pipeline) -> Iterator[str]:
 
 
 def bypass_warnings(pipelines: Sequence[Pipeline]) -> Iterator[str]:
-    """Yield a warning for each exporter or spool that receives data removed elsewhere."""
+    """Yield a warning for each exporter or spool that receives data redacted elsewhere."""
     redacted = {
         pipeline.signal
         for pipeline in pipelines

@@ -56,7 +56,7 @@ class SpanBatch:
 
     @classmethod
     def decode(cls, body: bytes) -> tuple["SpanBatch | None", Accepted]:
-        """Decode an ``ExportTraceServiceRequest`` into a batch, or None if empty, and counts.
+        """Decode an ``ExportTraceServiceRequest`` into a batch (None if empty) and span counts.
 
         Raises:
             OtlpDecodeError: `body` is not a valid request.
@@ -95,7 +95,7 @@ class SpanBatch:
 
     @property
     def decoded_columns(self) -> Columns | None:
-        """The columns of exactly these spans, or None if that would require decoding."""
+        """The columns of the selected spans only, or None if they would have to be decoded."""
         if isinstance(self._source, Columns) and len(self._source) == len(self.rows):
             return self._source
         return None
@@ -184,7 +184,7 @@ class SpanBatch:
     def with_trace_states(
         self, arguments: Numbers, change: Callable[[str, Any], str]
     ) -> "SpanBatch":
-        """Apply `change` to the tracestate and the argument of each span."""
+        """Return a copy with each span's tracestate set to ``change(tracestate, argument)``."""
         states, changed = self.trace_states(), cache(change)
         data, replaced = self.columns.data, {}
         for row, begin, stop, number, argument in zip(
@@ -219,7 +219,7 @@ class SpanBatch:
 
     @cached_property
     def _pairs(self) -> tuple[Numbers, AttributeOffsets]:
-        """Each attribute's dictionary index, and the distinct attributes."""
+        """The dictionary-encoded attributes: an index per attribute, and the distinct values."""
         return AttributeOffsets.distinct(self.columns.data, *self.columns.attributes)
 
     def _candidates_for(self, key: bytes) -> Numbers:

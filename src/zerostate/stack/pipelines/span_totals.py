@@ -16,10 +16,11 @@ from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.span_metrics import MAX_DURATION_NS, OTHER_OPERATIONS
 
 MAX_SERIES: Final = 4_000
-"""Twice the limit of ``/metrics``. A service gets at most half of those that are free."""
+"""Maximum number of series: twice the limit of ``/metrics``. A single service may use
+at most half of the remaining capacity."""
 
 _MAX_PARTS: Final = 256
-"""Number of batches whose rollups are merged at once."""
+"""Number of per-batch rollups that triggers a merge."""
 
 
 @final

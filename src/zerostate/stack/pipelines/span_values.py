@@ -26,7 +26,7 @@ class SpanValues:
         return SpanValues(self.numbers, [change(value) for value in self.distinct])
 
     def where(self, predicate: Callable[[AnyValue], bool]) -> Numbers:
-        """Return whether each span's value satisfies `predicate`."""
+        """Return a mask of the spans whose value satisfies `predicate`."""
         matches = np.array([predicate(value) for value in self.distinct], bool)
         result: Numbers = matches[self.numbers]
         return result
@@ -34,7 +34,7 @@ class SpanValues:
     def against(
         self, other: "SpanValues", predicate: Callable[[AnyValue, AnyValue], bool]
     ) -> Numbers:
-        """Return whether each span's values in `self` and `other` satisfy `predicate`."""
+        """Return a mask of the spans whose values in `self` and `other` satisfy `predicate`."""
         combined = self.numbers * len(other.distinct) + other.numbers
         pairs, inverse = np.unique(combined, return_inverse=True)
         matches = [

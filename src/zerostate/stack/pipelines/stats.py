@@ -69,7 +69,7 @@ class PipelineAccount:
 
     @property
     def queued(self) -> int:
-        """Spans that processors have buffered or are forwarding from their buffers."""
+        """Number of spans that processors have buffered or are forwarding from their buffers."""
         return self._held + self._released
 
     def is_balanced(self) -> bool:
@@ -125,7 +125,7 @@ class PipelineAccount:
             request.released += count
 
     def _settle(self, count: int) -> int:
-        """Settle up to `count` released spans and return the settled count."""
+        """Deduct up to `count` spans from the released spans in flight; return the number deducted."""
         request = _current()
         earlier = count if request is None else min(count, request.released)
         if request:
@@ -150,7 +150,7 @@ class PipelineAccount:
 
 @final
 class ExporterAccount:
-    """Counters of one exporter, which has accepted ``sent + dropped + queued`` spans.
+    """Counters of one exporter. The number of accepted spans is ``sent + dropped + queued``.
 
     Attributes:
         id: The exporter id.

@@ -10,7 +10,7 @@ from zerostate.stack.store.sampling_weight import (
 )
 
 _MAX_MEMBERS: Final = 32
-"""The limit of W3C Trace Context."""
+"""Maximum number of tracestate list members (W3C Trace Context)."""
 
 _RANDOMNESS: Final = re.compile(
     r"(?:^|,)[ \t]*ot=(?:[^,]*;)?rv:([0-9a-f]{14})(?:;|[ \t]*(?:,|$))"
@@ -18,13 +18,13 @@ _RANDOMNESS: Final = re.compile(
 
 
 def randomness_of(trace_state: str) -> int | None:
-    """Return the explicit randomness, which replaces that of the trace id."""
+    """Return the tracestate's explicit randomness value (``rv``), or None if it is absent."""
     match = _RANDOMNESS.search(trace_state)
     return int(match[1], 16) if match else None
 
 
 def raised_to(trace_state: str, threshold: int) -> str:
-    """Record a consistent sampling decision, which only the highest threshold affects."""
+    """Return `trace_state` with its rejection threshold raised to at least `threshold`."""
     threshold = min(threshold, THRESHOLD_RANGE - 1)
     if threshold <= threshold_of(trace_state):
         return trace_state
@@ -37,7 +37,7 @@ def raised_to(trace_state: str, threshold: int) -> str:
 
 
 def thinned(trace_state: str, probability: float) -> str:
-    """Record a decision that is independent of earlier ones, so probabilities multiply."""
+    """Return `trace_state` with its sampling probability multiplied by `probability`."""
     if probability >= 1:
         return trace_state
     kept = round((THRESHOLD_RANGE - threshold_of(trace_state)) * probability)

@@ -13,8 +13,8 @@ _QUERY_PREFIXES: Final = ("/api/", "/tempo/")
 class CancelOnDisconnect:
     """Middleware that cancels the handler of a GET query when its client disconnects.
 
-    Navigating in the web UI abandons queries, and one over millions of spans occupies
-    all cores for seconds.
+    Navigating in the web UI abandons queries, and a query over millions of spans
+    occupies all cores for seconds.
     """
 
     def __init__(self, app: ASGIApp) -> None:

@@ -13,8 +13,8 @@ from uvicorn.server import ServerState
 from zerostate.stack.server.descriptors import DescriptorBudget
 
 HEAD_TIMEOUT_S: Final = 30.0
-"""Timeout for the request headers, from the connection or their first byte. Browsers
-preconnect, and wait about 10 s."""
+"""Timeout for reading request headers, measured from the connect or their first byte.
+Browsers keep preconnected sockets idle for about 10 s."""
 
 TLS_SHUTDOWN_TIMEOUT_S: Final = 1.0
 """Timeout for the TLS shutdown handshake. Idle clients never complete it, and would hold
@@ -33,7 +33,7 @@ class ConnectionTracker(ServerState):
     """
 
     def __init__(self, descriptors: DescriptorBudget) -> None:
-        """`descriptors` may be shared with other servers."""
+        """Create a tracker. The `descriptors` budget may be shared with other servers."""
         super().__init__()
         self._descriptors = descriptors
 

@@ -9,8 +9,8 @@ from threading import Semaphore
 from typing import Final
 
 CPU_LIMITER: Final = Semaphore(2)
-"""Held during CPU-bound work. There are two slots, so that a small query need not wait for
-a large one. Never acquire it on an event loop."""
+"""Semaphore for CPU-bound work, with two slots so that a large query does not block
+small queries. Never acquire it on an event loop."""
 
 _SWITCH_INTERVAL_S: Final = 0.0005
 """The GIL switch interval; a tenth of Python's default."""

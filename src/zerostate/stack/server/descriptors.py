@@ -8,7 +8,7 @@ import resource
 from typing import Final, final
 
 MAX_OPEN: Final = 32_768
-"""Upper limit regardless of the rlimit, since an idle connection uses about 8 KiB."""
+"""Maximum number of descriptors regardless of the rlimit; an idle connection uses about 8 KiB."""
 
 RESERVED: Final = 512
 """Descriptors reserved for the store's files, and for connections that arrive before idle
@@ -45,7 +45,7 @@ class DescriptorBudget:
         return cls(hard)
 
     def count_excess(self) -> int:
-        """Return by how many descriptors the connection budget is exceeded, or 0."""
+        """Return the number of descriptors in use beyond the connection budget, or 0."""
         try:
             lowest_free = os.open(os.devnull, os.O_RDONLY)
         except OSError as error:

@@ -8,7 +8,7 @@ from starlette.datastructures import Headers
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 LINGER_S: Final = 10.0
-"""Timeout for draining a request body. Exporters have given up by then."""
+"""Timeout for draining a request body, equal to the default OTLP exporter timeout."""
 
 
 @final

@@ -82,7 +82,7 @@ class WebServer(uvicorn.Server):
     @override
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Install no signal handlers; the process has one for all of its servers."""
+        """Skip uvicorn's signal handlers; the process handles signals for all of its servers."""
         yield
 
     @override
@@ -96,7 +96,7 @@ class WebServer(uvicorn.Server):
         self.ready.set()
 
     async def _listen_tls(self) -> None:
-        """Listen like uvicorn, but with a shorter handshake timeout than its 60 s."""
+        """Start a TLS listener with a shorter handshake timeout than uvicorn's 60 s."""
 
         def connection() -> Connection:
             return Connection(

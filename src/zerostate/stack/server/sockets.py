@@ -21,7 +21,7 @@ IPV4: Final = 4
 
 
 def listen_on_all(host: str, ports: Mapping[str, int]) -> list[socket.socket]:
-    """Listen on all `ports` of `host`, or on none if one fails.
+    """Bind all `ports` of `host`; if any bind fails, no socket is left open.
 
     Args:
         host: An IP address or ``localhost``.

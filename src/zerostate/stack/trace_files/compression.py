@@ -59,7 +59,7 @@ def _read_available(stream: IO[bytes], size: int) -> bytes:
 
 @final
 class Rewindable(io.RawIOBase):
-    """A stream that keeps what has been read until `release` is called."""
+    """A stream that buffers the bytes read, so that it can be rewound, until `release`."""
 
     def __init__(self, stream: IO[bytes]) -> None:
         self._stream = stream

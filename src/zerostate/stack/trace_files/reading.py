@@ -45,13 +45,13 @@ _MIN_BATCH_BYTES: Final = 1 << 20
 """Small protobuf messages are batched up to this size before decoding."""
 
 _MAX_FRAGMENT_BYTES: Final = 32 << 20
-"""How far to search a binary file for its first complete message."""
+"""Maximum number of bytes to search for the first complete message in a binary file."""
 _MAX_CANDIDATES: Final = 100
-"""Maximum number of messages without data to try while looking for the first real one."""
+"""Maximum number of empty candidate messages to try during resynchronisation."""
 _FRAME_START: Final = re.compile(rb'(?s)(?=\x00...(?:\x0a|\{"|\x28\xb5\x2f\xfd))')
 """The length prefix and first bytes of a protobuf, JSON or zstd message below 16 MiB."""
 _HOLE: Final = bytes(8)
-"""Truncating a file under its writer, as logrotate can, leaves leading zero bytes."""
+"""Prefix of a file that was truncated while open for writing, for example by logrotate."""
 
 _REQUEST_START: Final = re.compile(r'\{\s*"resource(?:Spans|Logs|Metrics)"')
 _JSON_START: Final = re.compile(r"\s*[\[{]")
@@ -220,7 +220,7 @@ def _read_text(text: IO[str]) -> Iterator[Portion]:
 
 
 def _is_json_lines(leading: list[tuple[int, str]]) -> bool:
-    """Return whether the second of up to three lines is a top-level trace document."""
+    """Detect JSON Lines by checking whether the second line is a complete trace document."""
     second, third, *_ = [line.lstrip() for _, line in leading[1:]] + ["", ""]
     if third.startswith((",", "]", "}")):
         return False

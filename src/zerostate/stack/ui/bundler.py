@@ -36,11 +36,11 @@ const $later = (name) => Promise.resolve(name).then($need);
 def bundle(
     modules: Mapping[str, str], entry: str, *, is_continuation: bool = False
 ) -> str:
-    """Bundle `modules`, source code by path, into a script that runs `entry`.
+    """Bundle `modules`, a mapping of paths to source code, into a script that runs `entry`.
 
     Circular imports are not supported. With `is_continuation`, the bundle reuses the
-    loader of
-    one that has already run as a classic script, and may import its modules.
+    loader of an earlier bundle that ran as a classic script, and may import that
+    bundle's modules.
     """
     parts = [
         f'"{path}"() {{\n{_body(path, text)}\n}},\n' for path, text in modules.items()

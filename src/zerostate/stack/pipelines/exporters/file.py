@@ -86,7 +86,7 @@ class FileExporter:
             raise ConfigError(problem) from error
 
     def add_account(self, account: ExporterAccount) -> None:
-        """Write the signal of `account` to the same file."""
+        """Register the counters for an additional signal that is written to this file."""
         self._accounts[account.signal] = account
 
     async def consume(self, spans: Batch) -> None:

@@ -78,7 +78,7 @@ class OtlpHttpSettings:
 
     @property
     def urls(self) -> dict[str, str]:
-        """The destination of each signal that has one."""
+        """The destination URL of each configured signal."""
         explicit = {"traces": self.traces_endpoint, "logs": self.logs_endpoint}
         return {
             signal: url or f"{self.endpoint.rstrip('/')}/v1/{signal}"

@@ -51,7 +51,7 @@ class QueueFile:
         """Ids of requests whose deletion is pending or has failed."""
 
     def totals(self) -> tuple[int, QueuedRequest]:
-        """Return the request count, and the highest id with the total spans and bytes."""
+        """Return the request count and a summary: highest id, total spans and total bytes."""
         count, *sums = self._file.read(
             lambda db: db.execute(
                 "select count(*), ifnull(max(id), 0), ifnull(sum(span_count), 0), "

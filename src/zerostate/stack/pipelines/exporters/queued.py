@@ -165,7 +165,7 @@ class QueuedExporter:
         await self._changed.wait()
 
     async def _persist(self, pending: _PendingWrite) -> None:
-        """Write a request to disk, group-committing it with concurrent ones."""
+        """Write a request to disk, in a group commit with concurrent requests."""
         self._pending_writes.append(pending)
         async with self._write_lock:
             if pending in self._pending_writes:
@@ -203,7 +203,7 @@ class QueuedExporter:
                 self._waiting.extendleft(reversed(requests))
 
     async def _dequeue(self) -> list[QueuedRequest]:
-        """Wait for queued requests and return the next group to send as one."""
+        """Wait for queued requests and return the next group to merge and send."""
         async with self._dequeue_lock:
             while not self._waiting:
                 if self._last_cached_id == self._newest_id:
@@ -290,7 +290,7 @@ class QueuedExporter:
         self._report(f"{problem}; dropping {ITEM_NAMES[self._account.signal]}")
 
     def _report(self, problem: str) -> None:
-        """Log changes of state only. An empty `problem` means that the exporter recovered."""
+        """Log transitions between failing and healthy. An empty `problem` means healthy."""
         if problem != self._problem:
             _log.warning("exporter %s: %s", self._account.id, problem or "recovered")
             self._problem = problem

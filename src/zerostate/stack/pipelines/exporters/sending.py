@@ -113,7 +113,7 @@ class QueueSettings:
                 raise ValueError(f"sending_queue.{name}: expected 1 or more")
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
-        """Yield the settings of a disabled queue."""
+        """Yield ``(setting, reason)`` for the settings that are ignored if the queue is disabled."""
         for setting in () if self.enabled else fields(self)[1:]:
             yield setting.name, "the queue is disabled"
 
@@ -121,6 +121,6 @@ class QueueSettings:
 def ineffective_retries(
     queue: QueueSettings, retry: RetrySettings
 ) -> Iterator[tuple[str, str]]:
-    """Yield ``retry_on_failure`` if the exporter has no queue to retry from."""
+    """Report ``retry_on_failure`` as ineffective if the sending queue is disabled."""
     if retry.enabled and not queue.enabled:
         yield "retry_on_failure", "without sending_queue, the client retries"

@@ -50,7 +50,7 @@ class ClientTlsSettings:
             )
 
     def ineffective_for(self, *, is_encrypted: bool) -> Iterator[tuple[str, str]]:
-        """Yield ``tls`` if it contradicts the endpoint."""
+        """Report the ``tls`` section as ineffective if it conflicts with the endpoint."""
         if is_encrypted and self.insecure:
             yield "tls", "insecure is overridden by https://; the other keys apply"
         if not is_encrypted and replace(self, insecure=False) != ClientTlsSettings():

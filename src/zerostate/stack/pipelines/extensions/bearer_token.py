@@ -39,7 +39,7 @@ class BearerTokenSettings:
 
 @final
 class BearerTokens:
-    """A `Gate` for one extension's tokens. The token file is reloaded when it changes."""
+    """Authenticator for the extension's tokens. The token file is reloaded on change."""
 
     def __init__(
         self, settings: BearerTokenSettings, clock: Clock | None = None

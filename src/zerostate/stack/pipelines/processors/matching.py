@@ -46,9 +46,10 @@ class LibraryMatch:
 
 @dataclass(frozen=True, slots=True)
 class MatchSettings:
-    """Match properties. An item must match any entry of each string list, and all the rest.
+    """Criteria for selecting spans or log records.
 
-    With ``match_type: regexp``, the strings are unanchored patterns.
+    All criteria must match; a list of strings matches if any entry does. With
+    ``match_type: regexp``, the strings are unanchored patterns.
     """
 
     match_type: Literal["strict", "regexp"]

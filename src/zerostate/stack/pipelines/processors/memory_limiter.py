@@ -62,7 +62,7 @@ class MemoryLimiterSettings:
                 yield name, f"limit_{unit} is set"
 
     def soft_limit_bytes(self, total: int) -> int:
-        """Return the soft limit in bytes, given the `total` memory: the limit minus the spike."""
+        """Return the soft limit (hard limit minus spike limit) for `total` bytes of memory."""
         limit, spike, unit = self.limit_mib, self.spike_limit_mib, _MIB
         if not limit:
             limit, spike = self.limit_percentage, self.spike_limit_percentage

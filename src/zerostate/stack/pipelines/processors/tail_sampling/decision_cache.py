@@ -7,7 +7,7 @@ from typing import Final, final
 
 @final
 class DecisionIdCache:
-    """Approximate LRU set of trace ids that holds between `capacity` and twice as many."""
+    """Approximate LRU set that holds between `capacity` and ``2 * capacity`` trace ids."""
 
     def __init__(self, capacity: int) -> None:
         self._capacity: Final = capacity

@@ -1,4 +1,4 @@
-"""Index of the traces that await a sampling decision: their aggregates and spool locations."""
+"""Index of the traces that await a sampling decision, with aggregates and spool locations."""
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -49,7 +49,7 @@ class SpoolLocations:
         )
 
     def by_request(self) -> Iterator[tuple[int, set[bytes] | None]]:
-        """Yield each request id with its trace ids, or with None if all its spans are included."""
+        """Yield ``(request id, trace ids)``; the trace ids are None if the whole request is included."""
         is_run_start = np.diff(self.requests, prepend=NO_ROW) != 0
         firsts = is_run_start.nonzero()[0]
         if not len(firsts):

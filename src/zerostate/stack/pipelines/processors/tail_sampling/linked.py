@@ -25,7 +25,7 @@ class LinkedTraces:
         return self._neighbours.get(trace, ())
 
     def share_probabilities(self, sampled: dict[bytes, float]) -> dict[bytes, float]:
-        """Return the probability of keeping each linked trace, given those of the policies.
+        """Return each linked trace's effective sampling probability, given the per-trace values.
 
         A group of linked traces is kept if any member is sampled. Members that the policies
         dropped have probability 0, and are assumed to have had the same chance as the rest.

@@ -66,7 +66,7 @@ class Traces:
 
 
 _Rule: TypeAlias = Callable[[Traces, int], Numbers]
-"""Function of traces and the current time in nanoseconds that returns which are sampled.
+"""A sampling rule, which maps traces and the current time in nanoseconds to decisions.
 
 A rule that samples at random returns its probability in place of True.
 """
@@ -98,7 +98,7 @@ class Policies:
                 self._samples.append((self._rule(policy), _is_limited(policy)))
 
     def decide(self, traces: Traces, now_ns: int) -> Numbers:
-        """Return the probability with which each trace was kept, or 0 if it is dropped."""
+        """Return each trace's sampling probability, or 0 if the trace is dropped."""
         is_dropped = np.zeros(len(traces), bool)
         for rule in self._drops:
             is_dropped |= rule(traces, now_ns) > 0

@@ -184,7 +184,7 @@ class TailSampling:
             await asyncio.to_thread(self._spool.mark_forwarded, last)
 
     def _sampled(self, decided: DecisionResult) -> Iterator[tuple[SpanBatch, int]]:
-        """Like `_spans` for the kept traces, with their probability in the tracestate."""
+        """Yield batches of the sampled spans, with the sampling probability in their tracestate."""
         decision = decided.decision
         at_random = decision.is_kept & (decision.probabilities < 1)
         ids = ids_as_bytes(decision.traces[at_random])

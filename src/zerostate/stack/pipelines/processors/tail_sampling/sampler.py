@@ -339,7 +339,7 @@ class Sampler:
         return max(after, last)
 
     def _hold(self, columns: Columns, requests: Numbers) -> Numbers:
-        """Add spans to their traces and return which belong to already dropped traces."""
+        """Add spans to their pending traces; return a mask of the spans of dropped traces."""
         now_ns = self._clock.monotonic_ns()
         due_ns = now_ns + self._settings.decision_wait
 
@@ -381,7 +381,7 @@ def _links(columns: Columns) -> Iterable[tuple[bytes, bytes]]:
 
 
 def _spool_entries(bodies: list[bytes], columns: list[Columns]) -> list[SpoolEntry]:
-    """Merge requests into one spool entry with cached columns, if all used the fast path."""
+    """Build spool entries; requests decoded on the fast path share one with cached columns."""
     sizes = tuple(map(len, bodies))
     if len(columns) > 1 or columns[0].zeros != sum(sizes):
         return list(map(SpoolEntry, bodies))

@@ -16,7 +16,7 @@ from zerostate.units import NS_PER_S
 _DEFAULT_WAIT: Final = Duration(30 * NS_PER_S)
 _DISABLED: Final = Duration(0)
 _MAX_WAIT_NS: Final = 3600 * NS_PER_S
-"""Limits the disk space used by pending traces."""
+"""Maximum ``decision_wait``, which bounds the disk space used by pending traces."""
 
 SimpleType = Literal[
     "always_sample",
@@ -158,7 +158,7 @@ class SimplePolicy:
                 raise ValueError(f"{self.name}: {kind}.{key} is missing")
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
-        """Yield the sections of other policy types."""
+        """Yield ``(setting, reason)`` for the sections that do not apply to this policy type."""
         for section in fields(self):
             name = section.name.rstrip("_")
             if name not in {"name", "type", self.type}:

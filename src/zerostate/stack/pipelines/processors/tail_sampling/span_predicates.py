@@ -42,7 +42,7 @@ def span_predicate(policy: SimplePolicy) -> SpanPredicate | None:
 
 
 def has_evidence(spans: SpanBatch) -> Numbers:
-    """Return which spans carry a receipt, a payment or a verification result."""
+    """Return a mask of the spans that carry a receipt, a payment or a verification result."""
     is_match = np.zeros(len(spans), bool)
     # Only peers emit evidence, and checking the resources for a peer id is cheap.
     if not any(_PEER_ID in resource for resource in spans.columns.resources):

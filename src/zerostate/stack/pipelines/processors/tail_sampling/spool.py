@@ -49,7 +49,7 @@ _FLOAT: Final = np.dtype("<f8")
 
 @dataclass(frozen=True, slots=True)
 class SpoolEntry:
-    """One request, or several concatenated ones with their `sizes`.
+    """A serialized request, or several concatenated requests with their `sizes`.
 
     `columns` is the output of `pack_columns`, or empty if unavailable.
     """
@@ -189,7 +189,7 @@ class Spool:
         )
 
     def finish(self, first_request: int, first_decision: int) -> None:
-        """Mark the last decision as done, and delete rows with ids below the given ones."""
+        """Mark the last decision as done, and delete obsolete requests and decisions."""
 
         def change(db: sqlite3.Connection) -> None:
             db.execute("update progress set decision=0")
@@ -209,7 +209,7 @@ class Spool:
 
 
 def _outcomes(data: bytes, count: int) -> tuple[Numbers, Numbers]:
-    """Decode a flag per trace, then the probabilities, which earlier versions omitted."""
+    """Decode the per-trace sampled flags and probabilities (1 in entries of older versions)."""
     probabilities = (
         np.frombuffer(data[count:], _FLOAT) if data[count:] else np.ones(count)
     )
