@@ -51,9 +51,8 @@ class ForkServer:
 
         Returns:
             A status socket that delivers two lines: the pid, and later the exit code
-                (negative
-            for a signal). Closing it kills the child's process group. The pid is not reused
-            until then.
+            (negative for a signal). Closing the socket kills the child's process group.
+            The pid is not reused until then.
 
         Raises:
             OSError: The fork server has exited.

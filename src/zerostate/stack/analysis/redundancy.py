@@ -1,4 +1,4 @@
-"""Attributes that accompany a selection of spans without explaining it."""
+"""Detection of attributes that are redundant with a span selection."""
 
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -7,7 +7,7 @@ from zerostate.stack.analysis.attribute_comparison import Counts
 from zerostate.stack.traceql.syntax import Attribute, Binary, Expression, Field, Unary
 
 _OUTCOME_PREFIXES: Final = ("status", "error", "exception", "otel.status")
-"""Prefixes of attributes that describe a failure; selecting by one makes the rest redundant."""
+"""Prefixes of failure attributes. Selecting by any of them makes the others redundant."""
 _OUTCOME_SUFFIXES: Final = ("status_code", "status_text", "statusMessage")
 
 _EPHEMERAL: Final = frozenset(

@@ -13,7 +13,7 @@ from zerostate.stack.api.tempo.traces import PROTOBUF
 from zerostate.stack.api.tempo.values import progress
 
 HEADER: Final = "ZeroState-Partial"
-"""Carries the warning on every query response, including "trace not found"."""
+"""Response header that carries the warning, including on "trace not found" responses."""
 
 _NON_QUERY_PATHS: Final = tuple(
     f"/api/zs/{name}" for name in ("about", "ledger", "dropped-spans", "import")
@@ -22,14 +22,14 @@ _NON_QUERY_PATHS: Final = tuple(
 _OK: Final = 200
 
 _TEMPO_PARTIAL: Final = b"\x18\x01\x22"
-"""In ``TraceByIDResponse``: field 3, ``status``, set to PARTIAL, and the tag of field 4,
-``message``."""
+"""Encoded ``TraceByIDResponse`` suffix: ``status`` (field 3) set to PARTIAL, followed
+by the tag of ``message`` (field 4)."""
 
 
 def damage_warnings(damaged_files: Mapping[str, int]) -> dict[str, str]:
     """Return a warning for each signal that has damaged files.
 
-    Each is shorter than 128 bytes, so its protobuf length takes one byte.
+    Each warning is shorter than 128 bytes, so its protobuf length prefix is one byte.
     """
     return {
         signal: f"results are partial: {count} segment file(s) with {signal} cannot be "
@@ -41,7 +41,7 @@ def damage_warnings(damaged_files: Mapping[str, int]) -> dict[str, str]:
 
 @final
 class PartialResults:
-    """Adds `HEADER`, and the protocol's own field where it has one."""
+    """Middleware that adds `HEADER` and, where the protocol defines one, a warning field."""
 
     def __init__(self, app: ASGIApp, warnings: Callable[[], Mapping[str, str]]) -> None:
         """Wrap `app`; `warnings` returns the current `damage_warnings`."""
@@ -49,7 +49,7 @@ class PartialResults:
         self._warnings = warnings
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass the request on, and mark its response if necessary."""
+        """Forward the request, and mark the response as partial if files are damaged."""
         path = scope.get("path", "")
         if not path.startswith(("/api/", "/tempo/api/")) or path in _NON_QUERY_PATHS:
             await self._app(scope, receive, send)
@@ -77,7 +77,7 @@ class PartialResults:
 
 
 def _mark(path: str, start: Message, original: bytearray, warning: str) -> bytes:
-    """Update the headers in `start`, and return the body."""
+    """Return the body with the warning added, and update the headers in `start` to match."""
     headers, body = MutableHeaders(scope=start), bytes(original)
     headers[HEADER] = warning
     media_type = headers.get("content-type", "") if start["status"] == _OK else ""

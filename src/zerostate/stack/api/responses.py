@@ -147,7 +147,7 @@ def v3_errors(endpoint: Endpoint) -> Endpoint:
 
 
 def _error_fields(error: Exception) -> dict[str, object]:
-    """Return the details that clients would otherwise parse out of the message."""
+    """Return the structured details of an error, so that clients need not parse its message."""
     if isinstance(error, QuerySyntaxError):
         return {"position": error.start}
     if isinstance(error, InvalidQueryError) and error.candidates:

@@ -21,11 +21,11 @@ DEFAULT_SINCE_NS: Final = 3_600 * NS_PER_S
 
 _DECIMAL: Final = re.compile(r"([0-9]{1,10})(?:\.([0-9]{1,9})[0-9]*)?", re.ASCII)
 _UNIT_BY_MAX_DIGITS: Final = ((13, NS_PER_MS), (16, NS_PER_US))
-"""Every time from 1974 to 2262 has a different number of digits in each unit."""
+"""Timestamp unit by digit count, which is unambiguous for the years 1974 to 2262."""
 
 
 def parse_time_ns(name: str, text: str) -> int:
-    """Return a time in RFC 3339, or in seconds, ms, µs or ns since the epoch.
+    """Parse an RFC 3339 or Unix timestamp (in s, ms, µs or ns) into nanoseconds.
 
     The unit of a number is inferred from its magnitude.
     """
@@ -43,7 +43,7 @@ def bounds_ns(
     end_name: str = "end",
     parse_time: Callable[[str, str], int] = parse_time_ns,
 ) -> tuple[int, int]:
-    """Return ``start`` and ``end``, which default to ``since`` before the end, and now."""
+    """Parse ``start`` and ``end``. ``end`` defaults to now, and ``start`` to ``end - since``."""
     start, end, since = (
         get_param(params, name) for name in (start_name, end_name, "since")
     )
@@ -61,7 +61,7 @@ def range_ns(
     end_name: str = "end",
     parse_time: Callable[[str, str], int] = parse_time_ns,
 ) -> tuple[int, int]:
-    """Return `bounds_ns`, and reject an empty range."""
+    """Like `bounds_ns`, but reject an empty range."""
     start_ns, end_ns = bounds_ns(params, now_ns, start_name, end_name, parse_time)
     if end_ns <= start_ns:
         raise invalid_range(str(start_ns), str(end_ns), start_name, end_name)

@@ -27,7 +27,7 @@ from zerostate.units import NS_PER_S
 SERVICE_NAME: Final = Attribute(Scope.RESOURCE, "service.name")
 
 MAX_OVERLAP_NS: Final = 24 * 3600 * NS_PER_S
-"""How far before its range a search looks for running spans. Stores index start times."""
+"""Lookback for spans that started before the search range but were still running in it."""
 
 _ENUM_TAGS: Final[Mapping[str, tuple[Intrinsic, Mapping[Value, str | bool]]]] = {
     "error": (
@@ -84,7 +84,7 @@ def all_of(*conditions: Expression | None) -> Expression | None:
 
 
 def _tag_condition(tag: TagCondition) -> Expression:
-    """Match `tag` as an attribute or, for a pseudo-tag, as the field behind it."""
+    """Return the condition for `tag`: on an attribute, or on the field of a pseudo-tag."""
     values: list[Value]
     if tag.key in _ENUM_TAGS:
         intrinsic, tag_values = _ENUM_TAGS[tag.key]
@@ -127,7 +127,8 @@ def longest_first(row: StoredSpan) -> tuple[int, bytes, bytes, int]:
 def deduplicate_and_sort(rows: Iterable[StoredSpan]) -> list[StoredSpan]:
     """Deduplicate the spans of a trace and sort them by start time and span id.
 
-    If a client and a server span share both, the client comes first.
+    If a client and a server span have the same start time and id, the client comes
+    first.
     """
     return sorted(
         deduplicate(rows),

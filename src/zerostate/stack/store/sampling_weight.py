@@ -27,7 +27,7 @@ CLICKHOUSE_WEIGHT: Final = (
     f"reverse(unhex(rightPad(extract(TraceState, '{THRESHOLD_PATTERN}'), "
     f"{THRESHOLD_DIGITS}, '0'))))))"
 )
-"""The SQL equivalents of `weight_of`, as floats."""
+"""SQL equivalent of `weight_of`, as a float."""
 
 _THRESHOLD: Final = re.compile(THRESHOLD_PATTERN)
 

@@ -9,11 +9,11 @@ from zerostate.stack.otlp import Resource, service_name
 NAMESPACE_KEY: Final = "service.namespace"
 
 ENVIRONMENT_KEYS: Final = ("deployment.environment.name", "deployment.environment")
-"""Resource attributes that name the environment; the second is the deprecated one."""
+"""Resource attributes for the deployment environment: the current key, then the deprecated key."""
 
 
 class Service(NamedTuple):
-    """A service. Missing parts are empty; `environment` is a filter, not an identity."""
+    """A service identity. Missing parts are empty, and `environment` is used only for filtering."""
 
     name: str
     namespace: str = ""
@@ -45,7 +45,7 @@ def plain_names(service: str) -> tuple[str, ...]:
 def display_names(
     services: Iterable[Service], requested: str | None = None
 ) -> dict[Service, str]:
-    """Name each service, qualifying it if its name collides or if it was `requested` so."""
+    """Return display names, qualified on a name collision or if `requested` in qualified form."""
     distinct = set(services)
     namespaces = Counter(name for name, _ in {service[:2] for service in distinct})
     return {

@@ -64,7 +64,7 @@ def arrivals_of(
 
 
 def reached_after_ns(arrivals: list[Arrival], share: float) -> int | None:
-    """Return the time until the fraction `share` of all recipients had the message."""
+    """Return the time until the fraction `share` of all recipients had received the message."""
     if not arrivals:
         return None
     return arrivals[max(1, math.ceil(share * len(arrivals))) - 1].after_ns

@@ -79,7 +79,7 @@ def peer(peer_id: object, services: Mapping[str, str]) -> dict[str, str | None] 
 
 
 def executor_of(trace: Trace) -> str | None:
-    """Return the last executor that the requester reports, else the execution span's peer."""
+    """Return the last executor reported by the requester, or else the execution span's peer."""
     results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
     if results:
         return str(results[-1].attributes.get(attr.PEER_ID))

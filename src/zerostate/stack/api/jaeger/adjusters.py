@@ -22,9 +22,9 @@ WARNINGS_KEY: Final = "@jaeger@warnings"
 def adjusted(trace: Trace) -> Trace:
     """Return `trace` with unique span ids and with warnings on its spans.
 
-    Server spans that share their client's id get a new one (`separate_shared_ids`). A
-    span gets a warning for a missing parent, a duplicate id or suspected clock skew. As
-    in Jaeger's default configuration, timestamps are not changed.
+    Server spans that share their client's span id get a new id (`separate_shared_ids`).
+    A span gets a warning for a missing parent, a duplicate id or suspected clock skew.
+    As in Jaeger's default configuration, timestamps are not changed.
     """
     spans = separate_shared_ids(trace.spans)
     warnings: defaultdict[int, list[str]] = defaultdict(list)

@@ -1,4 +1,4 @@
-"""Jaeger's dependency links, completed from the service graph."""
+"""Jaeger's dependency links, supplemented with service graph edges."""
 
 from collections import defaultdict
 
@@ -9,10 +9,10 @@ from zerostate.stack.store.span_metrics import MINUTE_NS
 async def dependency_links(
     reader: Reader, start_ns: int, end_ns: int
 ) -> list[Dependency]:
-    """Count parent-child pairs, plus the calls that only the service graph knows.
+    """Count parent-child span pairs, plus the calls recorded only in the service graph.
 
-    Those are calls that no span received or that sampling dropped. Links that have any
-    are counted over whole minutes.
+    The latter have no server span or were sampled out. Links that include such calls
+    are counted at one-minute resolution.
     """
     counts = {
         (link.parent, link.child): link.call_count

@@ -22,7 +22,7 @@ from zerostate.stack.ui import AccessGuard
 
 @final
 class RemoteSampling:
-    """Observes ingested spans and serves adaptive sampling strategies."""
+    """Remote sampling service that derives adaptive strategies from the ingested spans."""
 
     def __init__(
         self, settings: RemoteSamplingSettings, redact: Callable[[str], str] = str
@@ -36,8 +36,8 @@ class RemoteSampling:
     def app(self, port: Port, tokens: Tokens) -> ASGIApp:
         """Return the ASGI app that serves strategies on `port`.
 
-        It requires the write permission, because its clients are the services that
-        export spans.
+        The endpoint requires the write permission, because its clients are the services
+        that export spans.
         """
         app = sampling_app(self._sampling)
         if port.protection == "token":

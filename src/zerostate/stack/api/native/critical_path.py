@@ -67,7 +67,7 @@ def _segments(
 def _columns(
     spans: Sequence[SpanOutline], path: Sequence[PathSegment]
 ) -> dict[str, object]:
-    """Return the columnar form, a tenth of the size; large traces have 100,000 segments."""
+    """Encode the critical path as columns, which is ten times smaller for large traces."""
     start_ns = min(span.start_ns for span in spans)
     index_of: dict[int, int] = {}
     return {

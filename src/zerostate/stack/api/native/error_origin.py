@@ -40,16 +40,16 @@ from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
 from zerostate.units import NS_PER_S
 
 MAX_LOGS: Final = 10_000
-"""Maximum log records of a trace that are searched for exceptions, newest first."""
+"""Maximum number of a trace's log records to search for exceptions, newest first."""
 
 MAX_MESSAGE_CHARS: Final = 200
-"""Length limit of the message; the span's details have the full text."""
+"""Maximum length of the error message. The full text is in the span details."""
 
 _PEER_LOOKBACK_NS: Final = 3600 * NS_PER_S
-"""How long before a failed call its address is searched for in other calls."""
+"""Lookback period for resolving a failed call's address to a service from earlier calls."""
 
 _PEER_TIMEOUT_S: Final = 2.0
-"""After this time, the peer is named by its address."""
+"""Timeout for resolving an address to a service. On timeout, the address is reported."""
 
 _URL_KEYS: Final = ("url.full", "http.url")
 _URL: Final = re.compile(
@@ -133,7 +133,7 @@ class ErrorOriginApi:
     async def _peer(
         self, call: SpanOutline, attributes: Mapping[str, AnyValue], orphaned: set[str]
     ) -> str | None:
-        """Name the callee: as declared, as last seen at its address, or by that address."""
+        """Return the callee's declared name, the service last seen at its address, or the address."""
         if declared := _first(attributes, "service.peer.name", "peer.service"):
             return str(declared)
         address = _address(attributes)
@@ -162,7 +162,7 @@ class ErrorOriginApi:
 
 
 def _address(attributes: Mapping[str, AnyValue]) -> tuple[str, Expression] | None:
-    """Return a client span's server address, and a condition for calls to the same one."""
+    """Return a client span's server address and a filter for calls to that address."""
     host, port = attributes.get("server.address"), attributes.get("server.port")
     if isinstance(host, str) and isinstance(port, int):
         return f"{host}:{port}", _condition(
@@ -208,7 +208,7 @@ def _locate(
 def _has_no_response(
     call: SpanOutline, attributes: Mapping[str, AnyValue], spans: Sequence[SpanOutline]
 ) -> bool:
-    """Return whether `call` is an HTTP or gRPC request of which the server left no span."""
+    """Return whether `call` is an HTTP or gRPC request without a server span."""
     if call.kind != SpanKind.CLIENT or any(
         span.parent_id == call.span_id and span.service != call.service
         for span in spans
@@ -220,7 +220,7 @@ def _has_no_response(
 
 
 def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[str]:
-    """Return the other services that worked during `call` below a span that never arrived."""
+    """Return the other services that have orphaned spans during `call`."""
     ids = {b"", *(span.span_id for span in spans)}
     return {
         span.service

@@ -35,7 +35,7 @@ _DEFAULT_LOGS: Final = 100
 VOLUME_STEPS: Final = 60
 
 MAX_WORDS: Final = 16
-"""Maximum search terms; each is scanned for in every body that passes the other filters."""
+"""Maximum number of search terms. Each term requires a scan of all candidate bodies."""
 
 _MAX_SKIPPED: Final = 10**6
 """Maximum offset among records with the same timestamp in a page token."""

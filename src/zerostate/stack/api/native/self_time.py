@@ -17,10 +17,10 @@ MAX_SAMPLED_SPANS: Final = 30
 """Sample size; each span costs one trace lookup."""
 
 _MAX_CANDIDATES: Final = 1_000
-"""The sample is spread evenly over this many of the newest spans."""
+"""Number of most recent spans from which the sample is drawn at even intervals."""
 
 _MAX_READ_SPANS: Final = 50_000
-"""Sampling stops when the traces read so far have this many spans."""
+"""Maximum total number of spans to load; sampling stops at this limit."""
 
 
 async def sample_self_times_ns(

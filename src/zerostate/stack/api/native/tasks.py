@@ -93,7 +93,7 @@ class TasksApi:
     async def _unfinished(
         self, known: Iterable[Trace], start_ns: int, end_ns: int
     ) -> list[Trace]:
-        """Return tasks whose root span, which ends last, has not arrived.
+        """Return the tasks whose root span has not arrived yet.
 
         They are identified by their guild creation span.
         """

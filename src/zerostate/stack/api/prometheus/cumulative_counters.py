@@ -11,12 +11,12 @@ from zerostate.stack.store import Durations, Exemplar, MetricsQuery
 MAX_SERIES: Final = 2_000
 """Cardinality limit; further series go to an overflow series. About 6 MB of exposition text.
 
-A service may add a series only while it has fewer than remain free, so a noisy one takes
-at most half of what it finds.
+A service may add a series only while its series count is below the remaining capacity,
+so a noisy service takes at most half of that capacity.
 """
 
 MAX_OVERFLOW_SERIES: Final = 1_000
-"""Additional room for overflow series that still name their service."""
+"""Additional capacity for per-service overflow series."""
 
 _SETTLED_MINUTES: Final = 60
 """Maximum delay after which a late span is still counted."""
@@ -50,8 +50,8 @@ class CumulativeCounters(Generic[_Key]):
     ) -> None:
         """Start counting at `first_minute`.
 
-        `overflow_key` maps a key to its overflow series. Applied to that, it may return
-        a coarser one; the coarsest maps to itself.
+        `overflow_key` maps a key to its overflow series. Repeated application yields
+        increasingly coarse keys; the coarsest key maps to itself.
         """
         self._settled_until = self._fresh_from = first_minute
         self._fetch = fetch
@@ -62,7 +62,7 @@ class CumulativeCounters(Generic[_Key]):
         self._bounds_ns = tuple(bounds_ns)
         self._settled: _Sums[_Key] = {}
         self._older: _Sums[_Key] = {}
-        """Totals before the recent window, including the settled ones."""
+        """Totals for the minutes before the recent window, including the cached totals."""
 
         self._reported: dict[_Key, tuple[int, ...]] = {}
 

@@ -24,7 +24,7 @@ _Metric = tuple[str, str, str, list[tuple[Labels, float]]]
 
 @final
 class SelfMetrics:
-    """Formats metrics like the Collector's default: without ``_total`` or unit suffixes."""
+    """Self-monitoring metrics, named without ``_total`` or unit suffixes like the Collector's."""
 
     def __init__(self, ledger: Ledger, pipelines: Pipelines) -> None:
         self._ledger = ledger

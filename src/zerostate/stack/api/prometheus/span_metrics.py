@@ -64,7 +64,7 @@ _CONNECTION_TYPES: Final = {
 """Values of the ``connection_type`` label in the Collector's connector."""
 
 _SERVER_SPAN_WAIT_MINUTES: Final = 2
-"""Time to wait for a server span before counting a call as one to an uninstrumented service."""
+"""Time to wait for a server span before attributing a call to an uninstrumented service."""
 
 _SeriesValues = tuple[tuple[int, ...], Exemplar | None]
 
@@ -78,9 +78,10 @@ class PrometheusApi:
         own_lines: Callable[..., Iterable[str]] = lambda **_: (),
         span_totals: Callable[[], Iterable[OperationMetrics]] | None = None,
     ) -> None:
-        """`own_lines` returns the self-monitoring metrics; its `is_open` selects OpenMetrics.
+        """Create the endpoint.
 
-        `span_totals` returns cumulative span metrics, which replace those of the store.
+        `own_lines` renders the self-monitoring metrics, in OpenMetrics format if called
+        with `is_open`. `span_totals` returns span metrics that replace the store's.
         """
         self._span_totals = span_totals
         self._reader = reader

@@ -52,7 +52,7 @@ _MAX_ROUNDS: Final = 8
 """Maximum queries per request for the values of an event or link field."""
 
 _MAX_EXCLUDED_CHARS: Final = 10_000
-"""Maximum total length of the known values, which a repeated query embeds many times."""
+"""Maximum total length of the values that a follow-up query excludes."""
 
 INTRINSIC: Final = "intrinsic"
 

@@ -28,7 +28,7 @@ MAX_EXEMPLARS: Final = 15
 """Maximum exemplars per response, across all series."""
 
 _PARTS: Final = 3
-"""The range is split into this many parts; exemplars come from the peak step of each."""
+"""Number of intervals in the range. Exemplars come from the peak step of each interval."""
 
 _TIMEOUT_S: Final = 0.25
 """Search timeout per step; short, so that exemplars do not delay the series."""

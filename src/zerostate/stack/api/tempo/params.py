@@ -25,7 +25,7 @@ _TARGET_STEPS: Final = 240
 _ROUND_NS: Final = tuple(
     ms * NS_PER_MS for ms in (3_600_000, 300_000, 60_000, 15_000, 5_000, 1_000, 50)
 )
-"""The default step is rounded down to a multiple of the largest of these that fits."""
+"""Round step sizes. The default step is rounded down to a multiple of the largest that fits."""
 
 
 def parse_spans(query: str) -> SpansetExpression:

@@ -46,7 +46,7 @@ _SHARES_ID: Final = f"{KIND} = {int(SpanKind.SERVER)} AND {_ID} IN ({_CLIENT_IDS
 """Matches server spans that share their client's id and are therefore its children."""
 
 _EXACT_DURATION: Final = f"if(Duration > bitNot(toUInt64({_START})), 0, Duration)"
-"""The column wraps around for a span that ends before it starts."""
+"""Span duration. The stored column wraps around if a span ends before it starts."""
 
 _STRING_COLUMNS: Final = {
     Intrinsic.ID: "SpanId",

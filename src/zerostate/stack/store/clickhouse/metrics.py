@@ -25,7 +25,7 @@ from zerostate.stack.store.span_metrics import (
 )
 
 _MIN_WRAPPED_DURATION: Final = 2**63
-"""Durations from this value up have wrapped around: the span ended before it started."""
+"""Threshold above which a stored duration is a negative value that has wrapped around."""
 
 MINUTE: Final = f"intDiv(toUnixTimestamp64Nano(Timestamp), {MINUTE_NS})"
 DURATION: Final = (

@@ -159,7 +159,7 @@ class ClickHouseSelection:
 
     @property
     def _trace_window(self) -> exp.Expr:
-        """The condition for the time range that may contain the rest of these traces."""
+        """Return a condition for the time range that can contain the other spans of the traces."""
         return started_between(
             max(0, self.first_start_ns - MAX_PARENT_GAP_NS),
             self.last_start_ns + MAX_PARENT_GAP_NS,

@@ -151,8 +151,8 @@ class BackendSelection(Selection, Protocol):
 class BackendSnapshot(Protocol):
     """A point-in-time view of a backend's spans.
 
-    Its methods and those of its selections block. They raise `QueryDeadlineError` on
-    timeout and `StoreUnavailableError` if the engine fails.
+    Methods of the snapshot and of its selections are blocking. They raise
+    `QueryDeadlineError` on timeout and `StoreUnavailableError` if the engine fails.
     """
 
     def with_deadline(self, deadline_s: float) -> Self:

@@ -36,7 +36,7 @@ MAX_OUTLINES: Final = 1_000_000
 """Maximum number of outlines per trace: about 500 MB."""
 
 _HOST_KEYS: Final = ("host.id", "host.ip", "host.name")
-"""The same keys as in `clock_skew.host_of`."""
+"""Resource attributes that identify a host, as in `clock_skew.host_of`."""
 
 _HOSTS: Final = {
     key.replace(".", "_"): Column(

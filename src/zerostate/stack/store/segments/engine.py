@@ -259,8 +259,8 @@ class Engine:
     ) -> pa.Table:
         """Return all spans of `segments`, with the same columns as `complete_traces`.
 
-        Ids are read with Arrow, which is much faster. The two halves line up because
-        DuckDB preserves row order.
+        Ids are read with Arrow, which is much faster. The Arrow and DuckDB results
+        align because DuckDB preserves row order.
         """
         relation = self._relation(cursor, segments, columns or ["kind"])
         values = cursor.sql(

@@ -11,7 +11,7 @@ from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.store.cancellation import CancelToken, current_token
 
 _INTERRUPT_INTERVAL_S: Final = 0.05
-"""Interval between interrupts. The first is lost if the query has not started yet."""
+"""Interval between repeated interrupts, which are lost if the query has not started yet."""
 
 
 @final

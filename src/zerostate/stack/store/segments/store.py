@@ -30,8 +30,8 @@ from zerostate.stack.store.segments.write.segment_store import SegmentStore
 from zerostate.stack.store.segments.write.signal import SPANS
 
 _MAINTENANCE_INTERVAL_S: Final = 60.0
-"""Interval between maintenance rounds. Reduced to a tenth of the retention period if that
-is shorter, but at least one second."""
+"""Interval between maintenance rounds, capped at a tenth of the retention period but no
+less than one second."""
 
 _log: Final = logging.getLogger(__name__)
 

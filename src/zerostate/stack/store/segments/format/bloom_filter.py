@@ -12,8 +12,8 @@ import pyarrow.compute as pc
 from zerostate.stack.otlp.fields import Numbers
 
 _BITS_PER_VALUE: Final = 4
-"""Minimum bits per value; up to twice as many, since sizes are powers of two. The false
-positive rate is between 1/7 and 1/30."""
+"""Minimum bits per value. Rounding the size to a power of two may double this number.
+The false positive rate is between 1/7 and 1/30."""
 
 _MIN_BITS: Final = 6
 _MAX_BITS: Final = 19

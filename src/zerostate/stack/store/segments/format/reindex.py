@@ -31,7 +31,7 @@ def reindex_logs(table: pa.Table) -> Segment:
 
 
 def row_identity(row: dict[str, Any]) -> str:
-    """Return a record's entire content, regardless of which attributes have a column."""
+    """Return a record's full content as a key that is independent of attribute shredding."""
     overflow = attributes_from_text(row[OVERFLOW] or "{}")
     parts = [member_text(key, value) for key, value in overflow]
     for name, value in row.items():

@@ -92,7 +92,7 @@ class SegmentFiles:
         return self._clock_ns() - self._verified_ns.get(segment, -math.inf)
 
     def mark_disposable(self, number: int, merged_into: int = 0) -> None:
-        """Allow the deletion of a segment's file once the catalog does not list it.
+        """Mark a segment's file as safe to delete whenever it is not in the catalog.
 
         Best effort: without the marker, recovery quarantines such a file.
 
@@ -107,7 +107,7 @@ class SegmentFiles:
                 self._marker(number).touch(_PRIVATE_FILE)
 
     def merged_into(self, number: int) -> int:
-        """Return the compaction output that a segment's marker names, or 0."""
+        """Return the number of the compaction output recorded in a segment's marker, or 0."""
         try:
             return int(self._marker(number).read_bytes() or 0)
         except (FileNotFoundError, ValueError):

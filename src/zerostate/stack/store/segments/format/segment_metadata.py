@@ -23,7 +23,7 @@ _MAX_OPERATIONS: Final = 1_000
 """Maximum size of a complete operation listing. Some clients put ids in span names."""
 
 _MIN_FREQUENT_SPANS: Final = 10
-"""Span count from which an operation stays in a truncated listing."""
+"""Minimum span count for an operation to be retained in a truncated listing."""
 
 _INTERN_CACHE_SIZE: Final = 65_536
 
@@ -130,7 +130,7 @@ def names_in_scope(text: str) -> frozenset[str]:
 def string_listing(
     strings: Iterable[str], keys_of: Callable[[str], frozenset[str]] | None = None
 ) -> Listing[str]:
-    """List `strings`, truncated to the shortest if they are too long in total.
+    """Build a listing of `strings`, keeping only the shortest if the size limit is exceeded.
 
     With `keys_of`, a truncated listing has just enough values to cover all their keys.
     """
@@ -153,9 +153,10 @@ def string_listing(
 def operations_listing(
     span_counts: Mapping[_ServiceOperation, int],
 ) -> Listing[_ServiceOperation]:
-    """List operations, given their span counts.
+    """Build a listing of operations from their span counts.
 
-    Above the size limit, the services with the most operations lose their rare ones.
+    Above the size limit, rare operations are dropped from the services that have the
+    most.
     """
     if len(span_counts) <= _MAX_OPERATIONS:
         return _listing(span_counts)

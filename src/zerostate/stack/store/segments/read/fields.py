@@ -66,7 +66,8 @@ _EXACT_DURATION: Final = exp.condition(
     f"greatest((start_ns::HUGEINT + duration_ns + {2**64}) % {2**64} - start_ns, 0)",
     dialect="duckdb",
 )
-"""The column is a signed 64-bit difference, which wraps for times past the year 2262."""
+"""Span duration. The stored column is a signed 64-bit difference, which overflows for
+times past the year 2262."""
 
 
 @final

@@ -45,7 +45,7 @@ class AttributeLookup:
         )
 
     def can_resolve(self, name: str) -> bool:
-        """Return whether `values` supports an attribute; not so for arrays, NaN or infinity."""
+        """Return whether `values` supports an attribute. Arrays, NaN and infinity are unsupported."""
         return self._parsed is not None and not any(
             isinstance(value := _value(attributes, name), tuple)
             or (isinstance(value, float) and not isfinite(value))

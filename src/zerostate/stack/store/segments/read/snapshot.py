@@ -44,7 +44,7 @@ from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery, Operatio
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 
 _GROWTH: Final = 4
-"""Factor by which each batch of segments is larger than the previous one."""
+"""Growth factor of successive segment batches."""
 
 _MAX_IN_MEMORY_SEGMENTS: Final = 16
 """Maximum batch of segments to load into memory: about a million spans."""
@@ -57,7 +57,7 @@ _OUTLINES: Final = select(*OUTLINE).from_(SPANS)
 _RESOURCES: Final = select("resource").distinct().from_(SPANS)
 
 _FEW_ATTRIBUTES: Final = 20
-"""Up to this many attributes are queried individually, without a prefilter."""
+"""Maximum number of attributes to query individually, without a prefilter."""
 
 _REST_KEYS: Final = (
     select(f"unnest(json_keys({OVERFLOW}))", dialect="duckdb").distinct().from_(SPANS)

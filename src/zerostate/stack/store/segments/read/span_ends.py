@@ -16,7 +16,7 @@ _cache: Final[WeakKeyDictionary[Segment, int]] = WeakKeyDictionary()
 
 
 def last_end_ns(files: SegmentFiles, segment: Segment) -> int:
-    """Return a time by which every span of `segment` has ended. Reads only the footer."""
+    """Return an upper bound on the span end times of `segment`, from its Parquet footer."""
     if (end_ns := _cache.get(segment)) is None:
         try:
             longest_ns = _longest_ns(files, segment)

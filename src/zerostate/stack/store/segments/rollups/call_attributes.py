@@ -1,4 +1,4 @@
-"""Vectorised extraction of the peers and topics that spans name."""
+"""Vectorised extraction of peer and topic names from span attributes."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -22,7 +22,7 @@ _MAX_CODE: Final = 2**62
 
 
 def distinct_rows(columns: Sequence[Numbers]) -> tuple[Numbers, list[list[int]]]:
-    """Return each row's index among the distinct rows of non-negative `columns`, and those."""
+    """Dictionary-encode the rows of non-negative `columns`; return indices and distinct rows."""
     codes = np.zeros(len(columns[0]), np.int64)
     for column in columns:
         size = int(column.max(initial=0)) + 1
@@ -54,7 +54,7 @@ def peers_of(table: pa.Table, rows: Numbers) -> tuple[Numbers, list[Peer]]:
 
 
 def topics_of(table: pa.Table, rows: Numbers) -> tuple[Numbers, list[str]]:
-    """Return the topic index of each of `rows`, and the topics; the first is empty."""
+    """Return each row's topic index and the distinct topics. Index 0 is the empty topic."""
     attributes = _Attributes(table, rows)
     return attributes.first_of(TOPIC_KEYS), list(attributes.texts)
 

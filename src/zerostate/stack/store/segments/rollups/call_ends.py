@@ -16,7 +16,7 @@ from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.span_metrics import MAX_DURATION_NS, MINUTE_NS
 
 CallEnds: TypeAlias = dict[str, Numbers]
-"""A column table of spans that are, or may turn out to be, one end of a call."""
+"""Columnar table of the spans that may be the caller or callee side of a call."""
 
 Names: TypeAlias = dict[Service, int]
 """The index of each service, peer and topic. Index 0 is `NO_NAME`."""
@@ -53,7 +53,7 @@ _ONE: Final = np.uint64(1)
 
 
 def ends_of(table: pa.Table, names: Names) -> CallEnds:
-    """Return one end per span, adding services and peers to `names`."""
+    """Build the `CallEnds` of the spans, adding their services and peers to `names`."""
     kinds = table["kind"].to_numpy()
     service_index, services = services_of(table)
     weights = weights_of(table)

@@ -50,7 +50,7 @@ _DENSE: Final = 8
 """Maximum ratio of key range to key count at which counting is faster than sorting."""
 
 _MIN_FREQUENT_SPANS: Final = 10
-"""Span count from which a series is exempt from the cardinality limit."""
+"""Minimum span count for a series to be exempt from the cardinality limit."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)

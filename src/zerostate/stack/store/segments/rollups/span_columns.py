@@ -12,7 +12,7 @@ from zerostate.stack.store.segments.format.json_text import resource_from_text
 from zerostate.stack.store.service_identity import Service
 
 _CACHED_RESOURCES: Final = 4_096
-"""Successive segments mostly have the same resources, one per process."""
+"""Size of the resource cache. Successive segments mostly share their resources."""
 
 
 def encoded(column: pa.ChunkedArray) -> tuple[npt.NDArray[Any], list[Any]]:

@@ -62,7 +62,7 @@ class Catalog:
         self._connect()
 
     def _connect(self) -> str:
-        """Open both connections; return the disk error if that makes them read-only."""
+        """Open both connections. If a disk error forces read-only mode, return that error."""
         problem = ""
         with self._translate_errors("open", StoreCorruptError):
             if not self.read_only:

@@ -18,8 +18,9 @@ LOGS: Final = "logs"
 FORMAT: Final = 4
 """The data directory format version.
 
-Format 1 had only a WAL, 2 had no rollups, and those of 3 lacked sampling weights and
-service namespaces. Older rollups are ignored, and backfilled from the segments.
+Format 1 had only a WAL, format 2 had no rollups, and the rollups of format 3 lacked
+sampling weights and service namespaces. Older rollups are ignored, and backfilled from
+the segments.
 """
 
 _SCHEMA: Final = """
@@ -58,19 +59,19 @@ _INTEGRITY: Final = f"""{_POSITION}
 insert into position select 0, coalesce(max(id), 0) from segment;
 alter table log add column checksum int;
 """  # noqa: S608  # constants only
-"""Additions that early catalogs of format 3 lack."""
+"""Schema additions that are missing from early format 3 catalogs."""
 
 PAGE_BYTES: Final = 65_536
-"""Request bodies are large, and would span dozens of SQLite's default 4 KiB pages."""
+"""SQLite page size. Request bodies would span dozens of the default 4 KiB pages."""
 
 _ERASE_PAGES: Final = 256
-"""Pages overwritten per row, which keeps each far below SQLite's limit for a blob."""
+"""Pages overwritten per row, which keeps each blob far below SQLite's size limit."""
 
 _NEWER_REMEDY: Final = "upgrade zerostate, or choose another directory with --data"
 
 
 def repair_command(directory: Path) -> str:
-    """Return the command that repairs the span or log store in `directory`, quoted."""
+    """Return the shell-quoted command that repairs the span or log store in `directory`."""
     is_log_store = directory.name == LOGS and (directory.parent / "LOCK").exists()
     data = directory.parent if is_log_store else directory
     return f"`zerostate repair --data {shlex.quote(str(data))}`"
@@ -96,9 +97,9 @@ def connect_writable(path: Path) -> sqlite3.Connection:
 
 
 def connect_read_only(path: Path) -> sqlite3.Connection:
-    """Open a catalog that no process writes to, without creating or changing any file.
+    """Open an inactive catalog read-only, without creating or modifying any file.
 
-    A missing file reads as an empty catalog, and missing tables as empty ones.
+    A missing file or table is treated as empty.
     """
     with opening_raw(path) if path.exists() else opening(":memory:") as db:
         db.execute("pragma temp_store=memory")
@@ -139,7 +140,8 @@ def is_intact(row: Sequence[object]) -> bool:
 def delete_logged(db: sqlite3.Connection, ids: range) -> None:
     """Delete log entries, leaving their pages to `erase_free_pages`.
 
-    Zeroing them here would double the writes of ingestion, which reuses them anyway.
+    Zeroing the pages here would double the write volume, and ingestion reuses them
+    anyway.
     """
     first = ids.start
     # The first freed page becomes the trunk of the free list. SQLite reuses that page

@@ -50,9 +50,10 @@ _log: Final = logging.getLogger(__name__)
 class Compactor:
     """The writer of segment files: seals, compacts and expires them. Not thread-safe.
 
-    A file is live only while the catalog lists it. It is marked as disposable before it
-    is added and again before it is removed. An expired file is deleted as soon as no
-    query reads it; a compacted one in the next round, if its replacement is intact.
+    A file is live only while it is in the catalog. Files are marked as disposable
+    before they are added to or removed from the catalog. An expired file is deleted as
+    soon as no query reads it. A compacted file is deleted in the next round, if its
+    replacement is intact.
     """
 
     def __init__(  # noqa: PLR0917  # collaborators
@@ -65,7 +66,7 @@ class Compactor:
         closing: Event,
         signal: Signal,
     ) -> None:
-        """Setting `closing` aborts the retries of failed writes."""
+        """Create a compactor. Setting the `closing` event aborts retries of failed writes."""
         self.failures: Final = FailureLog("writing segments")
         self.retired_spans = 0
 
@@ -148,7 +149,7 @@ class Compactor:
         self._publish(new, ())
 
     def write_manifest(self) -> None:
-        """Bring the manifest up to date; after a failure, the next round retries."""
+        """Update the manifest. A failed write is retried in the next round."""
         if self._is_manifest_stale:
             version = self._segment_set.current
             with suppress(StoreUnavailableError):

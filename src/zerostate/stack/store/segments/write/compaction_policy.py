@@ -8,11 +8,12 @@ from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.units import NS_PER_S
 
 _WINDOWS: Final = 10
-"""A segment expires with its newest span. Compaction is limited to windows of a tenth of
-`StoreBounds.keep_s`, so that older spans do not outlive it by much."""
+"""Number of compaction windows per retention period. A segment expires with its newest
+span, so compacting only within a window limits how long older spans outlive
+`StoreBounds.keep_s`."""
 
 _MAX_COLUMNS: Final = 128
-"""Maximum attribute columns in a compacted segment, which has those of all inputs."""
+"""Maximum attribute columns in a compacted segment, which has the union of its inputs' columns."""
 
 
 def expired(

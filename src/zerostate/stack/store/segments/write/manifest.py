@@ -1,7 +1,7 @@
-"""Redundant copies of the catalog's state, which expose a rolled-back or lost catalog.
+"""Redundant copies of the catalog's state, for detecting a rolled-back or lost catalog.
 
-Both files are written after the transaction that they describe. They may lag behind the
-catalog, so one that is ahead of it proves that the catalog has lost transactions.
+Both files are written after the transaction that they describe and may lag behind the
+catalog. A file that is ahead of the catalog proves that transactions were lost.
 """
 
 import os
@@ -49,7 +49,7 @@ class Entry(NamedTuple):
 
 
 class Position(NamedTuple):
-    """How far a catalog has advanced.
+    """The high-water marks of a catalog.
 
     Attributes:
         generation: Number of changes to the segment list; 0 before the first manifest.

@@ -8,7 +8,7 @@ from zerostate._base.files import create_private
 from zerostate.errors import StoreUnavailableError
 
 _NAME: Final = re.compile(r"\.?([0-9]+)-.+")
-"""A leading dot marks the draft of an interrupted `Quarantine.write`."""
+"""Pattern of quarantined file names. A leading dot marks an incomplete `Quarantine.write`."""
 
 _PRIVATE_DIRECTORY: Final = 0o700
 

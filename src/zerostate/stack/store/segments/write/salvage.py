@@ -15,7 +15,7 @@ from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Posit
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
 _DAMAGE: Final = (sqlite3.Error, OSError, TypeError, ValueError, MemoryError)
-"""A damaged page may yield values of any type and size."""
+"""Exceptions that reading a damaged page may cause, since it can yield arbitrary values."""
 
 _MAX_INTEGER: Final = 2**62
 
@@ -48,7 +48,8 @@ class Salvage:
 def salvage(path: Path, expected_ids: range) -> Salvage:
     """Read the catalog at `path`; look up `expected_ids` even if the log cannot be scanned.
 
-    It is read with and without its write-ahead log, because a stale one hides newer pages.
+    The catalog is read both with and without its ``-wal`` file, because a stale file
+    hides newer pages.
     """
     result = Salvage()
     for with_wal in (True, False):

@@ -14,7 +14,7 @@ _ROUND_BYTES: Final = 256 * 10**6
 """Bytes read per round: 4 MB/s on average, and 80 minutes for 20 GB."""
 
 _INTERVAL_NS: Final = 24 * 3600 * NS_PER_S
-"""Time after which a verified segment is verified again."""
+"""Interval between verifications of the same segment."""
 
 _log: Final = logging.getLogger(__name__)
 

@@ -35,7 +35,7 @@ class SegmentSetVersion:
 
 @final
 class SegmentSet:
-    """The current version of the segment list, and the pinned ones. Thread-safe."""
+    """Thread-safe holder of the current and pinned versions of the segment list."""
 
     def __init__(self, version: SegmentSetVersion) -> None:
         self.current = version

@@ -22,8 +22,8 @@ _MAX_BATCH_SEGMENTS: Final = 100
 """Time range and size limit of a batch. Batching amortises reading the neighbouring segments."""
 
 _MAX_NEIGHBOURS: Final = 1_000
-"""Maximum number of neighbouring segments to read, nearest first. This covers all of them
-at 4,000 spans/s, and takes about 200 MB."""
+"""Maximum number of neighbouring segments to read, nearest first (about 200 MB). This
+covers the whole pairing window at 4,000 spans/s."""
 
 
 @final
