@@ -4,7 +4,7 @@ import asyncio
 
 import httpx
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from starlette.applications import Starlette
 
@@ -12,6 +12,7 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.otlp import Event
 from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
+from zerostate.stack.traceql.parser import MAX_LABELS
 from zerostate.stack.traceql.tokens import MAX_QUERY_CHARS
 from zerostate.stack.traceql.tree import MAX_HEIGHT, MAX_NODES
 
@@ -117,7 +118,7 @@ def get(backend, tmp_path_factory):
         span(
             *(1, number, "a"),
             parent=number - 1,
-            attributes=(("k", value),),
+            attributes=(("k", value), ("n", number)),
             events=(Event(T0_NS, "e", (("k", value),)), Event(T0_NS, "f")),
             links=((1, 1),),
         )
@@ -149,28 +150,30 @@ def test_search_returns_result_or_400(get, query):
 
 
 @given(query=metrics)
+@example(query="{ } | sum_over_time(span.k)")
+@example(query="{ } | histogram_over_time(span.k)")
 def test_metrics_query_returns_result_or_400(get, query):
     response = get("metrics/query_range", query)
     assert response.status_code in (200, 400), response.text
 
 
 REPEATED = {
-    "alternatives": ("search", "{ span.k = 1", " || span.k = 2", " }"),
-    "events": ("search", "{ event.k = 1", " && event.k != 2", " }"),
-    "mixed logic": ("search", "{ .k = 1", " || .k != 2 && .k != 3", " }"),
-    "sum": ("search", "{ .k", " + .k", " > .k }"),
-    "power": ("search", "{ .k", " ^ .k", " > 1 }"),
-    "negation": ("search", "{ ", "!", ".k }"),
-    "digits": ("search", "{ .k = 1", "0", " }"),
-    "string": ("search", '{ .k != "', "'", '" }'),
-    "pattern": ("search", '{ .k =~ "', "a?", '" }'),
+    "alternatives": ("search", "{ span.n = 1", " || span.n = 2", " }"),
+    "events": ("search", "{ event:name = `e`", " && event:name != `f`", " }"),
+    "mixed logic": ("search", "{ span.n = 1", " || span.n != 2 && span.n != 3", " }"),
+    "sum": ("search", "{ span.n", " + span.n", " > span.n }"),
+    "power": ("search", "{ span.n", " ^ span.n", " > 1 }"),
+    "negation": ("search", "{ ", "!", "span.n }"),
+    "digits": ("search", "{ span.n = 1", "0", " }"),
+    "string": ("search", '{ span.n != "', "'", '" }'),
+    "pattern": ("search", '{ span.n =~ "', "a?", '" }'),
     "union": ("search", "{ }", " || { }", ""),
     "children": ("search", "{ }", " > { }", ""),
     "links": ("search", "{ }", " ->> { }", ""),
-    "stages": ("search", "{ }", " | { .k != 2 }", ""),
-    "groups": ("search", "{ }", " | by(.k)", ""),
-    "labels": ("metrics/query", "{ } | rate() by (name", ", .k", ")"),
-    "quantiles": ("metrics/query", "{ } | quantile_over_time(.k", ", .5", ")"),
+    "stages": ("search", "{ }", " | { span.n != 2 }", ""),
+    "groups": ("search", "{ }", " | by(span.n)", ""),
+    "labels": ("metrics/query", "{ } | rate() by (name", ", span.n", ")"),
+    "quantiles": ("metrics/query", "{ } | quantile_over_time(span.n", ", .5", ")"),
     "series": ("metrics/query", "({ } | rate())", " + ({ } | rate())", ""),
     "thresholds": ("metrics/query", "{ } | rate()", " > 0", ""),
 }
@@ -186,7 +189,7 @@ def test_query_at_length_limit_returns_result_or_400(get, shape):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", REPEATED)
-@pytest.mark.parametrize("count", [MAX_HEIGHT // 2 - 3, MAX_HEIGHT - 5, MAX_NODES // 5])
+@pytest.mark.parametrize("count", [MAX_LABELS - 1, MAX_HEIGHT - 5, MAX_NODES // 5])
 def test_query_near_size_limits_returns_result_or_400(get, shape, count):
     path, head, part, tail = REPEATED[shape]
     response = get(path, head + part * count + tail)

@@ -55,6 +55,9 @@ from zerostate.stack.traceql.tree import check_size
 DEFAULT_COMPARE_LIMIT: Final = 10
 """Default number of values per attribute that ``compare()`` returns."""
 
+MAX_LABELS: Final = 32
+"""Maximum number of grouping fields per function. Tempo allows 5."""
+
 MAX_QUANTILES: Final = 32
 """Maximum number of quantiles per function. Each one buffers a copy of the values."""
 
@@ -305,6 +308,9 @@ def _measure(cursor: Cursor, name: Token) -> MetricsFunction:
         raise cursor.unexpected("“,” and a quantile such as .95")
     cursor.expect(")")
     by = _fields(cursor, parse_field) if cursor.accept("by") else ()
+    if len(by) > MAX_LABELS:
+        problem = f"by(…) has {len(by)} fields; the limit is {MAX_LABELS}"
+        raise cursor.error(name, problem)
     return MetricsFunction(name.text, of, tuple(quantiles), by)
 
 

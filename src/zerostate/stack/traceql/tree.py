@@ -16,10 +16,13 @@ from zerostate.stack.traceql.syntax import (
 )
 
 MAX_NODES: Final = 2_000
-"""Maximum size of a tree: 500 comparisons, which take seconds to compile to SQL."""
+"""Maximum size of a tree: 500 comparisons. Compilation to SQL has no timeout."""
 
 MAX_HEIGHT: Final = 48
 """Maximum height of a tree. SQL generation uses many stack frames per level."""
+
+_ITEM_WEIGHT: Final = 8
+"""The size of a node in `Attribute.where`. ClickHouse is slow to analyse large lambdas."""
 
 _Node = TypeVar("_Node")
 
@@ -35,26 +38,31 @@ def join(operator: str, terms: Sequence[Expression]) -> Expression:
 
 def check_size(root: _Node) -> _Node:
     """Return `root`, or raise `QuerySyntaxError` if it exceeds a size limit."""
-    stack: list[tuple[object, int]] = [(root, 1)]
-    for _ in range(MAX_NODES):
-        node, height = stack.pop()
+    stack: list[tuple[object, int, int]] = [(root, 1, 1)]
+    size = 0
+    while stack:
+        node, height, weight = stack.pop()
+        size += weight
+        if size > MAX_NODES:
+            raise QuerySyntaxError(
+                f"the query has more than {MAX_NODES} operators and operands, counting "
+                f"those that apply to one event or link {_ITEM_WEIGHT} times; replace "
+                "lists of alternatives with a regular expression such as `a|b`"
+            )
         if height > MAX_HEIGHT:
             raise QuerySyntaxError(
                 f"the query nests or chains more than {MAX_HEIGHT} operators or pipeline "
                 "stages; simplify it"
             )
+        if isinstance(node, Attribute | Field):
+            weight = _ITEM_WEIGHT
         # Each pipeline stage applies to the result of the previous one.
         step = isinstance(node, Pipeline)
         stack += (
-            (child, height + 1 + step * index)
+            (child, height + 1 + step * index, weight)
             for index, child in enumerate(_children(node))
         )
-        if not stack:
-            return root
-    raise QuerySyntaxError(
-        f"the query has more than {MAX_NODES} operators and operands; "
-        "replace lists of alternatives with a regular expression such as `a|b`"
-    )
+    return root
 
 
 def fields_in(node: object) -> Iterator[Attribute | Field]:

@@ -25,7 +25,7 @@ SeriesByLabels: TypeAlias = Mapping[Labels, Points]
 def sorted_series(found: SeriesByLabels) -> tuple[MetricSeries, ...]:
     """Return the series sorted by label, omitting those without samples."""
     series = (
-        MetricSeries(labels, points)
+        MetricSeries(labels, _finite(points))
         for labels, points in found.items()
         if any(point is not None for point in points)
     )
@@ -123,6 +123,10 @@ def _pointwise(sign: str, left: Points, right: Points) -> Points:
         None if a is None or b is None else calculate(sign, a, b)
         for a, b in zip(left, right, strict=True)
     )
+    return _finite(results)
+
+
+def _finite(points: Iterable[float | None]) -> Points:
     return tuple(
-        None if value is None or not isfinite(value) else value for value in results
+        None if value is None or not isfinite(value) else value for value in points
     )

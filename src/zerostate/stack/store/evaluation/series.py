@@ -17,6 +17,7 @@ from zerostate.stack.store.evaluation.metrics import (
 from zerostate.stack.store.evaluation.sets import selected
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.evaluation.values import (
+    calculate,
     first_label,
     normalise_number,
     numbers,
@@ -126,7 +127,7 @@ def to_series_unit(measure: MetricsFunction, value: float) -> float:
 
 def bucket(value: float) -> float:
     """Return the histogram bucket of `value`: the smallest power of two >= `value`."""
-    return 0.0 if value <= 0 else 2.0 ** math.ceil(math.log2(value))
+    return 0.0 if value <= 0 else calculate("^", 2, math.ceil(math.log2(value)))
 
 
 def _reduce_groups(
@@ -163,7 +164,7 @@ def _weight(samples: _Samples) -> float:
 
 
 def _sum(samples: _Samples) -> float:
-    return math.fsum(value * weight for value, weight in samples)
+    return sum(value * weight for value, weight in samples)
 
 
 _REDUCERS: Final[dict[str, Callable[[_Samples], float]]] = {

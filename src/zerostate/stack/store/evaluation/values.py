@@ -207,7 +207,7 @@ def numbers(candidates: Iterable[Value]) -> Iterator[float]:
 
 def normalise_number(number: float) -> float:
     """Normalise a number for use as a label: integral floats become integers."""
-    return int(number) if number == int(number) else number
+    return int(number) if number % 1 == 0 else number
 
 
 def first_label(results: Values) -> Label:

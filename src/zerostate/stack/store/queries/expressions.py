@@ -147,7 +147,7 @@ def condition(  # noqa: C901, PLR0911  # a table
         case TagCondition() as tag:
             return fields.has_tag(tag)
         case Unary(operand=operand):
-            return exp.not_(condition(operand, fields))
+            return exp.not_(condition(operand, fields), copy=False)
         case Binary(operator="&&", left=left, right=right):
             return exp.and_(
                 condition(left, fields), condition(right, fields), copy=False
@@ -188,8 +188,8 @@ def not_null(value: exp.Expr) -> exp.Expr:
 
 
 def substitute(sql: exp.Expr, columns: Mapping[exp.Column, exp.Expr]) -> exp.Expr:
-    """Return a copy of `sql` with `columns` replaced."""
-    result = exp.paren(sql)
+    """Replace `columns` in `sql`, which is consumed."""
+    result = exp.Paren(this=sql)
     for column in list(result.find_all(exp.Column)):
         if column in columns:
             column.replace(columns[column].copy())
@@ -230,10 +230,12 @@ def _first_value(expression: Expression, kind: Type, fields: Fields) -> exp.Expr
         case Attribute() | Field():
             return _restrict(expression, _field(expression, kind, fields), fields)
         case Unary(operand=operand) if kind is Type.NUMBER:
-            return exp.Neg(this=exp.paren(_double(_first_value(operand, kind, fields))))
+            return exp.Neg(
+                this=exp.Paren(this=_double(_first_value(operand, kind, fields)))
+            )
         case Binary(operator=sign, left=left, right=right) if kind is Type.NUMBER:
             a, b = (_double(_first_value(side, kind, fields)) for side in (left, right))
-            return exp.paren(_OPERATORS[sign](this=a, expression=b))
+            return exp.Paren(this=_OPERATORS[sign](this=a, expression=b))
     return exp.null()
 
 
@@ -300,7 +302,7 @@ def _compare_with_literal(
     return (
         matches
         if sign == positive
-        else exp.and_(any_value(not_null), exp.not_(matches))
+        else exp.and_(any_value(not_null), exp.not_(matches, copy=False), copy=False)
     )
 
 
@@ -322,7 +324,7 @@ def _storage_type(kind: Type) -> Type:
 
 
 def _double(value: exp.Expr) -> exp.Expr:
-    return exp.cast(value, "DOUBLE")
+    return exp.Cast(this=value, to=exp.DataType.build("DOUBLE"))
 
 
 def _is_finite(value: exp.Expr) -> exp.Expr:
@@ -331,4 +333,4 @@ def _is_finite(value: exp.Expr) -> exp.Expr:
 
 
 def _null_as_false(predicate: exp.Expr) -> exp.Expr:
-    return exp.func("coalesce", predicate, exp.false())
+    return exp.func("coalesce", predicate, exp.false(), copy=False)

@@ -22,7 +22,12 @@ def series_query(query, **options):
 
 @pytest.mark.parametrize(
     "query",
-    ["{ } | rate()", "{ } >> { } | rate()", "{ } | compare({ status = error })"],
+    [
+        "{ } | rate()",
+        "({ } | rate()) + 1",
+        "{ } >> { } | rate()",
+        "{ } | compare({ status = error })",
+    ],
 )
 def test_timed_out_query_is_partial_and_store_stays_usable(tmp_path, query):
     async def work(store):
