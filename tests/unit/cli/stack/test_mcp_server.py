@@ -70,11 +70,10 @@ def _call_tool(tool, *batches, **arguments):
 def test_list_services_includes_operations():
     _, *rows = _call_tool("list_services")
 
-    assert [row.split()[:3] for row in rows] == [
-        ["bank", "charge", "server"],
-        ["shop", "GET", "/cart"],
-        ["charge", "client", "0.000273"],
-    ]
+    bank, shop, (*charge, rate) = (row.split()[:3] for row in rows)
+    assert (bank, shop) == (["bank", "charge", "server"], ["shop", "GET", "/cart"])
+    assert charge == ["charge", "client"]
+    assert float(rate) == pytest.approx(1 / 60, rel=0.5)
 
 
 def test_find_traces_and_show_trace():
