@@ -296,7 +296,8 @@ def _stage(cursor: Cursor) -> Stage | SpansetExpression | MetricsFunction | Comp
 
 
 def _measure(cursor: Cursor, name: Token) -> MetricsFunction:
-    of, quantiles = None, []
+    of = None
+    quantiles: list[float] = []
     cursor.expect("(")
     if name.text in _AGGREGATING:
         of = _numeric_expression(cursor)
