@@ -7,6 +7,7 @@ import pytest
 
 from kit.stack.logs import log_request, text_record
 from zerostate.errors import OtlpDecodeError
+from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
 from zerostate.stack.store.logs import LogReader
 
@@ -100,6 +101,98 @@ def test_find_filters_by_each_condition(with_store):
     assert results == [bodies for _, bodies in expected]
     assert volume == {0: {1: 1}, 3: {0: 1}, 4: {1: 1}, 5: {0: 1}}
     assert services == ("bank", "shop")
+
+
+@pytest.mark.parametrize("limit", [5, 100])
+def test_records_with_equal_timestamps_keep_order_of_arrival(with_store, limit):
+    lines = [f"line {number}" for number in range(18)]
+
+    async def scenario(store):
+        results = []
+        for first, end in ((0, 9), (9, 14), (14, 17), (17, 18)):
+            records = (text_record(line, 7) for line in lines[first:end])
+            await store.log_writer.write_protobuf(log_request(*records))
+            results.append(
+                await find_bodies(store.logs, limit=limit, oldest_first=True)
+            )
+        return results, await find_bodies(store.logs, limit=limit)
+
+    oldest_first, newest_first = with_store(scenario)
+    assert oldest_first == [lines[:9], lines[:14], lines[:17], lines]
+    assert newest_first == lines[::-1]
+
+
+def test_order_of_equal_timestamps_survives_compaction_and_restart(tmp_path):
+    lines = [f"line {number}" for number in range(12)]
+
+    async def run(batches, segment_records):
+        bounds = StoreBounds(generation_spans=segment_records)
+        store = DurableStore.open(tmp_path, log_bounds=bounds)
+        for batch in batches:
+            records = (
+                text_record(line, 7, observed_time_unix_nano=9) for line in batch
+            )
+            await store.log_writer.write_protobuf(log_request(*records))
+        await store.tidy()
+        bodies = await find_bodies(store.logs, limit=5, oldest_first=True)
+        await store.aclose()
+        return bodies
+
+    assert (
+        asyncio.run(run([["line 0"], ["line 1"], lines[2:11], lines[11:]], 1)) == lines
+    )
+    # Merges the first two segments into one with a higher number than the third.
+    assert asyncio.run(run([], 8)) == asyncio.run(run([], 8)) == lines
+
+
+def test_severity_filter_and_volume_fall_back_to_severity_text(with_store):
+    texts = ("Warning", "error", "CRITICAL", "Information", "verbose", "")
+    records = [text_record(text, 1, severity_text=text) for text in texts]
+    records.append(text_record("numbered", 1, severity_number=5, severity_text="ERROR"))
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(log_request(*records))
+        return [
+            await find_bodies(store.logs, severity_min=lowest, oldest_first=True)
+            for lowest in (9, 17, 21)
+        ], await store.logs.volume(LogQuery(start_ns=1, end_ns=2), 2)
+
+    results, volume = with_store(scenario)
+    assert results == [list(texts[:4]), ["error", "CRITICAL"], ["CRITICAL"]]
+    assert volume == {0: {0: 2}} | {level: {0: 1} for level in range(2, 7)}
+
+
+def test_words_match_event_name_of_record_without_body(with_store):
+    records = [
+        text_record(body, 1, event_name="app.click") for body in ("", "shown", "")
+    ]
+    records[2].ClearField("body")
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(log_request(*records))
+        return await find_bodies(store.logs, words=("CLICK",))
+
+    assert list(map(bool, with_store(scenario))) == [False, False]
+
+
+def test_words_match_structured_body_as_displayed(tmp_path):
+    record = text_record("", 1)
+    fields = record.body.kvlist_value.values
+    fields.add(key="note").value.string_value = "late, again"
+    fields.add(key="key").value.bytes_value = b"\xca\xfe\x01"
+    items = fields.add(key="items").value.array_value.values
+    items.add(int_value=1), items.add(int_value=2)
+    expected = {"[ 1, 2 ]": 1, "1,2": 1, "late, again": 1, "cafe01": 1, "items": 1}
+    expected |= {"1 2": 0, "bytes": 0, "yv4B": 0}
+
+    async def scenario():
+        store = DurableStore.open(tmp_path)
+        await store.log_writer.write_protobuf(log_request(record))
+        counts = {w: len(await find_bodies(store.logs, words=(w,))) for w in expected}
+        await store.aclose()
+        return counts
+
+    assert asyncio.run(scenario()) == expected
 
 
 def test_record_fields_round_trip(with_store):

@@ -26,8 +26,9 @@ class LogQuery:
 
     Attributes:
         service: The service name, or None for any.
-        severity_min: The minimum severity; 0 also matches unspecified severities.
-        words: Substrings that the body must contain, case-insensitive.
+        severity_min: The minimum severity (see `log_severity`); 0 matches all.
+        words: Substrings that the body, or else the event name, must contain,
+            case-insensitive.
         tags: Conditions on record, resource or scope attributes.
         trace_id: The trace id; empty disables the filter.
         span_id: The span id; empty disables the filter.

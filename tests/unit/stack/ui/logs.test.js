@@ -11,6 +11,7 @@ test("severity prefers the number and falls back to the text", () => {
   assert.equal(label(20), "ERROR error");
   assert.equal(label(0, "warning"), "WARNING warn");
   assert.equal(label(0, "notice"), "NOTICE quiet");
+  assert.equal(label(0, "Critical"), "CRITICAL error");
   assert.equal(label(0), " quiet");
   assert.equal(label(77), " quiet");
 });

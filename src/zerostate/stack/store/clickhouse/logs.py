@@ -23,6 +23,7 @@ from zerostate.stack.store.clickhouse.insert import log_rows, outcomes_of, too_l
 from zerostate.stack.store.clickhouse.schema import LOGS, Schema, create_logs_table
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
+from zerostate.stack.store.log_severity import severity_sql
 from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume, StoredLog
 from zerostate.stack.store.records import Accepted, SpanOrigin
 
@@ -37,9 +38,20 @@ _OPTIONAL_COLUMNS: Final = ("EventName",)
 _TIME: Final = "toUnixTimestamp64Nano(Timestamp)"
 """Selected as an integer, because `datetime` would lose the nanoseconds."""
 
-_TIE_BREAKER: Final = "cityHash64(TraceId, SpanId, Body)"
-"""The tie-breaker for records with the same timestamp."""
+_ARRIVAL: Final = (
+    "ServiceName",
+    "toUInt64OrZero(splitByChar('_', _part)[2])",
+    "_part_offset",
+)
+"""Sorts a service's records with the same timestamp in order of arrival.
 
+A part is named after its partition and its first insert. Inserts and merges sort stably.
+"""
+
+_CONTENT_HASH: Final = ("cityHash64(TraceId, SpanId, Body)",)
+"""Replaces `_ARRIVAL` for tables without parts, such as views, to keep pages stable."""
+
+_SEVERITY: Final = severity_sql("SeverityNumber", "SeverityText")
 
 _GROUP_BYTES: Final = 8 * 1024 * 1024
 _MAX_CONCURRENT_INSERTS: Final = 2
@@ -57,6 +69,7 @@ class LogsTable:
         self._database = schema.database
         self._keep_s = keep_s
         self._present: frozenset[str] = frozenset()
+        self._tie_breakers: tuple[str, ...] = _CONTENT_HASH
         self._writes = GroupCommitQueue(
             self._insert, group_bytes=_GROUP_BYTES, concurrency=_MAX_CONCURRENT_INSERTS
         )
@@ -87,15 +100,18 @@ class LogsTable:
                 query = replace(query, start_ns=time_ns)
             else:
                 query = replace(query, end_ns=time_ns)
-        order = "ASC" if query.oldest_first else "DESC"
+        direction = "ASC" if query.oldest_first else "DESC"
         columns = (
             *_COLUMNS,
             *(name for name in _OPTIONAL_COLUMNS if name in self._columns()),
         )
+        order = ", ".join(
+            f"{key} {direction}" for key in ("Timestamp", *self._tie_breakers)
+        )
         try:
             rows = self._rows(
                 f"{_TIME}, {', '.join(columns)} FROM {self._table} "
-                f"WHERE {_condition(query)} ORDER BY Timestamp {order}, {_TIE_BREAKER} "
+                f"WHERE {_condition(query, self._columns())} ORDER BY {order} "
                 f"LIMIT {query.limit + 1} OFFSET {skip}",
                 query,
             )
@@ -115,8 +131,8 @@ class LogsTable:
         counts: LogVolume = {}
         rows = self._rows(
             f"intDiv({_TIME} - {query.start_ns}, {step_ns}) AS step, "
-            f"intDiv(SeverityNumber + 3, 4) AS level, count() FROM {self._table} "
-            f"WHERE {_condition(query)} GROUP BY step, level",
+            f"intDiv({_SEVERITY} + 3, 4) AS level, count() FROM {self._table} "
+            f"WHERE {_condition(query, self._columns())} GROUP BY step, level",
             query,
         )
         for step, level, count in rows:
@@ -134,15 +150,23 @@ class LogsTable:
     def _columns(self) -> frozenset[str]:
         """Return the table's column names, or an empty set if it does not exist."""
         if not self._present:
+            in_database = exp.column("database").eq(self._database)
             names = (
                 exp.select("name")
                 .from_("system.columns")
-                .where(
-                    exp.column("database").eq(self._database),
-                    exp.column("table").eq(LOGS),
-                )
+                .where(in_database, exp.column("table").eq(LOGS))
             )
             rows = self._client.rows(names.sql("clickhouse"))
+            engines = (
+                exp.select("engine")
+                .from_("system.tables")
+                .where(in_database, exp.column("name").eq(LOGS))
+            )
+            if rows and any(
+                engine.endswith("MergeTree")
+                for (engine,) in self._client.rows(engines.sql("clickhouse"))
+            ):
+                self._tie_breakers = _ARRIVAL
             self._present = frozenset(name for (name,) in rows)
         return self._present
 
@@ -157,7 +181,7 @@ class LogsTable:
         return outcomes_of(outcomes, too_late(columns))
 
 
-def _condition(query: LogQuery) -> str:
+def _condition(query: LogQuery, columns: frozenset[str]) -> str:
     terms = [started_between(query.start_ns, query.end_ns)]
     if query.service is not None:
         names = {
@@ -166,11 +190,16 @@ def _condition(query: LogQuery) -> str:
         }
         terms.append(exp.column("ServiceName").isin(*sorted(names)))
     if query.severity_min:
-        terms.append(exp.column("SeverityNumber") >= query.severity_min)
+        terms.append(
+            exp.paren(exp.condition(_SEVERITY, "clickhouse")) >= query.severity_min
+        )
     for name, value in (("TraceId", query.trace_id), ("SpanId", query.span_id)):
         if value:
             terms.append(exp.column(name).eq(value.hex()))
-    terms += map(_body_contains, query.words)
+    message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
+    terms += (
+        _contains(exp.condition(message, "clickhouse"), word) for word in query.words
+    )
     attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
     terms += [
         exp.or_(*(map_matches(exp.column(name), tag) for name in attributes))
@@ -179,8 +208,7 @@ def _condition(query: LogQuery) -> str:
     return exp.and_(*terms).sql("clickhouse")
 
 
-def _body_contains(word: str) -> exp.Expr:
-    body = exp.column("Body")
+def _contains(body: exp.Expr, word: str) -> exp.Expr:
     if word.isascii():
         # Twice as fast as RE2, but its case folding differs for other letters.
         arguments = [body, exp.convert(word)]

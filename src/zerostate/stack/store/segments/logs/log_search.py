@@ -1,15 +1,17 @@
 """Paginated search of log records, newest or oldest first."""
 
 import heapq
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Final, TypeAlias, final
 
-from sqlglot import exp, select
+from sqlglot import exp, parse_one, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
+from zerostate.stack.store.log_severity import severity_sql
 from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
@@ -24,17 +26,34 @@ _FETCH_GRACE_S: Final = 10.0
 """Grace period for fetching matching records after the deadline."""
 
 _TIME: Final = exp.column("time_ns")
-_TIE: Final = "tie"
-"""The tie-breaker for equal timestamps. It is independent of a record's location."""
+_ROW: Final = "row_in_segment"
+_ROW_NUMBER: Final = parse_one("row_number() OVER ()", dialect="duckdb")
+"""Increases in order of arrival, which sealing, compaction and DuckDB's scans preserve."""
 
-_TIE_OF: Final = exp.func(
-    "hash",
-    *map(exp.column, ("trace_id", "span_id", "severity", "observed_ns", "body")),
+SEVERITY: Final = parse_one(severity_sql("severity", "severity_text"), dialect="duckdb")
+
+_BYTES: Final = r"""'\{"\$bytes":"([A-Za-z0-9+/=]*)"\}'"""
+_CONTAINS: Final = parse_one(
+    f"""
+    CASE WHEN body_is_json THEN
+        regexp_matches(regexp_replace(body, {_BYTES}, '""', 'g'), :json, 'i')
+        OR regexp_matches(array_to_string(list_transform(
+            regexp_extract_all(body, {_BYTES}, 1), x -> hex(from_base64(x))
+        ), ' '), :text, 'i')
+    ELSE regexp_matches(coalesce(nullif(body, ''), event_name), :text, 'i') END
+    """,
     dialect="duckdb",
 )
+"""Searches the displayed message: bytes as hex, and the event name if there is no body.
 
-_Match: TypeAlias = tuple[tuple[int, int], StoredLog]
-"""A record and its sort key: timestamp (negated for newest first) and tie-breaker."""
+A regular expression is a third faster than lower-casing each body.
+"""
+
+_SPACED_PUNCTUATION: Final = re.compile(r"\s*([\[\]{}:,])\s*")
+
+_Match: TypeAlias = tuple[tuple[int, ...], StoredLog]
+"""A record and its sort key: timestamp, observed timestamp, segment and row, each
+negated for newest first."""
 
 
 @final
@@ -65,7 +84,7 @@ class LogConditions:
         # A truncated listing has every service, but not every severity.
         lowest = query.severity_min if listing.is_complete else 0
         return any(
-            query.service in (None, service) and (not lowest or entry.kind >= lowest)
+            query.service in (None, service) and not 0 < entry.kind < lowest
             for service, entry in listing.values
         )
 
@@ -77,25 +96,14 @@ class LogConditions:
         if query.service is not None:
             terms.append(exp.column("service").eq(query.service))
         if query.severity_min:
-            terms.append(exp.column("severity") >= query.severity_min)
+            terms.append(exp.paren(SEVERITY) >= query.severity_min)
         for name, value in (("trace_id", query.trace_id), ("span_id", query.span_id)):
             if value:
                 text = exp.convert(value.hex())
                 terms.append(
                     exp.column(name).eq(exp.func("unhex", text, dialect="duckdb"))
                 )
-        # A third faster than lower-casing each body.
-        terms += [
-            exp.Anonymous(
-                this="regexp_matches",
-                expressions=[
-                    exp.column("body"),
-                    exp.convert(escape(word)),
-                    exp.convert("i"),
-                ],
-            )
-            for word in query.words
-        ]
+        terms += map(_contains, query.words)
         terms += [tag.condition(segments) for tag in self._tags]
         return exp.and_(*terms)
 
@@ -106,6 +114,16 @@ class LogConditions:
             or tag.accepts_any(log.origin.scope.attributes)
             for tag in self._query.tags
         )
+
+
+def _contains(word: str) -> exp.Expr:
+    # Structured bodies are stored as compact JSON and displayed with spaces.
+    parts = filter(None, _SPACED_PUNCTUATION.split(word))
+    return exp.replace_placeholders(
+        _CONTAINS,
+        text=exp.convert(escape(word)),
+        json=exp.convert(r"\s*".join(map(escape, parts))),
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +149,7 @@ class LogSearch:
         self._segments = sorted(
             filter(self._conditions.may_match, snapshot.segments), key=self._first_key
         )
+        self._arrival = {segment: n for n, segment in enumerate(snapshot.segments)}
         self._is_partial = False
 
     def run(self) -> LogPage:
@@ -210,11 +229,14 @@ class LogSearch:
             segment,
             condition,
             max(self._deadline_s, monotonic() + _FETCH_GRACE_S),
-            {_TIE: _TIE_OF},
-            first=f"ORDER BY time_ns{direction}, {_TIE} LIMIT {count}",
+            {_ROW: _ROW_NUMBER},
+            first=f"ORDER BY time_ns{direction}, observed_ns{direction}, "
+            f"{_ROW}{direction} LIMIT {count}",
         )
         for row, log in zip(rows, stored_logs(names[:-1], rows), strict=True):
-            yield (log.record.time_ns * self._sign, row[-1]), log
+            record = log.record
+            key = record.time_ns, record.observed_ns, self._arrival[segment], row[-1]
+            yield tuple(self._sign * part for part in key), log
 
     def _first_key(self, segment: Segment) -> int:
         """Return a lower bound for the sort keys of the records in `segment`."""

@@ -6,7 +6,11 @@ from sqlglot import select
 
 from zerostate.stack.store.logs import LogQuery, LogVolume
 from zerostate.stack.store.queries.backend import SPANS
-from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
+from zerostate.stack.store.segments.logs.log_search import (
+    SEVERITY,
+    LogConditions,
+    LogSnapshot,
+)
 
 
 def log_volume(snapshot: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolume:
@@ -17,7 +21,7 @@ def log_volume(snapshot: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolum
         statement = (
             select(
                 f"(time_ns - {query.start_ns}) // {step_ns} AS step",
-                "(severity + 3) // 4 AS level",
+                f"({SEVERITY.sql('duckdb')} + 3) // 4 AS level",
                 "count(*)",
                 dialect="duckdb",
             )

@@ -1,6 +1,7 @@
 """Execution of queries against a pinned version of the segment set."""
 
 from collections.abc import Callable, Iterable
+from operator import attrgetter
 from threading import Event
 from typing import Generic, TypeVar, final
 
@@ -44,8 +45,11 @@ class SegmentQueryRunner(Generic[_Snapshot]):
                     for memtable in version.memtables
                     for part in memtable.segments()
                 ]
+                # In order of arrival, which breaks ties between copies of a span and
+                # between log records.
+                on_disk = sorted(version.segments, key=attrgetter("stored_ns"))
                 try:
-                    return query(self._make_snapshot((*version.segments, *in_memory)))
+                    return query(self._make_snapshot((*on_disk, *in_memory)))
                 except UnreadableError as error:
                     if not self._exclude_damaged(error.segments):
                         raise

@@ -29,14 +29,14 @@ import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
  * @property {TimeRange} range
  */
 
-/** Severity names and badge styles, in ascending order. */
+/** Severity names, badge styles and the texts of `store/log_severity.py`, in ascending order. */
 const SEVERITIES = /** @type {const} */ ([
-  ["TRACE", "quiet"],
-  ["DEBUG", "quiet"],
-  ["INFO", "quiet"],
-  ["WARN", "warn"],
-  ["ERROR", "error"],
-  ["FATAL", "error"],
+  ["TRACE", "quiet", /^TRACE/],
+  ["DEBUG", "quiet", /^DEBUG/],
+  ["INFO", "quiet", /^(INFO|NOTICE)/],
+  ["WARN", "warn", /^WARN/],
+  ["ERROR", "error", /^(ERR|SEVERE)/],
+  ["FATAL", "error", /^(FATAL|CRIT|ALERT|EMERG|PANIC)/],
 ]);
 
 /** Options for the minimum severity filter. */
@@ -59,7 +59,7 @@ export function severity({ severityNumber, severityText = "" }) {
   const known = SEVERITIES[Math.floor((severityNumber - 1) / 4)];
   if (known) return { label: known[0], mark: known[1] };
   const label = severityText.toUpperCase();
-  const named = SEVERITIES.find(([name]) => label.startsWith(name));
+  const named = SEVERITIES.find(([, , texts]) => texts.test(label));
   return { label, mark: named?.[1] ?? "quiet" };
 }
 
