@@ -22,6 +22,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
@@ -40,7 +41,7 @@ from zerostate.stack.otlp import (
 
 BATCH_SPANS = 512
 PAYLOADS = 160
-"""More than fit in a segment, so that no segment contains a batch twice."""
+"""More than fit in a segment, so that no segment repeats the unique attributes."""
 
 CONNECTIONS = 4
 RUN_S = 5.0
@@ -49,13 +50,16 @@ WARM_UP_S = 3.0
 
 PROTOBUF = "application/x-protobuf"
 
-MARK = b"sent 0000000000"
-"""Placeholder that is made unique in each request, to defeat request deduplication."""
+REQUESTS = 1_000
+"""Requests per measurement. They are prepared in advance, each with new trace ids."""
+
+MARK = b"benchm"
+"""The start of every trace id, which is replaced so that no span is dropped as a copy."""
 
 Sample = tuple[int, list[float]]
 Compressor = Callable[[bytes], bytes]
-Encoding = tuple[list[tuple[bytes, bytes]], dict[str, str], Compressor]
-"""Each payload split at `MARK` (the tail precompressed), the headers and the compressor."""
+Encoding = tuple[list[bytes], dict[str, str]]
+"""The request bodies and their headers."""
 
 numbers = itertools.count(1)
 
@@ -70,7 +74,8 @@ def make_batch(seed: int) -> list[ResourceSpans]:
         parent = (span - 1).to_bytes(8, "big") if number % 8 > 1 else b""
         spans.append(
             Span(
-                trace_id=(trace * 0x9E3779B97F4A7C15 % 2**128).to_bytes(16, "big"),
+                trace_id=MARK
+                + (trace * 0x9E3779B97F4A7C15 % 2**80).to_bytes(10, "big"),
                 span_id=(span + 1).to_bytes(8, "big"),
                 parent_span_id=parent,
                 name=f"operation-{number % 19}",
@@ -89,31 +94,33 @@ def make_batch(seed: int) -> list[ResourceSpans]:
                 ),
             )
         )
-    resource = Resource(
-        (("service.name", f"service-{seed % 5}"), ("mark", MARK.decode()))
-    )
+    resource = Resource((("service.name", f"service-{seed % 5}"),))
     return [ResourceSpans(resource, (ScopeSpans(Scope("bench", "1"), tuple(spans)),))]
 
 
 def encoded(
     payloads: list[bytes], encode: Compressor, headers: dict[str, str]
 ) -> Encoding:
-    """Precompress the constant part of each payload."""
-    parts = [payload.partition(MARK) for payload in payloads]
-    return [(head, encode(rest)) for head, _, rest in parts], headers, encode
+    """Return `REQUESTS` requests with distinct spans."""
+    bodies = []
+    for payload in itertools.islice(itertools.cycle(payloads), REQUESTS):
+        old, new = MARK, next(numbers).to_bytes(len(MARK), "big")
+        if headers["Content-Type"] != PROTOBUF:
+            old, new = old.hex().encode(), new.hex().encode()
+        bodies.append(encode(payload.replace(old, new)))
+    return bodies, headers
 
 
 def send(port: int, encoding: Encoding, first: int, run_s: float) -> Sample:
-    """Send for `run_s` seconds; return the request count and the latencies in ms."""
-    bodies, headers, encode = encoding
+    """Send for up to `run_s` seconds; return the request count and the latencies in ms."""
+    bodies, headers = encoding
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
     end = time.perf_counter() + run_s
     latencies_ms = []
     sent = 0
-    while time.perf_counter() < end:
-        head, rest = bodies[(first + sent * CONNECTIONS) % len(bodies)]
-        body = encode(head + b"sent %010d" % next(numbers)) + rest
-        started = time.perf_counter()
+    for body in bodies[first::CONNECTIONS]:
+        if (started := time.perf_counter()) >= end:
+            break
         connection.request("POST", "/v1/traces", body, headers)
         response = connection.getresponse()
         response.read()
@@ -201,16 +208,18 @@ def main() -> None:
         json.dumps(resource_spans_to_json(batch)).encode() for batch in batches
     ]
     json_type = "application/json"
+    compress = partial(gzip.compress, compresslevel=6)
+    warm_up = encoded(protobuf, bytes, {"Content-Type": PROTOBUF})
     encodings = {
         "protobuf": encoded(protobuf, bytes, {"Content-Type": PROTOBUF}),
         "protobuf, gzip": encoded(
             protobuf,
-            gzip.compress,
+            compress,
             {"Content-Type": PROTOBUF, "Content-Encoding": "gzip"},
         ),
         "JSON, gzip": encoded(
             json_bodies,
-            gzip.compress,
+            compress,
             {"Content-Type": json_type, "Content-Encoding": "gzip"},
         ),
     }
@@ -222,7 +231,7 @@ def main() -> None:
         with running_stack(ZEROSTATE_COMPILED=variable) as ready:
             send(
                 int(ready["otlp_http"].rpartition(":")[2]),
-                encodings["protobuf"],
+                warm_up,
                 0,
                 WARM_UP_S,
             )

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.store.dedup import unique_indices
+from zerostate.stack.store.dedup import completeness, copy_groups
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.store.shared_ids import SpanIds, reassigned_ids
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
@@ -139,7 +139,23 @@ def _deduplicate(spans: Iterable[SpanOutline]) -> list[SpanOutline]:
     if _have_unique_ids(outlines):
         return outlines
     keys = [(span.span_id, span.kind, span.start_ns) for span in outlines]
-    return [outlines[index] for index in unique_indices(keys)]
+    return [_merge([outlines[index] for index in group]) for group in copy_groups(keys)]
+
+
+def _merge(copies: list[SpanOutline]) -> SpanOutline:
+    """Merge the outlines of a span's copies, as `dedup.deduplicate` merges the spans."""
+    if len(copies) == 1:
+        return copies[0]
+
+    def rank(span: SpanOutline) -> tuple[int, int, int]:
+        return completeness(span.start_ns, span.duration_ns)
+
+    base, copies = max(copies, key=rank), sorted(copies, key=rank)[::-1]
+    return base._replace(
+        parent_id=next(filter(None, (span.parent_id for span in copies)), b""),
+        status=next(filter(None, (span.status for span in copies)), 0),
+        name=next(filter(None, (span.name for span in copies)), ""),
+    )
 
 
 def _have_unique_ids(spans: Sequence[SpanOutline]) -> bool:

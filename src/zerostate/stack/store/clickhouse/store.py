@@ -5,6 +5,8 @@ from collections.abc import Sequence
 from math import inf
 from typing import Final, final
 
+import numpy as np
+
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.otlp.column_decoder import decode_requests
@@ -19,9 +21,11 @@ from zerostate.stack.store.clickhouse.logs import LogsTable
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema, prepare
 from zerostate.stack.store.clickhouse.table import ClickHouseBackend
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
+from zerostate.stack.store.merge_copies import merge_copies
 from zerostate.stack.store.queries.reader import SqlReader
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.segments.write.counters import StoreCounters
+from zerostate.stack.store.span_window import SpanWindow
 
 _GROUP_BYTES: Final = 8 * 1024 * 1024
 """Maximum size of an insert batch: about 25,000 spans, an efficient size for ClickHouse."""
@@ -51,6 +55,7 @@ class ClickHouseStore:
         self.reader = SqlReader(ClickHouseBackend(client, schema))
         self.logs = LogsTable(client, schema, keep_s)
         self.log_writer = self.logs
+        self._window = SpanWindow()
         self._writes = GroupCommitQueue(
             self._insert, group_bytes=_GROUP_BYTES, concurrency=_MAX_CONCURRENT_INSERTS
         )
@@ -100,8 +105,8 @@ class ClickHouseStore:
         decoded, outcomes = decode_requests(bodies)
         if not decoded:
             return outcomes_of(outcomes)
-        columns = Columns.join(decoded)
-        self._client.insert(
-            self._schema.table(TRACES), span_rows(columns, self._schema.columns)
-        )
-        return outcomes_of(outcomes, too_late(columns))
+        with self._window.storing(bodies, decoded) as (_, new):
+            if new:
+                rows = span_rows(merge_copies(Columns.join(new)), self._schema.columns)
+                self._client.insert(self._schema.table(TRACES), rows)
+        return outcomes_of(outcomes, np.concatenate(list(map(too_late, decoded))))

@@ -84,11 +84,12 @@ def colliding_rows(trace: Numbers, ids: Ids) -> Numbers:
 
 
 def duplicate_rows(rows: Numbers, trace: Numbers, ids: Ids, table: pa.Table) -> Numbers:
-    """Return the duplicates among `rows` that `dedup.deduplicate` would discard."""
+    """Return the duplicates among `rows` that lose to a more complete copy."""
     starts, kinds = _starts_and_kinds(table, rows)
     key = np.stack((trace[rows], ids[rows].view(np.int64), kinds, starts // NS_PER_US))
-    # The most precise start comes first.
-    order = np.lexsort((-starts, *key))
+    durations = np.maximum(table["duration_ns"].to_numpy()[rows].astype(np.int64), 0)
+    # The best copy comes first; see `dedup.completeness`.
+    order = np.lexsort((-rows, -durations, -starts, -(durations // NS_PER_US), *key))
     is_copy: Mask = (key[:, order[1:]] == key[:, order[:-1]]).all(axis=0)
     copied: Numbers = rows[order[1:][is_copy]]
     return copied

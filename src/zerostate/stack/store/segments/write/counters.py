@@ -8,7 +8,7 @@ class StoreCounters:
     """The current size of a store, and event counts since it was opened.
 
     Attributes:
-        spans: Stored spans, including duplicates.
+        spans: Stored spans, including copies that have not been merged.
         segments: Segments on disk.
         segment_bytes: Their total size.
         damaged_segments: Unreadable segments; their spans are not in `spans`.

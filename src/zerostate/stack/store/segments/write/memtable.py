@@ -5,8 +5,13 @@ from dataclasses import dataclass, replace
 from threading import Lock
 from typing import Any, Final, final
 
+import numpy as np
+
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.otlp.columns import Columns
+from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.store.merge_copies import identities, merge_copies
 from zerostate.stack.store.records import END_OF_TIME_NS, Accepted
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.signal import SPANS, Signal
@@ -14,8 +19,10 @@ from zerostate.stack.store.segments.write.signal import SPANS, Signal
 
 @dataclass(frozen=True, slots=True)
 class _Converted:
-    first: int
-    last: int
+    parts: list[Any]
+    """The decoded requests, or the result of merging the copies in them."""
+    identities: Numbers
+    """Sorted; empty for log records."""
     segment: Segment
 
 
@@ -37,15 +44,20 @@ class Memtable:
         self.undecodable: list[bytes] = []
         """Replayed requests that failed to decode; sealing quarantines them."""
 
-        self._published: list[Any] = []
-        self._staged: list[Any] = []
+        self.published: list[Any] = []
+        """The columns of the published requests."""
+
+        self.staged: list[Any] = []
+        """The columns that the next `publish` makes visible."""
+
+        self._converted_count = 0
         self._converted: list[_Converted] = []
         self._convert_lock = Lock()
 
     def decode(self, bodies: Sequence[bytes]) -> list[Accepted | OtlpDecodeError]:
         """Decode and stage requests, invisibly to readers; return the outcome of each."""
         decoded, outcomes = self._signal.decode(bodies)
-        self._staged += decoded
+        self.staged += decoded
         return [
             outcome if isinstance(outcome, OtlpDecodeError) else Accepted(*outcome)
             for outcome in outcomes
@@ -55,15 +67,15 @@ class Memtable:
         """Make the staged requests visible. `logged` holds their WAL entry ids."""
         self.logged = range((self.logged or logged).start, logged.stop)
         self.body_bytes += sum(map(len, bodies))
-        for columns in self._staged:
+        for columns in self.staged:
             self.first_start_ns = min(self.first_start_ns, int(columns.starts().min()))
             self.span_count += len(columns)
-        self._published += self._staged
-        self._staged = []
+        self.published += self.staged
+        self.staged = []
 
     def discard_staged(self) -> None:
         """Discard the staged requests after a failed WAL append."""
-        self._staged = []
+        self.staged = []
 
     def is_full(self, bounds: StoreBounds) -> bool:
         return (
@@ -73,25 +85,44 @@ class Memtable:
 
     def to_segment(self) -> Segment:
         """Return all published spans as a single in-memory segment."""
-        segment = self._signal.segment(self._published)
+        segment = self._signal.segment(self.published)
         return replace(segment, request_bytes=self.body_bytes)
 
     def segments(self) -> tuple[Segment, ...]:
         """Return the published spans as in-memory segments.
 
         Conversion is incremental. New data is merged with earlier tables that are no
-        larger, so each span is converted a logarithmic number of times.
+        larger, so each span is converted a logarithmic number of times, and with those
+        that hold a copy of one of its spans.
         """
         with self._convert_lock:
-            published = self._published
-            first = last = self._converted[-1].last if self._converted else 0
-            if (count := len(published)) > last:
-                spans = sum(map(len, published[last:count]))
-                while (
-                    self._converted and self._converted[-1].segment.span_count <= spans
-                ):
-                    spans += self._converted[-1].segment.span_count
-                    first = self._converted.pop().first
-                segment = self._signal.segment(published[first:count])
-                self._converted.append(_Converted(first, count, segment))
+            if new := self.published[self._converted_count :]:
+                self._convert(new)
+                self._converted_count += len(new)
             return tuple(converted.segment for converted in self._converted)
+
+    def _convert(self, parts: list[Any]) -> None:
+        kept, spans = list(self._converted), sum(map(len, parts))
+        keys = np.empty(0, np.uint64)
+        if self._signal.has_copies:
+            keys = identities(Columns.join(parts))
+        while kept and (
+            kept[-1].segment.span_count <= spans
+            or any(_overlap(keys, earlier.identities) for earlier in kept)
+        ):
+            earlier = kept.pop()
+            spans += earlier.segment.span_count
+            parts = earlier.parts + parts
+            keys = np.concatenate((earlier.identities, keys))
+        source = parts
+        if self._signal.has_copies:
+            source = [merge_copies(Columns.join(parts))]
+            # Keep the result only if it saves merging the same copies again.
+            if len(source[0]) < spans:
+                parts = source
+        segment = self._signal.segment(source)
+        self._converted = [*kept, _Converted(parts, np.sort(keys), segment)]
+
+
+def _overlap(keys: Numbers, ordered: Numbers) -> bool:
+    return bool((ordered.take(ordered.searchsorted(keys), mode="clip") == keys).any())

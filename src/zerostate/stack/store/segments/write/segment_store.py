@@ -4,11 +4,11 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from threading import Event
-from typing import Final, final
+from typing import Any, Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreError, StoreUnavailableError
@@ -30,6 +30,7 @@ from zerostate.stack.store.segments.write.retention_clock import (
 )
 from zerostate.stack.store.segments.write.scrub import scrub
 from zerostate.stack.store.segments.write.signal import Signal
+from zerostate.stack.store.span_window import SpanWindow
 from zerostate.units import NS_PER_S
 
 _MAX_GROUP_BYTES: Final = 2 * 1024 * 1024
@@ -95,6 +96,10 @@ class SegmentStore:
         self._first_write_ns = 0
         """The store time of the first write to the active memtable."""
         self._signal = signal
+        self._window = SpanWindow() if signal.has_copies else None
+        self._seen_retired_spans = 0
+        self._seen_damaged: frozenset[int] | None = None
+        """The damaged segments at the previous commit; None before the first."""
         self._bounds = bounds
         self.compactor: Final = Compactor(
             self.catalog,
@@ -219,16 +224,37 @@ class SegmentStore:
                 for body, outcome in zip(bodies, outcomes, strict=True)
                 if isinstance(outcome, Accepted) and outcome.span_count
             ]
-            if accepted:
-                if not memtable.span_count:
-                    self._first_write_ns = self._time.now().store_ns
-                logged = self.catalog.append(accepted)
-                write_acknowledged(self.files.directory, logged[-1])
-                memtable.publish(accepted, logged)
+            with self._without_copies(accepted, memtable.staged) as (new, columns):
+                memtable.staged = columns
+                if new:
+                    if not memtable.span_count:
+                        self._first_write_ns = self._time.now().store_ns
+                    logged = self.catalog.append(new)
+                    write_acknowledged(self.files.directory, logged[-1])
+                    memtable.publish(new, logged)
         except BaseException:
             memtable.discard_staged()
             raise
         return outcomes
+
+    def _without_copies(
+        self, bodies: list[bytes], decoded: list[Any]
+    ) -> AbstractContextManager[tuple[list[bytes], list[Any]]]:
+        if self._window is None:
+            return nullcontext((bodies, decoded))
+        retired, version = self.compactor.retired_spans, self.segment_set.current
+        damaged = frozenset(segment.number for segment in version.damaged)
+        # Retention deletes the oldest spans, and the window holds the newest.
+        has_expired = retired != self._seen_retired_spans and (
+            self._window.added_spans > sum(part.span_count for part in version.readable)
+        )
+        if has_expired or damaged != self._seen_damaged:
+            # A span that was deleted or is unreadable must be accepted again.
+            self._window.reset(
+                [part for memtable in version.memtables for part in memtable.published]
+            )
+        self._seen_retired_spans, self._seen_damaged = retired, damaged
+        return self._window.storing(bodies, decoded)
 
     def _active_memtable(self) -> Memtable:
         """Return the active memtable, rotating it first if it is full."""

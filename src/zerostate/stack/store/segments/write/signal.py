@@ -12,6 +12,7 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
+from zerostate.stack.store.merge_copies import merge_copies
 from zerostate.stack.store.segments.format.log_table import log_segment
 from zerostate.stack.store.segments.format.reindex import reindex_logs, reindex_spans
 from zerostate.stack.store.segments.format.segment import Segment
@@ -30,6 +31,7 @@ class Signal:
         reindex: Builds an in-memory segment from the table of a segment file.
         time_column: The column with a record's timestamp.
         unit: The plural name of the records, for messages.
+        has_copies: Whether records have an identity, so that copies count once.
         sums: Computes a table's rollups, reusing its service graph if given. None if
             the signal has no rollups.
     """
@@ -42,10 +44,11 @@ class Signal:
     time_column: str
     unit: str
     sums: Callable[[pa.Table, ServiceGraph | None], EncodedRollups] | None = None
+    has_copies: bool = False
 
 
 def _span_segment(parts: Sequence[Columns]) -> Segment:
-    return Segment.of(span_table(Columns.join(parts)))
+    return Segment.of(span_table(merge_copies(Columns.join(parts))))
 
 
 def _log_segment(parts: Sequence[LogColumns]) -> Segment:
@@ -59,6 +62,7 @@ SPANS: Final = Signal(
     "start_ns",
     "spans",
     EncodedRollups.of_spans,
+    has_copies=True,
 )
 LOG_RECORDS: Final = Signal(
     decode_logs,

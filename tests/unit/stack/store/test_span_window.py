@@ -1,0 +1,138 @@
+"""The window of recently stored spans, alone and in the embedded store."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from kit.stack.spans import MS_NS, batch, of_service, span
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, file_size_limit, numbers, with_store
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.otlp.column_decoder import decode_requests
+from zerostate.stack.store import MetricsQuery, span_window
+from zerostate.stack.store.span_window import SpanWindow
+
+
+def request(*ids, scope="tests", **fields):
+    spans = (span(number, number, **fields) for number in ids)
+    return batch(of_service("a", *spans, scope=scope))
+
+
+def storing(window, *ids):
+    bodies = [request(*ids).payload]
+    return window.storing(bodies, decode_requests(bodies)[0])
+
+
+def stored_count(window, *ids):
+    with storing(window, *ids) as (_, decoded):
+        return sum(map(len, decoded))
+
+
+async def durations_ms(store):
+    """Return the span count and the total duration according to the span metrics."""
+    rows = await store.reader.operation_metrics(MetricsQuery())
+    return (
+        sum(row.durations.span_count for row in rows),
+        sum(row.durations.total_ns for row in rows) // MS_NS,
+    )
+
+
+def test_window_keeps_latest_hashes_of_a_full_bucket(monkeypatch):
+    monkeypatch.setattr(span_window, "_BUCKETS", 1)
+    window = SpanWindow()
+
+    assert stored_count(window, 99) == 1
+    assert stored_count(window, *range(1, 17)) == 16
+    assert stored_count(window, *range(1, 17)) == 0
+    assert stored_count(window, 99) == 1
+
+
+@pytest.mark.parametrize(("fails", "expected"), [(False, 1), (True, 2)])
+def test_concurrent_copy_is_dropped_only_if_first_write_succeeds(fails, expected):
+    window = SpanWindow()
+    with ThreadPoolExecutor(1) as threads:
+        try:
+            with storing(window, 1):
+                second = threads.submit(stored_count, window, 1, 2)
+                assert stored_count(window, 3) == 1
+                with pytest.raises(TimeoutError):
+                    second.result(0.02)
+                if fails:
+                    raise StoreUnavailableError("insert failed")
+        except StoreUnavailableError:
+            pass
+        assert second.result() == expected
+
+
+def test_spans_of_failed_write_are_stored_on_retry(tmp_path):
+    async def work(store):
+        with file_size_limit(1), pytest.raises(StoreUnavailableError):
+            await store.write(request(1, 2))
+        await store.write(request(2))
+        return await numbers(store)
+
+    assert with_store(tmp_path, work) == [2]
+
+
+def test_dropped_copies_do_not_return_with_wal_replay(tmp_path):
+    async def first_run(store):
+        for ids in ((1, 2, 3, 4), (4, 5), (1,)):
+            await store.write(request(*ids))
+        await store.tidy()
+
+    async def second_run(store):
+        await store.write(request(5, 6))
+        return await durations_ms(store)
+
+    with_store(tmp_path, first_run, FOUR_SPAN_SEGMENTS)
+    assert with_store(tmp_path, second_run, FOUR_SPAN_SEGMENTS) == (6, 6)
+
+
+def test_span_deleted_by_retention_is_stored_again(tmp_path):
+    async def work(store):
+        for number in (1, 2, 3):
+            await store.write(request(number))
+            await store.tidy()
+        before = await numbers(store)
+        await store.write(request(1, scope="resent"))
+        return before, await numbers(store)
+
+    bounds = StoreBounds(generation_spans=1, max_spans=1)
+    before, after = with_store(tmp_path, work, bounds)
+    assert (1 in before, 1 in after) == (False, True)
+
+
+def test_span_of_damaged_segment_is_stored_again(tmp_path):
+    async def work(store):
+        for ids in ((1, 2, 3, 4), (5,)):
+            await store.write(request(*ids))
+        await store.tidy()
+        [path] = tmp_path.rglob("*.parquet")
+        path.write_bytes(b"damaged")
+        before = await numbers(store)
+        await store.write(request(1, 5))
+        return before, await numbers(store), store.counters.spans
+
+    assert with_store(tmp_path, work, FOUR_SPAN_SEGMENTS) == ([5], [1, 5], 2)
+
+
+def test_finished_copy_replaces_unfinished_one_in_metrics(tmp_path):
+    async def work(store):
+        results = []
+        for item in (
+            request(1, 2, 3, duration_ms=0),
+            request(4),
+            request(1, duration_ms=30),
+            request(2, duration_ms=50),
+            request(5),
+        ):
+            await store.write(item)
+            results.append(await durations_ms(store))
+        await store.tidy()
+        return results, store.counters.segments, await durations_ms(store)
+
+    assert with_store(tmp_path, work, StoreBounds(generation_spans=6)) == (
+        [(3, 0), (4, 1), (4, 31), (4, 81), (5, 82)],
+        1,
+        (5, 82),
+    )
