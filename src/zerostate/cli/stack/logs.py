@@ -1,9 +1,10 @@
 """``zerostate logs``: search and print log records."""
 
+import base64
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Final
+from typing import Any, Final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines, print_notes
@@ -69,8 +70,26 @@ def _row(record: Mapping[str, object]) -> tuple[str, ...]:
 
 def _message(record: Mapping[str, object]) -> str:
     match record.get("body"):
-        case {"stringValue": str(text)}:
+        case {"stringValue": str(text)} if text:
             return text
-        case {**value} if value:
-            return json.dumps(value, ensure_ascii=False)
+        case {**value} if value and "stringValue" not in value:
+            return json.dumps(_plain(value), ensure_ascii=False)
     return str(record.get("eventName") or "")
+
+
+def _plain(value: object) -> object:
+    """Convert an OTLP/JSON ``AnyValue`` to the form that the UI shows and search matches."""
+    match value:
+        case {"kvlistValue": {**entries}}:
+            pairs: Any = entries.get("values", ())
+            return {pair.get("key", ""): _plain(pair.get("value")) for pair in pairs}
+        case {"arrayValue": {**entries}}:
+            items: Any = entries.get("values", ())
+            return list(map(_plain, items))
+        case {"intValue": str(digits)}:
+            return int(digits)
+        case {"bytesValue": str(encoded)}:
+            return base64.b64decode(encoded).hex()
+        case {**scalar}:
+            return next(iter(scalar.values()), None)
+    return None

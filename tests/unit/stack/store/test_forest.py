@@ -57,6 +57,7 @@ def forest(spans, request):
         "span_id": [span.span_id for span in spans],
         "parent_id": [span.parent_span_id or None for span in spans],
         "start_ns": [span.start_ns for span in spans],
+        "duration_ns": [span.duration_ns for span in spans],
         "kind": [span.kind for span in spans],
     }
     table = pa.table(columns)
@@ -124,6 +125,7 @@ def test_empty_and_short_ids_are_tolerated():
         "span_id": [b"a", b"", b"a", b"b", bytes(range(8))],
         "parent_id": [None, b"a", None, b"a", b"a"],
         "start_ns": range(5),
+        "duration_ns": [1] * 5,
         "kind": [SpanKind.INTERNAL] * 5,
     }
 
