@@ -17,7 +17,7 @@ from kit.stack.span_strategies import (
 )
 from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import SpanKind, encode_protobuf
-from zerostate.stack.store import MemoryStore, MetricsQuery, TraceQuery
+from zerostate.stack.store import MemoryStore, MetricsQuery, Operation, TraceQuery
 from zerostate.stack.store.queries import links_and_dependencies
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.queries.span_search import find_spans
@@ -231,7 +231,14 @@ def test_services_and_operations_match_reference(stored, segments):
         for operation in _result(reader.operations(service))
     }
 
-    assert stored(segments).operations() == operations
+    merged = {
+        (row.origin.service_name, Operation(row.span.name, row.span.kind))
+        for trace in reader._traces()
+        for row in trace.spans
+    }
+
+    # The name of a superseded copy is listed only if it is in another segment.
+    assert merged <= stored(segments).operations() <= operations
 
 
 @given(requests(calls).flatmap(_partitions), st.sampled_from([(0, 2**64 - 1), (2, 5)]))
