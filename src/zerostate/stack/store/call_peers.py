@@ -28,7 +28,7 @@ _DEFAULT_PORT: Final = re.compile(r":(?:80|443)$")
 
 
 class Peer(NamedTuple):
-    """What a client span says about its callee. Missing fields are empty."""
+    """The attributes of a client span that identify its callee. Missing fields are empty."""
 
     service: str = ""
     system: str = ""
