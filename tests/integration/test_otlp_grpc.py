@@ -20,7 +20,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.memory_budget import MemoryBudget
-from zerostate.stack.collector.receive_slots import ReceiveSlots
+from zerostate.stack.collector.read_limiter import ReadLimiter
 from zerostate.stack.store import MemoryStore
 
 _EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
@@ -138,7 +138,7 @@ def test_idle_calls_do_not_block_other_clients():
 
     async def run():
         ledger = Ledger()
-        places = ReceiveSlots(2, contended_timeout_s=0.01)
+        places = ReadLimiter(2, contended_timeout_s=0.01)
         async with _receiving(Ingest(MemoryStore(), ledger), places=places) as channel:
             idle_calls = [asyncio.create_task(idle_call(channel)) for _ in range(9)]
             for number in (1, 2, 3):

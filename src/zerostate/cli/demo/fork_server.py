@@ -101,7 +101,7 @@ def run_fork_server(
 
 
 @final
-class Child:
+class ForkedProcess:
     """Handle of a forked child process; see `start`."""
 
     def __init__(

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar, final
 
-from zerostate.cli.demo.fork_server import Child, ForkServer
+from zerostate.cli.demo.fork_server import ForkedProcess, ForkServer
 from zerostate.cli.failures import ReportedError, one_line
 from zerostate.errors import ProcessError
 
@@ -112,7 +112,9 @@ class ProcessLog:
 
 @final
 class ManagedProcess:
-    def __init__(self, spec: ProcessSpec, child: Child, log: ProcessLog) -> None:
+    def __init__(
+        self, spec: ProcessSpec, child: ForkedProcess, log: ProcessLog
+    ) -> None:
         self.spec: Final = spec
         self.pid: Final = child.pid
         self.ready: Mapping[str, object] = {}
@@ -263,7 +265,7 @@ class Supervisor:
         log = ProcessLog(spec.name, spec.log_path, echo=self._echo)
         try:
             async with asyncio.timeout(START_TIMEOUT_S):
-                child = await Child.start(server, spec.program, spec.arguments)
+                child = await ForkedProcess.start(server, spec.program, spec.arguments)
         except BaseException as exc:
             log.close()
             if not isinstance(exc, OSError):

@@ -221,14 +221,16 @@ class Scenario:
 
 
 @dataclass(frozen=True, slots=True)
-class Settled:
+class SettlementResult:
     tx_hash: str
 
     trace_ids: tuple[str, ...]
     """Settlement traces, at most one per party."""
 
 
-async def settle(network: Network, channel_id: str, progress: Progress) -> Settled:
+async def settle(
+    network: Network, channel_id: str, progress: Progress
+) -> SettlementResult:
     """Close the channel from the requester and wait until both parties have claimed.
 
     Raises:
@@ -249,7 +251,7 @@ async def settle(network: Network, channel_id: str, progress: Progress) -> Settl
     traces = dict.fromkeys(
         str(party.get("trace_id")) for party in (settlement, claimed)
     )
-    return Settled(tx_hash, tuple(trace for trace in traces if trace))
+    return SettlementResult(tx_hash, tuple(trace for trace in traces if trace))
 
 
 async def _while_running(

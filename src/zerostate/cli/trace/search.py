@@ -172,7 +172,7 @@ def note_if_truncated(limit: int, *, count: int) -> None:
 
 async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
     """Print new matching traces until interrupted or stdout is closed."""
-    tail = Tail()
+    tail = TailState()
     has_warned = False
     if not as_json:
         print_text(lines_of([], has_header=True))
@@ -193,7 +193,7 @@ async def follow(conditions: Conditions, *, url: str, as_json: bool) -> int:
 
 
 @final
-class Tail:
+class TailState:
     """Poll state for detecting new traces that have stopped changing."""
 
     def __init__(self) -> None:

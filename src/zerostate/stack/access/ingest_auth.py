@@ -8,7 +8,7 @@ from zerostate.stack.access.tokens import Tokens
 
 
 @dataclass(frozen=True, slots=True)
-class Denial:
+class AuthFailure:
     http_status: int
     rpc_code: int
     message: str
@@ -18,31 +18,31 @@ UNAUTHENTICATED: Final = (401, 16)
 PERMISSION_DENIED: Final = (403, 7)
 
 
-class Gate(Protocol):
+class Authenticator(Protocol):
     """An authenticator that runs before the request body is read."""
 
-    def deny(self, headers: Mapping[str, str]) -> Denial | None:
-        """Return a `Denial`, or None to allow the request. Header names are lower-case."""
+    def deny(self, headers: Mapping[str, str]) -> AuthFailure | None:
+        """Return an `AuthFailure`, or None to allow the request. Header names are lower-case."""
 
 
 @final
-class TokenGate:
-    """A `Gate` that requires a bearer token with write permission."""
+class TokenAuthenticator:
+    """An `Authenticator` that requires a bearer token with write permission."""
 
     def __init__(self, tokens: Tokens) -> None:
         self._tokens = tokens
 
-    def deny(self, headers: Mapping[str, str]) -> Denial | None:
+    def deny(self, headers: Mapping[str, str]) -> AuthFailure | None:
         token = self._tokens.find(bearer_secret(headers))
         if token is None:
-            return Denial(
+            return AuthFailure(
                 *UNAUTHENTICATED,
                 "missing or invalid token; set OTEL_EXPORTER_OTLP_HEADERS="
                 '"Authorization=Bearer%20TOKEN" on the client; to create a token, run '
                 "`zerostate token add NAME --write` on the stack's host",
             )
         if "write" not in token.permissions:
-            return Denial(
+            return AuthFailure(
                 *PERMISSION_DENIED,
                 f"token {token.name} is read-only and cannot send spans",
             )

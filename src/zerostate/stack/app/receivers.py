@@ -7,7 +7,7 @@ from typing import Final, final
 from starlette.types import ASGIApp
 
 from zerostate.stack.access.certificates import Certificates
-from zerostate.stack.access.ingest_auth import Gate, TokenGate
+from zerostate.stack.access.ingest_auth import Authenticator, TokenAuthenticator
 from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.app.ports import ReceiverPort
 from zerostate.stack.collector import (
@@ -102,7 +102,7 @@ class Receivers:
         logs = self._pipelines.log_entry(port.receiver)
         return self._others.for_pipelines(logs, self._pipelines.redact_name)
 
-    def _gate(self, port: ReceiverPort) -> Gate | None:
+    def _gate(self, port: ReceiverPort) -> Authenticator | None:
         if port.authenticator is not None:
             return BearerTokens(port.authenticator)
-        return TokenGate(self._tokens) if port.protection == "token" else None
+        return TokenAuthenticator(self._tokens) if port.protection == "token" else None

@@ -20,12 +20,12 @@ from google.rpc.status_pb2 import (  # type: ignore[import-untyped]  # no py.typ
 
 from zerostate.errors import OtlpDecodeError, PortInUseError, StoreUnavailableError
 from zerostate.stack.access.certificates import Certificates
-from zerostate.stack.access.ingest_auth import Gate
+from zerostate.stack.access.ingest_auth import Authenticator
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.other_signals import OtherSignals
 from zerostate.stack.collector.otlp_http import RETRY_AFTER_S
-from zerostate.stack.collector.receive_slots import SLOT_TIMEOUT_S, ReceiveSlots
+from zerostate.stack.collector.read_limiter import SLOT_TIMEOUT_S, ReadLimiter
 from zerostate.stack.otlp import (
     OTHER_SIGNALS,
     Signal,
@@ -71,11 +71,11 @@ class GrpcReceiver:
         ingest: Ingest,
         *,
         others: OtherSignals | None = None,
-        places: ReceiveSlots | None = None,
+        places: ReadLimiter | None = None,
         max_calls: int = MAX_CALLS,
         max_connections: int | None = None,
         max_message_bytes: int = MAX_MESSAGE_BYTES,
-        gate: Gate | None = None,
+        gate: Authenticator | None = None,
     ) -> None:
         """Create the server. Requires a running event loop.
 
@@ -90,7 +90,7 @@ class GrpcReceiver:
         """
         self._ingest = ingest
         self._others = others or OtherSignals(ingest)
-        self._slots = places or ReceiveSlots(MAX_CONCURRENT_READS)
+        self._slots = places or ReadLimiter(MAX_CONCURRENT_READS)
         self._calls = 0
         self._max_calls = max_calls
         self._gate = gate

@@ -12,7 +12,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
-from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Gate
+from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Authenticator
 from zerostate.stack.collector.health import health_route, readiness_route
 from zerostate.stack.collector.http_body import (
     DEFAULT_BODY_LIMITS,
@@ -87,7 +87,7 @@ def otlp_http_app(
     cors_max_age_s: int = PREFLIGHT_MAX_AGE_S,
     others: OtherSignals | None = None,
     problem: Callable[[], str] = str,
-    gate: Gate | None = None,
+    gate: Authenticator | None = None,
     bounds: BodyLimits = DEFAULT_BODY_LIMITS,
 ) -> Starlette:
     """Return the receiver's ASGI application.
@@ -168,7 +168,7 @@ class _Receiver:
         ingest: Ingest,
         others: OtherSignals,
         read_timeout_s: float,
-        gate: Gate | None,
+        gate: Authenticator | None,
         bounds: BodyLimits,
     ) -> None:
         self._ingest = ingest

@@ -40,11 +40,11 @@ from zerostate.stack.pipelines.processors.tail_sampling import (
     TailSamplingSettings,
 )
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
-from zerostate.stack.pipelines.stats import ExporterAccount
+from zerostate.stack.pipelines.stats import ExporterStats
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class ComponentType:
     """A component type: its settings class and its factory.
 
     Attributes:
@@ -66,7 +66,7 @@ class Kind:
         Callable[[str, Any, Consumer[Any], SpanAccounting, Path], Consumer[Any]] | None
     ) = None
     exporter: (
-        Callable[[Any, ExporterAccount, Callable[[str], Path]], Consumer[Any]] | None
+        Callable[[Any, ExporterStats, Callable[[str], Path]], Consumer[Any]] | None
     ) = None
     supports_logs: bool = True
 
@@ -76,7 +76,7 @@ class Component:
     """A configured component. `id` is, for example, ``otlp`` or ``otlp/second``."""
 
     id: str
-    kind: Kind
+    kind: ComponentType
     settings: object
 
 
@@ -94,37 +94,37 @@ class NoSettings:
     """Settings of a component that has none."""
 
 
-OTLP: Final = Kind(OtlpSettings)
+OTLP: Final = ComponentType(OtlpSettings)
 
-STORE: Final = Kind(NoSettings)
+STORE: Final = ComponentType(NoSettings)
 """The exporter that writes to the local store."""
 
-SPAN_METRICS: Final = Kind(NoSettings, supports_logs=False)
+SPAN_METRICS: Final = ComponentType(NoSettings, supports_logs=False)
 """The connector that computes span metrics before sampling."""
 
-FILE_STORAGE: Final = Kind(FileStorageSettings)
+FILE_STORAGE: Final = ComponentType(FileStorageSettings)
 
-_OTLP_GRPC: Final = Kind(OtlpGrpcSettings, exporter=otlp_exporter)
-_OTLP_HTTP: Final = Kind(OtlpHttpSettings, exporter=otlp_exporter)
+_OTLP_GRPC: Final = ComponentType(OtlpGrpcSettings, exporter=otlp_exporter)
+_OTLP_HTTP: Final = ComponentType(OtlpHttpSettings, exporter=otlp_exporter)
 
-KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
+KINDS: Final[Mapping[str, Mapping[str, ComponentType]]] = {
     "receivers": {"otlp": OTLP},
     "processors": {
-        "attributes": Kind(AttributesSettings, AttributeActions),
-        "filter": Kind(FilterSettings, Filter),
-        "memory_limiter": Kind(MemoryLimiterSettings, MemoryLimiter),
-        "probabilistic_sampler": Kind(
+        "attributes": ComponentType(AttributesSettings, AttributeActions),
+        "filter": ComponentType(FilterSettings, Filter),
+        "memory_limiter": ComponentType(MemoryLimiterSettings, MemoryLimiter),
+        "probabilistic_sampler": ComponentType(
             ProbabilisticSamplerSettings, ProbabilisticSampler, supports_logs=False
         ),
-        "redaction": Kind(RedactionSettings, Redaction),
-        "resource": Kind(ResourceSettings, ResourceActions),
-        "tail_sampling": Kind(
+        "redaction": ComponentType(RedactionSettings, Redaction),
+        "resource": ComponentType(ResourceSettings, ResourceActions),
+        "tail_sampling": ComponentType(
             TailSamplingSettings, spooling_processor=TailSampling, supports_logs=False
         ),
     },
     "exporters": {
-        "debug": Kind(DebugSettings, exporter=debug_exporter),
-        "file": Kind(FileSettings, exporter=file_exporter),
+        "debug": ComponentType(DebugSettings, exporter=debug_exporter),
+        "file": ComponentType(FileSettings, exporter=file_exporter),
         "otlp": _OTLP_GRPC,
         "otlp_grpc": _OTLP_GRPC,
         "otlp_http": _OTLP_HTTP,
@@ -133,9 +133,9 @@ KINDS: Final[Mapping[str, Mapping[str, Kind]]] = {
     },
     "connectors": {},
     "extensions": {
-        "bearertokenauth": Kind(BearerTokenSettings),
+        "bearertokenauth": ComponentType(BearerTokenSettings),
         "file_storage": FILE_STORAGE,
-        "remote_sampling": Kind(RemoteSamplingSettings),
+        "remote_sampling": ComponentType(RemoteSamplingSettings),
     },
 }
 

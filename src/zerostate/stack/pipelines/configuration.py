@@ -29,7 +29,7 @@ from zerostate.stack.pipelines.exporters.file import FileSettings
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokenSettings
 from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
-from zerostate.stack.pipelines.references import References
+from zerostate.stack.pipelines.references import ReferenceExpander
 from zerostate.stack.pipelines.secret_checks import bypass_warnings, spool_errors
 from zerostate.stack.pipelines.settings import SettingsReader
 
@@ -102,7 +102,7 @@ def parse_configuration(
 class _ConfigParser:
     def __init__(self, source: YamlDocument, environ: Mapping[str, str]) -> None:
         self._source = source
-        self._references = References(environ)
+        self._references = ReferenceExpander(environ)
         self._settings = SettingsReader(source, self._references.expand)
         self._problems: list[str] = []
         self._warnings: list[str] = []

@@ -14,7 +14,7 @@ _PROVIDER: Final = re.compile(r"\$\{(?:env|file|https?|yaml):[^}]*\}")
 
 
 @final
-class References:
+class ReferenceExpander:
     """Reference expander. `unset` collects the undefined variables that had no default."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:

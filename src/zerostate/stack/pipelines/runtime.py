@@ -27,9 +27,9 @@ from zerostate.stack.pipelines.orphaned_files import orphan_warnings
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
 from zerostate.stack.pipelines.secret_checks import name_redactor
 from zerostate.stack.pipelines.span_batch import SpanBatch
-from zerostate.stack.pipelines.span_totals import SpanTotals
+from zerostate.stack.pipelines.span_totals import SpanMetricsConnector
 from zerostate.stack.pipelines.stats import (
-    ExporterAccount,
+    ExporterStats,
     PipelineAccount,
 )
 from zerostate.stack.store import Accepted, LogWriter, ProtobufWriter
@@ -76,15 +76,15 @@ class Pipelines:
         self.processors: Final[
             list[tuple[str, CountingConsumer, CountingConsumer]]
         ] = []
-        self.exporters: Final[dict[str, ExporterAccount]] = {}
+        self.exporters: Final[dict[str, ExporterStats]] = {}
         self.log_processors: Final[
             list[tuple[str, CountingConsumer, CountingConsumer]]
         ] = []
-        self.log_exporters: Final[dict[str, ExporterAccount]] = {}
+        self.log_exporters: Final[dict[str, ExporterStats]] = {}
         self.redact_name: Final = name_redactor((*pipelines, *log_pipelines))
         self.dropped_spans: Final = DroppedSpans(redact=self.redact_name)
         self.on_logs_stored: Callable[[int], None] = lambda _count: None
-        self.span_totals: SpanTotals | None = None
+        self.span_totals: SpanMetricsConnector | None = None
         self._store = store
         self._log_store = log_store
         self._directory = directory
@@ -186,7 +186,7 @@ class Pipelines:
 
     def _exporter(self, component: Component, signal: PipelineSignal) -> Consumer[Any]:
         if (component.id, signal) not in self._exporters:
-            account = ExporterAccount(component.id, self.dropped_spans, signal)
+            account = ExporterStats(component.id, self.dropped_spans, signal)
             accounts = self.log_exporters if signal == "logs" else self.exporters
             accounts[component.id] = account
             exporter = self._new_exporter(component, account)
@@ -194,14 +194,14 @@ class Pipelines:
         return self._exporters[component.id, signal]
 
     def _new_exporter(
-        self, component: Component, account: ExporterAccount
+        self, component: Component, account: ExporterStats
     ) -> Consumer[Any]:
         shared = self._exporters.get((component.id, "traces"))
         if isinstance(shared, FileExporter):
             shared.add_account(account)
             return shared
         if component.kind is SPAN_METRICS:
-            self.span_totals = SpanTotals(account, self.redact_name)
+            self.span_totals = SpanMetricsConnector(account, self.redact_name)
             return self.span_totals
         if factory := component.kind.exporter:
             return factory(component.settings, account, partial(self._path_in, account))
@@ -214,7 +214,7 @@ class Pipelines:
     def _count_stored_logs(self, count: int) -> None:
         self.on_logs_stored(count)
 
-    def _path_in(self, exporter: ExporterAccount, storage: str) -> Path:
+    def _path_in(self, exporter: ExporterStats, storage: str) -> Path:
         """Return an exporter's queue path in `storage`, or in the data directory if it is empty."""
         if storage and storage not in self._storages:
             raise ConfigError(
@@ -280,7 +280,7 @@ class _StoreExporter:
     def __init__(
         self,
         store: LogWriter,
-        account: ExporterAccount,
+        account: ExporterStats,
         on_stored: Callable[[int], None] = lambda _count: None,
     ) -> None:
         self._on_stored = on_stored

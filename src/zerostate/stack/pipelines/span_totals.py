@@ -7,7 +7,7 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.stack.pipelines.span_batch import SpanBatch
-from zerostate.stack.pipelines.stats import ExporterAccount
+from zerostate.stack.pipelines.stats import ExporterStats
 from zerostate.stack.store import Accepted, OperationMetrics
 from zerostate.stack.store.request_dedup import RequestCache
 from zerostate.stack.store.sampling_weight import weight_of
@@ -24,10 +24,10 @@ _MAX_PARTS: Final = 256
 
 
 @final
-class SpanTotals:
+class SpanMetricsConnector:
     """In-memory span metrics since the start of the process. Not thread-safe."""
 
-    def __init__(self, account: ExporterAccount, redact: Callable[[str], str]) -> None:
+    def __init__(self, account: ExporterStats, redact: Callable[[str], str]) -> None:
         self._account = account
         self._redact = redact
         self._requests = RequestCache()

@@ -149,7 +149,7 @@ class PipelineAccount:
 
 
 @final
-class ExporterAccount:
+class ExporterStats:
     """Counters of one exporter. The number of accepted spans is ``sent + dropped + queued``.
 
     Attributes:

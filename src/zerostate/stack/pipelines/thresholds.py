@@ -23,7 +23,7 @@ def randomness_of(trace_state: str) -> int | None:
     return int(match[1], 16) if match else None
 
 
-def raised_to(trace_state: str, threshold: int) -> str:
+def raise_threshold(trace_state: str, threshold: int) -> str:
     """Return `trace_state` with its rejection threshold raised to at least `threshold`."""
     threshold = min(threshold, THRESHOLD_RANGE - 1)
     if threshold <= threshold_of(trace_state):
@@ -36,9 +36,9 @@ def raised_to(trace_state: str, threshold: int) -> str:
     return ",".join([";".join([f"ot=th:{digits}", *fields]), *others][:_MAX_MEMBERS])
 
 
-def thinned(trace_state: str, probability: float) -> str:
+def scale_probability(trace_state: str, probability: float) -> str:
     """Return `trace_state` with its sampling probability multiplied by `probability`."""
     if probability >= 1:
         return trace_state
     kept = round((THRESHOLD_RANGE - threshold_of(trace_state)) * probability)
-    return raised_to(trace_state, THRESHOLD_RANGE - kept)
+    return raise_threshold(trace_state, THRESHOLD_RANGE - kept)

@@ -58,7 +58,7 @@ def _read_available(stream: IO[bytes], size: int) -> bytes:
 
 
 @final
-class Rewindable(io.RawIOBase):
+class RewindableStream(io.RawIOBase):
     """A stream that buffers the bytes read, so that it can be rewound, until `release`."""
 
     def __init__(self, stream: IO[bytes]) -> None:

@@ -19,7 +19,7 @@ from zerostate.errors import OtlpDecodeError, TraceFileError
 from zerostate.stack.otlp import decode_protobuf
 from zerostate.stack.trace_files.compression import (
     ZSTD_MAGIC,
-    Rewindable,
+    RewindableStream,
     peek,
     prepend,
     unpacked,
@@ -104,7 +104,7 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
 
 def _read_or_recover(stream: IO[bytes]) -> Iterator[Portion]:
     """Yield the spans of a file, skipping a leading fragment if it is otherwise invalid."""
-    source = Rewindable(stream)
+    source = RewindableStream(stream)
     portions = _read_content(io.BufferedReader(source))
     # A fragment can resemble any format, so hold back results until they contain data.
     leading = []

@@ -10,7 +10,7 @@ from zerostate.cli.main import main
 from zerostate.cli.options import seconds_of
 from zerostate.cli.trace.search import (
     Conditions,
-    Tail,
+    TailState,
     TraceSummary,
     lines_of,
     note_if_truncated,
@@ -100,7 +100,7 @@ def _trace(number, spans=1):
 
 
 def test_tail_reports_new_trace_once_when_stable():
-    tail = Tail()
+    tail = TailState()
     old, new, newer = map(_trace, (1, 2, 3))
 
     assert tail.fresh([old]) == []
@@ -112,7 +112,7 @@ def test_tail_reports_new_trace_once_when_stable():
 
 
 def test_tail_detects_missed_traces():
-    tail = Tail()
+    tail = TailState()
     missed = []
     for numbers in ((), (1, 2), (2, 3), (4, 5)):
         tail.fresh(map(_trace, numbers))

@@ -7,7 +7,7 @@ import stat
 import pytest
 
 from zerostate.errors import ConfigError
-from zerostate.stack.access.ingest_auth import TokenGate
+from zerostate.stack.access.ingest_auth import TokenAuthenticator
 from zerostate.stack.access.token_file import MAX_TOKENS, add_token, revoke_token
 from zerostate.stack.access.tokens import (
     TOKENS_FILE,
@@ -43,7 +43,9 @@ def test_temporary_token_has_all_permissions_and_is_not_stored(tmp_path):
     secret = tokens.add_temporary()
 
     assert tokens.find(secret).permissions == {"read", "write"}
-    assert TokenGate(tokens).deny({"authorization": f"Bearer {secret}"}) is None
+    assert (
+        TokenAuthenticator(tokens).deny({"authorization": f"Bearer {secret}"}) is None
+    )
     assert list(tmp_path.iterdir()) == []
 
 
@@ -158,7 +160,7 @@ def test_gate_requires_bearer_token_with_write_permission(
         Token(name=name, permissions=frozenset([permission]), digest=digest_of(name))
         for name, permission in (("writer", "write"), ("reader", "read"))
     ]
-    gate = TokenGate(Tokens(tmp_path / "none", known))
+    gate = TokenAuthenticator(Tokens(tmp_path / "none", known))
 
     denial = gate.deny({"authorization": authorization})
 

@@ -3,7 +3,7 @@
 import pytest
 
 from kit.stack.client import AppClient
-from zerostate.stack.access.ingest_auth import TokenGate
+from zerostate.stack.access.ingest_auth import TokenAuthenticator
 from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.auth_failure_log import MAX_LOGGED_HOSTS, AuthFailureLog
@@ -12,7 +12,7 @@ from zerostate.stack.store import MemoryStore
 
 def test_unauthenticated_client_is_logged_once(tmp_path, caplog) -> None:
     ingest = Ingest(MemoryStore(), Ledger())
-    gate = TokenGate(Tokens(tmp_path / "tokens.json"))
+    gate = TokenAuthenticator(Tokens(tmp_path / "tokens.json"))
     client = AppClient(otlp_http_app(ingest, gate=gate))
     for _ in range(2):
         headers = {"content-type": "application/x-protobuf"}

@@ -19,10 +19,10 @@ from zerostate.stack.otlp import (
     resource_spans_to_json,
 )
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.pipelines.components import KINDS, Kind, NoSettings
+from zerostate.stack.pipelines.components import KINDS, ComponentType, NoSettings
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
 from zerostate.stack.pipelines.span_batch import SpanBatch
-from zerostate.stack.pipelines.stats import ExporterAccount
+from zerostate.stack.pipelines.stats import ExporterStats
 from zerostate.stack.store import Accepted, DurableStore
 
 CONFIGURATION = """
@@ -41,7 +41,7 @@ SEPARATE_PIPELINES = ", ".join(
 class Flaky:
     """An exporter or store that fails a number of times before accepting requests."""
 
-    def __init__(self, failures: int, account: ExporterAccount | None = None) -> None:
+    def __init__(self, failures: int, account: ExporterStats | None = None) -> None:
         self.failures, self.account = failures, account
         self.requests: list[bytes] = []
 
@@ -90,7 +90,7 @@ def test_retries_deliver_each_span_once_per_exporter(
             return exporters[-1]
 
         monkeypatch.setitem(
-            KINDS["exporters"], "picky", Kind(NoSettings, exporter=exporter)
+            KINDS["exporters"], "picky", ComponentType(NoSettings, exporter=exporter)
         )
         store = Flaky(failures[2])
         names = pipelines.count("%s") * (processor,)

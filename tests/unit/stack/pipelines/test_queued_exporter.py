@@ -19,7 +19,7 @@ from zerostate.stack.pipelines.exporters.sending import (
     RetryableError,
     RetrySettings,
 )
-from zerostate.stack.pipelines.stats import ExporterAccount
+from zerostate.stack.pipelines.stats import ExporterStats
 
 
 class Destination:
@@ -53,7 +53,7 @@ class Exporter:
 
     def __init__(self, path, destination, max_cached=99, **queue) -> None:
         self.dropped_spans = DroppedSpans()
-        self.account = ExporterAccount("otlp", self.dropped_spans)
+        self.account = ExporterStats("otlp", self.dropped_spans)
         settings = QueueSettings(num_consumers=1, **queue)
         self.exporter = QueuedExporter(
             destination,
@@ -242,7 +242,7 @@ def test_unreadable_queue_error_names_the_file(tmp_path, is_newer) -> None:
 
 def test_direct_exporter_propagates_retryable_errors_and_counts_drops() -> None:
     async def run() -> None:
-        account = ExporterAccount("otlp", DroppedSpans())
+        account = ExporterStats("otlp", DroppedSpans())
         destination = Destination(RetryableError("busy"), PermanentError("400"), 1)
         exporter = DirectExporter(destination, account)
         spans = batch(Span(b"\1" * 16, b"\1" * 8), Span(b"\1" * 16, b"\2" * 8))

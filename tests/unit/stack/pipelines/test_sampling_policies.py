@@ -8,8 +8,10 @@ from kit.stack.tail_sampling import read_settings, span, trace_id
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import Resource, Span, Status, StatusCode
 from zerostate.stack.pipelines import parse_configuration
-from zerostate.stack.pipelines.processors.tail_sampling.held_traces import PendingTraces
-from zerostate.stack.pipelines.processors.tail_sampling.policies import Policies
+from zerostate.stack.pipelines.processors.tail_sampling.pending_traces import (
+    PendingTraces,
+)
+from zerostate.stack.pipelines.processors.tail_sampling.policies import PolicyEvaluator
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 RESOURCE = Resource((("service.name", "shop"), ("replicas", 3)))
@@ -35,7 +37,7 @@ class Decisions:
 
     def __init__(self, policies: str, extra: str = "") -> None:
         settings = read_settings(f"{{policies: [{policies}]{extra}}}")
-        self._policies = Policies(
+        self._policies = PolicyEvaluator(
             settings.policies, stops_at_first=settings.sample_on_first_match
         )
 

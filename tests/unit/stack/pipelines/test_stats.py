@@ -9,7 +9,7 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import Ingest, Ledger
 from zerostate.stack.otlp import Resource, Span, decode_protobuf
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.pipelines.components import KINDS, Kind, NoSettings
+from zerostate.stack.pipelines.components import KINDS, ComponentType, NoSettings
 from zerostate.stack.pipelines.dropped_spans import MAX_DROPPED_SPANS, DroppedSpans
 from zerostate.stack.pipelines.stats import PipelineAccount
 from zerostate.stack.store import MemoryStore
@@ -136,7 +136,9 @@ def test_buffered_spans_are_flushed_on_shutdown(
 
 
 async def _buffer_until_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(KINDS["processors"], "holding", Kind(NoSettings, Buffering))
+    monkeypatch.setitem(
+        KINDS["processors"], "holding", ComponentType(NoSettings, Buffering)
+    )
     store = MemoryStore()
     runtime = pipelines(store, "filter, holding")
     running = asyncio.create_task(runtime.run())

@@ -13,7 +13,7 @@ from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.stack.analysis.network.clocks import Clocks, Offset
+from zerostate.stack.analysis.network.clocks import ClockOffset, ClockOffsetGraph
 from zerostate.stack.analysis.network.connections import (
     SPAN_NAMES,
     Check,
@@ -24,7 +24,7 @@ from zerostate.stack.analysis.network.connections import (
     emitter_id,
     peer_names,
 )
-from zerostate.stack.analysis.network.spread import (
+from zerostate.stack.analysis.network.gossip_propagation import (
     Arrival,
     arrivals_of,
     reached_after_ns,
@@ -196,8 +196,8 @@ def _spread_response(
     first = (sent or delivered)[0]
     attributes = dict(first.span.attributes)
     author = emitter_id(first) if sent else as_str(attributes.get(attr.PEER_ID))
-    clocks = Clocks(
-        (peer, other, Offset(offset_ns, error_ns))
+    clocks = ClockOffsetGraph(
+        (peer, other, ClockOffset(offset_ns, error_ns))
         for peer, other, offset_ns, error_ns in clock_measurements(checks)
     )
     arrivals = arrivals_of(author or "", delivered, clocks.offsets(author or ""))

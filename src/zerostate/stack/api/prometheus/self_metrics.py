@@ -10,7 +10,7 @@ from zerostate.stack.api.prometheus.exposition import Labels, unsuffixed
 from zerostate.stack.collector import Ledger
 from zerostate.stack.collector.ledger import Source
 from zerostate.stack.pipelines import Pipelines
-from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
+from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterStats
 from zerostate.stack.server.memory_use import used_bytes
 
 _DEFAULT_SOURCES: Final[frozenset[Source]] = frozenset(
@@ -131,7 +131,7 @@ class SelfMetrics:
             yield kind, f"process_{name}", help_text, [({}, value)]
 
 
-def _exported(items: str, exporters: list[ExporterAccount]) -> Iterator[_Metric]:
+def _exported(items: str, exporters: list[ExporterStats]) -> Iterator[_Metric]:
     noun = items.replace("_", " ").capitalize()
     for name, help_text, counts in (
         ("sent", "successfully sent", [exporter.sent for exporter in exporters]),

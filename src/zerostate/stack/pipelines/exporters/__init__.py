@@ -11,7 +11,7 @@ from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSe
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSettings
 from zerostate.stack.pipelines.exporters.queued import DirectExporter, QueuedExporter
 from zerostate.stack.pipelines.log_batch import Batch
-from zerostate.stack.pipelines.stats import ExporterAccount
+from zerostate.stack.pipelines.stats import ExporterStats
 
 PathIn: TypeAlias = Callable[[str], Path]
 """Function that maps a storage extension id to the path of an exporter's queue file."""
@@ -19,7 +19,7 @@ PathIn: TypeAlias = Callable[[str], Path]
 
 def otlp_exporter(
     settings: OtlpGrpcSettings | OtlpHttpSettings,
-    account: ExporterAccount,
+    account: ExporterStats,
     path_in: PathIn,
 ) -> Consumer[Batch]:
     """Create an OTLP/gRPC or OTLP/HTTP exporter.
@@ -41,12 +41,12 @@ def otlp_exporter(
 
 
 def debug_exporter(
-    settings: DebugSettings, account: ExporterAccount, _path_in: PathIn
+    settings: DebugSettings, account: ExporterStats, _path_in: PathIn
 ) -> Consumer[Batch]:
     return DebugExporter(settings, account)
 
 
 def file_exporter(
-    settings: FileSettings, account: ExporterAccount, _path_in: PathIn
+    settings: FileSettings, account: ExporterStats, _path_in: PathIn
 ) -> Consumer[Batch]:
     return FileExporter(settings, account)

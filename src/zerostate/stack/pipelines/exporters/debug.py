@@ -9,7 +9,7 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.stack.otlp import Span, decode_protobuf
 from zerostate.stack.pipelines.exporters.encoding import request_to_json
 from zerostate.stack.pipelines.log_batch import ITEM_NAMES, Batch, LogBatch
-from zerostate.stack.pipelines.stats import ExporterAccount
+from zerostate.stack.pipelines.stats import ExporterStats
 from zerostate.units import NS_PER_S
 
 
@@ -35,7 +35,7 @@ class DebugExporter:
     def __init__(
         self,
         settings: DebugSettings,
-        account: ExporterAccount,
+        account: ExporterStats,
         clock: Clock | None = None,
     ) -> None:
         self._settings = settings

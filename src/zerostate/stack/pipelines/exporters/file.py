@@ -12,7 +12,7 @@ from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.pipelines.exporters.encoding import COMPRESSORS, json_request
 from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.settings import Duration, NoEffect
-from zerostate.stack.pipelines.stats import ExporterAccount
+from zerostate.stack.pipelines.stats import ExporterStats
 from zerostate.units import NS_PER_S
 
 _MEGABYTE: Final = 1 << 20
@@ -60,7 +60,7 @@ class FileSettings:
 class FileExporter:
     """Exporter that appends requests to a file, one at a time."""
 
-    def __init__(self, settings: FileSettings, account: ExporterAccount) -> None:
+    def __init__(self, settings: FileSettings, account: ExporterStats) -> None:
         """Open the file, truncating it unless ``append`` or ``rotation`` is set.
 
         Raises:
@@ -85,7 +85,7 @@ class FileExporter:
                 problem += "; set create_directory: true to create the directory"
             raise ConfigError(problem) from error
 
-    def add_account(self, account: ExporterAccount) -> None:
+    def add_account(self, account: ExporterStats) -> None:
         """Register the counters for an additional signal that is written to this file."""
         self._accounts[account.signal] = account
 

@@ -21,7 +21,7 @@ from zerostate.stack.pipelines.exporters.sending import (
 )
 from zerostate.stack.pipelines.log_batch import ITEM_NAMES, Batch, decode_batch
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
-from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterAccount
+from zerostate.stack.pipelines.stats import QUEUE_FULL, ExporterStats
 from zerostate.units import NS_PER_S
 
 MAX_QUEUE_BYTES: Final = 1 << 30
@@ -64,7 +64,7 @@ class QueuedExporter:
         sender: Sender,
         queue: QueueSettings,
         retry: RetrySettings,
-        account: ExporterAccount,
+        account: ExporterStats,
         path: Path,
         *,
         max_cached: int = MAX_CACHED_REQUESTS,
@@ -300,7 +300,7 @@ class QueuedExporter:
 class DirectExporter:
     """Exporter without a queue, which sends synchronously while the client waits."""
 
-    def __init__(self, sender: Sender, account: ExporterAccount) -> None:
+    def __init__(self, sender: Sender, account: ExporterStats) -> None:
         self._sender = sender
         self._account = account
 

@@ -11,10 +11,10 @@ from zerostate._base.settings_file import read_text
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
 from zerostate.stack.access.file_watcher import FileWatcher
-from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Denial
+from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, AuthFailure
 from zerostate.stack.access.tokens import MAX_SECRET_CHARS
 
-_DENIAL: Final = Denial(*UNAUTHENTICATED, "missing or invalid bearer token")
+_DENIAL: Final = AuthFailure(*UNAUTHENTICATED, "missing or invalid bearer token")
 _log: Final = logging.getLogger(__name__)
 
 
@@ -52,7 +52,7 @@ class BearerTokens:
         if not self._expected:
             raise ConfigError(f"{self._path}: contains no token")
 
-    def deny(self, headers: Mapping[str, str]) -> Denial | None:
+    def deny(self, headers: Mapping[str, str]) -> AuthFailure | None:
         if self._files.have_changed():
             try:
                 self._expected = self._read()

@@ -8,7 +8,7 @@ import numpy as np
 from zerostate.stack.otlp import AnyValue
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.span_batch import SpanBatch
-from zerostate.stack.pipelines.thresholds import raised_to, randomness_of
+from zerostate.stack.pipelines.thresholds import raise_threshold, randomness_of
 
 _PRIORITY: Final = "sampling.priority"
 """Attribute that overrides the decision: 0 drops the span and any other number keeps it."""
@@ -68,7 +68,7 @@ class ProbabilisticSampler:
             kept = spans.where(is_kept)
             if self._threshold:
                 thresholds = np.where(is_forced[is_kept], 0, self._threshold)
-                kept = kept.with_trace_states(thresholds, raised_to)
+                kept = kept.with_trace_states(thresholds, raise_threshold)
             await self._next_consumer.consume(kept)
 
 

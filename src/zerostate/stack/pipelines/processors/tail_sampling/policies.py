@@ -32,7 +32,7 @@ _ALL_PERCENT: Final = 100
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Traces:
+class TraceAggregates:
     """Per-trace aggregates for policy evaluation, one row per trace.
 
     Attributes:
@@ -41,7 +41,7 @@ class Traces:
         last_end_ns: Latest span end.
         span_count: Number of spans.
         size_bytes: Size in OTLP protobuf.
-        matches: One column per entry of `Policies.predicates`: whether any span matches it.
+        matches: One column per entry of `PolicyEvaluator.predicates`: whether any span matches it.
     """
 
     ids: Numbers
@@ -54,8 +54,8 @@ class Traces:
     def __len__(self) -> int:
         return len(self.ids)
 
-    def __getitem__(self, rows: Numbers) -> "Traces":
-        return Traces(
+    def __getitem__(self, rows: Numbers) -> "TraceAggregates":
+        return TraceAggregates(
             self.ids[rows],
             self.first_start_ns[rows],
             self.last_end_ns[rows],
@@ -65,7 +65,7 @@ class Traces:
         )
 
 
-_Rule: TypeAlias = Callable[[Traces, int], Numbers]
+_Rule: TypeAlias = Callable[[TraceAggregates, int], Numbers]
 """A sampling rule, which maps traces and the current time in nanoseconds to decisions.
 
 A rule that samples at random returns its probability in place of True.
@@ -73,7 +73,7 @@ A rule that samples at random returns its probability in place of True.
 
 
 @final
-class Policies:
+class PolicyEvaluator:
     """Policy evaluator with the Collector's semantics.
 
     A trace is kept if any policy samples it and no ``drop`` policy matches it.
@@ -97,7 +97,7 @@ class Policies:
             else:
                 self._samples.append((self._rule(policy), _is_limited(policy)))
 
-    def decide(self, traces: Traces, now_ns: int) -> Numbers:
+    def decide(self, traces: TraceAggregates, now_ns: int) -> Numbers:
         """Return each trace's sampling probability, or 0 if the trace is dropped."""
         is_dropped = np.zeros(len(traces), bool)
         for rule in self._drops:
@@ -131,7 +131,7 @@ class Policies:
     def _all_of(self, policies: Sequence[SimplePolicy]) -> _Rule:
         rules = [self._simple(policy) for policy in policies]
 
-        def rule(traces: Traces, now_ns: int) -> Numbers:
+        def rule(traces: TraceAggregates, now_ns: int) -> Numbers:
             kept = np.ones(len(traces))
             for sub_rule in rules:
                 # Short-circuit, so that rate limits are charged only for surviving
@@ -157,7 +157,7 @@ class Policies:
                 (self._sub_rule(by_name[name]), _FixedWindowLimit(min(rate, total)))
             )
 
-        def rule(traces: Traces, now_ns: int) -> Numbers:
+        def rule(traces: TraceAggregates, now_ns: int) -> Numbers:
             kept = np.zeros(len(traces))
             rows = np.arange(len(traces))
             for sub_rule, limit in rules:
@@ -223,10 +223,10 @@ class _TokenBucket:
         self._tokens = float(self._burst)
         self._refilled_ns = 0
 
-    def take_spans(self, traces: Traces, now_ns: int) -> Numbers:
+    def take_spans(self, traces: TraceAggregates, now_ns: int) -> Numbers:
         return self._take(traces.span_count, now_ns)
 
-    def take_bytes(self, traces: Traces, now_ns: int) -> Numbers:
+    def take_bytes(self, traces: TraceAggregates, now_ns: int) -> Numbers:
         return self._take(traces.size_bytes, now_ns)
 
     def _take(self, amounts: Numbers, now_ns: int) -> Numbers:
@@ -264,7 +264,9 @@ class _FixedWindowLimit:
         return is_admitted
 
 
-def _matches_latency(min_ms: int, max_ms: int, traces: Traces, _now_ns: int) -> Numbers:
+def _matches_latency(
+    min_ms: int, max_ms: int, traces: TraceAggregates, _now_ns: int
+) -> Numbers:
     duration_ns = traces.last_end_ns.astype(np.int64) - traces.first_start_ns.astype(
         np.int64
     )
@@ -275,7 +277,9 @@ def _matches_latency(min_ms: int, max_ms: int, traces: Traces, _now_ns: int) -> 
     return is_match
 
 
-def _matches_span_count(settings: SpanCount, traces: Traces, _now_ns: int) -> Numbers:
+def _matches_span_count(
+    settings: SpanCount, traces: TraceAggregates, _now_ns: int
+) -> Numbers:
     is_match: Numbers = traces.span_count >= settings.min_spans
     if settings.max_spans:
         is_match &= traces.span_count <= settings.max_spans
@@ -283,7 +287,7 @@ def _matches_span_count(settings: SpanCount, traces: Traces, _now_ns: int) -> Nu
 
 
 def _matches_hash(
-    salt: bytes, probability: float, traces: Traces, _now_ns: int
+    salt: bytes, probability: float, traces: TraceAggregates, _now_ns: int
 ) -> Numbers:
     """Compare the FNV-1a hash of salt and trace id, as the Collector does."""
     basis = _FNV_BASIS

@@ -13,7 +13,7 @@ import numpy as np
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import OtlpDecodeError, StoreError
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
-from zerostate.stack.pipelines.processors.tail_sampling.held_traces import (
+from zerostate.stack.pipelines.processors.tail_sampling.pending_traces import (
     SpoolLocations,
     ids_as_bytes,
 )
@@ -27,7 +27,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.settings import (
 from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool
 from zerostate.stack.pipelines.processors.tail_sampling.tasks import failing_traces
 from zerostate.stack.pipelines.span_batch import SpanBatch
-from zerostate.stack.pipelines.thresholds import thinned
+from zerostate.stack.pipelines.thresholds import scale_probability
 from zerostate.stack.store import Accepted
 from zerostate.stack.store.failure_log import FailureLog
 from zerostate.stack.store.group_commit import GroupCommitQueue
@@ -192,7 +192,10 @@ class TailSampling:
         for spans, last in self._spans(decided.kept):
             if known:
                 probabilities = [known.get(key, 1.0) for key in spans.trace_ids()]
-                yield spans.with_trace_states(np.array(probabilities), thinned), last
+                yield (
+                    spans.with_trace_states(np.array(probabilities), scale_probability),
+                    last,
+                )
             else:
                 yield spans, last
 

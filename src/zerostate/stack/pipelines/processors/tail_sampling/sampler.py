@@ -19,14 +19,14 @@ from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.pipelines.processors.tail_sampling.decision_cache import (
     DecisionIdCache,
 )
-from zerostate.stack.pipelines.processors.tail_sampling.held_traces import (
+from zerostate.stack.pipelines.processors.tail_sampling.link_graph import TraceLinkGraph
+from zerostate.stack.pipelines.processors.tail_sampling.pending_traces import (
     NO_ROW,
     PendingTraces,
     SpoolLocations,
     ids_as_bytes,
 )
-from zerostate.stack.pipelines.processors.tail_sampling.linked import LinkedTraces
-from zerostate.stack.pipelines.processors.tail_sampling.policies import Policies
+from zerostate.stack.pipelines.processors.tail_sampling.policies import PolicyEvaluator
 from zerostate.stack.pipelines.processors.tail_sampling.settings import (
     TailSamplingSettings,
 )
@@ -81,7 +81,7 @@ class Sampler:
         self._settings = settings
         self._spool = spool
         self._clock = clock
-        self._policies = Policies(
+        self._policies = PolicyEvaluator(
             settings.policies, stops_at_first=settings.sample_on_first_match
         )
         self._predicates = (*self._policies.predicates, has_evidence)
@@ -96,7 +96,7 @@ class Sampler:
         self._cache_size = max(
             max_traces, cache.sampled_cache_size, cache.non_sampled_cache_size
         )
-        self._links = LinkedTraces(max_traces)
+        self._links = TraceLinkGraph(max_traces)
         self._last_request = spool.last_request()
         self._decision_ids = count(1)
         self._decisions: deque[tuple[int, int]] = deque()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 
 from zerostate.semconv import attributes as attr
-from zerostate.stack.analysis.network.clocks import Offset
+from zerostate.stack.analysis.network.clocks import ClockOffset
 from zerostate.stack.analysis.network.connections import as_int, as_str, emitter_id
 from zerostate.stack.store import StoredSpan
 
@@ -32,7 +32,7 @@ class Arrival:
 
 
 def arrivals_of(
-    author: str, delivered: Iterable[StoredSpan], clocks: Mapping[str, Offset]
+    author: str, delivered: Iterable[StoredSpan], clocks: Mapping[str, ClockOffset]
 ) -> list[Arrival]:
     """Return each peer's first delivery of a message, by ascending latency.
 

@@ -4,10 +4,10 @@ import pytest
 
 from kit.stack.virtual_time import run_jumping
 from zerostate.stack.collector.memory_budget import BusyError
-from zerostate.stack.collector.receive_slots import (
+from zerostate.stack.collector.read_limiter import (
     CONTENDED_TIMEOUT_S,
     SLOT_TIMEOUT_S,
-    ReceiveSlots,
+    ReadLimiter,
 )
 
 
@@ -34,7 +34,7 @@ def _elapsed_s(started_s):
 def test_holder_gets_full_timeout_without_contention():
     async def run():
         started_s = asyncio.get_running_loop().time()
-        slots = ReceiveSlots(2)
+        slots = ReadLimiter(2)
         (idle,) = await _start(_hold(slots))
         await _hold(slots, SLOT_TIMEOUT_S / 2)
         with pytest.raises(TimeoutError):
@@ -46,7 +46,7 @@ def test_holder_gets_full_timeout_without_contention():
 
 def test_many_idle_holders_delay_new_call_only_briefly():
     async def run():
-        slots = ReceiveSlots(4)
+        slots = ReadLimiter(4)
         idle = await _start(*(_hold(slots) for _ in range(40)))
         await asyncio.sleep(CONTENDED_TIMEOUT_S / 2)
         started_s = asyncio.get_running_loop().time()
@@ -62,7 +62,7 @@ def test_many_idle_holders_delay_new_call_only_briefly():
 
 def test_later_idle_calls_delay_waiter_only_briefly():
     async def run():
-        slots = ReceiveSlots(2)
+        slots = ReadLimiter(2)
         holders = [_hold(slots) for _ in range(2)]
         *idle, active = await _start(*holders, _hold(slots, 0.01))
         idle += await _start(*(_hold(slots) for _ in range(4)))
@@ -77,7 +77,7 @@ def test_later_idle_calls_delay_waiter_only_briefly():
 
 def test_each_waiter_evicts_only_one_holder():
     async def run():
-        slots = ReceiveSlots(2)
+        slots = ReadLimiter(2)
         started_s = asyncio.get_running_loop().time()
         first, second = await _start(
             _hold(slots), _hold(slots, SLOT_TIMEOUT_S - CONTENDED_TIMEOUT_S)
@@ -93,7 +93,7 @@ def test_each_waiter_evicts_only_one_holder():
 
 def test_wait_timeout_raises_busy_error():
     async def run():
-        slots = ReceiveSlots(1, max_wait_s=CONTENDED_TIMEOUT_S / 2)
+        slots = ReadLimiter(1, max_wait_s=CONTENDED_TIMEOUT_S / 2)
         (holder,) = await _start(_hold(slots, CONTENDED_TIMEOUT_S * 0.9))
         with pytest.raises(BusyError, match="retry later"):
             await _hold(slots, 1)
@@ -106,7 +106,7 @@ def test_wait_timeout_raises_busy_error():
 @pytest.mark.parametrize("given", [False, True], ids=["waiting", "just given a place"])
 def test_cancelled_waiter_does_not_leak_slot(given):
     async def run():
-        slots = ReceiveSlots(1)
+        slots = ReadLimiter(1)
         holder, waiting = await _start(_hold(slots), _hold(slots))
         if given:
             holder.cancel()

@@ -9,7 +9,7 @@ import numpy as np
 
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.pipelines.processors.tail_sampling.policies import Traces
+from zerostate.stack.pipelines.processors.tail_sampling.policies import TraceAggregates
 
 _INITIAL_CAPACITY: Final = 1024
 _ID_BYTES: Final = 16
@@ -173,8 +173,8 @@ class PendingTraces:
         due_rows: Numbers = rows[is_due]
         return due_rows
 
-    def traces(self, rows: Numbers) -> Traces:
-        return Traces(
+    def traces(self, rows: Numbers) -> TraceAggregates:
+        return TraceAggregates(
             self.ids[rows],
             self._first_start_ns[rows],
             self._last_end_ns[rows],

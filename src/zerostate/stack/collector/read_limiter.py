@@ -19,7 +19,7 @@ Most messages arrive together with the call headers.
 
 
 @final
-class ReceiveSlots:
+class ReadLimiter:
     """Fixed number of read slots, for use on one event loop.
 
     A call that finds no free slot waits and shortens the timeout of the oldest holder.

@@ -8,7 +8,7 @@ MAX_LINKED: Final = 1_000
 
 
 @final
-class LinkedTraces:
+class TraceLinkGraph:
     """Undirected graph of trace links that evicts the oldest traces first."""
 
     def __init__(self, capacity: int) -> None:
