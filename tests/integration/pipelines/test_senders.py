@@ -174,7 +174,7 @@ def test_grpc_sender_uses_tls_by_default(files) -> None:
         (
             OtlpHttpSettings,
             {"endpoint": "http://x", "sending_queue": {"queue_size": 0}},
-            "queue_size: expected 1 or more",
+            "queue_size: must be at least 1, got 0",
         ),
     ],
 )

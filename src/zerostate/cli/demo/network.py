@@ -148,7 +148,7 @@ async def start_network(
                 raise
         await supervisor.stop()
         progress.step("a chosen port is now in use; retrying")
-    raise AssertionError("the last attempt returns or raises")
+    raise AssertionError("unreachable: the last attempt returns or raises")
 
 
 async def connect_all(network: Network) -> None:

@@ -81,7 +81,7 @@ async def fetch_trace(
             f"{path}/{trace_id}", {raw: "true"}, max_bytes=MAX_TRACE_BYTES
         )
     except TraceNotFoundError as exc:
-        raise TraceNotFoundError(f"the stack has no trace {trace_id}") from exc
+        raise TraceNotFoundError(f"trace {trace_id} not found") from exc
     match response:
         case {"data": [trace]} | {"result": trace}:
             return trace

@@ -90,7 +90,7 @@ def _locked(data_dir: Path) -> Iterator[Path]:
         lock = os.open(data_dir / ".tokens.lock", flags, 0o644)
     except OSError as error:
         raise ConfigError(
-            f"{data_dir}: cannot be accessed ({error.strerror}); "
+            f"cannot access {data_dir}: {error.strerror}; "
             "pass the stack's data directory with --data"
         ) from error
     try:
@@ -131,4 +131,4 @@ def _write(path: Path, tokens: Iterable[Token]) -> None:
             os.fsync(descriptor)
         draft.replace(path)
     except OSError as error:
-        raise ConfigError(f"{path}: cannot be written ({error.strerror})") from error
+        raise ConfigError(f"cannot write {path}: {error.strerror}") from error

@@ -92,7 +92,7 @@ class YamlDocument:
             f"{what}: expected {', '.join(f'{key}:' for key in known) or 'names'}"
         )
         if node is None:
-            raise ConfigError(f"{self._path}: is empty; {expected}")
+            raise ConfigError(f"{self._path}: file is empty; {expected}")
         if not isinstance(node, yaml.MappingNode):
             raise self.error(node, f"{expected}, found {_describe(node)}")
         values: dict[str, yaml.Node] = {}

@@ -208,7 +208,7 @@ class _Parser:
             case "text":
                 return _constant(_unquote(token.text))
             case "number" if re.match(r"-?0[0-9]", token.text):
-                raise self._error(token, f"remove the leading zero of {token.text}")
+                raise self._error(token, f"leading zeros are not allowed: {token.text}")
             case "number":
                 is_integer = token.text.lstrip("-").isdigit()
                 return _constant(int(token.text) if is_integer else float(token.text))

@@ -35,7 +35,7 @@ class ReferenceExpander:
         value = self._resolve(reference[1])
         if "${" in reference[1] or _PROVIDER.search(value):
             raise ValueError(
-                f"{reference[0][:80]} contains or yields another reference, which is "
+                f"{reference[0][:80]} contains or expands to another reference, which is "
                 "not supported; refer to the variable or file directly"
             )
         return value

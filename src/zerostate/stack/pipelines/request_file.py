@@ -112,6 +112,6 @@ class RequestFile:
             ) from error
         except sqlite3.Error as error:
             raise StoreCorruptError(
-                f"{self._path} is corrupt: {error}; move it away to continue without "
+                f"{self._path} is corrupt: {error}; move it aside to continue without "
                 "its spans"
             ) from error

@@ -74,7 +74,7 @@ def test_environment_variable_overrides_default() -> None:
             "many",
             "sampling_percentage: expected a number such as 1000 or 1.5, without leading zeros, found “many”",
         ),
-        ("${env:SHARE:-25}", "-1", "sampling_percentage: expected 0 or more"),
+        ("${env:SHARE:-25}", "-1", "sampling_percentage: must be non-negative, got -1"),
         (
             "receivers: [otlp]\n",
             "receivers: []\n",

@@ -182,7 +182,7 @@ def test_composite_allocates_rate_to_sub_policies() -> None:
     ("settings", "problem"),
     [
         ("{}", "policies is missing"),
-        ("{policies: []}", "expected at least one"),
+        ("{policies: []}", "at least one policy is required"),
         ("{policies: [{name: a, type: random}]}", "expected one of always_sample"),
         ("{policies: [{name: a, type: status_code}]}", "status_codes is missing"),
         ("{policies: [{name: a, type: and}]}", "and.and_sub_policy is missing"),

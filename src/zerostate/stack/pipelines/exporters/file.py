@@ -35,7 +35,7 @@ class RotationSettings:
         """Reject negative limits, which would delete files."""
         for name in ("max_megabytes", "max_days", "max_backups"):
             if (value := getattr(self, name)) < 0:
-                raise ValueError(f"{name}: expected 0 or more, found {value}")
+                raise ValueError(f"{name}: must be non-negative, got {value}")
 
     @property
     def max_bytes(self) -> int:

@@ -63,7 +63,7 @@ class OtlpHttpSettings:
             url = urlsplit(address)
             if url.scheme not in {"http", "https"} or not url.hostname:
                 raise ValueError(
-                    f"expected an address such as https://example.com:4318, found {address}"
+                    f"expected an address such as https://example.com:4318, got {address}"
                 )
         self.tls.check_encryption(is_encrypted=self.is_encrypted)
 

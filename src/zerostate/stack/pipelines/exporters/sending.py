@@ -109,8 +109,10 @@ class QueueSettings:
 
     def __post_init__(self) -> None:
         for name in ("num_consumers", "queue_size"):
-            if getattr(self, name) < 1:
-                raise ValueError(f"sending_queue.{name}: expected 1 or more")
+            if (value := getattr(self, name)) < 1:
+                raise ValueError(
+                    f"sending_queue.{name}: must be at least 1, got {value}"
+                )
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
         """Yield ``(setting, reason)`` for the settings that are ignored if the queue is disabled."""

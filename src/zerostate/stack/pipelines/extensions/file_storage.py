@@ -28,7 +28,7 @@ class FileStorageSettings:
     def __post_init__(self) -> None:
         if not re.fullmatch(r"(0?[0-7]{3})?", self.directory_permissions):
             raise ValueError(
-                "directory_permissions: expected an octal mode such as 0750, found "
+                "directory_permissions: expected an octal mode such as 0750, got "
                 f"{self.directory_permissions[:80]!r}"
             )
 

@@ -31,14 +31,18 @@ class AdaptiveSettings:
 
     def __post_init__(self) -> None:
         for name in ("initial_sampling_probability", "min_sampling_probability"):
-            if not 0 <= getattr(self, name) <= 1:
-                raise ValueError(f"{name}: expected a number from 0 to 1")
+            if not 0 <= (value := getattr(self, name)) <= 1:
+                raise ValueError(f"{name}: must be between 0 and 1, got {value}")
         if self.target_samples_per_second <= 0:
-            raise ValueError("target_samples_per_second: expected more than 0")
+            raise ValueError(
+                f"target_samples_per_second: must be positive, got {self.target_samples_per_second}"
+            )
         if self.min_samples_per_second < 0:
-            raise ValueError("min_samples_per_second: expected 0 or more")
+            raise ValueError(
+                f"min_samples_per_second: must be non-negative, got {self.min_samples_per_second}"
+            )
         if self.calculation_interval < NS_PER_S:
-            raise ValueError("calculation_interval: expected 1s or more")
+            raise ValueError("calculation_interval: must be at least 1s")
 
 
 @dataclass(frozen=True, slots=True)

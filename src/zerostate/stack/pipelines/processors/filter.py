@@ -50,7 +50,7 @@ class FilterSettings:
     def check_signal(self, signal: PipelineSignal) -> None:
         """Raise ValueError if there are conditions, but none for `signal`."""
         if not self.conditions(signal) and any(map(self.conditions, _SIGNALS)):
-            raise ValueError(f"it has no conditions for {signal}")
+            raise ValueError(f"the filter has no conditions for {signal}")
 
 
 @final

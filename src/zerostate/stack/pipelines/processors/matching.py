@@ -73,7 +73,7 @@ class MatchSettings:
         for kind in self.span_kinds if self.match_type == "strict" else ():
             if kind not in _KINDS.values():
                 expected = ", ".join(_KINDS.values())
-                raise ValueError(f"span_kinds: expected {expected}, found {kind!r}")
+                raise ValueError(f"span_kinds: expected {expected}, got {kind!r}")
         if not matcher.predicates:
             raise ValueError("at least one property to match is required")
 

@@ -47,13 +47,13 @@ class MemoryLimiterSettings:
 
     def __post_init__(self) -> None:
         if self.check_interval <= 0:
-            raise ValueError("check_interval: expected more than 0, such as 1s")
+            raise ValueError("check_interval: must be a positive duration, such as 1s")
         for unit in ("mib", "percentage"):
             limit = getattr(self, f"limit_{unit}")
             if limit and getattr(self, f"spike_limit_{unit}") >= limit:
-                raise ValueError(f"spike_limit_{unit}: expected less than limit_{unit}")
+                raise ValueError(f"spike_limit_{unit}: must be less than limit_{unit}")
         if not (self.limit_mib or 0 < self.limit_percentage <= _ALL_PERCENT):
-            raise ValueError("limit_mib or limit_percentage is missing")
+            raise ValueError("limit_mib or limit_percentage (1 to 100) is required")
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
         unit, other = ("mib", "percentage") if self.limit_mib else ("percentage", "mib")

@@ -25,7 +25,9 @@ class ProbabilisticSamplerSettings:
 
     def __post_init__(self) -> None:
         if self.sampling_percentage < 0:
-            raise ValueError("sampling_percentage: expected 0 or more")
+            raise ValueError(
+                f"sampling_percentage: must be non-negative, got {self.sampling_percentage}"
+            )
 
 
 @final

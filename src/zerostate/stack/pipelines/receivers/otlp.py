@@ -155,7 +155,7 @@ def parse_endpoint(endpoint: str) -> tuple[str, int] | None:
     host = host.removeprefix("[").removesuffix("]")
     if not (colon and is_port) or "/" in host:
         raise ValueError(
-            f"endpoint: expected an address such as localhost:4318, found {endpoint[:80]!r}"
+            f"endpoint: expected an address such as localhost:4318, got {endpoint[:80]!r}"
         )
     return host, int(port)
 

@@ -270,13 +270,13 @@ class TailSamplingSettings:
 
     def __post_init__(self) -> None:
         if not self.policies:
-            raise ValueError("policies: expected at least one")
+            raise ValueError("policies: at least one policy is required")
         if duplicate := _first_duplicate(policy.name for policy in self.policies):
             raise ValueError(f"policies: duplicate name {duplicate}")
         if not 0 < self.decision_wait <= _MAX_WAIT_NS:
-            raise ValueError("decision_wait: expected more than 0s and at most 1h")
+            raise ValueError("decision_wait: must be positive and at most 1h")
         if self.num_traces < 1:
-            raise ValueError("num_traces: expected 1 or more")
+            raise ValueError(f"num_traces: must be at least 1, got {self.num_traces}")
 
 
 def _first_duplicate(names: Iterable[str]) -> str:

@@ -36,7 +36,7 @@ def import_v1_wal(directory: Path, catalog: Catalog, compactor: Compactor) -> No
         if catalog.read_only:
             raise StoreUnavailableError(
                 f"{logs} has the format of version 0.1.0 and must be migrated; "
-                "start once without --read-only, on a copy if you prefer"
+                "start once without --read-only, optionally on a copy"
             )
         for path in sorted(logs.iterdir()):
             if _LOG_FILE.fullmatch(path.name):
