@@ -66,7 +66,7 @@ def test_missing_trace_does_not_overwrite_file(tmp_path):
     path.write_text("earlier")
 
     for file_format in FileFormat:
-        with pytest.raises(TraceNotFoundError, match="trace 77.* not found"):
+        with pytest.raises(TraceNotFoundError, match=r"trace 77.* not found"):
             _exported(path, file_format, ["77"])
     assert path.read_text() == "earlier"
 
