@@ -35,7 +35,7 @@ class RotationSettings:
         """Reject negative limits, which would delete files."""
         for name in ("max_megabytes", "max_days", "max_backups"):
             if (value := getattr(self, name)) < 0:
-                raise ValueError(f"{name}: must be non-negative, got {value}")
+                raise ValueError(f"{name}: must be 0 or more, got {value}")
 
     @property
     def max_bytes(self) -> int:
