@@ -73,9 +73,9 @@ def test_limit_below_startup_usage_is_rejected() -> None:
     ("settings", "problem"),
     [
         ({"limit_mib": 1}, "check_interval"),
-        ({"check_interval": 1}, "is missing"),
+        ({"check_interval": 1}, "is required"),
         ({"check_interval": 1, "limit_mib": 1, "spike_limit_mib": 1}, "less than"),
-        ({"check_interval": 1, "limit_percentage": 101}, "is missing"),
+        ({"check_interval": 1, "limit_percentage": 101}, "is required"),
     ],
 )
 def test_invalid_memory_limiter_settings_are_rejected(settings, problem) -> None:
