@@ -1,5 +1,6 @@
 import asyncio
 import hashlib
+import json
 
 import pytest
 
@@ -11,7 +12,11 @@ from zerostate.stack.otlp import (
     ValueMap,
     decode_protobuf,
 )
-from zerostate.stack.pipelines.processors.redaction import Redaction, RedactionSettings
+from zerostate.stack.pipelines.processors.redaction import (
+    Redaction,
+    RedactionRules,
+    RedactionSettings,
+)
 
 CARD = "4111111111111111"
 
@@ -166,3 +171,68 @@ def test_re2_patterns_mask_values_of_every_shape(settings, value, expected) -> N
     assert redacted({"a": value}, allow_all_keys=True, **settings).span == {
         "a": expected
     }
+
+
+BLOCKED = {"allow_all_keys": True, "blocked_key_patterns": ("(?i)password|token",)}
+
+
+@pytest.mark.parametrize(
+    ("template", "value"),
+    [
+        ('{"password":§}', '"x"'),
+        ('{ "a": [1.10, {"Password" :\n§}], "b": "password" }', r'"a\"}é\ud800"'),
+        (r'{"pass\u0077ord":§,"\ud800":1}', "12"),
+        ('[{"token":§},{"token":§}]', '{"a":["]}",{"token":1}]}'),
+        ('[INFO] 5" disk {"token":§} and "x {"token": §}', "null"),
+        ('{"a":1,"token":§', '"truncat'),
+        ('{"a":1,"token":§', '["a", "b'),
+    ],
+)
+def test_blocked_key_is_masked_in_json_text(template, value):
+    text, expected = template.replace("§", value), template.replace("§", '"****"')
+
+    sink = redacted({"s": text, "list": (text,), "b": text.encode()}, **BLOCKED)
+
+    assert sink.span == {"s": expected, "list": (expected,), "b": expected.encode()}
+
+
+@pytest.mark.parametrize("levels", [1, 3, 12])
+def test_blocked_key_is_masked_in_json_inside_json_strings(levels):
+    text = '{"token": "s3cret"}'
+    for _ in range(levels):
+        text = json.dumps({"body": text})
+
+    result = redacted({"s": text}, **BLOCKED).span["s"]
+
+    assert "s3cret" not in result
+    assert "****" in json.loads(result)["body"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    ['the "password": unknown', '{"a": "token", "b": "\\"token\\""}', '{"token":'],
+)
+def test_text_without_a_blocked_member_is_unchanged(text):
+    assert redacted({"s": text}, **BLOCKED).span == {"s": text}
+
+
+def test_blocked_key_is_masked_in_json_quoted_in_a_log_line():
+    line = r'level=info body="{\"token\":\"%s\"}" n=1'
+
+    assert redacted({"s": line % "x"}, **BLOCKED).span == {"s": line % "****"}
+
+
+def test_json_members_follow_the_rules_of_map_entries():
+    members = {"token": "é", "token_type": "a", "test_token": "public", "tokens": 3}
+    settings = RedactionSettings(
+        **BLOCKED,
+        ignored_keys=("token_type",),
+        allowed_values=("public",),
+        hash_function="md5",
+    )
+    rules, text = RedactionRules(settings), json.dumps(members)
+    expected = dict(rules.body(ValueMap(tuple(members.items())))[1].entries)
+
+    assert expected["token"] != members["token"]
+    assert json.loads(rules.body(text)[1]) == expected
+    assert json.loads(rules.attribute(("s", text))[1][1]) == expected

@@ -16,6 +16,7 @@ from zerostate.stack.otlp.model import KeyValue
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch, decode_batch
 from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
+from zerostate.stack.pipelines.processors.json_members import MemberMasker
 
 _MASK: Final = "****"
 
@@ -38,7 +39,7 @@ class RedactionSettings:
         allowed_keys: Attributes to keep.
         ignored_keys: Attributes to keep unchanged, whatever they contain.
         ignored_key_patterns: Patterns of keys to keep unchanged.
-        blocked_key_patterns: Keys whose whole value is masked.
+        blocked_key_patterns: Keys whose whole value is masked, also in JSON text.
         blocked_values: Patterns to mask in all text.
         allowed_values: Patterns of values that are exempt from masking.
         redact_all_types: Whether to also match the text form of other attribute types.
@@ -135,8 +136,40 @@ class RedactionRules:
         )
         self._mask = _mask_function(settings)
         self._cached_key_rule = lru_cache(_CACHED_KEYS)(self._key_rule)
+        self._members = MemberMasker(
+            lambda key: any(self._rule_for(key)[:2]),
+            self._member_replacement,
+            too_deep=settings.masking_string or _MASK,
+        )
 
     def text(self, text: str) -> str:
+        """Return `text` with blocked JSON members and blocked values masked."""
+        return self._mask_values(self._mask_members(text))
+
+    def _mask_members(self, text: str) -> str:
+        return self._members.mask(text) if self._blocked_keys else text
+
+    def _member_replacement(self, key: str, value: str, is_string: bool) -> str | None:  # noqa: FBT001  # a callback
+        """Apply the rules of `_entry` to an ignored or blocked member of JSON text."""
+        is_text = is_string or self._settings.redact_all_types
+        is_scalar = is_string or not value.startswith(("{", "["))
+        if self._rule_for(key)[0] or (
+            is_text and is_scalar and matches_any(self._allowed_values, value)
+        ):
+            return None
+        return self._mask(value.encode() if is_text else b"").decode()
+
+    def _mask_bytes(self, data: bytes) -> bytes:
+        if self._blocked_keys and b'"' in data:
+            try:
+                text = data.decode()
+            except UnicodeDecodeError:
+                return self._mask_matches(data)
+            if (masked := self._mask_members(text)) is not text:
+                data = masked.encode()
+        return self._mask_matches(data)
+
+    def _mask_values(self, text: str) -> str:
         """Return `text` with blocked values masked, unless it is an allowed value."""
         if self._allowed_values and matches_any(self._allowed_values, text):
             return text
@@ -156,7 +189,7 @@ class RedactionRules:
         ):
             # The Collector matches the JSON form, so a pattern may span several items.
             text = _as_text(result[1])
-            if (masked := self.text(text)) is not text:
+            if (masked := self._mask_values(text)) is not text:
                 return "masked", (result[0], masked)
         return mark, result
 
@@ -195,7 +228,7 @@ class RedactionRules:
         )
 
     def _key(self, key: str) -> str:
-        return key if key in self._allowed else self.text(key)
+        return key if key in self._allowed else self._mask_values(key)
 
     def _entry(
         self, entry: KeyValue, body_marks: list[tuple[str, str]] | None
@@ -216,6 +249,9 @@ class RedactionRules:
             and matches_any(self._allowed_values, _as_text(value))
         ):
             mark = "allowed"
+            if isinstance(value, str):
+                # One allowed member does not exempt the rest of a document.
+                result = self._mask_members(value)
         elif is_blocked:
             # Like the Collector, hash an empty string for types that are not matched.
             data = _as_text(value).encode() if is_text else b""
@@ -238,14 +274,14 @@ class RedactionRules:
                 return value if is_same else items
             case ValueMap():
                 return self._map(value, body_marks)
-            case bytes() if (masked := self._mask_matches(value)) is not value:
+            case bytes() if (masked := self._mask_bytes(value)) is not value:
                 return masked
         if value is None or (
             body_marks is None and not self._settings.redact_all_types
         ):
             return value
         text = _as_text(value)
-        return value if (result := self.text(text)) is text else result
+        return value if (result := self._mask_values(text)) is text else result
 
     def _map(
         self, value: ValueMap, body_marks: list[tuple[str, str]] | None
