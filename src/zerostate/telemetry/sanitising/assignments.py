@@ -168,7 +168,10 @@ class _Scanner:
         self, match: re.Match[str], start: int, name: str, before: str
     ) -> list[tuple[int, int, str]]:
         if number := self._at(_NUMBER, start):
-            if not is_secret_number(name, (float if number[1] else int)(number[0])):
+            # A one-time code may have leading zeros; a count does not.
+            is_padded = number[0].startswith("0") and number[0][1:].isdecimal()
+            parsed = (float if number[1] else int)(number[0])
+            if not (is_padded or is_secret_number(name, parsed)):
                 return []
             if quote := match["quote"]:  # embedded JSON needs a string here
                 return [(start, number.end(), f"{quote}{REDACTED}{quote}")]

@@ -3,14 +3,20 @@
 import json
 import re
 from collections.abc import Callable, Iterable
+from functools import cache
 from typing import Final
 
 from zerostate.telemetry.json_text import DECODER, STRING
 from zerostate.telemetry.sanitising.secret_names import (
+    PAIR_NAME_KEYS,
+    PAIR_VALUE_KEYS,
     REDACTED,
+    SecretNames,
+    is_ambiguous_name,
     is_placeholder,
     is_schema,
     is_secret_number,
+    is_secret_text,
 )
 
 _MASK: Final = f'"{REDACTED}"'
@@ -31,13 +37,14 @@ _PATH_ITEM_KEYS: Final = frozenset(
     )
 )
 _TOKEN: Final = re.compile(rf"({STRING})(\s*+:\s*+)?|-?\d[\d.eE+-]*+")
+_STRUCTURE: Final = re.compile(rf"({STRING})\s*+:\s*+({STRING})?|{STRING}|[{{}}]")
 
 
 def redact_json(
     text: str,
     *,
     clean: Callable[[str], str],
-    is_secret_key: Callable[[str], bool],
+    names: SecretNames | None,
     matches: Iterable[tuple[int, int]],
     count_masked: Callable[[], None],
 ) -> str:
@@ -46,11 +53,16 @@ def redact_json(
     Args:
         text: The document.
         clean: Redacts the content of a string or key, or the digits of a number.
-        is_secret_key: Whether the strings and numbers under a key are masked.
+        names: The keys whose values are masked; None for no keys.
         matches: Ranges of `text` that are secret. One that extends beyond a string or
             number masks every value that it overlaps.
         count_masked: Called for each value that is masked entirely.
     """
+    # Keys repeat in every element of an array.
+    is_secret_key = cache(lambda key: names is not None and names.matches_member(key))
+    is_ambiguous = cache(lambda key: names is not None and is_ambiguous_name(key))
+    pair_values = _secret_pair_values(text, names) if names else set()
+    inspected_end = text_end = 0
     ranges = sorted(matches, reverse=True)
     parts, copied = [], 0
     secret_key, secret_end, schema_end = "", 0, 0
@@ -62,8 +74,10 @@ def redact_json(
         if not token[2]:
             while ranges and ranges[-1][1] <= start:
                 ranges.pop()
-            is_masked = _is_crossed(ranges, start, end) or (
-                start < secret_end and _is_secret(secret_key, raw, content)
+            is_masked = (
+                _is_crossed(ranges, start, end)
+                or (start < secret_end and _is_secret(secret_key, raw, content))
+                or (start < text_end and raw[0] == '"' and not is_placeholder(content))
             )
         elif start >= secret_end and is_secret_key(content):
             is_container = text[token.end()] in "{["
@@ -75,6 +89,15 @@ def redact_json(
                     schema_end = value_end
                 else:
                     secret_key, secret_end = content, value_end
+        elif (start in pair_values or is_ambiguous(content)) and (
+            # Decoding nested containers again would take quadratic time.
+            start >= inspected_end or text[token.end()] == '"'
+        ):
+            value, value_end = DECODER.raw_decode(text, token.end())
+            inspected_end = max(inspected_end, value_end)
+            is_pair = start in pair_values and not is_schema(value)
+            is_secret = is_pair or is_secret_text(content, value)
+            text_end = max(text_end, value_end if is_secret else 0)
         if is_masked:
             count_masked()
             new = _MASK
@@ -85,6 +108,28 @@ def redact_json(
         parts += [text[copied:start], new]
         copied = end
     return "".join([*parts, text[copied:]]) if parts else text
+
+
+def _secret_pair_values(text: str, names: SecretNames) -> set[int]:
+    """Return the offsets of the ``"value"`` keys in objects whose name is a secret's."""
+    offsets: set[int] = set()
+    if 'alue"' not in text:
+        return offsets
+    is_secret_name = cache(names.matches_pair)
+    # The name may follow the value, so each open object collects both.
+    objects: list[tuple[list[str], list[int]]] = []
+    for token in _STRUCTURE.finditer(text):
+        if token[0] == "{":
+            objects.append(([], []))
+        elif token[0] == "}":
+            pair_names, values = objects.pop()
+            if values and any(map(is_secret_name, pair_names)):
+                offsets.update(values)
+        elif token[1] and token[1][1:-1] in PAIR_VALUE_KEYS:
+            objects[-1][1].append(token.start())
+        elif token[2] and token[1][1:-1] in PAIR_NAME_KEYS:
+            objects[-1][0].append(_content(token[2]))
+    return offsets
 
 
 def _content(raw: str) -> str:

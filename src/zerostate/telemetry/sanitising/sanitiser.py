@@ -24,8 +24,10 @@ from zerostate.telemetry.sanitising.json_redaction import redact_json
 from zerostate.telemetry.sanitising.secret_names import (
     REDACTED,
     SecretNames,
+    is_ambiguous_name,
     is_schema,
     is_secret_number,
+    is_secret_text,
 )
 from zerostate.telemetry.sanitising.secret_patterns import (
     PRIVATE_KEY,
@@ -190,7 +192,9 @@ class Sanitiser:
             return action
         sensitivity = SENSITIVITY.get(key)
         if sensitivity is None:
-            if self._config.enabled and self._secret_names.matches_attribute(key):
+            if self._config.enabled and (
+                self._secret_names.matches_attribute(key) or is_ambiguous_name(key)
+            ):
                 return "mask"
             sensitivity = UNREGISTERED
         return self._class_plan(sensitivity)
@@ -208,7 +212,7 @@ class Sanitiser:
         if plan == "evidence" and isinstance(value, bytes):
             return self._evidence(value)
         if plan == "mask":
-            if _is_secret(key, value):
+            if _is_secret(self._secret_names, key, value):
                 return self._masked(value)
             plan = self._class_plan(UNREGISTERED)
         if isinstance(value, list | tuple | Mapping):
@@ -236,6 +240,8 @@ class Sanitiser:
             self._count("too_deep")
             return None
         if isinstance(value, Mapping):
+            if self._config.enabled and (slot := self._secret_names.pair_secret(value)):
+                value = {**value, slot: self._masked(value[slot])}
             return _mark_if_truncated(
                 {
                     self.clean_text(str(key)): self._apply_plan(
@@ -348,14 +354,11 @@ class Sanitiser:
         matches = [m.span() for _, rule in self._patterns for m in rule.finditer(text)]
         if self._secret_patterns:
             matches += [m.span() for m in PRIVATE_KEY.pattern.finditer(text) if m[1]]
-        names = self._secret_names
         return redact_json(
             text,
             # Keys and short values repeat in every element of an array.
             clean=cache(partial(self._scrubbed, json_level=json_level)),
-            is_secret_key=cache(
-                lambda k: self._config.enabled and names.matches_member(k)
-            ),
+            names=self._secret_names if self._config.enabled else None,
             matches=matches,
             count_masked=partial(self._count, "secret_name"),
         )
@@ -402,8 +405,10 @@ def _is_json_or_may_hold_secret(text: str) -> bool:
     return starts_like_json(text) is not None or may_hold_secret(text)
 
 
-def _is_secret(key: str, value: object) -> bool:
+def _is_secret(names: SecretNames, key: str, value: object) -> bool:
     """Return whether `value`, stored under the secret name `key`, must be masked."""
+    if is_ambiguous_name(key) and not names.matches_attribute(key):
+        return is_secret_text(key, value)
     if isinstance(value, bool | None):
         return False
     if isinstance(value, int | float):

@@ -7,11 +7,26 @@ from typing import Final
 REDACTED: Final = "[redacted]"
 
 NAMES: Final = (
-    r"(?:pass(?:word|wd|phrase)|pwd|credentials?|mnemonic|seed[_-]?phrase"
+    r"(?:pass(?:word|wd|phrase)(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?"
+    r"|pwd|credentials?|mnemonic|seed[_-]?phrase"
     r"|(?:api|access|auth|private|secret|signing|encryption|account)[_-]?key"
     r"|secret(?:[_-]?access[_-]?key)?)[0-9]{0,2}"
 )
 """Pattern of the lower-case names of passwords and keys."""
+
+PLURAL_NAMES: Final = r"pass(?:word|phrase)s|(?:api|private|secret)[_-]?keys"
+"""Names under which strings are secrets, but numbers are counts."""
+
+SHORT_NAMES: Final = (
+    r"(?:(?:db|user|admin|auth|login|smtp|mail|ftp|ssh|redis|mysql|new|old)[_.-]?)?pass"
+)
+"""Entire names in which ``pass`` can mean a password, unlike in ``render_pass``."""
+
+VERDICT: Final = r"true|false|yes|no|ok|pass(?:ed)?|fail(?:ed)?|\d+/\d+|[\d.]+%"
+"""Pattern of the lower-case strings under ``pass`` that are test results."""
+
+PAIR_NAME_KEYS: Final = ("name", "key", "Name", "Key")
+PAIR_VALUE_KEYS: Final = ("value", "Value")
 
 PLACEHOLDER: Final = (
     r"(?:(?:Bearer|Basic|Token) )?+"
@@ -34,6 +49,10 @@ _MODEL_TOKEN: Final = re.compile(
 _SUFFIX: Final = re.compile(
     rf"(?:{NAMES}|token|authorization|cookie|x-(?:amz|goog)-signature)$"
 )
+_PLURAL: Final = re.compile(rf"(?:^|_)(?:{PLURAL_NAMES})$")
+_PASS: Final = re.compile(SHORT_NAMES)
+_VERDICT: Final = re.compile(VERDICT, re.IGNORECASE)
+_IDENTIFIER: Final = re.compile(r"[\w.-]{1,128}")
 _SCHEMA_TYPES: Final = ("string", "integer", "number", "boolean", "array", "object")
 _SCHEMA_KEYWORD: Final = re.compile(
     r"\$\w+|x-[\w-]+|type|title|description|format|pattern|default|examples?|enum|const"
@@ -62,6 +81,25 @@ def is_secret_number(key: str, number: float) -> bool:
     return abs(number) >= MIN_TOKEN_NUMBER or not key.lower().endswith("token")
 
 
+def is_ambiguous_name(key: str) -> bool:
+    """Return whether `key` names a secret only if `is_secret_text` holds for its value."""
+    name = plain_name(key)
+    return bool(_PLURAL.search(name) or _PASS.fullmatch(name))
+
+
+def is_secret_text(key: str, value: object) -> bool:
+    """Return whether `value` is a secret, given that `key` is an ambiguous name."""
+    if isinstance(value, str):
+        return not (is_placeholder(value) or _VERDICT.fullmatch(value))
+    if isinstance(value, Mapping) and not is_schema(value):
+        value = list(value.values())
+    return (
+        isinstance(value, list | tuple)
+        and key.lower().endswith(("words", "phrases", "keys"))
+        and any(isinstance(item, str) and is_secret_text(key, item) for item in value)
+    )
+
+
 def is_schema(value: object) -> bool:
     """Return whether `value` is a JSON Schema, which describes a secret but holds none."""
     if not isinstance(value, Mapping):
@@ -85,6 +123,25 @@ class SecretNames:
     def matches_attribute(self, key: str) -> bool:
         """Return whether the last words of `key` name a secret."""
         return bool(self._pattern.search(plain_name(key))) and not is_model_token(key)
+
+    def matches_pair(self, name: object) -> bool:
+        """Return whether `name` is a secret's in ``{"name": ..., "value": ...}``."""
+        return (
+            isinstance(name, str)
+            and _IDENTIFIER.fullmatch(name) is not None  # not a label in prose
+            and self.matches_attribute(name)
+        )
+
+    def pair_secret(self, pair: Mapping[object, object]) -> str | None:
+        """Return the key of the secret string if `pair` has a secret's name and a value."""
+        for key in PAIR_VALUE_KEYS:
+            if (
+                isinstance(value := pair.get(key), str)
+                and not is_placeholder(value)
+                and any(self.matches_pair(pair.get(name)) for name in PAIR_NAME_KEYS)
+            ):
+                return key
+        return None
 
     def matches_member(self, key: str) -> bool:
         """Return whether a JSON key names a secret; also matches suffixes, as in ``csrftoken``."""

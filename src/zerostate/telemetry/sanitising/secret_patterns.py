@@ -16,7 +16,14 @@ from zerostate.telemetry.sanitising.assignments import (
     assignment_pattern,
     redact_assignments,
 )
-from zerostate.telemetry.sanitising.secret_names import NAMES, PLACEHOLDER, REDACTED
+from zerostate.telemetry.sanitising.secret_names import (
+    NAMES,
+    PLACEHOLDER,
+    PLURAL_NAMES,
+    REDACTED,
+    SHORT_NAMES,
+    VERDICT,
+)
 
 _Replacement = str | Callable[[re.Match[str]], str]
 
@@ -113,6 +120,9 @@ def _secret_pattern(
     return SecretPattern(name, tuple(triggers.split("|")), compiled, replacement)
 
 
+_QUOTE: Final = r"\\{0,7}+[\"']"
+_COLON: Final = rf"{_QUOTE} ?: ?"
+
 PRIVATE_KEY: Final = _secret_pattern(
     "private_key",
     "private key",
@@ -166,6 +176,25 @@ SECRET_PATTERNS: Final = (
         "assignment",
         "pass|pwd|credential|mnemonic|phrase|key|secret",
         assignment_pattern(NAMES),
+        None,
+    ),
+    # These two cover JSON inside other text, and Python's repr.
+    _secret_pattern(
+        "quoted_name",
+        "pass|keys",
+        assignment_pattern(
+            rf"(?:{PLURAL_NAMES})(?={_COLON}\[?{_QUOTE})"
+            rf"|(?<=[\"']){SHORT_NAMES}(?={_COLON}{_QUOTE}(?!(?:{VERDICT}){_QUOTE}))"
+        ),
+        None,
+    ),
+    _secret_pattern(
+        "name_value_pair",
+        "value\"|value'|value\\",
+        assignment_pattern(
+            rf"(?:name|key){_COLON}{_QUOTE}(?:[\w.-]{{0,64}}[_.-])?"
+            rf"(?:{NAMES}|authorization){_QUOTE}, ?{_QUOTE}value(?={_COLON}{_QUOTE})"
+        ),
         None,
     ),
     _secret_pattern(

@@ -68,6 +68,14 @@ def test_sql_placeholders_are_kept(placeholder, equals):
         "time_to_first_token=0.25 eos_token='</s>' token=17",
         'HTTP 400: {"next_token": null, "password": false}',
         '{"token": 17, "secret": "", "time_to_first_token": 1200, "n": 1.0e400}',
+        '{"pass": true, "a": {"pass": 12}, "passwords": 3, "api_keys": {"count": 2}}',
+        '[{"pass": "true"}, {"pass": "3/4"}, {"pass": {"name": "inline"}}]',
+        '{"render_pass": "shadow", "bypass": "cache", "password_policy": "strict"}',
+        '{"passwords": {"type": "array"}, "password_confirmed": "today"}',
+        "Checking passwords: done, pass: 3, pass=first {'pass': 'ok', 'passwords': 3}",
+        '[{"name": "password", "type": "text"}, {"name": "user", "value": "ada"}]',
+        '[{"name": "Reset password", "value": "a"}, {"key": "password", "value": 3}]',
+        '{"name": "eos_token", "value": "</s>", "a": {"name": "password"}}',
         json.dumps(TOOL),
         json.dumps({"tools": json.dumps([TOOL], indent=2)}),
         repr(TOOL),
@@ -91,6 +99,7 @@ def test_text_without_secrets_is_unchanged(text):
         ("password=§", "@dmin1"),
         ("password=§", "Tr0ub(4)dor"),
         ("token=§", "123456"),
+        ("token=§", "000123"),
         ("Uid=a;Pwd=§;", "{letmein}"),
         ("Config(password=§, port=1)", "letmein"),
         ("Config(password=SecretStr('§'))", "let me in"),
@@ -105,6 +114,15 @@ def test_text_without_secrets_is_unchanged(text):
         ("Cookie: §\nHost: a", "cart_items[0]=1; sid=x"),
         ('{"credentials": {"user": "§", "pins": ["§"]}, "n": 1}', "x"),
         ('{ "csrftoken" :\n"§", "passWord": "§", "X-Amz-Signature": "§" }', "x"),
+        ('{"password_confirmation":"§","passwordConfirm":"§"}', "x"),
+        ("user[a]=1&password_confirmation=§", "x"),
+        ('{"passwords":["§","§"],"old_passwords":{"ada":"§","n":2},"a":"b"}', "x"),
+        ('{"pass":"§","DB_PASS":"§","apiKeys":["§"]}', "1234"),
+        ('[{"name":"password","value":"§"},{"name":"user","value":"ada"}]', "x"),
+        ('{"Value":"§","a":{"name":"}"},"Name":"DB_PASSWORD"}', "x"),
+        ('{"key":"Authorization","value":{"stringValue":"§"}}', "x"),
+        ('got {"pass":"§","passwords":["§"]} [{"name":"password","value":"§"}]', "x"),
+        ("[{'name': 'DB_PASSWORD', 'value': '§'}, {'pass': '§'}]", "x"),
         ('{"url": "https://h/?token=§&a=1", "n": 1.10}', "x"),
         (FRAME.format('connect("host=a password=§")'), "letmein"),
         (FRAME.format("connect(password='§', token=t)"), "letmein"),
@@ -143,6 +161,15 @@ def test_attribute_measurements_and_schemas_are_kept():
     assert CLEAN("gen_ai.tool.definitions", TOOL) == TOOL
     assert CLEAN("user.password", 12) == REDACTED
     assert CLEAN("secret", {"type": "string", "value": "x"}) == REDACTED
+
+
+def test_ambiguous_attribute_names_are_masked_only_for_secret_strings():
+    assert CLEAN("db.pass", "x") == CLEAN("passwords", ("x",)) == REDACTED
+    assert (CLEAN("pass", 2), CLEAN("pass", "ok")) == (2, "ok")
+    assert CLEAN("field", {"name": "password", "value": "x"})["value"] == REDACTED
+    assert (
+        build_sanitiser(SanitiseConfig(secret_names=("pass",)))("pass", 2) == REDACTED
+    )
 
 
 def test_json_escapes_do_not_hide_secrets():
