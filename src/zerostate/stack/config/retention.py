@@ -1,5 +1,6 @@
 """Parsing of the retention options, such as ``7d`` and ``20GB``."""
 
+import re
 import shutil
 from collections.abc import Callable
 from functools import partial
@@ -64,6 +65,8 @@ def store_bounds(
         text: str,
         parse: Callable[[str], float],
         example: str,
+        unit: str,
+        *,
         minimum: int = 1,
     ) -> float:
         try:
@@ -73,7 +76,8 @@ def store_bounds(
             return minimum
         if quantity < minimum:
             problems.append(
-                f"{option}: must be at least {minimum:,}, is {text}; write {example}"
+                f"{option}: must be at least {minimum:,} {unit}, is {text}; "
+                f"write {example}"
             )
             return minimum
         return quantity
@@ -85,12 +89,15 @@ def store_bounds(
             text,
             partial(parse_quantity, units=_BYTES),
             example,
-            _MIN_DISK_BYTES,
+            "bytes",
+            minimum=_MIN_DISK_BYTES,
         )
         return int(size or default)
 
     keep_s = (
-        read("--keep", keep, _parse_keep_s, "7d or 12h") if keep else defaults.keep_s
+        read("--keep", keep, _parse_keep_s, "7d or 12h", "second")
+        if keep
+        else defaults.keep_s
     )
     default_bytes = _default_max_bytes(data_dir, defaults.max_bytes)
     max_bytes = read_size("--max-disk", max_disk, default_bytes)
@@ -102,6 +109,7 @@ def store_bounds(
                 max_spans,
                 partial(parse_quantity, units=_COUNTS),
                 "5000000 or 5M",
+                "span",
             )
         )
         if max_spans
@@ -122,7 +130,16 @@ def store_bounds(
 
 
 def _parse_keep_s(text: str) -> float:
-    return parse_duration(text, _KEEP_UNITS, strict=False) / NS_PER_S
+    keep_ns = parse_duration(text, _KEEP_UNITS, strict=False)
+    units = re.findall(r"[^\W\d_]+", text)
+    initials = "".join(unit if unit == "M" else unit[0].lower() for unit in units)
+    # In 1H30M, M is probably minutes. Months only follow years and precede weeks or days.
+    if "M" in initials and not re.fullmatch("y?Mw?d?", initials):
+        raise ValueError(
+            f"{text[:80]!r} is ambiguous, because 'M' can mean months or minutes: "
+            "write 'm' for minutes or 'months'"
+        )
+    return keep_ns / NS_PER_S
 
 
 def _default_max_bytes(data_dir: Path, limit: int) -> int:

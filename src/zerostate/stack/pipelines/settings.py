@@ -142,6 +142,11 @@ class SettingsReader:
             if name not in known:
                 problem = f"{what}: {name} is not a supported setting"
                 problem += did_you_mean(name, known)
+                if name == "auth" and "headers" in known:
+                    problem += (
+                        "; send the credentials in a header instead, such as "
+                        'headers: {Authorization: "Bearer ${file:/path/to/token}"}'
+                    )
                 if name[:1].isdecimal():
                     problem += "; a comma inside { } ends a value, so write 1000 or 1.5"
                 self._problems += self._source.error(key, problem).problems

@@ -23,6 +23,9 @@ DAY_S = 86_400
         ("1,5d", 1.5 * DAY_S),
         ("1d 12h", 1.5 * DAY_S),
         ("6M", 180 * DAY_S),
+        ("1y6M", 545 * DAY_S),
+        ("1M 15d", 45 * DAY_S),
+        ("1H30m", 5400),
         ("1 year", 365 * DAY_S),
     ],
 )
@@ -79,11 +82,13 @@ def test_all_invalid_options_are_reported(tmp_path):
     message = str(caught.value)
     assert "--keep: '7 moons' is not a duration" in message
     assert "--max-disk: 'lots' is not a number" in message
-    assert "--max-spans: must be at least 1, is 0" in message
+    assert "--max-spans: must be at least 1 span, is 0" in message
 
 
 def test_small_size_without_unit_is_rejected(tmp_path):
-    with pytest.raises(ConfigError, match="at least 1,000,000, is 50; write 20GB or"):
+    with pytest.raises(
+        ConfigError, match="at least 1,000,000 bytes, is 50; write 20GB or"
+    ):
         store_bounds(tmp_path, max_disk="50")
 
 
@@ -97,3 +102,18 @@ def test_default_applies_when_disk_reports_no_size():
 def test_ambiguous_separator_is_rejected(tmp_path, option):
     with pytest.raises(ConfigError, match="is ambiguous"):
         store_bounds(tmp_path, **option)
+
+
+@pytest.mark.parametrize("text", ["1H30M", "1h30M", "1d 30M", "30M15S", "1M30M"])
+def test_capital_m_that_may_mean_minutes_is_rejected(tmp_path, text):
+    with pytest.raises(ConfigError, match="months or minutes"):
+        store_bounds(tmp_path, keep=text)
+
+
+def test_minimum_keep_is_reported_with_its_unit(tmp_path):
+    with pytest.raises(ConfigError, match="at least 1 second, is 0"):
+        store_bounds(tmp_path, keep="0")
+
+
+def test_comma_in_a_count_without_unit_separates_thousands(tmp_path):
+    assert store_bounds(tmp_path, max_spans="1,000").max_spans == 1000

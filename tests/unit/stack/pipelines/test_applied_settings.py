@@ -244,3 +244,12 @@ def test_comment_in_a_token_file_is_not_a_token(tmp_path) -> None:
     assert accepted() == ["valid"]
     path.write_text("# valid\n")
     assert accepted() == []
+
+
+@pytest.mark.parametrize("exporter", ["otlp_http", "otlp_grpc"])
+def test_exporter_auth_error_suggests_a_header(exporter) -> None:
+    settings = (
+        "{endpoint: 'http://127.0.0.1:1', auth: {authenticator: bearertokenauth}}"
+    )
+    with pytest.raises(ConfigError, match=r"auth is not .*headers: .*\$\{file:"):
+        parse(exporters=f"{exporter}: {settings}")
