@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from zerostate.cli.failures import EXIT_OK
+from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK
 from zerostate.cli.options import (
     DEFAULT_UI_URL,
     Json,
@@ -178,6 +178,9 @@ def backup(
 
     Copies traces, logs, tokens and retention options. Use 'zerostate up --read-only
     --data DIR' to open the backup without modifying it.
+
+    Exit code: 0 complete, 3 incomplete because of damaged files. The intact data is
+    still copied.
     """
     from zerostate.stack.access.tokens import TOKENS_FILE
     from zerostate.stack.app.saved_retention import RETENTION_FILE
@@ -188,15 +191,27 @@ def backup(
         result = back_up(
             data or default_data_dir(), to.absolute(), (TOKENS_FILE, RETENTION_FILE)
         )
+    print_notes(
+        f"warning: {path}: {problem}" for path, problem in result.damaged.items()
+    )
+    copied = f"{result.size_bytes / _MB:,.1f} MB to {to}"
     if as_json:
-        damaged = [str(path) for path in result.damaged]
         print_json(
-            {"directory": str(to), "bytes": result.size_bytes, "damaged": damaged}
+            {
+                "directory": str(to),
+                "bytes": result.size_bytes,
+                "complete": not result.damaged,
+                "damaged": [str(path) for path in result.damaged],
+            }
         )
-        return EXIT_OK
-    print_text([f"Backed up {result.size_bytes / _MB:,.1f} MB to {to}."])
-    print_notes(f"warning: skipped damaged file {path}" for path in result.damaged)
-    return EXIT_OK
+    elif result.damaged:
+        remedy = (
+            "Restore the damaged files or run 'zerostate repair', then back up again."
+        )
+        print_text([f"Incomplete backup: copied {copied}. {remedy}"])
+    else:
+        print_text([f"Backed up {copied}."])
+    return EXIT_ENVIRONMENT if result.damaged else EXIT_OK
 
 
 def repair(

@@ -4,7 +4,7 @@ import os
 import shutil
 import sqlite3
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,15 +19,20 @@ from zerostate.stack.store.segments.write.catalog_file import (
     LOGS,
     repair_command,
 )
-from zerostate.stack.store.segments.write.manifest import write_acknowledged
+from zerostate.stack.store.segments.write.manifest import (
+    Manifest,
+    read_acknowledged,
+    write_acknowledged,
+)
 from zerostate.stack.store.segments.write.quarantine import Quarantine
+from zerostate.stack.store.segments.write.recovery import is_behind
 
 
 @dataclass(frozen=True, slots=True)
 class Backup:
     size_bytes: int
-    damaged: tuple[Path, ...]
-    """Corrupt or quarantined segment files, which the backup omits."""
+    damaged: Mapping[Path, str]
+    """The files that make the backup incomplete, each with its problem."""
 
 
 def back_up(
@@ -64,10 +69,14 @@ def back_up(
             tempfile.mkdtemp(prefix=f"{to.name}.", suffix=".part", dir=to.parent)
         )
         try:
-            damaged = _copy_segments(source, staging, on_copied)
+            damaged = _copy_segments(source, staging, "spans", on_copied)
             if (source / LOGS / CATALOG).is_file():
                 (staging / LOGS).mkdir(mode=0o700)
-                damaged += _copy_segments(source / LOGS, staging / LOGS, on_copied)
+                damaged |= _copy_segments(
+                    source / LOGS, staging / LOGS, "log records", on_copied
+                )
+            elif read_acknowledged(source / LOGS):
+                damaged[source / LOGS / CATALOG] = "missing; skipped all log records"
             for name in others:
                 with suppress(FileNotFoundError):
                     shutil.copy2(source / name, staging / name)
@@ -84,11 +93,15 @@ def back_up(
         raise StoreUnavailableError(
             f"cannot access {error.filename or to}: {error.strerror}"
         ) from error
-    return Backup(size_bytes, tuple(damaged))
+    return Backup(size_bytes, damaged)
 
 
-def _copy_segments(source: Path, to: Path, on_copied: Callable[[], None]) -> list[Path]:
-    """Copy a catalog and its segments; return the files that cannot be read."""
+def _copy_segments(
+    source: Path, to: Path, unit: str, on_copied: Callable[[], None]
+) -> dict[Path, str]:
+    """Copy a catalog and its segments; return the problem of each damaged file."""
+    # Read first: they lag behind an intact catalog, even while the stack is running.
+    manifest, acknowledged_id = Manifest.read(source), read_acknowledged(source)
     files, copies = SegmentFiles(source), SegmentFiles(to)
     copied: dict[int, int] = {}
     unreadable: set[int] = set()
@@ -110,7 +123,32 @@ def _copy_segments(source: Path, to: Path, on_copied: Callable[[], None]) -> lis
             break
     for number in copies.numbers() - {segment.number for segment in listed}:
         copies.remove(number)
-    return [*map(files.path, sorted(unreadable)), *Quarantine(source).pending()]
+    damaged = {
+        files.path(
+            segment.number
+        ): f"damaged or missing; skipped {segment.span_count:,} {unit}"
+        for segment in listed
+        if segment.number in unreadable
+    }
+    for path in Quarantine(source).pending():
+        damaged[path] = f"not in the catalog; skipped its {unit}"
+    if problem := _catalog_problem(to / CATALOG, manifest, acknowledged_id):
+        damaged[source / CATALOG] = problem
+    return damaged
+
+
+def _catalog_problem(
+    copy: Path, manifest: Manifest | None, acknowledged_id: int | None
+) -> str:
+    with closing(Catalog(copy)) as catalog:
+        try:
+            for _ in catalog.logged():  # verifies the checksums
+                pass
+        except StoreCorruptError:
+            return "has a damaged request; repair the backup before use"
+        if is_behind(catalog, manifest, acknowledged_id):
+            return "older than the other files; skipped the newer data"
+    return ""
 
 
 def _copy_catalog(source: Path, to: Path) -> list[Segment]:

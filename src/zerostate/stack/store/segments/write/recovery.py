@@ -62,7 +62,11 @@ def open_catalog(
             )
         _log.warning("%s is older than the other files; rebuilding it", path)
         report = repair_store(
-            directory, signal, clock or BootTimeClock(), partial(_log.error, "%s")
+            directory,
+            signal,
+            clock or BootTimeClock(),
+            partial(_log.error, "%s"),
+            at_startup=True,
         )
         _log.warning("%s: adopted %d segments", path, report.adopted_segments)
     return Catalog(path, read_only=read_only)
@@ -72,17 +76,25 @@ def _is_rolled_back(path: Path) -> bool:
     directory, files = path.parent, SegmentFiles(path.parent)
     # Read-only: a writer would checkpoint a stale write-ahead log over newer pages.
     with closing(Catalog(path, read_only=True)) as catalog:
-        position, last_log_id = catalog.position(), catalog.last_log_id()
-        is_new = catalog.moment() is None and not last_log_id
-    manifest, acknowledged_id = Manifest.read(directory), read_acknowledged(directory)
-    generation = manifest.position.generation if manifest else 0
-    is_behind = position.generation < generation or last_log_id < (acknowledged_id or 0)
-    if is_new and (is_behind or files.numbers() - files.disposable()):
+        is_new = catalog.moment() is None and not catalog.last_log_id()
+        is_old = is_behind(
+            catalog, Manifest.read(directory), read_acknowledged(directory)
+        )
+    if is_new and (is_old or files.numbers() - files.disposable()):
         raise StoreCorruptError(
             f"{path} is missing or empty, but {directory} has held data; restore it, "
             f"or rebuild it with {repair_command(directory)}"
         )
-    return is_behind
+    return is_old
+
+
+def is_behind(
+    catalog: Catalog, manifest: Manifest | None, acknowledged_id: int | None
+) -> bool:
+    """Return whether `catalog` lacks transactions that the redundant files record."""
+    generation = manifest.position.generation if manifest else 0
+    lacks_requests = catalog.last_log_id() < (acknowledged_id or 0)
+    return lacks_requests or catalog.position().generation < generation
 
 
 def recover(

@@ -1,18 +1,20 @@
 """Reconstruction of a catalog from the segment files, manifest and salvaged rows."""
 
 import logging
+import os
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate._base.files import remove_durably
+from zerostate._base.files import remove_durably, replace_atomically
 from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
@@ -44,6 +46,7 @@ from zerostate.stack.store.segments.write.retention_clock import (
 )
 from zerostate.stack.store.segments.write.salvage import salvage
 from zerostate.stack.store.segments.write.signal import LOG_RECORDS, SPANS, Signal
+from zerostate.units import NS_PER_S
 
 REPAIRED: Final = f"{CATALOG}.repaired"
 """A complete new catalog. Renaming the draft to this name commits a repair."""
@@ -52,6 +55,12 @@ _DRAFT: Final = f"{CATALOG}.draft"
 
 _UNREADABLE: Final = ".unreadable"
 """Quarantine suffix after an I/O error, which may be transient: each repair retries."""
+
+_LOSSES: Final = "losses-{}.txt"
+"""The losses of a repair at startup, kept until `repair` has reported them.
+
+Named by the catalog's generation, so that retrying an interrupted repair replaces the file.
+"""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -110,12 +119,17 @@ def repair(
 
 
 def repair_store(
-    directory: Path, signal: Signal, clock: Clock, on_loss: Callable[[str], None]
+    directory: Path,
+    signal: Signal,
+    clock: Clock,
+    on_loss: Callable[[str], None],
+    *,
+    at_startup: bool = False,
 ) -> RepairReport:
     """Repair one store, whose data directory the caller has locked."""
     install_repaired(directory)
     try:
-        return _Repair(directory, signal, clock).run(on_loss)
+        return _Repair(directory, signal, clock).run(on_loss, at_startup=at_startup)
     except OSError as error:
         raise StoreUnavailableError(
             f"cannot repair {error.filename or directory}: {error.strerror}"
@@ -153,6 +167,7 @@ class _Repair:
     def __init__(self, directory: Path, signal: Signal, clock: Clock) -> None:
         self._directory = directory
         self._signal = signal
+        self._clock = clock
         self._files = SegmentFiles(directory)
         self._quarantine = Quarantine(directory)
         self._report = RepairReport(signal.unit)
@@ -182,7 +197,7 @@ class _Repair:
         self._to_quarantine: list[tuple[Path, int, str]] = []
         self._redundant: list[Path] = []
 
-    def run(self, on_loss: Callable[[str], None]) -> RepairReport:
+    def run(self, on_loss: Callable[[str], None], *, at_startup: bool) -> RepairReport:
         draft = self._directory / _DRAFT
         for suffix in ("-shm", "-wal", ""):
             remove_durably(Path(f"{draft}{suffix}"))
@@ -200,6 +215,10 @@ class _Repair:
             last_log_id = catalog.last_log_id()
             # Closing would checkpoint too, but does not report a failure.
             catalog.erase_deleted(free_pages=False)
+        if at_startup:
+            self._save_losses()
+        else:
+            self._load_losses()
         for loss in self._report.losses:
             on_loss(loss)
         draft.rename(self._directory / REPAIRED)
@@ -219,6 +238,24 @@ class _Repair:
         self._report.segments = len(numbers)
         self._report.adopted_segments = len(numbers - known)
         return self._report
+
+    def _losses_path(self) -> Path:
+        return self._directory / _LOSSES.format(self._newest.position.generation)
+
+    def _save_losses(self) -> None:
+        if self._report.losses:
+            now = datetime.fromtimestamp(self._clock.wall_ns() // NS_PER_S, UTC)
+            suffix = f" (detected at startup, {now:%Y-%m-%d %H:%M} UTC)\n"
+            text = "".join(loss + suffix for loss in self._report.losses)
+            replace_atomically(self._losses_path(), os.fsencode(text))
+
+    def _load_losses(self) -> None:
+        # If the repair at startup was interrupted, this one has found the same losses.
+        repeated = self._losses_path() if self._report.losses else None
+        for path in sorted(self._directory.glob(_LOSSES.format("*"))):
+            if path != repeated:
+                self._report.losses += path.read_text("utf-8", "replace").splitlines()
+            self._redundant.append(path)
 
     def _copy_log(self, catalog: Catalog) -> list[Segment]:
         """Copy the unsealed WAL entries, and return them as in-memory segments."""

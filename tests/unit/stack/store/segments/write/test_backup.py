@@ -58,7 +58,7 @@ def test_backup_is_consistent_under_concurrent_expiry_and_writes(tmp_path):
                 asyncio.run_coroutine_threadsafe(expire(), loop).result()
 
         backup = await asyncio.to_thread(back_up, data, copy, on_copied=change_once)
-        assert backup.damaged == ()
+        assert not backup.damaged
         return await numbers(store)
 
     remaining = with_store(data, work, FOUR_SPAN_SEGMENTS, clock)
@@ -82,8 +82,12 @@ def test_backup_copies_logs_and_reports_damaged_segments(tmp_path, capsys):
     damaged = next(data.glob(SEGMENTS))
     damaged.write_bytes(b"?" * damaged.stat().st_size)
 
-    assert main(["backup", str(copy), "--data", str(data)]) == 0
-    assert f"skipped damaged file {damaged}" in capsys.readouterr().err
+    assert main(["backup", str(copy), "--data", str(data)]) == 3
+    output = capsys.readouterr()
+    assert output.out.startswith("Incomplete backup")
+    assert f"{damaged}: damaged or missing; skipped 4 spans" in output.err
+    assert main(["backup", f"{copy}2", "--data", str(data), "--json"]) == 3
+    assert json.loads(capsys.readouterr().out)["complete"] is False
     assert with_store(copy, log_bodies) == ["hello"]
 
 

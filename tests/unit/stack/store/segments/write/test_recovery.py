@@ -50,6 +50,35 @@ def test_start_with_an_older_catalog_adopts_segments_and_logs_the_loss(data, cap
     assert "lost 1 acknowledged request" in caplog.text
 
 
+def test_losses_found_at_startup_are_reported_by_the_next_repair_only(data):
+    for number in (20, 21):
+        shutil.copy(data.parent / "backup" / "catalog.db", data)
+        fill(data, number)
+    printed = []
+
+    [report] = repair(data, on_loss=printed.append)
+
+    assert len(printed) == 2
+    assert printed == report.losses
+    assert all(
+        "lost 1 acknowledged" in loss and "at startup" in loss for loss in printed
+    )
+    assert repair(data)[0].losses == []
+
+
+def test_backup_of_an_older_catalog_is_incomplete(data):
+    shutil.copy(data.parent / "backup" / "catalog.db", data)
+
+    assert "older" in back_up(data, data.parent / "copy").damaged[data / "catalog.db"]
+
+
+def test_backup_of_a_damaged_log_entry_is_incomplete(data):
+    with closing(sqlite3.connect(data / "catalog.db")) as db, db:
+        db.execute("update log set body=? where id=13", (one(99).payload,))
+
+    assert "damaged" in back_up(data, data.parent / "copy").damaged[data / "catalog.db"]
+
+
 def test_backup_copied_over_newer_segments_quarantines_them_until_repair(data):
     shutil.copytree(data.parent / "backup", data, dirs_exist_ok=True)
 
