@@ -216,8 +216,8 @@ sections:
     /tempo/api/metrics/query: TraceQL metrics as one value per series.
   Monitoring:
     /metrics: {summary: Span metrics and the stack's own metrics for Prometheus., media: text/plain}
-    /healthz: 503 if spans cannot be stored, otherwise 200 with `status` `ok` or `degraded`.
-    /readyz: 503 if spans cannot be stored, otherwise 200.
+    /healthz: 503 if spans cannot be stored, otherwise 200 with `status` `ok` or `degraded`. With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
+    /readyz: 503 if spans cannot be stored, otherwise 200. With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
   OTLP/HTTP:
     /v1/traces:
       summary: Stores spans, and responds once they are stored.
