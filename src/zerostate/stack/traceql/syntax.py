@@ -9,8 +9,8 @@ from typing_extensions import override
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.traceql.tags import TagCondition
-from zerostate.stack.traceql.types import Intrinsic as Intrinsic  # noqa: PLC0414
-from zerostate.stack.traceql.types import Scope as Scope  # noqa: PLC0414
+from zerostate.stack.traceql.types import Intrinsic as Intrinsic  # noqa: PLC0414 - re-exported
+from zerostate.stack.traceql.types import Scope as Scope  # noqa: PLC0414 - re-exported
 from zerostate.stack.traceql.types import Type as Type  # noqa: PLC0414 - re-exported
 
 Value: TypeAlias = str | bool | float | SpanKind | StatusCode
