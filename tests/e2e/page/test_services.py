@@ -177,6 +177,16 @@ def test_services_are_split_by_namespace_and_filtered_by_environment(
     expect(page.get_by_text("GET /ads/prod").first).to_be_visible()
     expect(page.get_by_text(re.compile("GET .(shop|ads.test)"))).to_have_count(0)
 
+    page.goto(ui)
+    page.get_by_label("Environment").select_option("test")
+    # Once among the recent traces, and once among the slowest operations.
+    expect(page.locator(".home").get_by_text(re.compile("GET ."))).to_have_text(
+        ["GET /ads/test"] * 2
+    )
+    expect(page.locator(".home-services").get_by_role("rowheader")).to_have_text(
+        ["twin"]
+    )
+
 
 def test_failing_edge_links_to_calls_to_dead_service(
     page: Page, ui: str, stack: StackProcess

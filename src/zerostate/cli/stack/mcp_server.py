@@ -91,15 +91,18 @@ class TraceTools:
     ) -> None:
         self._stack = stack
 
-    async def list_services(self, since: str = "1h") -> str:
+    async def list_services(self, since: str = "1h", environment: str = "") -> str:
         """List the services that send traces, with their operations (span names).
 
         Each operation has its calls per second, error rate, and median and 95th
         percentile latency. since: lookback period, such as 15m or 7d.
+        environment: a deployment.environment.name, such as prod. Empty for all.
         """
         since_s = seconds_of("since", since)
         async with self._stack() as query:
-            operations = await services.operations(query, since_s=since_s)
+            operations = await services.operations(
+                query, since_s=since_s, environment=environment
+            )
         return join_truncated(
             services.lines_of(operations), "use find_traces to query one service"
         )
@@ -222,15 +225,16 @@ class TraceTools:
             [*lines, *([warning] if warning else [])], "choose a longer step"
         )
 
-    async def service_graph(self, since: str = "1h") -> str:
+    async def service_graph(self, since: str = "1h", environment: str = "") -> str:
         """List the calls between services, and from services to databases.
 
         Each line has the calls per second, error rate, and median and 95th percentile
         client-side latency. since: lookback period, such as 15m, 2h or 7d.
+        environment: a deployment.environment.name, such as prod. Empty for all.
         """
         since_s = seconds_of("since", since)
         async with self._stack() as query:
-            calls = await service_calls(query, since_s=since_s)
+            calls = await service_calls(query, since_s=since_s, environment=environment)
         return join_truncated(service_graph_table(calls) if calls else ["no calls"], "")
 
     async def compare_spans(

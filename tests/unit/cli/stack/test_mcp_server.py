@@ -67,6 +67,28 @@ def _call_tool(tool, *batches, **arguments):
     return asyncio.run(getattr(tools, tool)(**arguments)).splitlines()
 
 
+@pytest.mark.parametrize("tool", ["list_services", "service_graph"])
+def test_environment_selects_services(tool):
+    groups = [
+        of_service(
+            f"shop-{name}",
+            span(
+                number,
+                1,
+                start_ms=_a_minute_ago_ms(),
+                kind=SpanKind.CLIENT,
+                attributes=(("db.system.name", "redis"),),
+            ),
+            resource=(("deployment.environment.name", name),),
+        )
+        for number, name in enumerate(["prod", "test"], 1)
+    ]
+
+    _, *rows = _call_tool(tool, batch(*groups), environment="test")
+
+    assert [row.split()[0] for row in rows] == ["shop-test"]
+
+
 def test_list_services_includes_operations():
     _, *rows = _call_tool("list_services")
 

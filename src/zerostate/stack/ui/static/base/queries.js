@@ -26,8 +26,22 @@ export function ofService(service, environment) {
     ({ index = 0 }) => `resource.service.namespace = ${index ? quoted(service.slice(0, index)) : "nil"} && ${named(service.slice(index + 1))}`,
   );
   const condition = qualified.length ? `(${[...qualified, named(service)].join(" || ")})` : named(service);
-  if (!environment) return condition;
-  return `${condition} && (resource.deployment.environment.name = ${quoted(environment)} || resource.deployment.environment = ${quoted(environment)})`;
+  return environment ? `${condition} && ${ofEnvironment(environment)}` : condition;
+}
+
+/**
+ * Build the condition for the spans of an environment; empty for all environments.
+ *
+ * @param {string} [environment]
+ */
+export function ofEnvironment(environment) {
+  if (!environment) return "";
+  return `(resource.deployment.environment.name = ${quoted(environment)} || resource.deployment.environment = ${quoted(environment)})`;
+}
+
+/** @param {...(string | false | null | undefined)} conditions Falsy entries are skipped. */
+export function spanFilter(...conditions) {
+  return `{ ${conditions.filter(Boolean).join(" && ")} }`;
 }
 
 /**
@@ -38,5 +52,5 @@ export function ofService(service, environment) {
  *   skipped.
  */
 export function tracesWith(range, ...conditions) {
-  return buildUrl("/search", { traceql: `{ ${conditions.filter(Boolean).join(" && ")} }`, ...rangeParams(range) });
+  return buildUrl("/search", { traceql: spanFilter(...conditions), ...rangeParams(range) });
 }

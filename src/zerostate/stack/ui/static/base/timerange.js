@@ -20,7 +20,7 @@ export const DEFAULT_LOOKBACK = "1h";
  * @property {number} startMs Since the Unix epoch.
  * @property {number} endMs
  * @property {string} lookback A key of `LOOKBACKS`; empty for an absolute range.
- * @property {string} [environment] Set only by the service views, which filter by it.
+ * @property {string} [environment] Set only by the Overview and the service views, which filter by it.
  */
 
 /**

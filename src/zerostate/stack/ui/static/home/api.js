@@ -6,6 +6,7 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Operation, Service, TraceGroup } from "./model.js" */
 import { getJson, getSummaries } from "../base/api.js";
+import { ofEnvironment, spanFilter } from "../base/queries.js";
 import { excludeFrequentQuery, groupByRoot } from "./model.js";
 
 /** Number of error spans fetched. */
@@ -21,10 +22,10 @@ const ROUNDS = 3;
  * @param {TimeRange} range
  * @param {number} stepMinutes
  * @param {AbortSignal} signal
- * @returns {Promise<{start: number, end: number, services: Service[]}>}
+ * @returns {Promise<{start: number, end: number, services: Service[], environments?: string[]}>}
  */
 export function getServiceMetrics(range, stepMinutes, signal) {
-  return getJson(`/api/zs/services?${times(range)}&step=${stepMinutes}m`, signal);
+  return getJson(`/api/zs/services?${metricsParams(range)}&step=${stepMinutes}m`, signal);
 }
 
 /**
@@ -33,7 +34,7 @@ export function getServiceMetrics(range, stepMinutes, signal) {
  * @returns {Promise<Operation[]>}
  */
 export async function getOperationMetrics(range, signal) {
-  return (await getJson(`/api/zs/operations?${times(range)}`, signal)).operations;
+  return (await getJson(`/api/zs/operations?${metricsParams(range)}`, signal)).operations;
 }
 
 /**
@@ -42,7 +43,7 @@ export async function getOperationMetrics(range, signal) {
  * @returns {Promise<ResourceSpans[]>} One span per entry, newest first.
  */
 export async function getFailedSpans(range, signal) {
-  const query = searchParams(range, "{ status = error }", FAILED_SPANS);
+  const query = searchParams(range, spanFilter("status = error", ofEnvironment(range.environment)), FAILED_SPANS);
   return (await getJson(`/api/zs/spans?${query}`, signal)).result?.resourceSpans ?? [];
 }
 
@@ -61,7 +62,8 @@ export async function getNewest(range, minGroups, signal) {
   /** @type {TraceGroup[]} */
   let kinds = [];
   for (let round = 0; round < ROUNDS && kinds.length < minGroups; round += 1) {
-    const query = round ? excludeFrequentQuery(kinds) : "{ }";
+    const inEnvironment = spanFilter(ofEnvironment(range.environment));
+    const query = round ? excludeFrequentQuery(kinds) + (range.environment ? ` && ${inEnvironment}` : "") : inEnvironment;
     const summaries = await getSummaries(searchParams(range, query, NEWEST_TRACES), signal);
     for (const summary of summaries) known.set(summary.traceId, summary);
     kinds = groupByRoot([...known.values()]);
@@ -71,8 +73,8 @@ export async function getNewest(range, minGroups, signal) {
 }
 
 /** @param {TimeRange} range */
-function times({ startMs, endMs }) {
-  return new URLSearchParams({ start: String(Math.floor(startMs) * 1000), end: String(Math.ceil(endMs) * 1000) });
+function metricsParams({ startMs, endMs, environment }) {
+  return new URLSearchParams({ start: String(Math.floor(startMs) * 1000), end: String(Math.ceil(endMs) * 1000), ...(environment && { environment }) });
 }
 
 /**

@@ -2,12 +2,14 @@
 // Overview: services, errors, recent traces, slow operations and tasks in a time range.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { TimeRange } from "../base/timerange.js" */
 import { getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { asyncSection, setTitle } from "../base/page.js";
-import { buildUrl, rangeParams, rangePicker, readRange } from "../base/timerange.js";
+import { ofEnvironment, tracesWith } from "../base/queries.js";
+import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
+import { environmentPicker } from "../services/environment.js";
+import { readView, viewParams } from "../services/urls.js";
 import { getTasks } from "../tasks/api.js";
 import { FAILED_SPANS, getFailedSpans, getNewest, getOperationMetrics, getServiceMetrics } from "./api.js";
 import { onboarding } from "./onboarding.js";
@@ -28,19 +30,21 @@ export async function show(page) {
     page.view.replaceChildren(onboarding(page));
     return;
   }
-  const range = readRange(page.url.searchParams, Date.now());
+  const range = readView(page.url.searchParams);
+  const inEnvironment = ofEnvironment(range.environment);
+  const filters = rangePicker(page, range);
   const step = stepMinutes(range.endMs - range.startMs);
   const context = { range, colour: serviceColours(services), nowMs: Date.now() };
   const { signal } = page;
   const [start, end] = [range.startMs, range.endMs].map((ms) => new Date(ms).toISOString());
   const tasks = getTasks(new URLSearchParams({ start, end, limit: String(MAX_TASKS) }), signal);
-  const taskCard = card("Recent tasks", allLink("/tasks", range), asyncSection(page, tasks, (result) => drawTasks(result.tasks, context)));
+  const taskCard = card("Recent tasks", allLink(buildUrl("/tasks", rangeParams(range))), asyncSection(page, tasks, (result) => drawTasks(result.tasks, context)));
   // Hidden unless there are tasks; most users only trace their own services.
   taskCard.hidden = true;
   void tasks.then((result) => (taskCard.hidden = !result.tasks.length)).catch(() => (taskCard.hidden = false));
 
   page.view.replaceChildren(
-    h("div", { class: "view-head" }, h("h1", {}, "Overview"), rangePicker(page, range)),
+    h("div", { class: "view-head" }, h("h1", {}, "Overview"), filters),
     h(
       "div",
       { class: "home" },
@@ -49,12 +53,15 @@ export async function show(page) {
         {},
         card(
           "Services",
-          allLink("/services", range),
-          asyncSection(page, getServiceMetrics(range, step, signal), (metrics) => drawServices(metrics, step, context)),
+          allLink(buildUrl("/services", viewParams(range))),
+          asyncSection(page, getServiceMetrics(range, step, signal), (metrics) => {
+            filters.prepend(...environmentPicker(page, metrics.environments ?? []));
+            return drawServices(metrics, step, context);
+          }),
         ),
         card(
           "Recent errors",
-          allLink("/search", range, "{ status = error }"),
+          allLink(tracesWith(range, "status = error", inEnvironment)),
           asyncSection(page, getFailedSpans(range, signal), (result) => [
             ...drawFailures(failures(result), context, result.length >= FAILED_SPANS),
             ...(result.length < FAILED_SPANS ? [] : [h("p", { class: "hint" }, `Based on the ${FAILED_SPANS} most recent error spans.`)]),
@@ -67,7 +74,7 @@ export async function show(page) {
         {},
         card(
           "Recent traces",
-          allLink("/search", range),
+          allLink(inEnvironment ? tracesWith(range, inEnvironment) : buildUrl("/search", rangeParams(range))),
           asyncSection(page, getNewest(range, MAX_TRACE_GROUPS, signal), (kinds) => drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context)),
         ),
         card(
@@ -89,11 +96,7 @@ function card(title, link, content) {
   return h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, title), link), content);
 }
 
-/**
- * @param {string} path
- * @param {TimeRange} range
- * @param {string} [traceql]
- */
-function allLink(path, range, traceql) {
-  return h("a", { href: buildUrl(path, { traceql, ...rangeParams(range) }), "data-nav": true }, "View all");
+/** @param {string} href */
+function allLink(href) {
+  return h("a", { href, "data-nav": true }, "View all");
 }

@@ -9,7 +9,7 @@ import { h, untrustedText } from "../base/dom.js";
 import { ago, duration, number, plural } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
-import { ofService, quoted, tracesWith } from "../base/queries.js";
+import { ofEnvironment, ofService, quoted, tracesWith } from "../base/queries.js";
 import { formatRate } from "../services/format.js";
 import { serviceUrl } from "../services/urls.js";
 import { JUDGEMENTS, STATES } from "../tasks/labels.js";
@@ -37,6 +37,7 @@ export function drawFailures(failures, { range, colour, nowMs }, isTruncated) {
       "status = error",
       `resource.service.name = ${quoted(service)}`,
       `name = ${quoted(operation)}`,
+      ofEnvironment(range.environment),
       isStatus && `statusMessage = ${quoted(message)}`,
     );
     return h(
@@ -81,7 +82,7 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
         h("span", {}, traceDuration(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
         failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of last ${traces.length} with errors` : "error"),
-        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`), "Similar traces"),
+        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`, ofEnvironment(range.environment)), "Similar traces"),
       ),
     );
   });
@@ -95,7 +96,7 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
 export function drawSlowest(operations, { range, colour }) {
   if (!operations.length) return [h("p", { class: "nothing" }, "No spans in this time range.")];
   const rows = operations.map(({ service, operation, kind, p95, callsPerSecond, estimated }) => {
-    const conditions = [ofService(service), `name = ${quoted(operation)}`];
+    const conditions = [ofService(service, range.environment), `name = ${quoted(operation)}`];
     return h(
       "tr",
       {},

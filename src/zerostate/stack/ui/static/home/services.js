@@ -42,7 +42,7 @@ export function drawServices({ start, end, services }, stepMinutes, context) {
 function row(service, trend, { range, colour }) {
   const metrics = service.spans ?? service;
   const name = service.service;
-  const conditions = [ofService(name), !service.spans && "(kind = server || kind = consumer)"];
+  const conditions = [ofService(name, range.environment), !service.spans && "(kind = server || kind = consumer)"];
   const slow = `duration >= ${Math.floor(metrics.p95 * 990)}ns`;
   const top = (/** @type {(number | null)[]} */ values) => Math.max(0, ...values.map((value) => value ?? 0));
   const p95 = (/** @type {number} */ us) => duration(us * 1000);

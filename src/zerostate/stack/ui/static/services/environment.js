@@ -1,5 +1,5 @@
 // @ts-check
-// The environment filter of the service views.
+// The environment filter of the Overview and the service views.
 
 /** @import { Page } from "../base/page.js" */
 import { h } from "../base/dom.js";
