@@ -86,6 +86,24 @@ def test_autocomplete_supports_keyboard_selection(page: Page, ui: str) -> None:
     expect(query(page)).to_be_focused()
 
 
+def test_truncated_lists_are_marked(page: Page, ui: str) -> None:
+    values = {"tagValues": [], "metrics": {"completedJobs": 0, "totalJobs": 1}}
+    page.route("**/values?*", lambda route: route.fulfill(json=values))
+    page.route(
+        "**/api/v3/operations?*",
+        lambda route: route.fulfill(
+            json={"operations": [{"name": "GET"}]},
+            headers={"ZeroState-Truncated": "true"},
+        ),
+    )
+    page.goto(f"{ui}/search")
+    page.get_by_label("Service").select_option(index=1)
+    expect(page.get_by_label("Operation")).to_contain_text("operations may be missing")
+    query(page).fill("{ span.fuel = ")
+    expect(page.get_by_role("listbox")).to_have_text("This list may be incomplete")
+    accessible(page)
+
+
 def test_syntax_error_is_highlighted_at_its_position(browser: Browser, ui: str) -> None:
     # Unmonitored page: the browser logs the 400 response to its console.
     page = browser.new_page()

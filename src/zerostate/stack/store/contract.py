@@ -162,6 +162,9 @@ class Reader(Protocol):
         MAY omit some if there are thousands.
         """
 
+    async def truncated_listings(self) -> frozenset[str]:
+        """Return which of the listings "attributes" and "operations" may omit entries."""
+
     async def operation_metrics(
         self, query: MetricsQuery
     ) -> tuple[OperationMetrics, ...]:

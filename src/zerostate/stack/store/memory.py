@@ -192,6 +192,9 @@ class MemoryReader:
         }
         return tuple(sorted(attributes, key=str))
 
+    async def truncated_listings(self) -> frozenset[str]:
+        return frozenset()
+
     async def operation_metrics(
         self, query: MetricsQuery
     ) -> tuple[OperationMetrics, ...]:

@@ -14,6 +14,7 @@ from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.jaeger.adjusters import adjusted
 from zerostate.stack.api.jaeger.dependencies import dependency_links
 from zerostate.stack.api.jaeger.json_model import trace_to_jaeger
+from zerostate.stack.api.jaeger.operation_listing import mark_truncated
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
     bounded,
@@ -84,7 +85,7 @@ class V1Api:
     async def _operations_of_service(self, request: Request) -> Response:
         operations = await self._reader.operations(request.path_params["service"])
         names = sorted({operation.name for operation in operations})
-        return v1_response(names, len(names))
+        return await mark_truncated(v1_response(names, len(names)), self._reader)
 
     async def _operations(self, request: Request) -> Response:
         params = request.query_params
@@ -99,7 +100,7 @@ class V1Api:
             {"name": operation.name, "spanKind": kind_name(operation.kind)}
             for operation in operations
         ]
-        return v1_response(data, len(data))
+        return await mark_truncated(v1_response(data, len(data)), self._reader)
 
     async def _search(self, request: Request) -> Response:
         params = request.query_params

@@ -13,6 +13,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.jaeger.adjusters import adjusted
+from zerostate.stack.api.jaeger.operation_listing import mark_truncated
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
 from zerostate.stack.api.jaeger.summaries import summarise
 from zerostate.stack.api.jaeger.v1 import kind_name, search_limit
@@ -78,9 +79,10 @@ class V3Api:
         pairs = dict.fromkeys(
             (operation.name, kind_name(operation.kind)) for operation in operations
         )
-        return json_response(
+        response = json_response(
             {"operations": [{"name": n, "spanKind": kind} for n, kind in pairs]}
         )
+        return await mark_truncated(response, self._reader)
 
     async def _trace(self, request: Request) -> Response:
         trace_id = await find_trace_id(

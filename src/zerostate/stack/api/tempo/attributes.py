@@ -89,7 +89,7 @@ class AttributesApi:
         ]
 
     async def _names_v1(self, request: Request) -> Response:
-        scopes = await self._names_by_scope(request.query_params)
+        scopes, is_partial = await self._names_by_scope(request.query_params)
         requested = request.query_params.get("scope")
         names = {
             name
@@ -97,15 +97,19 @@ class AttributesApi:
             if scope != INTRINSIC or requested
             for name in scope_names
         }
-        return json_response({"tagNames": sorted(names), "metrics": {}})
+        return json_response(
+            {"tagNames": sorted(names), "metrics": progress(is_partial)}
+        )
 
     async def _names_v2(self, request: Request) -> Response:
-        scopes = await self._names_by_scope(request.query_params)
+        scopes, is_partial = await self._names_by_scope(request.query_params)
         items = [{"name": scope, "tags": names} for scope, names in scopes.items()]
-        return json_response({"scopes": items, "metrics": {}})
+        return json_response({"scopes": items, "metrics": progress(is_partial)})
 
-    async def _names_by_scope(self, params: QueryParams) -> dict[str, list[str]]:
-        """Return the field names by scope, for the requested scope or for all scopes."""
+    async def _names_by_scope(
+        self, params: QueryParams
+    ) -> tuple[dict[str, list[str]], bool]:
+        """Return the field names of the requested scopes, and whether some may be missing."""
         requested = params.get("scope") or "none"
         known = (*filter(None, Scope), INTRINSIC)
         if requested not in (*known, "none"):
@@ -114,20 +118,25 @@ class AttributesApi:
                 f"got {requested[:80]!r}"
             )
         scopes: dict[str, list[str]] = {INTRINSIC: sorted(INTRINSICS)}
+        is_partial = False
         if requested != INTRINSIC:
-            for attribute in await self._attributes(params):
+            attributes, is_partial = await self._attributes(params)
+            is_partial |= "attributes" in await self._reader.truncated_listings()
+            for attribute in attributes:
                 scopes.setdefault(attribute.scope, []).append(attribute.name)
         limit = _limit(params)
-        return {
-            scope: names[:limit]
-            for scope, names in scopes.items()
-            if requested in (scope, "none")
+        scopes = {
+            scope: scopes[scope] for scope in scopes if requested in (scope, "none")
         }
+        is_partial |= any(len(names) > limit for names in scopes.values())
+        return {scope: names[:limit] for scope, names in scopes.items()}, is_partial
 
-    async def _attributes(self, params: QueryParams) -> Iterable[Attribute]:
-        """Return the attributes of the spans that match ``q``, or of all spans."""
+    async def _attributes(
+        self, params: QueryParams
+    ) -> tuple[Iterable[Attribute], bool]:
+        """Return the attributes of the spans that match ``q``, and whether that timed out."""
         if not (query := params.get("q")):
-            return await self._reader.attributes()
+            return await self._reader.attributes(), False
         # compare() enumerates every span and resource attribute.
         compare = Compare(Filter(None), 1, None, None)
         page = await self._series(params, Series(parse_incomplete(query), compare))
@@ -135,12 +144,12 @@ class AttributesApi:
         fields = (_field(name) for name in dict.fromkeys(names))
         compared = [field for field in fields if isinstance(field, Attribute)]
         if not compared:
-            return []
+            return [], page.is_partial
         # The other scopes are not filtered, which would take one query per name.
         known = await self._reader.attributes()
         return compared + [
             field for field in known if field.scope not in (Scope.SPAN, Scope.RESOURCE)
-        ]
+        ], page.is_partial
 
     async def _values_v1(self, request: Request) -> Response:
         tag = _tag(request)
@@ -194,13 +203,13 @@ class AttributesApi:
         for _ in range(_MAX_ROUNDS):
             measure = MetricsFunction("count_over_time", None, (), (remaining,))
             counts = Series(_having(remaining, spans), measure)
-            top = MetricsFilter(counts, Top(limit, is_bottom=False))
+            top = MetricsFilter(counts, Top(limit + 1, is_bottom=False))
             page = await self._series(params, top)
             previous_count = len(labels)
             labels |= dict.fromkeys(series.labels[0][1] for series in page.series)
-            is_done = len(labels) == previous_count or len(labels) >= limit
+            is_done = len(labels) == previous_count or len(labels) > limit
             if is_done or page.is_partial or item_scope(field) is None:
-                return list(labels)[:limit], page.is_partial
+                return list(labels)[:limit], page.is_partial or len(labels) > limit
             known = frozenset(label for label in labels if isinstance(label, str))
             if sum(map(len, known)) > _MAX_EXCLUDED_CHARS:
                 break

@@ -270,6 +270,9 @@ class ClickHouseBackend:
     def adapt_query(self, query: TraceQuery) -> TraceQuery:
         return replace(query, tags=stringified_conditions(query.tags))
 
+    def truncated_listings(self) -> frozenset[str]:
+        return frozenset()
+
     def attributes(self) -> frozenset[Attribute]:
         """Return the attribute names used in the most recent hour of data."""
         _, newest_ns = self._time_range()

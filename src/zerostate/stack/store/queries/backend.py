@@ -170,6 +170,9 @@ class BackendSnapshot(Protocol):
     def attributes(self) -> frozenset[Attribute]:
         """Return the known attribute names, which may be incomplete."""
 
+    def truncated_listings(self) -> frozenset[str]:
+        """See `Reader.truncated_listings`."""
+
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
         """Return aggregated call metrics; see `Reader.call_metrics`."""
 

@@ -114,6 +114,9 @@ class SqlReader:
         attributes = await self._run(lambda snapshot: snapshot.attributes())
         return tuple(sorted(attributes, key=str))
 
+    async def truncated_listings(self) -> frozenset[str]:
+        return await self._run(lambda snapshot: snapshot.truncated_listings())
+
     async def operation_metrics(
         self, query: MetricsQuery
     ) -> tuple[OperationMetrics, ...]:

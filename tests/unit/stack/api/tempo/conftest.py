@@ -78,6 +78,8 @@ class _TimedOutReader:
     def __init__(self, reader):
         self._reader = reader
         self.start_range = reader.start_range
+        self.attributes = reader.attributes
+        self.truncated_listings = reader.truncated_listings
 
     async def find_page(self, query):
         return replace(await self._reader.find_page(query), is_partial=True)

@@ -83,6 +83,19 @@ class SegmentLabels:
             keys.update((Scope.INSTRUMENTATION, name) for name in names_in_scope(text))
         return frozenset(Attribute(scope, name) for scope, name in keys)
 
+    @property
+    def truncated(self) -> frozenset[str]:
+        """See `Reader.truncated_listings`.
+
+        Truncated listings of resources and scopes are chosen to cover their keys.
+        """
+        keys = self.columns, self.rest_keys, self.event_keys, self.link_keys
+        is_complete = {
+            "attributes": all(listing.is_complete for listing in keys),
+            "operations": self.operations.is_complete,
+        }
+        return frozenset(name for name in is_complete if not is_complete[name])
+
     def may_have(self, attribute: Attribute) -> bool:
         """Return whether `attribute` may occur. Only span attributes can be ruled out."""
         if attribute.scope is not Scope.SPAN or not self.columns.is_complete:

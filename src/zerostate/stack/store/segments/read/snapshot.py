@@ -208,6 +208,11 @@ class Snapshot:
         near = self._within(query, query.apart_minutes)
         return edge_parts_of(self.rollups.calls(near, query), query)
 
+    def truncated_listings(self) -> frozenset[str]:
+        return frozenset().union(
+            *(segment.labels.truncated for segment in self.segments)
+        )
+
     def attributes(self) -> frozenset[Attribute]:
         known = frozenset().union(
             *(segment.labels.attributes for segment in self.segments)

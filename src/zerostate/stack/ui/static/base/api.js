@@ -28,6 +28,8 @@
 /** Request timeout. The largest traces take a few seconds to load. */
 const TIMEOUT_MS = 30_000;
 
+/** @typedef {{items: string[], isTruncated: boolean}} Listing Stored names or values. */
+
 /** An error response or a network failure. */
 export class ApiError extends Error {
   /**
@@ -47,9 +49,10 @@ export class ApiError extends Error {
 /**
  * @param {string} path
  * @param {AbortSignal} signal
+ * @param {(headers: Headers) => void} [onHeaders]
  * @returns {Promise<any>}
  */
-export async function getJson(path, signal) {
+export async function getJson(path, signal, onHeaders) {
   const timeout = AbortSignal.timeout(TIMEOUT_MS);
   let response;
   let text;
@@ -64,6 +67,7 @@ export async function getJson(path, signal) {
   // The token was revoked or the server restarted. Reloading shows the sign-in page.
   if (response.status === 401) location.reload();
   if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status), errorFields(text, response));
+  onHeaders?.(response.headers);
   try {
     return JSON.parse(text);
   } catch {
@@ -128,13 +132,14 @@ export async function getOldest(signal) {
 /**
  * @param {string} service
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} Sorted and deduplicated.
+ * @returns {Promise<Listing>} Sorted and deduplicated.
  */
 export async function getOperations(service, signal) {
   const query = new URLSearchParams({ service });
-  const body = await getJson(`/api/v3/operations?${query}`, signal);
+  let isTruncated = false;
+  const body = await getJson(`/api/v3/operations?${query}`, signal, (headers) => (isTruncated = headers.has("ZeroState-Truncated")));
   const names = (body.operations ?? []).map((/** @type {{name: string}} */ o) => o.name);
-  return [...new Set(names)].sort();
+  return { items: [...new Set(names)].sort(), isTruncated };
 }
 
 /**

@@ -1,6 +1,7 @@
 // @ts-check
 // API requests for trace search.
 
+/** @import { Listing } from "../base/api.js" */
 /** @import { Summary } from "../base/api.js" */
 /** @import { AnyValue, KeyValue, OtlpSpan, ResourceSpans } from "../base/otlp.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -150,13 +151,14 @@ function literal(value) {
 
 /**
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} Stored attribute names in TraceQL syntax.
+ * @returns {Promise<Listing>} Stored attribute names in TraceQL syntax.
  */
 export async function getFields(signal) {
-  const { scopes } = await getJson("/tempo/api/v2/search/tags", signal);
-  return scopes.flatMap((/** @type {{name: string, tags: string[]}} */ { name, tags }) =>
+  const { scopes, metrics } = await getJson("/tempo/api/v2/search/tags", signal);
+  const items = scopes.flatMap((/** @type {{name: string, tags: string[]}} */ { name, tags }) =>
     name === "intrinsic" ? [] : tags.map((tag) => attributeField(name, tag)),
   );
+  return { items, isTruncated: metrics.completedJobs < metrics.totalJobs };
 }
 
 /**
@@ -164,7 +166,7 @@ export async function getFields(signal) {
  * @param {string} query A possibly incomplete query that restricts the spans considered.
  * @param {TimeRange} range
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} TraceQL literals.
+ * @returns {Promise<Listing>} TraceQL literals.
  */
 export async function getValues(field, query, { startMs, endMs }, signal) {
   // The API expects unquoted attribute names.
@@ -174,10 +176,11 @@ export async function getValues(field, query, { startMs, endMs }, signal) {
   if (query) params.set("q", query);
   for (const fromMs of [Math.max(startMs, endMs - VALUES_MS), startMs]) {
     params.set("start", String(Math.floor(fromMs / 1000)));
-    const { tagValues } = await getJson(`${path}?${params}`, signal);
-    if (tagValues.length || fromMs === startMs) return literals(field, tagValues);
+    const { tagValues, metrics } = await getJson(`${path}?${params}`, signal);
+    const isTruncated = metrics.completedJobs < metrics.totalJobs;
+    if (tagValues.length || fromMs === startMs) return { items: literals(field, tagValues), isTruncated };
   }
-  return [];
+  return { items: [], isTruncated: false };
 }
 
 /**

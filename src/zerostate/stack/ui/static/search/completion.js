@@ -3,10 +3,12 @@
 
 /** @import { Suggestion } from "./suggest.js" */
 import { h, untrustedText } from "../base/dom.js";
+import { MAX_SUGGESTIONS } from "./suggest.js";
 
 /**
  * @typedef {object} Completions
  * @property {Suggestion[]} items
+ * @property {boolean} [isTruncated] Whether the server omitted candidates.
  * @property {number} from Start of the text that a suggestion replaces.
  * @property {number} to
  *
@@ -83,12 +85,14 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
     const next = await complete(control.value, caret);
     // Discard stale suggestions after further input or loss of focus.
     if (number !== requestId || document.activeElement !== control) return;
-    if (!next.items.length) {
+    if (!next.items.length && !next.isTruncated) {
       close();
       return;
     }
     shown = next;
     list.replaceChildren(...next.items.map((suggestion, at) => option(suggestion, `${id}-${at}`, () => choose(suggestion))));
+    const mayOmit = next.isTruncated || next.items.length >= MAX_SUGGESTIONS;
+    if (mayOmit) list.append(h("li", { role: "option", "aria-disabled": "true" }, h("small", {}, "This list may be incomplete")));
     list.style.setProperty("--left", `${leftOf(next.from)}px`);
     list.hidden = false;
     activate(-1);
@@ -103,7 +107,7 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
   control.addEventListener("keydown", (event) => {
     const { key } = /** @type {KeyboardEvent} */ (event);
     const size = list.hidden ? 0 : shown.items.length;
-    if (key === "Escape" && size) close();
+    if (key === "Escape" && !list.hidden) close();
     else if (key === "ArrowDown" && size) activate((active + 1) % size);
     else if (key === "ArrowUp" && size) activate(active <= 0 ? size - 1 : active - 1);
     else if ((key === "Enter" || key === "Tab") && size && active >= 0) choose(shown.items[active]);

@@ -11,6 +11,7 @@ import { escapeName, truncate } from "../base/format.js";
 import { quoted } from "../base/queries.js";
 import { completion } from "./completion.js";
 import { ENUM_VALUES, INTRINSICS, SERVICE, fieldOf, inputOf, isDuration, literalOf, writeConditions } from "./conditions.js";
+import { NO_NAMES } from "./names.js";
 import { filterSuggestions } from "./suggest.js";
 import { unquoted } from "./tokens.js";
 
@@ -60,7 +61,7 @@ export function conditionFields(known, range, onChange) {
   let signs = [">=", "<="];
   /** @type {string[]} */
   let names = [];
-  void known.fields().then((items) => (names = items));
+  void known.fields().then(({ items }) => (names = items));
 
   /** @returns {Condition[]} */
   const conditions = () => [
@@ -96,8 +97,10 @@ export function conditionFields(known, range, onChange) {
     listed = of;
     fill(operation, of ? "All operations" : "Select a service first", [], chosen);
     operation.disabled = !of && !chosen;
-    const items = of ? await known.operations(of) : [];
-    if (items.length && service.value === of) fill(operation, "All operations", items, operation.value);
+    const { items, isTruncated } = of ? await known.operations(of) : NO_NAMES;
+    if (!items.length || service.value !== of) return;
+    fill(operation, "All operations", items, operation.value);
+    if (isTruncated) operation.append(h("option", { disabled: true }, "Rare operations may be missing"));
   };
 
   fill(operation, "Select a service first", [], "");
@@ -178,16 +181,16 @@ function conditionRow(condition, known, range, remove) {
   operator.addEventListener("input", showValue);
   showValue();
 
-  /** @type {(items: Suggestion[], text: string) => Completions} */
-  const whole = (items, text) => ({ items: filterSuggestions(items, text), from: 0, to: text.length });
+  /** @type {(items: Suggestion[], text: string, isTruncated: boolean) => Completions} */
+  const whole = (items, text, isTruncated) => ({ items: filterSuggestions(items, text), isTruncated, from: 0, to: text.length });
   const names = completion(name, async (text) => {
-    const fields = await known.fields();
-    return whole([...INTRINSICS.map(([field, hint]) => ({ text: field, hint })), ...fields.map((field) => ({ text: field }))], text);
+    const { items: fields, isTruncated } = await known.fields();
+    return whole([...INTRINSICS.map(([field, hint]) => ({ text: field, hint })), ...fields.map((field) => ({ text: field }))], text, isTruncated);
   });
   const values = completion(value, async (text) => {
-    const field = fieldOf(name.value, await known.fields());
-    const items = field ? await known.values(field, "", range) : [];
-    return whole(items.map((item) => ({ text: inputOf({ field, operator: "=", value: item }) })), text);
+    const field = fieldOf(name.value, (await known.fields()).items);
+    const { items, isTruncated } = field ? await known.values(field, "", range) : NO_NAMES;
+    return whole(items.map((item) => ({ text: inputOf({ field, operator: "=", value: item }) })), text, isTruncated);
   });
   return h("div", { class: "condition-row" }, h("span", { class: "field-name" }, name, names), operator,
     h("span", { class: "field-value" }, value, values), button);

@@ -11,6 +11,7 @@ import { searchUrl } from "./url_state.js";
 import { readConditions, writeConditions } from "./conditions.js";
 import { queryEditor } from "./editor.js";
 import { conditionFields } from "./fields.js";
+import { NO_NAMES } from "./names.js";
 import { recentSearches } from "./recent.js";
 import { contextAt, suggestions } from "./suggest.js";
 import { isMetrics } from "./tokens.js";
@@ -104,11 +105,12 @@ export function searchForm(page, search, known) {
  */
 async function complete(text, caret, search, known) {
   const place = contextAt(text, caret);
-  const fields = place.expected === "field" ? await known.fields() : [];
+  const fields = place.expected === "field" ? await known.fields() : NO_NAMES;
   // Suggest only values of spans that match the preceding conditions.
   const before = text.slice(0, place.from);
-  const values = place.expected === "value" && place.field ? await known.values(place.field, before, search.range) : [];
-  return { items: suggestions(place, { fields, values }), from: place.from, to: place.to };
+  const values = place.expected === "value" && place.field ? await known.values(place.field, before, search.range) : NO_NAMES;
+  const isTruncated = fields.isTruncated || values.isTruncated;
+  return { items: suggestions(place, { fields: fields.items, values: values.items }), isTruncated, from: place.from, to: place.to };
 }
 
 /**

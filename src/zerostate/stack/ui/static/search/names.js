@@ -2,6 +2,7 @@
 // Cached service, operation and attribute names for autocomplete. Failed requests yield empty
 // lists; the search itself reports errors.
 
+/** @import { Listing } from "../base/api.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getOperations } from "../base/api.js";
@@ -10,12 +11,15 @@ import { getFields, getValues } from "./api.js";
 /** Parameter length limit of the query API. */
 const MAX_PARAMETER_CHARS = 4096;
 
+/** @type {Listing} */
+export const NO_NAMES = { items: [], isTruncated: false };
+
 /**
  * @typedef {object} NameCache
  * @property {() => Promise<string[]>} services
- * @property {(service: string) => Promise<string[]>} operations
- * @property {() => Promise<string[]>} fields Attribute names in TraceQL syntax.
- * @property {(field: string, query: string, range: TimeRange) => Promise<string[]>} values TraceQL literals from the spans that match `query`.
+ * @property {(service: string) => Promise<Listing>} operations
+ * @property {() => Promise<Listing>} fields Attribute names in TraceQL syntax.
+ * @property {(field: string, query: string, range: TimeRange) => Promise<Listing>} values TraceQL literals from the spans that match `query`.
  */
 
 /**
@@ -24,20 +28,20 @@ const MAX_PARAMETER_CHARS = 4096;
  * @returns {NameCache} Sends each distinct request once.
  */
 export function storedNames({ signal }, services) {
-  /** @type {Map<string, Promise<string[]>>} */
+  /** @type {Map<string, Promise<Listing>>} */
   const responses = new Map();
-  const once = (/** @type {string} */ key, /** @type {() => Promise<string[]>} */ request) => {
-    const known = responses.get(key) ?? request().catch(() => []);
+  const once = (/** @type {string} */ key, /** @type {() => Promise<Listing>} */ request) => {
+    const known = responses.get(key) ?? request().catch(() => NO_NAMES);
     responses.set(key, known);
     return known;
   };
   return {
-    services: () => once("services", () => services),
+    services: () => services.catch(() => []),
     operations: (service) =>
       once(`operations ${service}`, async () => {
-        const names = await getOperations(service, signal);
+        const { items, isTruncated } = await getOperations(service, signal);
         // Longer names cannot be queried.
-        return names.filter((name) => name.length <= MAX_PARAMETER_CHARS);
+        return { items: items.filter((name) => name.length <= MAX_PARAMETER_CHARS), isTruncated };
       }),
     fields: () => once("fields", () => getFields(signal)),
     values: (field, query, range) => once(`values ${field} ${query}`, () => getValues(field, query, range, signal)),

@@ -43,7 +43,7 @@ export async function show(page) {
   // The consumers of this promise report the error.
   services.catch(() => {});
   const known = storedNames(page, services);
-  const fields = hasTags(page.url.searchParams) ? await known.fields() : [];
+  const fields = hasTags(page.url.searchParams) ? (await known.fields()).items : [];
   if (page.signal.aborted) return;
   const search = prefetch?.search ?? readSearch(page.url.searchParams, fields, Date.now());
   // Start the request first: rendering the form takes as long as a typical response.

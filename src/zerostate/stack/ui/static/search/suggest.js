@@ -21,7 +21,7 @@ import { significantTokens, tokens, unquoted } from "./tokens.js";
  * @property {number} [back] Caret offset from the end of the inserted text.
  */
 
-const MAX_SUGGESTIONS = 50;
+export const MAX_SUGGESTIONS = 50;
 
 /** @type {[string, string][]} */
 const COMPARISONS = [
