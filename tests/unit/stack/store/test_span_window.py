@@ -47,6 +47,19 @@ def test_window_keeps_latest_hashes_of_a_full_bucket(monkeypatch):
     assert stored_count(window, 99) == 1
 
 
+def test_hash_covers_every_byte_of_a_span_and_none_of_its_neighbours():
+    texts = ["x" * size for size in range(200)]
+    texts += ["x" * n + "y" + "x" * (199 - n) for n in range(200)]
+    spans = [span(1, 1, text) for text in texts]
+    window, counts = SpanWindow(), []
+    for ordered in (spans, spans[::-1]):
+        bodies = [batch(of_service("a", *ordered)).payload]
+        with window.storing(bodies, decode_requests(bodies)[0]) as (_, decoded):
+            counts.append(sum(map(len, decoded)))
+
+    assert counts == [400, 0]
+
+
 @pytest.mark.parametrize(("fails", "expected"), [(False, 1), (True, 2)])
 def test_concurrent_copy_is_dropped_only_if_first_write_succeeds(fails, expected):
     window = SpanWindow()
