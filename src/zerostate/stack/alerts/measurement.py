@@ -8,6 +8,7 @@ from zerostate.errors import InvalidQueryError, QueryDeadlineError
 from zerostate.stack.alerts.expression import count_grouping, grouping
 from zerostate.stack.alerts.rules import Rule
 from zerostate.stack.store import Reader, SeriesQuery
+from zerostate.stack.store.contract import start_range
 from zerostate.stack.store.coverage import Coverage
 from zerostate.stack.store.records import Labels
 from zerostate.stack.traceql.syntax import Series
@@ -71,7 +72,7 @@ class Measurement:
             Window(first_end_ns + step * range_ns, {leaf: {} for leaf in self._leaves})
             for step in range(count)
         ]
-        first_ns, _ = await self._reader.start_range() or (0, 0)
+        first_ns, _ = await start_range(self._reader) or (0, 0)
         for leaf in self._leaves:
             query = self._query(leaf, windows[-1].end_ns, range_ns, count, first_ns)
             page = await self._reader.series(query)

@@ -32,6 +32,7 @@ from zerostate.stack.api.responses import (
 )
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store.contract import start_range
 from zerostate.stack.store.coverage import Coverage
 from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.units import NS_PER_MS
@@ -147,7 +148,7 @@ class MonitorApi:
     ) -> Response:
         now_ns = self._clock.wall_ns()
         query = _MonitorQuery.parse(request.query_params, now_ns // NS_PER_MS)
-        starts_ns = await self._reader.start_range()
+        starts_ns = await start_range(self._reader)
         coverage = Coverage.of(starts_ns, query.times_ms[-1] * NS_PER_MS, now_ns)
         periods = _Periods.of(query, coverage)
         rows = [
