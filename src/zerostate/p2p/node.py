@@ -125,11 +125,11 @@ class PeerNode:
         to ``redial_cap_s``; failures are counted (``redial.failed``).
 
         Args:
-            address: As for `connect`. Our own is never dialled.
+            address: As for `connect`. The local peer's address is ignored.
 
         Raises:
             ValueError: `address` is malformed.
-            OverloadedError: Too many peers are already kept connected.
+            OverloadedError: The limit of persistent peers is reached.
         """
         self._redial.keep(address)
 

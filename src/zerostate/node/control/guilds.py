@@ -95,7 +95,7 @@ def _wanted(params: Params) -> tuple[str, ...]:
     wanted = params.get("wanted")
     if not isinstance(wanted, list) or not 0 < len(wanted) <= MAX_CAPABILITIES:
         raise InvalidQueryError(
-            f"wanted: must be a list of 1 to {MAX_CAPABILITIES} names"
+            f"wanted: must be a list of 1 to {MAX_CAPABILITIES} capability names"
         )
     for name in wanted:
         if not isinstance(name, str) or not 0 < len(name) <= MAX_CAPABILITY_CHARS:

@@ -48,7 +48,7 @@ class BidTerms:
 
     @classmethod
     def asking(cls, price: Price | None, manifest: Manifest) -> Self:
-        """Return the terms that `price` implies for a task; None accepts the task's own offer."""
+        """Return the asking price for a task, or the manifest's price if `price` is None."""
         if price is None:
             offered = manifest.price
             return cls(offered.base, offered.per_gigafuel, offered.max_total)

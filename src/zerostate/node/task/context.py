@@ -36,7 +36,7 @@ class RequesterContext:
 
     @property
     def continues(self) -> Callable[[Message], bool]:
-        """Predicate for whether an executor's message belongs to its task's trace."""
+        """A predicate that tests whether an executor's message belongs to the task's trace."""
         return partial(self.traces.matches_message, self.peers.peer_id)
 
 

@@ -100,7 +100,9 @@ class Settler:
             if on_chain.status is ChannelStatus.SETTLED:
                 return
             if on_chain.status is not ChannelStatus.CLOSING:
-                raise PaymentError(f"{channel_id} is not being closed; close it first")
+                raise PaymentError(
+                    f"cannot settle {channel_id}: not in the closing state; close it first"
+                )
             head = await self._ctx.chain.head()
             if head.timestamp_s >= on_chain.deadline_s:
                 return

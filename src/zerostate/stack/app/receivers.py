@@ -39,8 +39,10 @@ class Receivers:
     ) -> None:
         """Set up the state that all receivers share.
 
-        `entry` returns the pipeline input for a receiver name, and `problem` the reason why
-        spans cannot be stored, or "". `max_connections` applies to each gRPC port.
+        Args:
+            entry: Returns the pipeline input for a receiver name.
+            problem: Returns the current storage error, or "" if the store is healthy.
+            max_connections: Connection limit of each gRPC port.
         """
         self._ingest = ingest
         self._entry = entry

@@ -57,7 +57,7 @@ class Signal:
         ) as error:
             name = request.DESCRIPTOR.name
             raise OtlpDecodeError(
-                f"invalid {name} for the declared encoding"
+                f"cannot decode the request body as {name}"
             ) from error
         return self._count(request)
 

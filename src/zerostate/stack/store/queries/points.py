@@ -25,7 +25,7 @@ def weight_columns(query: SeriesQuery) -> dict[str, Column]:
 
 
 def span_count(query: SeriesQuery) -> exp.Expr:
-    """Return the SQL aggregate that counts spans, which requires `weight_columns`."""
+    """Return the SQL span count aggregate. The query must select `weight_columns`."""
     return (
         exp.Sum(this=WEIGHT.copy()) if query.extrapolate else exp.Count(this=exp.Star())
     )

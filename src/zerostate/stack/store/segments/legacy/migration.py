@@ -35,8 +35,8 @@ def import_v1_wal(directory: Path, catalog: Catalog, compactor: Compactor) -> No
             return
         if catalog.read_only:
             raise StoreUnavailableError(
-                f"{logs} has the format of version 0.1.0 and must be migrated; "
-                "start once without --read-only, optionally on a copy"
+                f"{logs} uses the 0.1.0 format; "
+                "start without --read-only to migrate it, or migrate a copy"
             )
         for path in sorted(logs.iterdir()):
             if _LOG_FILE.fullmatch(path.name):

@@ -182,7 +182,7 @@ class Catalog:
         self._transact(change)
 
     def without_rollup(self) -> list[int]:
-        """Return the numbers of segments that an earlier version wrote without rollups."""
+        """Return the ids of legacy segments that have no rollups."""
         query = "select id from segment where id not in (select segment from calls)"
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             return [number for (number,) in self._read_db.execute(query)]

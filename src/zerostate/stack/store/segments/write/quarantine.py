@@ -15,7 +15,7 @@ _PRIVATE_DIRECTORY: Final = 0o700
 
 @final
 class Quarantine:
-    """The ``quarantine`` directory. File names start with the store time of their data."""
+    """The ``quarantine`` directory. File names are prefixed with the ingestion time."""
 
     def __init__(self, data_directory: Path) -> None:
         self.directory: Final = data_directory / "quarantine"
