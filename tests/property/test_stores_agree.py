@@ -24,7 +24,7 @@ from zerostate.stack.store.queries.span_search import find_spans
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.parquet import to_parquet
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.read.rollup_cache import Rollups
+from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.memtable import Memtable
@@ -38,7 +38,7 @@ def stored(tmp_path_factory):
     files = SegmentFiles(tmp_path_factory.mktemp("segments"))
     engine = Engine(files)
     catalog = Catalog(files.directory / "catalog.db")
-    rollups = Rollups(catalog, files)
+    rollups = RollupCache(catalog, files)
     numbers = itertools.count(1)
 
     def _stored(segments):

@@ -83,7 +83,7 @@ class Report:
         yield from _fields("Task", self.task)
         yield from _fields("Receipt", self.receipt)
         yield from _fields("Payment", self.payment)
-        yield from printed_lines(self.task or {})
+        yield from captured_output_lines(self.task or {})
         yield from _linked(self.linked_traces)
         yield from _peers(self.processes)
         url = self.urls.get("trace") or self.urls.get("ui")
@@ -167,7 +167,7 @@ def _preview(key: str, text: str) -> Iterator[tuple[str, bool]]:
         yield f"  {key}  …", False
 
 
-def printed_lines(task: Mapping[str, object]) -> Iterator[tuple[str, bool]]:
+def captured_output_lines(task: Mapping[str, object]) -> Iterator[tuple[str, bool]]:
     """Yield the module's captured stdout and stderr, escaped for the terminal."""
     for name, title in PRINTED.items():
         text, size, directory = (

@@ -157,7 +157,7 @@ class GuildContext:
         if not self.closing.is_set():
             self.nursery.start_soon(self._guard, run, *args)
 
-    def spawn_clean(
+    def spawn_in_empty_context(
         self, run: Callable[[*_Args], Awaitable[object]], *args: *_Args
     ) -> None:
         """Start ``run(*args)`` in an empty context, unless the service is stopping."""
@@ -203,7 +203,7 @@ class GuildContext:
             return
         self.counts[f"guild.ended.{reason}"] += 1
         _logger.info("guild %s ended: %s", guild.guild_id, reason)
-        self.spawn_clean(self._unsubscribe, guild, reason)
+        self.spawn_in_empty_context(self._unsubscribe, guild, reason)
 
     async def _unsubscribe(self, guild: Guild, reason: EndReason) -> None:
         me = self.identity.peer_id

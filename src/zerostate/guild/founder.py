@@ -140,7 +140,7 @@ class Founder:
         guild = Guild(log, interval_s)
         guild.ring.add(new_epoch_key(log.epoch), now_ns=context.clock.monotonic_ns())
         context.registry.add(guild)
-        context.spawn_clean(self._supervise, guild)
+        context.spawn_in_empty_context(self._supervise, guild)
         return guild
 
     # Request handlers
@@ -208,7 +208,7 @@ class Founder:
             )
         free = guild.log.max_members - len(guild.membership.members) + is_rejoin
         reserved = max(0, guild.needed - len(guild.workers)) if is_observer else 0
-        if not (guild.has_needs() or guild.meets_needs(member)):
+        if not (guild.has_needs() or guild.has_required_capabilities(member)):
             reserved = max(reserved, 1)
         if free <= reserved:
             raise GuildFullError(
@@ -385,7 +385,9 @@ class Founder:
         """Dissolve a guild in the background, also notifying `at_work` directly."""
         if guild.end_reason is None:
             entry = self._end(guild, reason)
-            self._context.spawn_clean(self._dissolve, guild, reason, entry, at_work)
+            self._context.spawn_in_empty_context(
+                self._dissolve, guild, reason, entry, at_work
+            )
 
     async def dissolve(self, guild: Guild) -> None:
         with self._context.tracer.trace_dissolve_guild(guild.guild_id):

@@ -87,7 +87,7 @@ class HeartbeatLoop:
 
     def start(self, guild: Guild) -> None:
         """Send heartbeats and monitor the creator until the guild ends locally."""
-        self._context.spawn_clean(self._run, guild)
+        self._context.spawn_in_empty_context(self._run, guild)
 
     async def catch_up(self, guild: Guild) -> None:
         """Request missed log entries and keys from the creator, subject to a rate limit.

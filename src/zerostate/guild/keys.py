@@ -320,7 +320,7 @@ class KeyRing(_Secret):
             GuildKeyError: ``conflict``: the ring has a different key for the same
                 epoch; `key` was not added.
         """
-        self.forget_retired(now_ns=now_ns)
+        self.clear_expired_keys(now_ns=now_ns)
         current = self._current
         if current is not None and key.epoch == current.epoch:
             if key != current:
@@ -346,7 +346,7 @@ class KeyRing(_Secret):
                 peer joined.
             UnknownEpochError: `epoch` is newer than the current key.
         """
-        self.forget_retired(now_ns=now_ns)
+        self.clear_expired_keys(now_ns=now_ns)
         if self._current is None or epoch > self._current.epoch:
             raise UnknownEpochError(epoch)
         if epoch == self._current.epoch:
@@ -355,7 +355,7 @@ class KeyRing(_Secret):
             raise OldEpochError(epoch)
         return self._retired[epoch][0]
 
-    def forget_retired(self, *, now_ns: int) -> None:
+    def clear_expired_keys(self, *, now_ns: int) -> None:
         """Clear the keys whose grace period has expired. Also called by `add` and `find`."""
         expired = [
             e for e, (_, until_ns) in self._retired.items() if until_ns <= now_ns

@@ -116,9 +116,9 @@ class Guild:
 
     def has_needs(self) -> bool:
         """Return whether one of the workers offers all of `needs`."""
-        return not self.needs or any(map(self.meets_needs, self.workers))
+        return not self.needs or any(map(self.has_required_capabilities, self.workers))
 
-    def meets_needs(self, member: Member) -> bool:
+    def has_required_capabilities(self, member: Member) -> bool:
         """Return whether `member` offers all of `needs` and is not in `passed_over`."""
         is_capable = set(self.needs) <= set(member.capabilities)
         return is_capable and member.peer_id not in self.passed_over

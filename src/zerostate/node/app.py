@@ -29,7 +29,7 @@ from zerostate.node.layers import Layers
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
-from zerostate.node.storage.data_dir import IDENTITY_NAME, hold_data_dir
+from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
 from zerostate.node.storage.earnings import Earnings, open_earnings
 from zerostate.node.storage.history import open_history
 from zerostate.node.storage.identity import load_or_create
@@ -96,7 +96,7 @@ async def run(
         StoreLockedError: Another node is using ``data_dir``.
         PortInUseError: A listen address is already in use.
     """
-    with hold_data_dir(config.data_dir):
+    with lock_data_dir(config.data_dir):
         identity = load_or_create(config.data_dir / IDENTITY_NAME)
         telemetry = init_tracer(_telemetry_config(config, identity))
         try:

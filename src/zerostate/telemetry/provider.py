@@ -74,7 +74,7 @@ class DelegatingTracerProvider(TracerProvider):
         self._current = provider
         self.generation += 1
 
-    def switch_off(self) -> None:
+    def disable_recording(self) -> None:
         """Stop recording, but retain the resource attributes."""
         self.switch(DisabledProvider(getattr(self._current, "resource_attributes", {})))
 
@@ -85,7 +85,7 @@ class DelegatingTracerProvider(TracerProvider):
             True if the flush completed within the current provider's timeout.
         """
         stopped: Any = self._current
-        self.switch_off()
+        self.disable_recording()
         return stopped.shutdown() is not False
 
     @property
@@ -201,7 +201,7 @@ def install(provider: TracerProvider) -> bool:
 def uninstall(provider: TracerProvider) -> None:
     with _LOCK:
         if _SWITCH.current is provider:
-            _SWITCH.switch_off()
+            _SWITCH.disable_recording()
 
 
 def third_party_provider() -> str | None:

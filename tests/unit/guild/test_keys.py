@@ -183,7 +183,7 @@ def test_expired_key_is_zeroed():
     ring.add(new_epoch_key(2), now_ns=0)
     assert secret == SECRET
 
-    ring.forget_retired(now_ns=GRACE_NS)
+    ring.clear_expired_keys(now_ns=GRACE_NS)
 
     assert secret == bytes(KEY_BYTES)
 

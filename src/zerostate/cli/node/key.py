@@ -13,7 +13,7 @@ from zerostate.cli.node.client import NodePaths, node_paths
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import Response, json_errors, print_json, print_lines
 from zerostate.errors import ConfigError
-from zerostate.node.storage.data_dir import IDENTITY_NAME, hold_data_dir
+from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
 
 if TYPE_CHECKING:
     from zerostate.payment.keys.key_file import KeyInfo
@@ -152,7 +152,7 @@ def restore(
     def work() -> Response:
         paths = node_paths(node)
         passphrase = _passphrase(paths, passphrase_file)
-        with hold_data_dir(paths.data_dir):
+        with lock_data_dir(paths.data_dir):
             return _restore(paths.data_dir, source, channels, passphrase)
 
     return _run(work, as_json=as_json)
@@ -191,7 +191,7 @@ def _restore(
 def _lock_data_dir(paths: NodePaths) -> AbstractContextManager[None]:
     if not paths.data_dir.is_dir():
         raise ConfigError(f"--node: {paths.data_dir}: no such directory")
-    return hold_data_dir(paths.data_dir)
+    return lock_data_dir(paths.data_dir)
 
 
 def _check_absent(*targets: Path) -> None:

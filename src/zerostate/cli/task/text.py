@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.output import Response, object_field
-from zerostate.cli.report import Report, printed_lines
+from zerostate.cli.report import Report, captured_output_lines
 from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns
 from zerostate.errors import ProcessError
@@ -78,7 +78,7 @@ def short_lines(response: Response) -> Iterator[Line]:
         yield from _output(task, task_id)
     if receipt is not None:
         yield _price(receipt, object_field(response, "payment"))
-    yield from printed_lines(task)
+    yield from captured_output_lines(task)
     url = _trace_url(response)
     if url is not None:
         yield f"View it at {one_line(url)}", False

@@ -140,7 +140,7 @@ class TaskCommands:
         the progress of a large input or output.
         """
         task_id, task = await self._find(params)
-        ahead = self._requester.queue.ahead_of(task_id)
+        ahead = self._requester.queue.queue_position(task_id)
         error = None
         if task.error is not None:
             error = {"code": task.error[0], "message": task.error[1]}
@@ -181,7 +181,7 @@ class TaskCommands:
             "executor": _report_field(result, "task", "executor"),
             "price": _report_field(result, "receipt", "price"),
         }
-        is_queued = self._requester.queue.ahead_of(task_id) is not None
+        is_queued = self._requester.queue.queue_position(task_id) is not None
         return {
             "task_id": task_id,
             "state": "queued" if is_queued else task.state,
@@ -356,7 +356,7 @@ class TaskCommands:
                 reported += 1
             if task.result is not None:
                 return
-            ahead = self._requester.queue.ahead_of(task_id)
+            ahead = self._requester.queue.queue_position(task_id)
             status = self._requester.transfer(task_id)
             if ahead is not None:
                 status = format_position(ahead)

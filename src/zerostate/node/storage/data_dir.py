@@ -21,7 +21,7 @@ _MAX_PID_BYTES: Final = 32
 
 
 @contextmanager
-def hold_data_dir(data_dir: Path) -> Iterator[None]:
+def lock_data_dir(data_dir: Path) -> Iterator[None]:
     """Create `data_dir` if necessary, and lock it for the duration of the context.
 
     The kernel releases the lock when the process exits, even after a crash.

@@ -168,7 +168,7 @@ class RequesterQueue:
     def __init__(self) -> None:
         self._queue: dict[PeerId, _QueuedRequester] = {}
 
-    def ahead_of(self, requester: PeerId, task_id: str, *, free: int) -> int:
+    def queue_position(self, requester: PeerId, task_id: str, *, free: int) -> int:
         """Enqueue `requester` if necessary, and return the number of requesters ahead of it.
 
         `free` is the number of idle workers.

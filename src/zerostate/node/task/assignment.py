@@ -204,7 +204,7 @@ class Assignments:
         assignment.taken.set()
         return None if assignment.result is not None else assignment.executor
 
-    def expect_return(self, lost: Assignment) -> Assignment:
+    def allow_late_result(self, lost: Assignment) -> Assignment:
         """Continue to accept a result from a lost executor until another one accepts the task.
 
         Returns:
@@ -215,7 +215,7 @@ class Assignments:
         return resumed
 
     def stop_expecting(self, resumed: Assignment) -> None:
-        """Undo `expect_return`, unless the executor has already reconnected."""
+        """Undo `allow_late_result`, unless the executor has already reconnected."""
         if self._lost_assignments.get(resumed.expected.task_id) is resumed:
             del self._lost_assignments[resumed.expected.task_id]
 

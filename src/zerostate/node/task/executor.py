@@ -197,7 +197,7 @@ class Executor:
                 raise ExecutorBusyError(f"{in_progress} tasks are already in progress")
             return
         free = self._parts.terms.workers - in_progress
-        ahead = self._turns.ahead_of(requester, task_id, free=free)
+        ahead = self._turns.queue_position(requester, task_id, free=free)
         if ahead >= free:
             others = f", requesters ahead: {ahead}" if ahead else ""
             raise ExecutorBusyError(

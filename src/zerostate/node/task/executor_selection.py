@@ -173,7 +173,7 @@ class ExecutorSelector:
         Raises:
             PeerLostError: No replacement was found. The message includes `cause`.
         """
-        assignment = self._assignments.expect_return(lost.assignment)
+        assignment = self._assignments.allow_late_result(lost.assignment)
         lost_executor = assignment.executor
         # Exclude the creator and the lost executor.
         members = max(1, len(lost.guild.members) - 2)

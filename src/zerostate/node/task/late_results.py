@@ -168,7 +168,7 @@ class LateResults:
     async def _end(self, report: TaskReport) -> None:
         if await self.on_late_result(report):
             await self._pending.end(report.task_id)
-        await self._debts.pay_soon(report.task_id)
+        await self._debts.schedule_payment(report.task_id)
 
 
 def _report_of(task_id: TaskId, pending: PendingTask) -> TaskReport:

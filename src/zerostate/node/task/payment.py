@@ -248,7 +248,7 @@ class Debts:
         for name, data in self.file_for(owed, within).items():
             await self._archive.add(owed.task_id, name, data)
 
-    async def pay_soon(self, task_id: TaskId) -> None:
+    async def schedule_payment(self, task_id: TaskId) -> None:
         """Schedule an immediate payment attempt, if the task has an archived debt."""
         if await self._archive.read(task_id, DEBT_NAME) is not None:
             self._waiting.setdefault(task_id, _RetryState())

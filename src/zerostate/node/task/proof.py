@@ -120,7 +120,7 @@ def verify_result(
     report.outcome = result.outcome
     manifest = manifest_of(expected)
     report.program = manifest.name
-    report.printed = printed_in(result, manifest)
+    report.printed = captured_output_of(result, manifest)
     report.has_files = manifest.files
     if result.receipt:
         report.receipt = check_receipt(
@@ -135,7 +135,7 @@ def verify_result(
     report.output = result.output
 
 
-def printed_in(result: pb.TaskResult, manifest: Manifest) -> CapturedOutput:
+def captured_output_of(result: pb.TaskResult, manifest: Manifest) -> CapturedOutput:
     """Return the stderr and stdout that the executor reported, truncated to their limits."""
     has_failed = result.outcome != OUTCOME_OK
     return CapturedOutput(

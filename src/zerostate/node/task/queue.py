@@ -83,7 +83,7 @@ class QueueEntry:
     def ahead(self) -> int:
         return next(n for n, entry in enumerate(self._line.entries) if entry is self)
 
-    def wake_line(self) -> None:
+    def wake_waiters(self) -> None:
         self._line.call()
 
     async def turn(self) -> None:
@@ -202,7 +202,7 @@ class TaskQueue:
                 del self._lines[needs]
             line.call()
 
-    def ahead_of(self, task_id: TaskId) -> int | None:
+    def queue_position(self, task_id: TaskId) -> int | None:
         """Return the number of tasks ahead of a task, or None if it is not waiting."""
         entry = self._entries.get(task_id)
         return entry.ahead if entry is not None and entry.has_waited else None
@@ -211,7 +211,7 @@ class TaskQueue:
         """Wake the first entry in the line that contains `task_id`, if any."""
         entry = self._entries.get(task_id)
         if entry is not None:
-            entry.wake_line()
+            entry.wake_waiters()
 
     def call(self) -> None:
         """Wake the head of every line, because an executor may have become free."""

@@ -180,7 +180,7 @@ class Confirmer:
             self._moves += 1
             _log.warning("%s was dropped by a reorg", newest.tx_hash)
             wait.seen = None
-            if not await self._sender.fill_below(newest):
+            if not await self._sender.fill_nonce_gap(newest):
                 await self._sender.resend(newest)
             return
         used = await self._node.nonce(self._key.address, pending=False)
@@ -197,7 +197,7 @@ class Confirmer:
         if trio.current_time() - wait.sent_s < self._config.stuck_after_s:
             return
         wait.sent_s = trio.current_time()
-        if await self._sender.fill_below(newest):
+        if await self._sender.fill_nonce_gap(newest):
             return
         pending = await self._sender.with_journal(self._journal.pending)
         below = [sent for sent in pending if used <= sent.nonce < newest.nonce]

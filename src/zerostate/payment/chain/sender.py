@@ -202,7 +202,7 @@ class TransactionSender:
             for sent in await self._missing():
                 await self.resend(sent)
 
-    async def fill_below(self, sent: SentTx) -> bool:
+    async def fill_nonce_gap(self, sent: SentTx) -> bool:
         """Fill a nonce gap below `sent`, then resend `sent`.
 
         Returns:

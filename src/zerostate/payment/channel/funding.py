@@ -194,7 +194,7 @@ class Funder:
         if on_chain.status is not ChannelStatus.OPEN:
             raise ChannelFrozenError(f"{channel_id} is being closed on the chain")
 
-    async def deposit_own(self, channel: FundedChannel) -> None:
+    async def make_payee_deposit(self, channel: FundedChannel) -> None:
         """Make the payee's agreed deposit if it is still outstanding.
 
         Raises:

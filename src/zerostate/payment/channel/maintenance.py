@@ -131,7 +131,7 @@ class Maintenance:
             if channel.state.exposure:
                 await self._closer.close(channel.channel_id)
         elif channel.life.deposit_payee:
-            await self._funder.deposit_own(channel)
+            await self._funder.make_payee_deposit(channel)
 
     async def _maintain_withdrawal(
         self, channel: FundedChannel, pending: SignedWithdrawal

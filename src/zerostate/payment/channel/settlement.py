@@ -219,7 +219,7 @@ class Settler:
             await self.claim()
         self._has_claimed_all = True
 
-    async def claim_again(self) -> None:
+    async def retry_dropped_claim(self) -> None:
         """Claim again if a reorganisation dropped a claim.
 
         Claims that failed at settlement time are left to `claim_outstanding`.
@@ -312,7 +312,7 @@ class ReorgMonitor:
             self._final_settlement = settled_at
         else:
             # A claim that was mined before its settlement paid out nothing.
-            await self._settler.claim_again()
+            await self._settler.retry_dropped_claim()
 
     async def _resend_dropped(self) -> None:
         chain = self._ctx.chain

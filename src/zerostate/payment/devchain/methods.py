@@ -205,7 +205,7 @@ class LogFilter:
     addresses: frozenset[bytes]
     topics: tuple[frozenset[bytes], ...]
 
-    def may_be_in(self, header: BlockHeaderAPI) -> bool:
+    def bloom_may_match(self, header: BlockHeaderAPI) -> bool:
         """Return whether the block's bloom filter may contain a match."""
         bloom = BloomFilter(header.bloom)
         sets = (self.addresses, *self.topics)
@@ -234,7 +234,7 @@ def find_logs(chain: DevChain, query: object) -> list[dict[str, Any]]:
         entries: list[dict[str, Any]] = []
         for number in range(log_filter.first, log_filter.last + 1):
             header = chain.header(number)
-            if header is None or not log_filter.may_be_in(header):
+            if header is None or not log_filter.bloom_may_match(header):
                 continue
             block = evm.get_block_by_header(header)
             receipts = block.get_receipts(evm.chaindb)

@@ -91,7 +91,9 @@ class InFlightIndex:
         """Return whether `payment` is in flight and has no row."""
         known = self._rows.get(payment.task_id)
         return (
-            known is not None and needs_no_row(payment) and known.state == payment.state
+            known is not None
+            and is_implied_by_channel_row(payment)
+            and known.state == payment.state
         )
 
     def note(
@@ -123,7 +125,7 @@ class InFlightIndex:
             self._rows.update((payment.task_id, payment) for payment in without_rows)
 
 
-def needs_no_row(payment: PaymentRow) -> bool:
+def is_implied_by_channel_row(payment: PaymentRow) -> bool:
     """Return whether the channel row fully describes `payment`."""
     return (
         payment.status is PaymentStatus.PROPOSED

@@ -27,7 +27,7 @@ from zerostate.payment.chain.follower import STEP_BLOCKS
 from zerostate.payment.store.index import (
     BloomFilter,
     InFlightIndex,
-    needs_no_row,
+    is_implied_by_channel_row,
     traceparents,
 )
 from zerostate.payment.store.rows import (
@@ -162,9 +162,9 @@ class PaymentStore:
             if is_new or before is not None:
                 known.add(task_id)
             self._tasks.add(task_id)
-            if not (is_new and needs_no_row(payment)) and not self._in_flight.has(
-                payment
-            ):
+            if not (
+                is_new and is_implied_by_channel_row(payment)
+            ) and not self._in_flight.has(payment):
                 rows.append(_with_context(payment, before))
         contexts = traceparents(payments) if channel.proposed else None
         change = Save(channel, rows, now_unix_ns, with_life, contexts)

@@ -15,7 +15,7 @@ _NS_PER_MS: Final = 1e6
 
 
 @final
-class Windows:
+class RollingHistograms:
     """Latency histograms of possibly overlapping windows of periods."""
 
     def __init__(

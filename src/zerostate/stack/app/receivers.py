@@ -19,7 +19,7 @@ from zerostate.stack.collector import (
 from zerostate.stack.collector.http_body import BodyLimits
 from zerostate.stack.collector.otlp_grpc import MAX_MESSAGE_BYTES
 from zerostate.stack.pipelines import Pipelines
-from zerostate.stack.pipelines.extensions.bearer_token import BearerTokens
+from zerostate.stack.pipelines.extensions.bearer_token import BearerTokenAuthenticator
 from zerostate.stack.store import Writer
 
 
@@ -106,5 +106,5 @@ class Receivers:
 
     def _gate(self, port: ReceiverPort) -> Authenticator | None:
         if port.authenticator is not None:
-            return BearerTokens(port.authenticator)
+            return BearerTokenAuthenticator(port.authenticator)
         return TokenAuthenticator(self._tokens) if port.protection == "token" else None

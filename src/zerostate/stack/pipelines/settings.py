@@ -217,7 +217,7 @@ def parse_duration(text: str) -> Duration:
         raise ValueError("a duration such as 500ms or 1m30s") from None
 
 
-def without_effect(kind: type[object]) -> dict[str, str]:
+def ineffective_settings(kind: type[object]) -> dict[str, str]:
     """Return the settings of a dataclass that never have an effect, with the reasons."""
     reasons = {}
     for name, hint in get_type_hints(kind, include_extras=True).items():
@@ -231,7 +231,7 @@ def without_effect(kind: type[object]) -> dict[str, str]:
 
 def _ineffective(settings: object) -> list[tuple[str, str]]:
     overridden = getattr(settings, "ineffective", tuple)
-    return [*without_effect(type(settings)).items(), *overridden()]
+    return [*ineffective_settings(type(settings)).items(), *overridden()]
 
 
 def _is_section(kind: Any) -> bool:  # noqa: ANN401  # any type hint

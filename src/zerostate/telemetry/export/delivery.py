@@ -233,7 +233,7 @@ class DeliveryWorker:
 
     def _idle(self) -> float | None:
         if self._drain_until_ns is not None:
-            self._overflow.forget_missing()  # keep the final counts accurate
+            self._overflow.drop_missing_batches()  # keep the final counts accurate
         with self.changed:
             if self._drain_until_ns is not None and not self._pending:
                 self.is_stopped = True

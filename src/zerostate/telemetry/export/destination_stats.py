@@ -106,7 +106,7 @@ class DestinationStats:
                 batch.inflight = True
                 self._inflight += batch.spans
 
-    def put_back(self, batch: Batch) -> None:
+    def requeue(self, batch: Batch) -> None:
         """Return a loaded batch to the spool without changing its counts."""
         with self._lock:
             self._clear_inflight(batch)

@@ -103,10 +103,10 @@ class OverflowHandler:
             _state_of(entry), DropReason.SPOOL_CORRUPT, entry.spans
         )
 
-    def forget_missing(self) -> None:
+    def drop_missing_batches(self) -> None:
         """Count batches whose files were deleted externally as dropped."""
         if self._spool is not None:
-            for entry in self._spool.forget_missing():
+            for entry in self._spool.drop_missing_batches():
                 self._count_corrupt(entry)
 
     def done(self, batch: Batch) -> None:
@@ -120,10 +120,10 @@ class OverflowHandler:
 
     def keep(self, batch: Batch) -> None:
         """Return a loaded batch to the spool for a later attempt."""
-        self._account.put_back(batch)
+        self._account.requeue(batch)
         if batch.entry is not None and self._spool is not None:
             self._spool.keep(batch.entry)
-            self.forget_missing()
+            self.drop_missing_batches()
 
     def close(self) -> None:
         if self._spool is not None:

@@ -142,7 +142,7 @@ class Spool:
         for _, number, _ in _batches(self._path):
             self._next_number = max(self._next_number, number + 1)
 
-    def forget_missing(self) -> list[SpoolEntry]:
+    def drop_missing_batches(self) -> list[SpoolEntry]:
         """Remove and return the entries whose files were deleted.
 
         Entries in use are skipped, because their payload is also in memory.

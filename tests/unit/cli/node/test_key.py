@@ -12,7 +12,7 @@ from kit.payment.cheap_key import seal_cheaply
 from kit.payment.parties import PAYEE, PAYER, STRANGER, open_pair
 from zerostate.cli.main import main
 from zerostate.evidence.ethereum import EthKey
-from zerostate.node.storage.data_dir import hold_data_dir
+from zerostate.node.storage.data_dir import lock_data_dir
 from zerostate.payment.keys.key_file import load_or_create_key, load_plain
 from zerostate.payment.keys.keystore import Passphrase
 from zerostate.units import Minor
@@ -156,7 +156,7 @@ def test_channels_are_backed_up_and_marked_on_restore(workdir, key):
 
 def test_commands_reject_running_node(workdir, key):
     before = (workdir / "data" / "payment.key").read_bytes()
-    with hold_data_dir(workdir / "data"):
+    with lock_data_dir(workdir / "data"):
         assert key("show")[0] == 0
         assert key("backup", "backup.json")[0] == 0
         for args in (

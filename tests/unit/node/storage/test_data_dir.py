@@ -7,28 +7,28 @@ import sys
 import pytest
 
 from zerostate.errors import ConfigError, StoreLockedError
-from zerostate.node.storage.data_dir import LOCK_NAME, hold_data_dir
+from zerostate.node.storage.data_dir import LOCK_NAME, lock_data_dir
 
 
 def test_lock_error_names_holder_pid(tmp_path):
     directory = tmp_path / "new" / "data"
-    with hold_data_dir(directory):
+    with lock_data_dir(directory):
         assert directory.stat().st_mode & 0o777 == 0o700
         with (
             pytest.raises(StoreLockedError, match=rf"process {os.getpid()}\)"),
-            hold_data_dir(directory),
+            lock_data_dir(directory),
         ):
             """Unreachable."""
 
-    with hold_data_dir(directory):
+    with lock_data_dir(directory):
         """The lock was released."""
 
 
 def test_lock_is_released_when_holder_is_killed(tmp_path):
     program = (
         "import sys, pathlib, os, signal\n"
-        "from zerostate.node.storage.data_dir import hold_data_dir\n"
-        "with hold_data_dir(pathlib.Path(sys.argv[1])):\n"
+        "from zerostate.node.storage.data_dir import lock_data_dir\n"
+        "with lock_data_dir(pathlib.Path(sys.argv[1])):\n"
         "    os.kill(os.getpid(), signal.SIGKILL)\n"
     )
     ended = subprocess.run(
@@ -37,7 +37,7 @@ def test_lock_is_released_when_holder_is_killed(tmp_path):
 
     assert ended.returncode == -9
     assert (tmp_path / LOCK_NAME).exists()
-    with hold_data_dir(tmp_path):
+    with lock_data_dir(tmp_path):
         assert (tmp_path / LOCK_NAME).read_text() == f"{os.getpid()}\n"
 
 
@@ -45,6 +45,6 @@ def test_uncreatable_directory_raises_config_error(tmp_path):
     (tmp_path / "file").write_text("")
     with (
         pytest.raises(ConfigError, match="data_dir: "),
-        hold_data_dir(tmp_path / "file" / "data"),
+        lock_data_dir(tmp_path / "file" / "data"),
     ):
         """Unreachable."""

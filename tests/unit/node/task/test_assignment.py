@@ -304,11 +304,11 @@ async def test_output_transfer_fails_without_reconnect(autojump_clock):
 
 
 async def lose(harness, name):
-    """Assign a task to `name`, treat it as lost, and return the `expect_return` assignment."""
+    """Assign a task to `name`, treat it as lost, and return the `allow_late_result` assignment."""
     harness.does(name, harness.accept)
     lost = await harness.assign(name)
     harness.assignments.release(harness.report.task_id, harness.guild_id)
-    return harness.assignments.expect_return(lost)
+    return harness.assignments.allow_late_result(lost)
 
 
 async def test_lost_executor_may_deliver_result_before_reassignment(

@@ -9,7 +9,7 @@ from zerostate.execution.frames import MAX_STDERR_BYTES
 from zerostate.execution.manifest import Limits, Manifest, PriceTerms
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.archive import MAX_FILE_BYTES
-from zerostate.node.task.proof import printed_in
+from zerostate.node.task.proof import captured_output_of
 
 MANIFEST = Manifest(
     name="task",
@@ -27,7 +27,7 @@ def test_oversized_streams_are_truncated():
         stdout=b"\xff" * 100 + b"a",
     )
 
-    printed = printed_in(result, MANIFEST)
+    printed = captured_output_of(result, MANIFEST)
 
     assert printed.files() == {
         "stderr": b"\x1b" * MAX_STDERR_BYTES,
@@ -44,5 +44,5 @@ def test_oversized_streams_are_truncated():
     ],
 )
 def test_no_printed_output_yields_no_files(result):
-    assert printed_in(result, MANIFEST) == NO_CAPTURED_OUTPUT
-    assert printed_in(result, MANIFEST).files() == {}
+    assert captured_output_of(result, MANIFEST) == NO_CAPTURED_OUTPUT
+    assert captured_output_of(result, MANIFEST).files() == {}

@@ -12,7 +12,7 @@ ANN, BEN, CLO = map(PeerId, ("ann", "ben", "clo"))
 
 
 def positions(turns, *names, free=0):
-    return [turns.ahead_of(name, f"task of {name}", free=free) for name in names]
+    return [turns.queue_position(name, f"task of {name}", free=free) for name in names]
 
 
 async def test_requesters_are_queued_in_arrival_order(autojump_clock):

@@ -130,7 +130,10 @@ def test_malformed_log_request_is_rejected(client, ledger, body, headers):
     response = client.post("/v1/logs", content=body, headers=headers)
 
     assert response.status_code == 400
-    assert b"cannot decode the request body as ExportLogsServiceRequest" in response.content
+    assert (
+        b"cannot decode the request body as ExportLogsServiceRequest"
+        in response.content
+    )
     assert ledger.refused_requests == {"malformed": 1}
 
 

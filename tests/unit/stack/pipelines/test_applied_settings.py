@@ -13,10 +13,10 @@ from zerostate.errors import ConfigError
 from zerostate.stack.pipelines import parse_configuration
 from zerostate.stack.pipelines.components import KINDS
 from zerostate.stack.pipelines.extensions.bearer_token import (
-    BearerTokens,
+    BearerTokenAuthenticator,
     BearerTokenSettings,
 )
-from zerostate.stack.pipelines.settings import without_effect
+from zerostate.stack.pipelines.settings import ineffective_settings
 
 STACK = Path(zerostate.stack.__file__).parent
 VALIDATION = {"__post_init__", "ineffective", "check_signal"}
@@ -71,7 +71,7 @@ def test_every_parsed_setting_is_read_or_declared_ineffective() -> None:
             is_constant = choices == (field.default,)
             # A policy's section is looked up by its type.
             is_section = field.name in get_args(get_type_hints(cls).get("type"))
-            is_declared = field.name in without_effect(cls)
+            is_declared = field.name in ineffective_settings(cls)
             if not (field.name in names or is_constant or is_section or is_declared):
                 unused.add(f"{cls.__name__}.{field.name}")
     assert len(classes) > 40
@@ -233,7 +233,9 @@ class SteppingClock:
 def test_comment_in_a_token_file_is_not_a_token(tmp_path) -> None:
     path = tmp_path / "tokens"
     path.write_text("# shop\n  // old\n#revoked\nvalid # note\n")
-    gate = BearerTokens(BearerTokenSettings(filename=str(path)), SteppingClock())
+    gate = BearerTokenAuthenticator(
+        BearerTokenSettings(filename=str(path)), SteppingClock()
+    )
 
     def accepted() -> list[str]:
         words = ["#", "//", "#revoked", "revoked", "valid", "note"]

@@ -8,7 +8,7 @@ from zerostate.errors import ConfigError
 from zerostate.stack.access.tls_files import TlsFiles
 from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.pipelines.extensions.bearer_token import (
-    BearerTokens,
+    BearerTokenAuthenticator,
     BearerTokenSettings,
 )
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
@@ -125,7 +125,7 @@ def test_invalid_receiver_settings_are_rejected_with_line(text, problem):
     ],
 )
 def test_bearer_token_honours_header_and_scheme(settings, headers, is_allowed):
-    denial = BearerTokens(BearerTokenSettings(**settings)).deny(headers)
+    denial = BearerTokenAuthenticator(BearerTokenSettings(**settings)).deny(headers)
 
     assert (denial is None) == is_allowed
     assert is_allowed or (denial.http_status, denial.rpc_code) == (401, 16)
@@ -134,7 +134,7 @@ def test_bearer_token_honours_header_and_scheme(settings, headers, is_allowed):
 def test_token_file_is_reloaded_on_change(tmp_path):
     path, clock = tmp_path / "tokens", FakeClock()
     path.write_text("first for the shop\n\nsecond\n")
-    tokens = BearerTokens(BearerTokenSettings(filename=str(path)), clock)
+    tokens = BearerTokenAuthenticator(BearerTokenSettings(filename=str(path)), clock)
 
     def accepts(token: str) -> bool:
         return tokens.deny({"authorization": f"Bearer {token}"}) is None

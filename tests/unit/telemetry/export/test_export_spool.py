@@ -245,8 +245,8 @@ def test_forget_missing_skips_batch_in_use(tmp_path: Path) -> None:
     for path in files(tmp_path)[:3]:
         path.unlink()
 
-    assert [entry.spans for entry in spool.forget_missing()] == [2, 3]
-    assert spool.forget_missing() == []
+    assert [entry.spans for entry in spool.drop_missing_batches()] == [2, 3]
+    assert spool.drop_missing_batches() == []
     assert len(spool) == 2
     spool.close()
 

@@ -16,7 +16,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.analysis.rolling_windows import Numbers, Windows
+from zerostate.stack.analysis.rolling_windows import Numbers, RollingHistograms
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
     get_param,
@@ -51,7 +51,7 @@ _KINDS: Final = ("SPAN_KIND_SERVER",)
 _MAX_MS: Final = MAX_TIME_NS // NS_PER_MS
 
 _Labels: TypeAlias = tuple[tuple[str, str], ...]
-_Values: TypeAlias = Callable[[Windows, Windows, Numbers], Numbers]
+_Values: TypeAlias = Callable[[RollingHistograms, RollingHistograms, Numbers], Numbers]
 """A function of the calls, the errors and the covered seconds of each window."""
 
 
@@ -222,8 +222,8 @@ class _Periods:
             step_minutes=self.minutes,
         )
 
-    def windows(self, rows: Iterable[OperationMetrics]) -> Windows:
-        return Windows(
+    def windows(self, rows: Iterable[OperationMetrics]) -> RollingHistograms:
+        return RollingHistograms(
             int(self.ends[-1]),
             self.starts,
             self.ends,

@@ -38,7 +38,7 @@ class BearerTokenSettings:
 
 
 @final
-class BearerTokens:
+class BearerTokenAuthenticator:
     """Authenticator for the extension's tokens. The token file is reloaded on change."""
 
     def __init__(

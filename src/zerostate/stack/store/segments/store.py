@@ -19,7 +19,7 @@ from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.legacy.migration import import_v1_wal
 from zerostate.stack.store.segments.logs.log_store import LogStore
 from zerostate.stack.store.segments.read.query_runner import SegmentQueryRunner
-from zerostate.stack.store.segments.read.rollup_cache import Rollups
+from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.write.catalog import Catalog
@@ -67,7 +67,7 @@ class DurableStore:
         self.log_writer = self.logs
         self._spans.start()
         segment_set = self._spans.segment_set
-        self._rollups = Rollups(log, self._spans.files)
+        self._rollups = RollupCache(log, self._spans.files)
         self.reader = SqlReader(
             SegmentQueryRunner(
                 segment_set,

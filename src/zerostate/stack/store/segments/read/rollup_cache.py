@@ -27,7 +27,7 @@ _Aggregate = TypeVar("_Aggregate")
 
 
 @final
-class Rollups:
+class RollupCache:
     """The source of rollups for metrics queries. Thread-safe.
 
     Results may cover more than the query selects. A whole-segment rollup is used only

@@ -31,7 +31,7 @@ from zerostate.stack.store.segments.format.segment import Segment, trace_fingerp
 from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.fields import SegmentFields
-from zerostate.stack.store.segments.read.rollup_cache import Rollups
+from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.read.stored_spans import (
     OUTLINE,
@@ -177,7 +177,7 @@ def _computed(columns: Columns, segments: tuple[Segment, ...]) -> dict[str, exp.
 @dataclass(frozen=True, slots=True)
 class Snapshot:
     engine: Engine
-    rollups: Rollups
+    rollups: RollupCache
     segments: tuple[Segment, ...]
     deadline_s: float = math.inf
     summary_cache: SummaryCache = field(default_factory=SummaryCache)

@@ -101,7 +101,7 @@ def connect_read_only(path: Path) -> sqlite3.Connection:
 
     A missing file or table is treated as empty.
     """
-    with opening_raw(path) if path.exists() else opening(":memory:") as db:
+    with open_unlocked(path) if path.exists() else opening(":memory:") as db:
         db.execute("pragma temp_store=memory")
         (version,) = db.execute("pragma user_version").fetchone()
         require_known_format(version, path)
@@ -110,7 +110,7 @@ def connect_read_only(path: Path) -> sqlite3.Connection:
     return db
 
 
-def opening_raw(
+def open_unlocked(
     path: Path, *, with_wal: bool = True
 ) -> AbstractContextManager[sqlite3.Connection]:
     """Open a database read-only, without locks and without a shared memory file."""

@@ -9,7 +9,7 @@ from typing import Final
 from zerostate.stack.store.segments.write.catalog_file import (
     is_intact,
     last_log_id,
-    opening_raw,
+    open_unlocked,
 )
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
@@ -25,7 +25,7 @@ _ENTRIES: Final = (
 
 
 @dataclass(slots=True)
-class Salvage:
+class SalvagedCatalog:
     """The data recovered from a catalog.
 
     Attributes:
@@ -45,17 +45,17 @@ class Salvage:
     is_complete: bool = False
 
 
-def salvage(path: Path, expected_ids: range) -> Salvage:
+def salvage(path: Path, expected_ids: range) -> SalvagedCatalog:
     """Read the catalog at `path`; look up `expected_ids` even if the log cannot be scanned.
 
     The catalog is read both with and without its ``-wal`` file, because a stale file
     hides newer pages.
     """
-    result = Salvage()
+    result = SalvagedCatalog()
     for with_wal in (True, False):
         with (
             suppress(*_DAMAGE),
-            opening_raw(path, with_wal=with_wal) as db,
+            open_unlocked(path, with_wal=with_wal) as db,
             closing(db),
         ):
             # Lets SQLite read a truncated file, and skip damaged schema entries.
@@ -70,7 +70,9 @@ def salvage(path: Path, expected_ids: range) -> Salvage:
     return result
 
 
-def _read_log(db: sqlite3.Connection, expected_ids: range, result: Salvage) -> bool:
+def _read_log(
+    db: sqlite3.Connection, expected_ids: range, result: SalvagedCatalog
+) -> bool:
     ids, is_scanned = set[int](), False
     with suppress(*_DAMAGE):
         for (log_id,) in db.execute("select id from log"):
