@@ -25,7 +25,7 @@ def _traces(draw, clocks=("x", "y", "z")):
         _times,
         _times,
         st.sampled_from(clocks),
-        st.sampled_from([(False, False), (True, False), (False, True)]),
+        st.sampled_from([(False, False), (True, False), (False, True, True)]),
     )
     return draw(st.lists(spans, max_size=14))
 

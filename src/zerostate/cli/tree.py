@@ -192,4 +192,5 @@ def _timed(span: TraceSpan) -> TimedSpan:
         clock,
         span.kind == "CONSUMER",
         span.kind == "CLIENT" and span.status != "ERROR",
+        span.kind == "CLIENT",
     )

@@ -30,6 +30,7 @@ class TimedSpan:
     """Whether the span consumes a message, and so may start after its parent ends."""
     has_response: bool = False
     """Whether it is a client span that succeeded, so its server started before it ended."""
+    is_client: bool = False
 
     @property
     def is_root(self) -> bool:

@@ -3,8 +3,15 @@
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
+
+_MAX_OVERRUN_NS: Final = 50_000_000
+"""Longest time by which an awaited span may outlive its parent."""
+
+_MAX_OVERRUN_RATIO: Final = 0.05
+"""The same limit as a fraction of the span's duration, unless the parent is a client span."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +34,8 @@ def critical_path(spans: Sequence[TimedSpan]) -> tuple[PathSegment, ...]:
     before that one started; overlapping children are skipped. A span that outlives its
     parent counts as awaited by the nearest ancestor that ends later, but the path still
     continues at the parent that started it. Time not covered by a span on the path is
-    attributed to the nearest ancestor.
+    attributed to the nearest ancestor. A span that outlives its parent only briefly is
+    truncated to the parent's end (see `_is_synchronous`).
 
     Returns:
         Non-overlapping segments on the first root's clock (see `clock_offsets`). Gaps
@@ -58,7 +66,7 @@ def _times(
     parents: Mapping[int, int | None],
     offsets: Mapping[int, int],
 ) -> tuple[dict[int, int], dict[int, int]]:
-    """Return skew-corrected start and end times, with starts clamped to the parent's."""
+    """Return skew-corrected start and end times, clamped to the parent's if synchronous."""
     starts: dict[int, int] = {}
     ends: dict[int, int] = {}
     for index, parent in parents.items():
@@ -66,9 +74,27 @@ def _times(
         ends[index] = start_ns + spans[index].duration_ns
         if parent is not None:
             start_ns = max(start_ns, starts[parent])
+            shift_ns = offsets[index] - offsets[parent]
+            if _is_synchronous(spans[index], spans[parent], shift_ns):
+                ends[index] = min(ends[index], ends[parent])
             ends[index] = max(start_ns, ends[index])
         starts[index] = start_ns
     return starts, ends
+
+
+def _is_synchronous(child: TimedSpan, parent: TimedSpan, shift_ns: int) -> bool:
+    """Return whether `child`, shifted to the clock of `parent`, ended in time to be awaited.
+
+    Servers and their middleware end spans after sending the response, and so often after
+    the caller has ended its own.
+    """
+    overlap_ns = parent.start_ns + parent.duration_ns - child.start_ns - shift_ns
+    overrun_ns = child.duration_ns - overlap_ns
+    if overrun_ns <= 0:
+        return True
+    if child.is_consumer or overlap_ns <= 0 or overrun_ns > _MAX_OVERRUN_NS:
+        return False
+    return parent.is_client or overrun_ns <= child.duration_ns * _MAX_OVERRUN_RATIO
 
 
 def _awaited(

@@ -8,15 +8,23 @@ from zerostate.units import NS_PER_MS
 
 
 def _spans(diagram):
-    """Read lines of ``name<parent start-end [clock] [consumer]``, in milliseconds."""
+    """Read lines of ``name<parent start-end [clock] [kind]``, in milliseconds."""
     spans = []
     for line in diagram.strip().splitlines():
         names, times, *more = line.split()
         name, _, parent = names.partition("<")
         start, end = (int(ms) * NS_PER_MS for ms in times.split("-"))
-        clock = next((word for word in more if word != "consumer"), "x")
+        clock = next((word for word in more if word not in ("consumer", "client")), "x")
         spans.append(
-            TimedSpan(name, parent or None, start, end, clock, "consumer" in more)
+            TimedSpan(
+                name,
+                parent or None,
+                start,
+                end,
+                clock,
+                "consumer" in more,
+                is_client="client" in more,
+            )
         )
     return spans
 
@@ -51,6 +59,34 @@ _CASES = {
         foo2<main 0-250
         foo3<main 200-500""",
         "foo1:0-100 main:100-200 foo3:200-500",
+    ),
+    "server that ends just after its client": (
+        """a 0-100
+        call<a 10-50 client
+        server<call 12-60
+        handler<server 14-61
+        db<handler 20-45
+        next<a 51-90""",
+        (
+            "a:0-10 call:10-12 server:12-14 handler:14-20 db:20-45 handler:45-50 "
+            "a:50-51 next:51-90 a:90-100"
+        ),
+    ),
+    "server that continues long after its response": (
+        """a 0-200
+        call<a 10-50 client
+        server<call 12-150
+        next<a 51-190""",
+        "a:0-10 call:10-50 a:50-51 next:51-190 a:190-200",
+    ),
+    "consumer and background task that end just after their parent": (
+        """a 0-100
+        send<a 10-50 client
+        receive<send 12-52 consumer
+        b<a 50-70
+        task<b 55-75
+        next<a 70-90""",
+        "a:0-10 send:10-50 b:50-70 next:70-90 a:90-100",
     ),
     "a grandchild": (
         """a 0-100

@@ -54,6 +54,7 @@ class SpanOutline(NamedTuple):
             self.host or self.resource,
             self.kind == SpanKind.CONSUMER,
             self.kind == SpanKind.CLIENT and self.status != StatusCode.ERROR,
+            self.kind == SpanKind.CLIENT,
         )
 
 

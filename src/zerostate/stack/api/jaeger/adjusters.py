@@ -97,4 +97,5 @@ def timed(stored: StoredSpan) -> TimedSpan:
         host_of(dict(resource.attributes)) or resource,
         span.kind == SpanKind.CONSUMER,
         span.kind == SpanKind.CLIENT and span.status.code != StatusCode.ERROR,
+        span.kind == SpanKind.CLIENT,
     )

@@ -57,6 +57,7 @@ _URL: Final = re.compile(
     re.ASCII,
 )
 _HTTP_STATUS_KEYS: Final = ("http.response.status_code", "http.status_code")
+_GRPC_CANCELLED: Final = 1
 _GRPC_NO_RESPONSE: Final = (4, 14)
 """DEADLINE_EXCEEDED and UNAVAILABLE."""
 
@@ -118,6 +119,11 @@ class ErrorOriginApi:
                 headline = (
                     f"{peer} may have crashed during a call from {origin.service}{note}"
                 )
+        elif (status := _error_status(attributes)) and (
+            callee := _callee(origin, spans)
+        ):
+            service = callee
+            headline = f"{callee} returned {status} to {origin.service}{note}"
         url = _url(attributes)
         # HTTP client spans are named after the method alone.
         is_method = origin.kind == SpanKind.CLIENT and " " not in origin.name
@@ -217,6 +223,27 @@ def _has_no_response(
     if _url(attributes):
         return not _first(attributes, *_HTTP_STATUS_KEYS)
     return attributes.get("rpc.grpc.status_code") in _GRPC_NO_RESPONSE
+
+
+def _error_status(attributes: Mapping[str, AnyValue]) -> str | None:
+    """Return the error status of a response, such as ``HTTP 404``."""
+    http = str(_first(attributes, *_HTTP_STATUS_KEYS))
+    if re.fullmatch(r"[45]\d\d", http):
+        return f"HTTP {http}"
+    grpc = attributes.get("rpc.grpc.status_code")
+    if isinstance(grpc, int) and grpc not in (0, _GRPC_CANCELLED, *_GRPC_NO_RESPONSE):
+        return f"gRPC status {grpc}"
+    return None
+
+
+def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:
+    """Return the other service that served `call` last, if it is a client span."""
+    servers = [
+        span.service
+        for span in spans
+        if span.parent_id == call.span_id and span.service != call.service
+    ]
+    return servers[-1] if servers and call.kind == SpanKind.CLIENT else None
 
 
 def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[str]:

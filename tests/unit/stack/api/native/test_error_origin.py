@@ -73,3 +73,22 @@ def test_call_without_response_names_the_peer(attributes, expected):
     )
 
     assert line == expected
+
+
+@pytest.mark.parametrize(
+    ("attributes", "expected"),
+    [
+        ({"http.status_code": "429"}, "pay returned HTTP 429 to web"),
+        ({"rpc.grpc.status_code": 5}, "pay returned gRPC status 5 to web"),
+        ({"rpc.grpc.status_code": 4}, "Error origin in web"),
+        ({"http.response.status_code": 200}, "Error origin in web"),
+    ],
+)
+def test_error_status_is_attributed_to_the_callee(attributes, expected):
+    served = span(1, 2, parent=1, kind=SpanKind.SERVER)
+
+    line = _line(
+        of_service("web", _call(1, attributes, error=True)), of_service("pay", served)
+    )
+
+    assert line.startswith(f"{expected}: GET")
