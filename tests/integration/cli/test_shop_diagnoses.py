@@ -16,6 +16,9 @@ from zerostate.stack.store import TraceQuery
 from zerostate.stack.traceql import parse
 from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
 
+_PAYMENTS = 'resource.service.name = "payments"'
+_ORDERS = 'resource.service.name = "orders"'
+
 
 @pytest.fixture(scope="module")
 def store():
@@ -78,6 +81,19 @@ def test_every_failed_request_is_attributed_to_payments(store):
     [
         ("{ duration > 1s }", "", "x-customer = globex,"),
         ("{ status = error }", "", "sku=giftcard,"),
+        (f"{{ {_PAYMENTS} && duration > 1s }}", "", "x-customer = globex,"),
+        (f"{{ status = error && {_PAYMENTS} }}", "", "giftcard, compared with 0.0%"),
+        (f"{{ {_ORDERS} && duration > 1s }}", "", "x_customer = globex,"),
+        (
+            '{ name = "GET /products/{pid}" && duration > 100ms }',
+            "",
+            "service.version = 1.5.0, compared with 0.0%",
+        ),
+        (
+            f'{{ {_ORDERS} && resource.service.version = "1.5.0" }}',
+            "",
+            "GET /products/{pid} in orders is slower",
+        ),
         (
             '{ resource.service.version = "1.5.0" }',
             '{ resource.service.version = "1.4.2" }',
@@ -91,6 +107,17 @@ def test_comparison_leads_with_the_cause(store, selection, others, expected):
     )
 
     assert expected in next(table(_query(store, request), ("", "")))
+
+
+def test_scope_without_other_spans_is_widened_to_the_service(store):
+    selection = (
+        f'{{ {_PAYMENTS} && span.url.query = "sku=giftcard" && status = error }}'
+    )
+    request = partial(compare, selection=selection, others="", since_s=3600, ago_s=0)
+    result = _query(store, request)
+
+    assert result["selection"]["spans"] == 18
+    assert 0 < result["baseline"]["spans"] <= 409 - 18
 
 
 def test_self_time_excludes_children(store):

@@ -268,7 +268,7 @@ def compare(
         typer.Option(
             "--with",
             metavar="CONDITION",
-            help="Filter for the baseline spans. Default: all other spans.",
+            help="Filter for the baseline spans. Default: other spans in the same scope.",
         ),
     ] = "",
     since: Annotated[

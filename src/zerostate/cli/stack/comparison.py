@@ -28,7 +28,7 @@ async def show_comparison(
     """Print the distinguishing attributes and return the exit code.
 
     The baseline is the TraceQL filter `others`, or `selection` shifted back by `ago`,
-    or by default all unselected spans.
+    or by default the unselected spans in the scope of `selection`.
 
     Raises:
         ConfigError: An option is invalid, or both `others` and `ago` are set.
@@ -102,6 +102,8 @@ def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str
     scope = (
         " of the same operations" if response["baseline"].get("sameOperations") else ""
     )
+    if not scope and response["baseline"].get("sameScope"):
+        scope = " in the same scope"
     yield f"{format_count(selected, 'span')}, compared with {format_count(others, 'other')}{scope}"
     if attributes:
         yield from columns(_rows(attributes[:MAX_SHOWN], headers))

@@ -1,10 +1,18 @@
-"""Detection of attributes that are redundant with a span selection."""
+"""Detection of attributes that are redundant with a span selection, and of its scope."""
 
 from collections.abc import Callable, Iterator
+from functools import reduce
 from typing import Final
 
 from zerostate.stack.analysis.attribute_comparison import Counts
-from zerostate.stack.traceql.syntax import Attribute, Binary, Expression, Field, Unary
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Binary,
+    Expression,
+    Field,
+    Type,
+    Unary,
+)
 
 _OUTCOME_PREFIXES: Final = ("status", "error", "exception", "otel.status")
 """Prefixes of failure attributes. Selecting by any of them makes the others redundant."""
@@ -30,6 +38,53 @@ _EPHEMERAL: Final = frozenset(
     )
 )
 """Attributes that change with every restart, thread or connection."""
+
+_IDENTITY: Final = frozenset(
+    (
+        "service.name",
+        "service.namespace",
+        "deployment.environment",
+        "deployment.environment.name",
+        "name",
+        "kind",
+        "http.route",
+    )
+)
+"""Fields that identify a service or an operation."""
+
+
+def scopes(condition: Expression | None) -> Iterator[tuple[Expression, Expression]]:
+    """Yield splits of a conjunction into a scope and the rest, narrowest scope first.
+
+    The baseline must satisfy the scope too, or the comparison only describes the scope.
+    """
+    terms = list(_conjuncts(condition))
+    fields = [set(field_names(term)) for term in terms]
+    context = [
+        not any(name == "duration" or _is_outcome(name) for name in names)
+        for names in fields
+    ]
+    identity = [names <= _IDENTITY for names in fields]
+    for mask in dict.fromkeys((tuple(context), tuple(identity))):
+        scope = [term for term, shared in zip(terms, mask, strict=True) if shared]
+        rest = [term for term, shared in zip(terms, mask, strict=True) if not shared]
+        if scope and rest:
+            yield _conjunction(scope), _conjunction(rest)
+
+
+def _conjuncts(condition: Expression | None) -> Iterator[Expression]:
+    match condition:
+        case Binary("&&", left, right):
+            yield from _conjuncts(left)
+            yield from _conjuncts(right)
+        case None:
+            return
+        case _:
+            yield condition
+
+
+def _conjunction(terms: list[Expression]) -> Expression:
+    return reduce(lambda a, b: Binary("&&", a, b, Type.BOOLEAN), terms)
 
 
 def redundancy_test(
@@ -58,6 +113,7 @@ def redundancy_test(
             name in fields
             or name in _EPHEMERAL
             or (is_by_outcome and _is_outcome(name))
+            or (is_by_resource and label.startswith("instrumentation:"))
             or (is_by_resource and separates_resources(label))
         )
 

@@ -19,7 +19,7 @@ from zerostate.stack.analysis.attribute_comparison import (
     Value,
     differences,
 )
-from zerostate.stack.analysis.redundancy import field_names, redundancy_test
+from zerostate.stack.analysis.redundancy import field_names, redundancy_test, scopes
 from zerostate.stack.api.native.changes import compare_operations, restricted
 from zerostate.stack.api.native.self_time import sample_self_times_ns
 from zerostate.stack.api.params import get_param
@@ -90,6 +90,7 @@ class CompareApi:
         times = range_ns(params, now_ns)
         operations: dict[str, object] = {}
         within = None
+        scope = None
         if get_param(params, "baselineStart") or get_param(params, "baselineEnd"):
             if selection is not None:
                 raise InvalidQueryError(
@@ -109,25 +110,30 @@ class CompareApi:
         else:
             if get_param(params, "selectionStart") or get_param(params, "selectionEnd"):
                 within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
-            selected, others = await self._count(base_query, selection, times, within)
+            scope, rest, (selected, others) = await self._count_in_scope(
+                base_query, selection, times, within
+            )
             if within is None:
-                operations = await self._versions(base_query, selection, times)
+                operations = await self._versions(scope or base_query, rest, times)
         ranked = await asyncio.to_thread(_rank, selection, selected, others)
         baseline: dict[str, object] = {"spans": others.spans}
+        baseline |= {"sameScope": True} if scope else {}
         if (
             selection is not None
             and base_query is _ALL_SPANS
             and not operations
-            and 0 < _best_score(ranked) < _WEAK_SCORE
-            and (peers := _same_operations(selected))
+            and (best := _best_score(ranked))
+            and (scope is not None or best < _WEAK_SCORE)
+            and (peers := _same_operations(selected, others))
         ):
             # The selection stays complete; only the baseline is narrowed.
-            both = SpansetOr(peers, selection)
+            in_scope = scope and scope.condition and restricted(peers, scope.condition)
+            both = SpansetOr(in_scope or peers, selection)
             matched = await self._count(both, selection, times, within)
             reranked = await asyncio.to_thread(_rank, selection, *matched)
             if _best_score(reranked):
                 (selected, others), ranked = matched, reranked
-                baseline = {"spans": others.spans, "sameOperations": True}
+                baseline |= {"spans": others.spans, "sameOperations": True}
         return json_response(
             {
                 "selection": {"spans": selected.spans},
@@ -139,6 +145,23 @@ class CompareApi:
                 **operations,
             }
         )
+
+    async def _count_in_scope(
+        self,
+        base_query: SpansetExpression,
+        selection: Filter,
+        times: tuple[int, int],
+        within: tuple[int, int] | None,
+    ) -> tuple[Filter | None, Filter, tuple[Counts, Counts]]:
+        """Return the narrowest scope with a baseline, the rest of `selection` and the counts."""
+        splits = list(scopes(selection.condition)) if base_query is _ALL_SPANS else []
+        for split in splits:
+            scope, rest = map(Filter, split)
+            counts = await self._count(scope, rest, times, within)
+            # A wider baseline than the last scope would only describe that scope.
+            if counts[1].spans or split is splits[-1]:
+                return scope, rest, counts
+        return None, selection, await self._count(base_query, selection, times, within)
 
     async def _versions(
         self, base_query: SpansetExpression, selection: Filter, times: tuple[int, int]
@@ -226,24 +249,32 @@ def _rank(
 ) -> tuple[Difference, ...]:
     condition = selection.condition if selection else None
     with CPU_LIMITER:
-        return differences(
+        ranked = differences(
             selected, others, redundancy_test(condition, selected, others)
         )
+
+    def is_weak_absence(difference: Difference) -> bool:
+        # Usually an attribute of other spans, which says nothing about the selection.
+        return difference.score < _WEAK_SCORE and not difference.values[0].selected
+
+    return tuple(
+        sorted(ranked, key=lambda item: (item.restates, is_weak_absence(item)))
+    )
 
 
 def _best_score(ranked: Sequence[Difference]) -> float:
     return ranked[0].score if ranked and not ranked[0].restates else 0.0
 
 
-def _same_operations(selected: Counts) -> Filter | None:
-    """Return a filter for the span names that are common in `selected`."""
+def _same_operations(selected: Counts, others: Counts) -> Filter | None:
+    """Return a filter for the span names common in `selected`, unless `others` has no more."""
     names = selected.values.get("name", {})
     conditions: list[Expression] = [
         Binary("=", Field(Intrinsic.NAME), Literal(name, Type.STRING), Type.BOOLEAN)
         for name, count in names.items()
         if count >= _MIN_NAME_SHARE * selected.spans
     ]
-    if not conditions:
+    if not conditions or others.values.get("name", {}).keys() <= names.keys():
         return None
     return Filter(reduce(lambda a, b: Binary("||", a, b, Type.BOOLEAN), conditions))
 
