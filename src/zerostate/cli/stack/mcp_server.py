@@ -244,7 +244,7 @@ class TraceTools:
 
         selection: TraceQL span filter, such as { status = error } or
         { name = "GET /cart" && duration > 1s }. others: filter for the baseline spans,
-        such as { name = "GET /cart" }; empty for all other spans.
+        such as { name = "GET /cart" }; empty for other spans in the same scope.
         since: lookback period, such as 15m or 7d.
         """
         since_s = seconds_of("since", since)
