@@ -3,7 +3,7 @@
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from zerostate.errors import QueryError
@@ -100,7 +100,23 @@ def parse_trace(document: object, trace_id: str) -> Trace:
     except (KeyError, TypeError, ValueError, IndexError) as exc:
         raise QueryError(f"the response is not a valid trace: {exc!r}") from exc
     spans.sort(key=lambda span: (span.start_ns, -span.duration_ns))
-    return Trace(trace_id, tuple(spans))
+    return Trace(trace_id, _qualify_services(spans))
+
+
+def _qualify_services(spans: list[TraceSpan]) -> tuple[TraceSpan, ...]:
+    """Rename services whose names collide to ``namespace/name``, as the stack does."""
+
+    def namespace(span: TraceSpan) -> str:
+        value = span.resource.get("service.namespace")
+        return value if isinstance(value, str) else ""
+
+    counts = Counter(name for name, _ in {(s.service, namespace(s)) for s in spans})
+    return tuple(
+        replace(span, service=f"{namespace(span)}/{span.service}")
+        if counts[span.service] > 1
+        else span
+        for span in spans
+    )
 
 
 def _raw_spans(

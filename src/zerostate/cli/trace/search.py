@@ -131,7 +131,7 @@ async def search(
         InvalidQueryError: The stack rejected the query.
         QueryError: The stack is unreachable.
     """
-    params = conditions.params(start_ns, limit)
+    params = (await _resolve_service(query, conditions)).params(start_ns, limit)
     response = await query.request("/api/v3/trace-summaries", params)
     match response:
         case {"summaries": list(summaries), **rest}:
@@ -139,6 +139,29 @@ async def search(
                 rest.get("partial")
             )
     raise QueryError("invalid response from the stack: expected a list of traces")
+
+
+async def _resolve_service(query: QueryClient, conditions: Conditions) -> Conditions:
+    """Translate ``namespace/name`` for Jaeger's API, unless a service has that plain name."""
+    service = conditions.service
+    if "/" not in service:
+        return conditions
+    response = await query.request("/api/v3/services")
+    known = response.get("services", []) if isinstance(response, dict) else []
+    names = [name for name in known if service.endswith(f"/{name}")]
+    if service in known or not names:
+        return conditions
+    name = max(names, key=len)
+    if namespace := service.removesuffix(f"/{name}"):
+        tags = (*conditions.tags, f"service.namespace={namespace}")
+        return dataclasses.replace(conditions, service=name, tags=tags)
+    if conditions.traceql:
+        raise ConfigError(
+            f"--service {service!r} cannot be combined with TraceQL; use --service "
+            f"{name!r} and add resource.service.namespace = nil to the query"
+        )
+    traceql = '{ resource.service.namespace = nil || resource.service.namespace = "" }'
+    return dataclasses.replace(conditions, service=name, traceql=traceql)
 
 
 async def find(

@@ -8,6 +8,7 @@ import pyarrow as pa
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.dedup import completeness, copy_groups
 from zerostate.stack.store.records import Label, StoredSpan
+from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.shared_ids import SpanIds, reassigned_ids
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 
@@ -42,6 +43,9 @@ class SpanOutline(NamedTuple):
     value: Label = None
     """The value of the requested expression, if any."""
 
+    namespace: str = ""
+    """The ``service.namespace``. It follows `value` to preserve positional arguments."""
+
     @property
     def timed(self) -> TimedSpan:
         """The span's timing and clock identity, for clock skew adjustment."""
@@ -71,6 +75,7 @@ OUTLINE_COLUMNS: Final = pa.schema(
         "name": pa.string(),
         "host": pa.string(),
         "resource": pa.string(),
+        "namespace": pa.string(),
     }
 )
 """The fields of `SpanOutline`, except `value`."""
@@ -79,17 +84,16 @@ OUTLINE_COLUMNS: Final = pa.schema(
 def outline_table(spans: Sequence[SpanOutline]) -> pa.Table:
     """Convert outlines to an Arrow table, dropping `SpanOutline.value`."""
     columns = zip(*spans, strict=True) if spans else [()] * len(SpanOutline._fields)
+    by_name = dict(zip(SpanOutline._fields, columns, strict=True))
     return pa.table(
-        [
-            pa.array(values, field.type)
-            for field, values in zip(OUTLINE_COLUMNS, columns, strict=False)
-        ],
+        [pa.array(by_name[field.name], field.type) for field in OUTLINE_COLUMNS],
         schema=OUTLINE_COLUMNS,
     )
 
 
 def outlines_in(table: pa.Table) -> list[SpanOutline]:
-    return list(map(SpanOutline, *(column.to_pylist() for column in table.columns)))
+    columns = table.to_pydict() | {"value": [None] * len(table)}
+    return list(map(SpanOutline, *(columns[name] for name in SpanOutline._fields)))
 
 
 def outline_of(row: StoredSpan, value: Label) -> SpanOutline:
@@ -107,6 +111,7 @@ def outline_of(row: StoredSpan, value: Label) -> SpanOutline:
         host_of(dict(resource.attributes)) or "",
         repr(resource.attributes),
         value,
+        Service.of(resource).namespace,
     )
 
 

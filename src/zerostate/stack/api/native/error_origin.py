@@ -22,6 +22,7 @@ from zerostate.stack.store import (
     TraceQuery,
     separate_outlines,
 )
+from zerostate.stack.store.service_identity import Service, display_names
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -98,7 +99,7 @@ class ErrorOriginApi:
             for log in reversed(page.logs)
             if (text := _exception_text(log.record.attributes))
         }
-        spans, origin = await asyncio.to_thread(_locate, outlines, logged)
+        spans, origin, log_text = await asyncio.to_thread(_locate, outlines, logged)
         if origin is None:
             return None
         stored = await self._reader.spans(trace_id, origin.stored_id)
@@ -133,7 +134,7 @@ class ErrorOriginApi:
             "service": service,
             "headline": headline,
             "operation": f"{origin.name} {path}" if path else origin.name,
-            "message": _message(span, logged.get((origin.stored_id, origin.service))),
+            "message": _message(span, log_text),
         }
 
     async def _peer(
@@ -193,9 +194,19 @@ def _condition(left: Expression, operator: str, right: Expression) -> Binary:
 
 def _locate(
     outlines: Sequence[SpanOutline], logged: Mapping[tuple[bytes, str], str]
-) -> tuple[list[SpanOutline], SpanOutline | None]:
+) -> tuple[list[SpanOutline], SpanOutline | None, str | None]:
+    """Return the spans with display names for services, the origin and its logged exception."""
     with CPU_LIMITER:
         spans = separate_outlines(outlines)
+        texts = [logged.get((span.stored_id, span.service)) for span in spans]
+        services = [Service(span.service, span.namespace) for span in spans]
+        names = display_names(services)
+        spans = [
+            span
+            if names[service] == span.service
+            else span._replace(service=names[service])
+            for span, service in zip(spans, services, strict=True)
+        ]
         index = error_origin(
             [
                 SpanOutcome(
@@ -203,12 +214,12 @@ def _locate(
                     span.service,
                     span.kind == SpanKind.CLIENT,
                     span.status == StatusCode.ERROR,
-                    span.value == "true" or (span.stored_id, span.service) in logged,
+                    span.value == "true" or text is not None,
                 )
-                for span in spans
+                for span, text in zip(spans, texts, strict=True)
             ]
         )
-    return spans, None if index is None else spans[index]
+    return (spans, None, None) if index is None else (spans, spans[index], texts[index])
 
 
 def _has_no_response(

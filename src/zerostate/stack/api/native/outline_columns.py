@@ -6,6 +6,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.store import outlines_in
+from zerostate.stack.store.service_identity import Service, display_names
 from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
 
 
@@ -20,7 +21,14 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> dict[str, object]:
     )
     start_ns = pc.min(starts)
     relative_starts = pc.subtract(starts, start_ns)
-    services, names = (column[name].dictionary_encode() for name in ("service", "name"))
+    names = column["name"].dictionary_encode()
+    services, service_indices = _services(column["service"], column["namespace"])
+    labels = display_names(services)
+    plain = {
+        label: service.name
+        for service, label in labels.items()
+        if label != service.name
+    }
     parents = pc.index_in(parent_ids, value_set=ids)
     offsets, clocks = _clocks(spans, relative_starts, column["duration_ns"], parents)
     stored_ids = column["stored_id"]
@@ -28,11 +36,11 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> dict[str, object]:
     return {
         "traceId": trace_id.hex(),
         "startTimeUnixNano": str(start_ns.as_py()),
-        "services": services.dictionary.to_pylist(),
+        "services": [labels[service] for service in services],
         "names": names.dictionary.to_pylist(),
         "spanIds": b"".join(ids.to_pylist()).hex(),
         "parent": _parent_indices(parents, parent_ids),
-        "service": services.indices,
+        "service": service_indices,
         "name": names.indices,
         "kind": column["kind"],
         "status": column["status"],
@@ -41,7 +49,25 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> dict[str, object]:
         "storedIds": {index: stored_ids[index].as_py().hex() for index in renamed},
         "clockOffset": offsets,
         "clocks": clocks,
+        **({"plainNames": plain} if plain else {}),
     }
+
+
+def _services(names: pa.Array, namespaces: pa.Array) -> tuple[list[Service], pa.Array]:
+    """Return the distinct services, and each span's index into them."""
+    name, namespace = names.dictionary_encode(), namespaces.dictionary_encode()
+    name_of, namespace_of = (
+        name.dictionary.to_pylist(),
+        namespace.dictionary.to_pylist(),
+    )
+    count = len(namespace_of)
+    pairs = pc.add(
+        pc.multiply(name.indices.cast(pa.int64()), count), namespace.indices
+    ).dictionary_encode()
+    return [
+        Service(name_of[pair // count], namespace_of[pair % count])
+        for pair in pairs.dictionary.to_pylist()
+    ], pairs.indices
 
 
 def _parent_indices(parents: pa.Array, parent_ids: pa.Array) -> list[int | str]:

@@ -24,6 +24,7 @@ from zerostate.stack.store.queries.backend import (
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.points import label_columns, pop_label
 from zerostate.stack.store.records import Label
+from zerostate.stack.store.service_identity import NAMESPACE_KEY
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Expression,
@@ -38,23 +39,24 @@ MAX_OUTLINES: Final = 1_000_000
 _HOST_KEYS: Final = ("host.id", "host.ip", "host.name")
 """Resource attributes that identify a host, as in `clock_skew.host_of`."""
 
-_HOSTS: Final = {
+_RESOURCE_COLUMNS: Final = {
     key.replace(".", "_"): Column(
         Attribute(Scope.RESOURCE, key), Type.STRING, is_label=True
     )
-    for key in _HOST_KEYS
+    for key in (*_HOST_KEYS, NAMESPACE_KEY)
 }
 _OUTLINE: Final = parse_one(
     f"""
     SELECT span_id AS stored_id, span_id, coalesce(parent_id, '') AS parent_id, kind, start_ns,
         greatest(duration_ns, 0) AS duration_ns, status, service, operation AS name,
-        coalesce(nullif(host_id, ''), nullif(host_ip, ''), host_name, '') AS host, resource
+        coalesce(nullif(host_id, ''), nullif(host_ip, ''), host_name, '') AS host, resource,
+        coalesce(service_namespace, '') AS namespace
     FROM {SPANS} LIMIT {MAX_OUTLINES + 1}
     """,  # noqa: S608  # our own names
     dialect="duckdb",
     into=exp.Select,
 )
-"""Selects the fields of `SpanOutline`, in order."""
+"""Selects `OUTLINE_COLUMNS`, in order."""
 
 
 def find_outline_table(snapshot: BackendSnapshot, trace_id: bytes) -> pa.Table:
@@ -64,7 +66,9 @@ def find_outline_table(snapshot: BackendSnapshot, trace_id: bytes) -> pa.Table:
         TooManySpansError: The trace has more than `MAX_OUTLINES` spans.
     """
     statement = _OUTLINE.order_by("start_ns", "stored_id", "kind DESC")
-    table = snapshot.of_traces([trace_id]).table(statement, _HOSTS, OUTLINE_COLUMNS)
+    table = snapshot.of_traces([trace_id]).table(
+        statement, _RESOURCE_COLUMNS, OUTLINE_COLUMNS
+    )
     _check_size(table)
     if pc.count_distinct(table["span_id"]).as_py() == len(table):
         return table
@@ -86,7 +90,7 @@ def find_outlines(
     elif of is not None:
         extra = {"is_met": Column(of, Type.BOOLEAN)}
     rows = snapshot.of_traces([trace_id]).rows(
-        _OUTLINE.select(*extra or ("NULL",)), _HOSTS | extra
+        _OUTLINE.select(*extra), _RESOURCE_COLUMNS | extra
     )
     _check_size(rows)
 
@@ -96,9 +100,11 @@ def find_outlines(
         return str(bool(values[0])).lower()
 
     with CPU_LIMITER:
-        if extra:
-            length = -len(extra)
-            rows = [(*row[:length], value(list(row[length:]))) for row in rows]
+        last = len(OUTLINE_COLUMNS) - 1
+        rows = [
+            (*row[:last], value(list(row[last + 1 :])) if extra else None, row[last])
+            for row in rows
+        ]
         return tuple(collapse_outlines(map(SpanOutline._make, rows)))
 
 

@@ -13,6 +13,7 @@ import { idsOf, rawStartNs } from "./model.js";
  * @property {string} traceId
  * @property {string} startTimeUnixNano Start of the earliest span.
  * @property {string[]} services
+ * @property {Record<string, string>} [plainNames] `service.name` of each service shown with its namespace.
  * @property {string[]} names
  * @property {string} spanIds 16 hex digits each.
  * @property {(number | string)[]} parent Index of the parent, -1 for a root, or the ID of a missing

@@ -43,7 +43,8 @@ export async function show(page) {
   try {
     const [current, services] = await Promise.all([read(a, page), getServices(page.signal).catch(() => [])]);
     const others = await candidates(current, page);
-    const chosen = b ?? defaultBaseline(others, current.services)?.traceId;
+    const plain = new Map([...current.services].map(([name, count]) => [current.plainNames.get(name) ?? name, count]));
+    const chosen = b ?? defaultBaseline(others, plain)?.traceId;
     if (!chosen) {
       page.view.replaceChildren(...noBaseline(current, page));
       return;
@@ -74,14 +75,15 @@ async function candidates(trace, page) {
   const root = titleSpan(trace);
   if (!root) return [];
   const startMs = Number(trace.startNs / 1_000_000n);
+  const service = trace.plainNames.get(root.service) ?? root.service;
   const query = new URLSearchParams({
-    "query.serviceName": root.service,
+    "query.serviceName": service,
     "query.operationName": root.name,
     "query.startTimeMin": new Date(startMs - LOOKBACK_MS).toISOString(),
     "query.startTimeMax": new Date(startMs + LOOKBACK_MS).toISOString(),
     "query.searchDepth": String(MAX_CANDIDATES),
   });
-  return baselineCandidates(await getSummaries(query, page.signal), { ...root, traceId: trace.traceId });
+  return baselineCandidates(await getSummaries(query, page.signal), { ...root, service, traceId: trace.traceId });
 }
 
 /** @param {Page} page */

@@ -43,6 +43,7 @@ const ID_DIGITS = 16;
  * @property {Span[]} spans Ordered by start.
  * @property {Map<string, Span>} bySpanId The first span with each ID.
  * @property {Map<string, number>} services Span count by service.
+ * @property {Map<string, string>} plainNames `service.name` of each service shown with its namespace.
  * @property {bigint} startNs
  * @property {number} durationNs
  * @property {number} depth
@@ -80,6 +81,7 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
     spans,
     bySpanId,
     services: countByService(outline),
+    plainNames: new Map(Object.entries(outline.plainNames ?? {})),
     startNs: BigInt(outline.startTimeUnixNano) + BigInt(earliestNs),
     durationNs,
     depth: measureDepth(roots),
