@@ -22,7 +22,7 @@ def test_records_are_aligned_escaped_and_oldest_first():
     first, second = lines_of([newest, oldest])
 
     assert first == (
-        '1970-01-01 00:00:01.000 UTC  notice  web             {"intValue": "5"}',
+        "1970-01-01 00:00:01.000 UTC  notice  web             5",
         False,
     )
     text, is_error = second
