@@ -106,21 +106,41 @@ fields:
   duration: in µs
   kind: span kind in lower case
   points: non-empty steps; only with `step`
-  spans: metrics of all spans; only for a service without incoming calls
+  ServiceRow.spans: metrics of all spans; only for a service without incoming calls
   connection: "`request`, `messaging`, `database` or `external`"
   atServer: durations measured by the server
   direction: "`in` or `out`"
   ownSpanIds: the spans of the requested trace that have this link
   rootServiceName: empty if the linked trace is not stored
   spanNames: up to 50 distinct names
+  sameScope: "`true` if the baseline is limited to the scope of the selection"
+  sameOperations: "`true` if the baseline is limited to the operations of the selection"
+  share: fraction of the set's spans that have the value
+  restatesSelection: "`true` if the attribute is redundant with the selection"
+  OperationChange.selection: null if there were no calls
+  OperationChange.baseline: null if there were no calls
+  ErrorOrigin.service: the service at fault
+  droppedSpans: by reason
+  refusedRequests: by reason
+  otlpHttp: empty if the receiver is disabled
+  otlpGrpc: empty if the receiver is disabled
+  waiting: number of undelivered notifications
+  endsAt: null if the alert is still firing
+  widenedIntervalSeconds: the evaluation interval, if it differs from that of the rule's group
 
 # A route is a summary, or a mapping with `summary` and optional `query`, `body`, `returns` (a type name)
 # and `media` (if the response is not JSON).
 sections:
   Native API:
-    /api/zs/about: Version, ports, settings, disk usage, and the reason why spans cannot be stored, if any.
-    /api/zs/ledger: Counts of received, stored, queued and dropped spans, in total and per pipeline and exporter.
-    /api/zs/dropped-spans: Recently dropped `spans`, each with the `component` and `reason`.
+    /api/zs/about:
+      returns: About
+      summary: Version, ports, settings, disk usage, and the reason why spans cannot be stored, if any.
+    /api/zs/ledger:
+      returns: LedgerCounts
+      summary: Counts of received, stored, queued and dropped spans, in total and per pipeline and exporter.
+    /api/zs/dropped-spans:
+      returns: DroppedSpans
+      summary: Recently dropped `spans`, each with the `component` and `reason`.
     /api/zs/import:
       summary: Stores a trace file of up to 64 MiB after decompression. Returns `format`, `spanCount`, `leftOut`, `traceCount` and up to 100 `traceIds`.
       body: [application/octet-stream]
@@ -129,7 +149,9 @@ sections:
       query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken
     /api/zs/traces/{trace_id}/outline: The spans of a trace without attributes, as one array per field.
     /api/zs/traces/{trace_id}/spans/{span_id}: The spans with this ID as OTLP JSON.
-    /api/zs/traces/{trace_id}/error-origin: The `origin` of a trace's error, or null. It has a `spanId`, the `service` at fault, a `headline`, an `operation` and a `message`.
+    /api/zs/traces/{trace_id}/error-origin:
+      summary: The `origin` of a trace's error, or null.
+      returns: Diagnosis
     /api/zs/traces/{trace_id}/mentions:
       summary: The spans that contain a text. `spanIds` is the concatenation of their IDs.
       query: text!
@@ -160,21 +182,26 @@ sections:
     /api/zs/compare:
       summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd
+      returns: Comparison
     /api/zs/self-time:
       summary: The `mean` self time in µs of up to 30 `sampledSpans`, spread over the newest 1,000 that match.
       query: start end since q
     /api/zs/logs:
       summary: Matching `logs` as OTLP JSON records, each with its `service`, `resource` and `scope`; paginated.
       query: start end since service words severity attributes traceId spanId order limit@logs pageToken
+      returns: Logs
     /api/zs/logs/volume:
       summary: Record `counts` by severity, in steps of `stepNanos` from `startTimeUnixNano`. `traceId` requires a time range here.
       query: start end since service words severity attributes traceId spanId
     /api/zs/logs/services: The `services` that have logs.
-    /api/zs/alerts: The loaded `rules` with their states and alerts, and any reload or webhook `problem`.
+    /api/zs/alerts:
+      returns: AlertStatus
+      summary: The loaded `rules` with their states and alerts, and any reload or webhook `problem`.
     /api/zs/alerts/check:
       summary: Backtests a rules file against stored spans. Each of `rules` has an `error` or the periods in which it would have `fired`.
       query: since@backtest
       body: [application/yaml]
+      returns: CheckedRules
     /api/zs/alerts/history:
       summary: The values of a rule over time (`points`) and the periods in which it would have `fired`.
       query: rule! since@backtest

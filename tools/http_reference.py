@@ -5,6 +5,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from functools import cache
 from pathlib import Path
+from types import NoneType
 from typing import Any, get_args, get_origin, get_type_hints, is_typeddict
 from unittest.mock import MagicMock
 
@@ -105,6 +106,12 @@ def reference(name: str) -> Json:
 def schema(hint: Any) -> Json:  # noqa: ANN401  # a type hint
     if get_origin(hint) is list:
         return {"type": "array", "items": schema(get_args(hint)[0])}
+    if get_origin(hint) is dict:
+        return {"type": "object", "additionalProperties": schema(get_args(hint)[1])}
+    if NoneType in get_args(hint):
+        return {"anyOf": [schema(get_args(hint)[0]), {"type": "null"}]}
+    if hint is object:
+        return {}
     return reference(hint.__name__) if is_typeddict(hint) else {"type": SCALARS[hint]}
 
 
@@ -204,7 +211,10 @@ def route_section(path: str, entry: Json) -> Iterator[str]:
 
 def type_section(name: str) -> Iterator[str]:
     # Before Python 3.12, a TypedDict does not record its base class.
-    fields = {other: get_type_hints(kind).items() for other, kind in TYPES.items()}
+    fields = {
+        other: get_type_hints(kind, include_extras=True).items()
+        for other, kind in TYPES.items()
+    }
     subsets = (
         other for other in TYPES if all(item in fields[name] for item in fields[other])
     )
@@ -232,7 +242,13 @@ def type_section(name: str) -> Iterator[str]:
 def type_text(value: Json) -> str:
     if "items" in value:
         return f"array of {type_text(value['items'])}"
-    return value.get("type") or type_link(value["$ref"].rpartition("/")[2])
+    if "anyOf" in value:
+        return " or ".join(map(type_text, value["anyOf"]))
+    if value.get("additionalProperties"):
+        return f"map of {type_text(value['additionalProperties'])}"
+    if "$ref" in value:
+        return type_link(value["$ref"].rpartition("/")[2])
+    return str(value.get("type", "any"))
 
 
 def type_link(name: str) -> str:

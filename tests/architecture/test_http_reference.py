@@ -14,6 +14,14 @@ from kit.processes.stack import StackProcess
 SPEC = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text())
 TRACE, LINKED, SPAN = "ab" * 16, "cd" * 16, "01" * 8
 VALUES = {"trace_id": TRACE, "span_id": SPAN, "service": "web", "step": "1m"}
+VALUES["selection"] = '{ resource.service.name = "bank" }'
+RULES = """
+groups:
+  - name: tests
+    rules:
+      - alert: Failures
+        expr: ({ status = error } | count_over_time()) > 0
+"""
 
 
 def resource(service, **span):
@@ -48,25 +56,37 @@ def test_native_responses_match_their_schemas(tmp_path):
     links = [{"traceId": LINKED, "spanId": SPAN}]
     spans = [
         resource("web", spanId=SPAN, kind=3, links=links),
-        resource("bank", spanId="02" * 8, parentSpanId=SPAN, kind=2),
+        resource(
+            "bank", spanId="02" * 8, parentSpanId=SPAN, kind=2, status={"code": 2}
+        ),
     ]
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(RULES)
     with (
-        StackProcess(tmp_path) as stack,
+        StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack,
         httpx.Client(base_url=stack.ready["ui"]) as client,
     ):
         client.post("/api/zs/import", json={"resourceSpans": spans}).raise_for_status()
+        backtest = SPEC["paths"]["/api/zs/alerts/check"]["post"]["responses"]["200"]
+        yaml = {"Content-Type": "application/yaml"}
+        check(
+            client.post("/api/zs/alerts/check", content=RULES, headers=yaml), backtest
+        )
         statuses = set()
         for path, item in SPEC["paths"].items():
             if not path.startswith("/api/zs/") or "get" not in item:
                 continue
             names = {parameter["name"] for parameter in item["get"]["parameters"]}
-            params = {name: VALUES[name] for name in names & {"service", "step"}}
+            params = {
+                name: VALUES[name] for name in names & {"service", "step", "selection"}
+            }
             response = client.get(path.format(message_id="m", **VALUES), params=params)
             responses = item["get"]["responses"]
             check(response, responses["200" if response.is_success else "default"])
             statuses.add(response.status_code)
             if "schema" in responses["200"]["content"]["application/json"]:
                 assert response.is_success, path
-                assert all(response.json().values()), f"{path}: empty list"
+                empty = {key for key, value in response.json().items() if value == []}
+                assert empty <= {"attributes", "logs", "spans"}, path
 
     assert statuses == {200, 400, 404}

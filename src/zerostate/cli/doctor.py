@@ -15,8 +15,10 @@ from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_lines
 from zerostate.cli.query import QueryClient, open_query
+from zerostate.cli.responses import T, parse_optional
 from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import ConfigError, QueryError, TraceNotFoundError
+from zerostate.stack.api.native.schemas import DroppedSpans, LedgerCounts
 
 if TYPE_CHECKING:
     from zerostate.telemetry.effective import EffectiveConfig
@@ -361,30 +363,24 @@ async def find_test_span(
 
 
 async def _buffering_pipelines(query: QueryClient) -> list[str]:
-    match await _request_optional(query, "/api/zs/ledger"):
-        case {"pipelines": dict(pipelines)}:
-            return [
-                name
-                for name, counts in pipelines.items()
-                if isinstance(counts, dict) and counts.get("queuedSpans")
-            ]
-    return []
+    ledger = await _request_optional(query, "/api/zs/ledger", LedgerCounts)
+    pipelines = ledger["pipelines"] if ledger else {}
+    return [name for name, counts in pipelines.items() if counts["queuedSpans"]]
 
 
 async def _dropped_by(query: QueryClient, trace_id: str) -> tuple[str, str] | None:
     """Return the component that dropped a span of the trace, and its reason."""
-    match await _request_optional(query, "/api/zs/dropped-spans"):
-        case {"spans": list(spans)}:
-            for span in spans:
-                if isinstance(span, dict) and span.get("traceId") == trace_id:
-                    return str(span.get("component")), str(span.get("reason"))
+    dropped = await _request_optional(query, "/api/zs/dropped-spans", DroppedSpans)
+    for span in dropped["spans"] if dropped else ():
+        if span["traceId"] == trace_id:
+            return span["component"], span["reason"]
     return None
 
 
-async def _request_optional(query: QueryClient, path: str) -> object:
+async def _request_optional(query: QueryClient, path: str, kind: type[T]) -> T | None:
     """Return the response, or None if the backend does not support the endpoint."""
     try:
-        return await query.request(path)
+        return parse_optional(kind, await query.request(path))
     except (QueryError, TraceNotFoundError):
         return None
 

@@ -13,7 +13,7 @@ from zerostate._base.backoff import Backoff
 from zerostate.cli.failures import one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_notes
-from zerostate.cli.responses import parse_response
+from zerostate.cli.responses import parse_optional, parse_response
 from zerostate.errors import (
     ConfigError,
     InvalidQueryError,
@@ -22,7 +22,7 @@ from zerostate.errors import (
 )
 from zerostate.ids import parse_trace_prefix
 from zerostate.stack.access.variables import TOKEN_VARIABLE
-from zerostate.stack.api.native.schemas import Links
+from zerostate.stack.api.native.schemas import LedgerCounts, Links
 from zerostate.verification.traces import Trace, parse_trace
 
 if TYPE_CHECKING:
@@ -340,17 +340,17 @@ def _api_error(body: bytes) -> str | None:
     return None
 
 
-def _losses(counters: object) -> list[str]:
-    lost = []
-    match counters:
-        case {"store": {"failedWrites": int(failed)}} if failed:
-            lost.append(f"{failed} disk writes failed")
-    for key, label in (
-        ("droppedSpans", "spans dropped"),
-        ("refusedRequests", "requests rejected"),
+def _losses(response: object) -> list[str]:
+    ledger = parse_optional(LedgerCounts, response)
+    if ledger is None:
+        return []
+    failed = ledger["store"].get("failedWrites")
+    lost = [f"{failed} disk writes failed"] if failed else []
+    for counts, label in (
+        (ledger["droppedSpans"], "spans dropped"),
+        (ledger["refusedRequests"], "requests rejected"),
     ):
-        counts = counters.get(key) if isinstance(counters, dict) else None
-        if isinstance(counts, dict) and counts:
+        if counts:
             reasons = ", ".join(f"{reason} {count}" for reason, count in counts.items())
             lost.append(f"{label}: {one_line(reasons)}")
     return lost

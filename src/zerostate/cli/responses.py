@@ -31,10 +31,26 @@ def parse_response(
         raise error(f"invalid response from the {source}: expected {expected}") from exc
 
 
+def check_response(kind: type[T], response: object, expected: str) -> T:
+    """Validate a stack's response, but keep its key order and unknown keys for ``--json``."""
+    parse_response(kind, response, expected, "stack")
+    return cast("T", response)
+
+
+def parse_optional(kind: type[T], response: object) -> T | None:
+    """Like `parse_response`, but return None for a backend that responds differently."""
+    try:
+        return cast("T", _load(kind, response))
+    except TypeError:
+        return None
+
+
 def _load(hint: Any, raw: object) -> object:  # noqa: ANN401  # a type hint
     origin, arguments = get_origin(hint), get_args(hint)
     if origin in (list, tuple) and isinstance(raw, list):
         return origin(_load(arguments[0], item) for item in raw)
+    if origin is dict and isinstance(raw, Mapping):
+        return {key: _load(arguments[1], item) for key, item in raw.items()}
     if NoneType in arguments:
         [inner] = (item for item in arguments if item is not NoneType)
         return None if raw is None else _load(inner, raw)

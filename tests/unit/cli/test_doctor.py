@@ -8,6 +8,7 @@ import pytest
 
 from zerostate.cli.doctor import find_test_span, installed, peer_checks
 from zerostate.cli.query import QueryClient
+from zerostate.stack.collector import Ledger
 
 CHAIN = {"url": "http://127.0.0.1:8545", "contract": f"0x{'1' * 40}"}
 
@@ -63,11 +64,15 @@ TRACE_ID = "ab" * 16
 
 def dropped(reason, trace_id=TRACE_ID):
     span = {"traceId": trace_id, "component": "tail_sampling", "reason": reason}
+    span |= {"spanId": "01" * 8, "name": "test", "service": "doctor", "timeNs": 1}
     return {"/api/zs/dropped-spans": {"spans": [span]}}
 
 
 def queued(count):
-    return {"/api/zs/ledger": {"pipelines": {"traces": {"queuedSpans": count}}}}
+    counts = {"receivedSpans": count, "passedSpans": 0, "queuedSpans": count}
+    counts |= {"sampledOutSpans": {}, "droppedSpans": {}}
+    details = {"pipelines": {"traces": counts}, "exporters": {}, "store": {}}
+    return {"/api/zs/ledger": Ledger().to_json() | details}
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from zerostate.errors import (
     QueryError,
     TraceNotFoundError,
 )
+from zerostate.stack.collector import Ledger
 
 TRACE = "ab" * 16
 
@@ -266,7 +267,9 @@ def test_malformed_links_are_rejected():
 
 
 def test_losses_describes_counters():
-    counters = {
+    counters = Ledger().to_json() | {
+        "pipelines": {},
+        "exporters": {},
         "droppedSpans": {"store_unavailable": 7},
         "refusedRequests": {"busy": 2, "too_large": 1},
         "store": {"failedWrites": 3},

@@ -1,8 +1,8 @@
 import pytest
 
-from zerostate.cli.responses import parse_response
+from zerostate.cli.responses import check_response, parse_optional, parse_response
 from zerostate.errors import QueryError
-from zerostate.stack.api.native.schemas import Links
+from zerostate.stack.api.native.schemas import Diagnosis, Labelled, Links
 
 LINK = {
     "traceId": "ab",
@@ -37,3 +37,18 @@ def test_unknown_keys_are_dropped_and_optional_keys_may_be_absent(link):
 def test_malformed_stack_response_is_rejected(links):
     with pytest.raises(QueryError, match="from the stack: expected links"):
         parse_response(Links, {"links": links}, "links", "stack")
+
+
+def test_checked_response_keeps_unknown_keys_and_key_order():
+    raw = {"added": 1, "origin": None, "traceId": "ab"}
+
+    assert list(check_response(Diagnosis, raw, "an origin")) == list(raw)
+
+
+@pytest.mark.parametrize("labels", [None, [], {"team": 1}])
+def test_malformed_map_is_rejected(labels):
+    raw = {"labels": labels, "annotations": {}}
+
+    assert parse_optional(Labelled, raw) is None
+    with pytest.raises(QueryError, match="from the stack: expected labels"):
+        check_response(Labelled, raw, "labels")

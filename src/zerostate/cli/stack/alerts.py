@@ -1,15 +1,16 @@
 """``zerostate alerts``: list alerts and backtest alerting rules."""
 
 import datetime as dt
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from zerostate._base.settings_file import read_text
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_lines, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
+from zerostate.cli.responses import check_response
 from zerostate.cli.text import (
     columns,
     display_name,
@@ -20,10 +21,14 @@ from zerostate.cli.text import (
 )
 from zerostate.errors import QueryError
 from zerostate.stack.alerts.rules import parse_rules
+from zerostate.stack.api.native.schemas import (
+    AlertStatus,
+    CheckedRule,
+    CheckedRules,
+    Firing,
+    Labelled,
+)
 from zerostate.units import NS_PER_S
-
-AlertStatus = Mapping[str, Any]
-"""Response of ``/api/zs/alerts``."""
 
 _MAX_TEXT_COLUMNS: Final = 100
 
@@ -59,9 +64,7 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
 async def fetch_alerts(query: QueryClient) -> AlertStatus:
     """Fetch the rules and their alerts; raise `QueryError` if that is not supported."""
     response = await query.request("/api/zs/alerts")
-    if isinstance(response, dict) and {"file", "problem", "rules"} <= response.keys():
-        return response
-    raise QueryError("invalid response from the stack: expected a list of alerts")
+    return check_response(AlertStatus, response, "a list of alerts")
 
 
 def alert_table(status: AlertStatus) -> Iterator[str]:
@@ -86,7 +89,7 @@ def alert_table(status: AlertStatus) -> Iterator[str]:
     return columns(rows)
 
 
-def alert_text(alert: Mapping[str, Any]) -> str:
+def alert_text(alert: Labelled) -> str:
     """Return an alert's summary, falling back to its description and then its labels."""
     annotations = alert["annotations"]
     text = (
@@ -136,7 +139,7 @@ async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool)
     return EXIT_OK
 
 
-async def backtest(query: QueryClient, rules: str, since_s: int) -> list[Any]:
+async def backtest(query: QueryClient, rules: str, since_s: int) -> list[CheckedRule]:
     """Evaluate the text of a rules file against the stack's stored traces."""
     response = await query.request(
         "/api/zs/alerts/check",
@@ -144,13 +147,10 @@ async def backtest(query: QueryClient, rules: str, since_s: int) -> list[Any]:
         content=rules,
         timeout_s=CHECK_TIMEOUT_S,
     )
-    match response:
-        case {"rules": list(results)}:
-            return results
-    raise QueryError("invalid response from the stack: expected a list of rules")
+    return check_response(CheckedRules, response, "a list of rules")["rules"]
 
 
-def report(rules: list[Any], since: str) -> Iterator[str]:
+def report(rules: list[CheckedRule], since: str) -> Iterator[str]:
     yield f"In the last {since}:"
     for rule in rules:
         name, fired = display_name(rule["alert"], _MAX_TEXT_COLUMNS), rule["fired"]
@@ -171,7 +171,7 @@ def report(rules: list[Any], since: str) -> Iterator[str]:
             yield f"  {_format_period(alert)}  {alert_text(alert)}"
 
 
-def _format_period(alert: Mapping[str, Any]) -> str:
+def _format_period(alert: Firing) -> str:
     start = dt.datetime.fromisoformat(alert["startsAt"])
     started = f"{start.astimezone():%Y-%m-%d %H:%M:%S %Z}"
     if not alert["endsAt"]:

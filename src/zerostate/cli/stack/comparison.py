@@ -1,15 +1,22 @@
 """``zerostate compare``: attributes that distinguish selected spans from a baseline."""
 
 import time
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Final, Literal
 
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
+from zerostate.cli.responses import check_response
 from zerostate.cli.text import columns, display_name, format_count, number
-from zerostate.errors import ConfigError, QueryError
+from zerostate.errors import ConfigError
+from zerostate.stack.api.native.schemas import (
+    AttributeDifference,
+    CallMetrics,
+    Comparison,
+    OperationChange,
+)
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
@@ -53,7 +60,7 @@ async def show_comparison(
 
 async def compare(
     query: QueryClient, selection: str, *, others: str, since_s: int, ago_s: int
-) -> Mapping[str, Any]:
+) -> Comparison:
     """Request a comparison from the stack; see `show_comparison`."""
     end_ns = time.time_ns()
     start_ns = end_ns - since_s * NS_PER_S
@@ -71,15 +78,12 @@ async def compare(
             # The newlines terminate any trailing comment in a filter.
             params["q"] = f"({selection}\n) || ({others}\n)"
     response = await query.request("/api/zs/compare", params)
-    required = {"attributes", "selection", "baseline"}
-    if isinstance(response, dict) and required <= response.keys():
-        return response
-    raise QueryError("invalid response from the stack: expected a comparison")
+    return check_response(Comparison, response, "a comparison")
 
 
-def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str]:
+def table(response: Comparison, headers: tuple[str, str]) -> Iterator[str]:
     """Yield the main finding, then tables of changed operations and of attribute values."""
-    selected, others = (response[side]["spans"] for side in ("selection", "baseline"))
+    selected, others = response["selection"]["spans"], response["baseline"]["spans"]
     attributes = [
         item for item in response["attributes"] if not item["restatesSelection"]
     ]
@@ -120,7 +124,7 @@ def table(response: Mapping[str, Any], headers: tuple[str, str]) -> Iterator[str
         yield f"Redundant attributes: {names}"
 
 
-def _headline(attribute: Mapping[str, Any]) -> str:
+def _headline(attribute: AttributeDifference) -> str:
     top = attribute["values"][0]
     name = display_name(attribute["attribute"], _MAX_HEADLINE_COLUMNS)
     value = display_name(str(top["value"]), _MAX_HEADLINE_COLUMNS, empty="(empty)")
@@ -130,9 +134,11 @@ def _headline(attribute: Mapping[str, Any]) -> str:
     )
 
 
-def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
+def _operation_rows(operations: list[OperationChange]) -> Iterator[tuple[str, ...]]:
     first = operations[0]["selection"] or operations[0]["baseline"]
-    volume = "callsPerSecond" if "callsPerSecond" in first else "calls"
+    volume: Literal["callsPerSecond", "calls"] = (
+        "callsPerSecond" if first and "callsPerSecond" in first else "calls"
+    )
     yield (
         "SERVICE",
         "OPERATION",
@@ -143,8 +149,8 @@ def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
     )
     for operation in operations:
         names = (
-            display_name(operation[key], _MAX_COLUMNS)
-            for key in ("service", "operation")
+            display_name(name, _MAX_COLUMNS)
+            for name in (operation["service"], operation["operation"])
         )
         before, now = operation["baseline"], operation["selection"]
         yield (
@@ -160,12 +166,18 @@ def _operation_rows(operations: list[Any]) -> Iterator[tuple[str, ...]]:
         )
 
 
-def _changed(before: Any, now: Any, text: Callable[[Any], str]) -> str:  # noqa: ANN401  # JSON
+def _changed(
+    before: CallMetrics | None,
+    now: CallMetrics | None,
+    text: Callable[[CallMetrics], str],
+) -> str:
     """Format a value as ``before → now``, with a dash for a period without calls."""
     return " → ".join("-" if calls is None else text(calls) for calls in (before, now))
 
 
-def _rows(attributes: list[Any], headers: tuple[str, str]) -> Iterator[tuple[str, ...]]:
+def _rows(
+    attributes: list[AttributeDifference], headers: tuple[str, str]
+) -> Iterator[tuple[str, ...]]:
     yield "EXPLAINS", "ATTRIBUTE", "VALUE", *headers
     for attribute in attributes:
         first = (

@@ -9,8 +9,9 @@ from typing import Any, Final
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.query import open_query
+from zerostate.cli.responses import check_response
 from zerostate.cli.text import columns, display_name
-from zerostate.errors import QueryError
+from zerostate.stack.api.native.schemas import Logs
 from zerostate.units import NS_PER_S
 
 _MAX_COLUMNS: Final = 500
@@ -22,9 +23,8 @@ _SEVERITIES: Final = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 
 async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
     async with open_query(url) as query:
-        response = await query.request("/api/zs/logs", params)
-    if not isinstance(response, dict) or not isinstance(response.get("logs"), list):
-        raise QueryError("invalid response from the stack: expected a list of logs")
+        raw = await query.request("/api/zs/logs", params)
+    response = check_response(Logs, raw, "a list of logs")
     records = response["logs"]
     if as_json:
         print_json(response)

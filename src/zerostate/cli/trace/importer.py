@@ -28,6 +28,7 @@ from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import connection_error, open_query
+from zerostate.cli.responses import parse_optional
 from zerostate.cli.text import format_count
 from zerostate.errors import (
     ConfigError,
@@ -36,6 +37,7 @@ from zerostate.errors import (
     TraceFileError,
     TraceNotFoundError,
 )
+from zerostate.stack.api.native.schemas import About
 from zerostate.stack.otlp import TraceBatch, read_export_response, read_status
 from zerostate.stack.otlp.editable_logs import LogEntry, decode_entries, encode_entries
 from zerostate.stack.trace_files import (
@@ -237,7 +239,7 @@ def discover_receiver(url: str) -> str:
     async def look_up() -> str:
         async with open_query(url) as query:
             try:
-                about = await query.request("/api/zs/about")
+                about = parse_optional(About, await query.request("/api/zs/about"))
             except TraceNotFoundError:
                 about = None
             return receiver_from_about(about, query.base_url)
@@ -245,16 +247,15 @@ def discover_receiver(url: str) -> str:
     return asyncio.run(look_up())
 
 
-def receiver_from_about(about: object, ui_url: str) -> str:
+def receiver_from_about(about: About | None, ui_url: str) -> str:
     """Return the receiver URL from an ``/api/zs/about`` response, or raise `QueryError`."""
-    match about:
-        case {"otlpHttp": str(endpoint)} if endpoint:
-            host = urlsplit(ui_url).hostname or ""
-            if is_loopback(host):
-                return endpoint
-            # The stack does not know its externally visible host name.
-            reported = urlsplit(endpoint)
-            return f"{reported.scheme}://{f'[{host}]' if ':' in host else host}:{reported.port}"
+    if about and (endpoint := about["otlpHttp"]):
+        host = urlsplit(ui_url).hostname or ""
+        if is_loopback(host):
+            return endpoint
+        # The stack does not know its externally visible host name.
+        reported = urlsplit(endpoint)
+        return f"{reported.scheme}://{f'[{host}]' if ':' in host else host}:{reported.port}"
     raise QueryError(f"the stack at {ui_url} has no OTLP/HTTP receiver; use --endpoint")
 
 

@@ -6,9 +6,11 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
 from zerostate.cli.report import Report, span_json
+from zerostate.cli.responses import check_response
 from zerostate.cli.trace.error_origin import fetch_error_origin, origin_line
 from zerostate.cli.tree import path_shares
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
+from zerostate.stack.api.native.schemas import Logs
 
 
 async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
@@ -64,6 +66,6 @@ async def _has_logs(query: QueryClient, trace_id: str) -> bool:
         response = await query.request(
             "/api/zs/logs", {"traceId": trace_id, "limit": "1"}
         )
+        return bool(check_response(Logs, response, "a list of logs")["logs"])
     except (InvalidQueryError, QueryError, TraceNotFoundError):
         return False
-    return isinstance(response, dict) and bool(response.get("logs"))

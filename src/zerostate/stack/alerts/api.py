@@ -25,6 +25,16 @@ from zerostate.stack.alerts.rules import Group, Rule, parse_rules
 from zerostate.stack.alerts.search_link import search_query
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.alerts.webhook import format_time
+from zerostate.stack.api.native.schemas import (
+    AlertInstance,
+    AlertStatus,
+    Backtest,
+    CheckedRule,
+    CheckedRules,
+    Firing,
+    RuleDefinition,
+    RuleStatus,
+)
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.store import Reader
@@ -63,30 +73,29 @@ class AlertsApi:
     async def _list(self, _request: Request) -> Response:
         if self._alerting is None:
             return json_response(
-                {"file": None, "problem": None, "webhook": None, "rules": []}
+                AlertStatus(file=None, problem=None, webhook=None, rules=[])
             )
         watched, sender = self._alerting.watched, self._alerting.sender
-        return json_response(
-            {
-                "file": str(watched.path),
-                "problem": watched.problem or None,
-                "webhook": {
-                    "waiting": len(self._alerting.state_store.notifications),
-                    "problem": sender.problem or None,
-                }
-                if watched.rules.webhook
-                else None,
-                "rules": [
-                    _rule_json(group, rule)
-                    | _status_json(
-                        rule.expression,
-                        self._alerting.state_store.alerts.get(rule.id, {}),
-                        self._alerting.evaluations.get(rule.id),
-                    )
-                    for group, rule in watched.rules.rules()
-                ],
+        status: AlertStatus = {
+            "file": str(watched.path),
+            "problem": watched.problem or None,
+            "webhook": {
+                "waiting": len(self._alerting.state_store.notifications),
+                "problem": sender.problem or None,
             }
-        )
+            if watched.rules.webhook
+            else None,
+            "rules": [
+                _status_json(
+                    group,
+                    rule,
+                    self._alerting.state_store.alerts.get(rule.id, {}),
+                    self._alerting.evaluations.get(rule.id),
+                )
+                for group, rule in watched.rules.rules()
+            ],
+        }
+        return json_response(status)
 
     async def _check(self, request: Request) -> Response:
         since = get_param(request.query_params, "since")
@@ -104,11 +113,11 @@ class AlertsApi:
         except ConfigError as error:
             raise InvalidQueryError(str(error)) from error
         period = await self._backtest_range(since_ns)
-        checked = [
-            _rule_json(group, rule) | await self._backtest(group, rule, period)
+        checked: list[CheckedRule] = [
+            {**_rule_json(group, rule), **await self._backtest(group, rule, period)}
             for group, rule in rules.rules()
         ]
-        return json_response({"rules": checked})
+        return json_response(CheckedRules(rules=checked))
 
     async def _history(self, request: Request) -> Response:
         """Backtest one rule, and return its values over time and its firing periods."""
@@ -133,12 +142,12 @@ class AlertsApi:
 
     async def _backtest(
         self, group: Group, rule: Rule, period: BacktestRange
-    ) -> dict[str, object]:
+    ) -> Backtest:
         try:
             periods = await firing_periods(group, rule, self._reader, period)
         except QueryError as error:
             return {"error": str(error), "fired": []}
-        result: dict[str, object] = {
+        result: Backtest = {
             "error": None,
             "fired": list(map(_period_json, periods)),
         }
@@ -147,7 +156,7 @@ class AlertsApi:
         return result
 
 
-def _rule_json(group: Group, rule: Rule) -> dict[str, object]:
+def _rule_json(group: Group, rule: Rule) -> RuleDefinition:
     threshold = rule.expression.threshold
     return {
         "id": rule.id,
@@ -165,8 +174,8 @@ def _rule_json(group: Group, rule: Rule) -> dict[str, object]:
 
 
 def _status_json(
-    expression: Expression, alerts: Alerts, last: Evaluation | None
-) -> dict[str, object]:
+    group: Group, rule: Rule, alerts: Alerts, last: Evaluation | None
+) -> RuleStatus:
     state = next(
         (
             candidate
@@ -181,29 +190,28 @@ def _status_json(
         key=lambda alert: (_STATES_BY_SEVERITY.index(alert.state), alert.since_ns),
     )
     return {
+        **_rule_json(group, rule),
         "state": state,
         "since": format_time(min(since_ns)) if since_ns else None,
         "value": last.value if last else None,
         "lastEvaluation": format_time(last.time_ns) if last else None,
         "lastError": (last.error if last else None) or None,
-        "alerts": [
-            _alert_json(alert) | {"traceql": search_query(expression, alert.labels)}
-            for alert in shown
-        ],
+        "alerts": [_alert_json(rule.expression, alert) for alert in shown],
     }
 
 
-def _alert_json(alert: Alert) -> dict[str, object]:
+def _alert_json(expression: Expression, alert: Alert) -> AlertInstance:
     return {
         "state": alert.state,
         "since": format_time(alert.since_ns),
         "value": alert.value,
         "labels": dict(alert.labels),
         "annotations": dict(alert.annotations),
+        "traceql": search_query(expression, alert.labels),
     }
 
 
-def _period_json(period: FiringPeriod) -> dict[str, object]:
+def _period_json(period: FiringPeriod) -> Firing:
     return {
         "startsAt": format_time(period.alert.fired_ns),
         "endsAt": format_time(period.ended_ns) if period.ended_ns else None,

@@ -8,6 +8,11 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.api.native.schemas import (
+    CallMetrics,
+    OperationChange,
+    OperationChanges,
+)
 from zerostate.stack.api.native.self_time import sample_self_times_ns
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery
@@ -216,7 +221,7 @@ def _durations(*times_ns: float) -> str:
 
 async def compare_operations(
     reader: Reader, selection: SpanSet, baseline: SpanSet, now_ns: int
-) -> dict[str, object]:
+) -> OperationChanges:
     """Return `operations` and, if one of them changed significantly, a `summary` sentence."""
     now, before = await calls_of(reader, *selection), await calls_of(reader, *baseline)
     lengths_s = None
@@ -227,7 +232,7 @@ async def compare_operations(
     else:
         coverage = Coverage.of(await start_range(reader), now_ns, now_ns)
         lengths_s = [coverage.seconds(*times) for _, times in (selection, baseline)]
-    body: dict[str, object] = {"operations": changes(now, before, lengths_s)}
+    body: OperationChanges = {"operations": changes(now, before, lengths_s)}
     if is_estimated := any(
         calls.weight > 1 for calls in (*now.values(), *before.values())
     ):
@@ -279,7 +284,7 @@ def changes(
     now: Mapping[Operation, Calls],
     before: Mapping[Operation, Calls],
     lengths_s: Sequence[float] | None,
-) -> list[dict[str, object]]:
+) -> list[OperationChange]:
     """Return the JSON comparison of each operation.
 
     Significant regressions come first, then significant improvements, then the rest by
@@ -314,15 +319,16 @@ def changes(
     ]
 
 
-def _calls_json(
-    calls: Calls | None, length_s: float | None
-) -> dict[str, object] | None:
+def _calls_json(calls: Calls | None, length_s: float | None) -> CallMetrics | None:
     if calls is None:
         return None
-    return {
+    metrics: CallMetrics = {
         "calls": calls.count,
-        **({"callsPerSecond": calls.count / length_s} if length_s else {}),
+        "callsPerSecond": calls.count / length_s if length_s else 0,
         "errors": calls.errors,
         "errorRatio": calls.error_ratio,
         "p95": round(calls.p95_s * 10**6, 3),
     }
+    if not length_s:
+        del metrics["callsPerSecond"]
+    return metrics

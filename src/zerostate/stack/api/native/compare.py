@@ -2,7 +2,7 @@
 
 import asyncio
 import statistics
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import reduce
 from typing import Final, final
 
@@ -21,6 +21,13 @@ from zerostate.stack.analysis.attribute_comparison import (
 )
 from zerostate.stack.analysis.redundancy import field_names, redundancy_test, scopes
 from zerostate.stack.api.native.changes import compare_operations, restricted
+from zerostate.stack.api.native.schemas import (
+    AttributeDifference,
+    Baseline,
+    Comparison,
+    OperationChanges,
+    Share,
+)
 from zerostate.stack.api.native.self_time import sample_self_times_ns
 from zerostate.stack.api.params import get_param
 from zerostate.stack.api.responses import json_response, v3_errors
@@ -88,7 +95,7 @@ class CompareApi:
                 "or trace-level intrinsics"
             )
         times = range_ns(params, now_ns)
-        operations: dict[str, object] = {}
+        operations: OperationChanges = {}
         within = None
         scope = None
         if get_param(params, "baselineStart") or get_param(params, "baselineEnd"):
@@ -116,7 +123,7 @@ class CompareApi:
             if within is None:
                 operations = await self._versions(scope or base_query, rest, times)
         ranked = await asyncio.to_thread(_rank, selection, selected, others)
-        baseline: dict[str, object] = {"spans": others.spans}
+        baseline: Baseline = {"spans": others.spans}
         baseline |= {"sameScope": True} if scope else {}
         if (
             selection is not None
@@ -134,17 +141,15 @@ class CompareApi:
             if _best_score(reranked):
                 (selected, others), ranked = matched, reranked
                 baseline |= {"spans": others.spans, "sameOperations": True}
-        return json_response(
-            {
-                "selection": {"spans": selected.spans},
-                "baseline": baseline,
-                "attributes": [
-                    _difference_json(difference, selected, others)
-                    for difference in ranked
-                ],
-                **operations,
-            }
-        )
+        body: Comparison = {
+            "selection": {"spans": selected.spans},
+            "baseline": baseline,
+            "attributes": [
+                _difference_json(difference, selected, others) for difference in ranked
+            ],
+            **operations,
+        }
+        return json_response(body)
 
     async def _count_in_scope(
         self,
@@ -165,7 +170,7 @@ class CompareApi:
 
     async def _versions(
         self, base_query: SpansetExpression, selection: Filter, times: tuple[int, int]
-    ) -> dict[str, object]:
+    ) -> OperationChanges:
         """Compare the operations if `selection` picks a version and nothing but a service."""
         condition = selection.condition
         fields = set(field_names(condition)) - {"service.name", "service.namespace"}
@@ -281,7 +286,7 @@ def _same_operations(selected: Counts, others: Counts) -> Filter | None:
 
 def _difference_json(
     difference: Difference, selected: Counts, others: Counts
-) -> Mapping[str, object]:
+) -> AttributeDifference:
     return {
         "attribute": difference.attribute,
         "score": round(difference.score, 4),
@@ -297,5 +302,5 @@ def _difference_json(
     }
 
 
-def _share(count: int, spans: int) -> Mapping[str, object]:
+def _share(count: int, spans: int) -> Share:
     return {"spans": count, "share": round(count / spans, 4)}

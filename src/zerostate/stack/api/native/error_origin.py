@@ -10,6 +10,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import TraceNotFoundError
+from zerostate.stack.api.native.schemas import Diagnosis, ErrorOrigin
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import AnyValue, Attributes, Span, SpanKind, StatusCode
@@ -88,11 +89,11 @@ class ErrorOriginApi:
         origin = None
         if any(span.status == StatusCode.ERROR for span in outlines):
             origin = await self._diagnose(trace_id, outlines)
-        return json_response({"traceId": trace_id.hex(), "origin": origin})
+        return json_response(Diagnosis(traceId=trace_id.hex(), origin=origin))
 
     async def _diagnose(
         self, trace_id: bytes, outlines: Sequence[SpanOutline]
-    ) -> dict[str, object] | None:
+    ) -> ErrorOrigin | None:
         page = await self._logs.find(LogQuery(trace_id=trace_id, limit=MAX_LOGS))
         logged = {
             (log.record.span_id, log.origin.service_name): text

@@ -12,6 +12,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import InvalidQueryError
+from zerostate.stack.api.native.schemas import Logs
 from zerostate.stack.api.params import (
     check_tags,
     get_param,
@@ -176,7 +177,7 @@ def _page_token(param: tuple[str, str] | None) -> tuple[int, int] | None:
 
 
 def _page_response(page: LogPage) -> Response:
-    content: dict[str, object] = {"logs": [_log(log) for log in page.logs]}
+    content = Logs(logs=[_log(log) for log in page.logs])
     if page.after is not None:
         time_ns, count = page.after
         content["nextPageToken"] = f"{time_ns}-{count}"

@@ -1,9 +1,19 @@
 """Span accounting endpoints: received, exported and dropped spans."""
 
+from typing import cast
+
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from zerostate.stack.api.native.schemas import (
+    DroppedSpan,
+    DroppedSpans,
+    ExporterCounts,
+    LedgerCounts,
+    LedgerTotals,
+    PipelineCounts,
+)
 from zerostate.stack.api.responses import json_response
 from zerostate.stack.collector import Ledger
 from zerostate.stack.pipelines import PipelineAccount, Pipelines
@@ -16,7 +26,7 @@ def pipeline_stats_routes(
     """Return ``GET /api/zs/ledger`` and ``GET /api/zs/dropped-spans``."""
 
     async def ledger_stats(_request: Request) -> Response:
-        exporters = {
+        exporters: dict[str, ExporterCounts] = {
             name: {
                 "sentSpans": exporter.sent,
                 "queuedSpans": exporter.queued,
@@ -24,17 +34,19 @@ def pipeline_stats_routes(
             }
             for name, exporter in pipelines.exporters.items()
         }
-        details = {
+        counts: LedgerCounts = {
+            # The collector is a lower layer and cannot import the type.
+            **cast("LedgerTotals", ledger.to_json()),
             "pipelines": {
                 pipeline.id: _counts(pipeline) for pipeline in pipelines.accounts
             },
             "exporters": exporters,
             "store": store.counters.to_json(),
         }
-        return json_response(ledger.to_json() | details)
+        return json_response(counts)
 
     async def dropped_spans(_request: Request) -> Response:
-        spans = [
+        spans: list[DroppedSpan] = [
             {
                 "traceId": span.trace_id.hex(),
                 "spanId": span.span_id.hex(),
@@ -46,7 +58,7 @@ def pipeline_stats_routes(
             }
             for span in pipelines.dropped_spans.latest()
         ]
-        return json_response({"spans": spans})
+        return json_response(DroppedSpans(spans=spans))
 
     return [
         Route("/api/zs/ledger", ledger_stats),
@@ -54,7 +66,7 @@ def pipeline_stats_routes(
     ]
 
 
-def _counts(pipeline: PipelineAccount) -> dict[str, object]:
+def _counts(pipeline: PipelineAccount) -> PipelineCounts:
     return {
         "receivedSpans": pipeline.received,
         "passedSpans": pipeline.passed,

@@ -85,3 +85,213 @@ class Link(TypedDict):
 
 class Links(TypedDict):
     links: list[Link]
+
+
+class SpanCount(TypedDict):
+    spans: int
+
+
+class Baseline(SpanCount):
+    sameScope: NotRequired[bool]
+    sameOperations: NotRequired[bool]
+
+
+class Share(SpanCount):
+    share: float
+
+
+class ValueShares(TypedDict):
+    value: object
+    selection: Share
+    baseline: Share
+
+
+class AttributeDifference(TypedDict):
+    attribute: str
+    score: float
+    restatesSelection: bool
+    values: list[ValueShares]
+
+
+class CallMetrics(TypedDict):
+    calls: int
+    callsPerSecond: NotRequired[float]
+    errors: int
+    errorRatio: float
+    p95: float
+
+
+class OperationChange(TypedDict):
+    service: str
+    operation: str
+    kind: str
+    selection: CallMetrics | None
+    baseline: CallMetrics | None
+
+
+class OperationChanges(TypedDict, total=False):
+    operations: list[OperationChange]
+    estimated: bool
+    summary: str
+
+
+class Comparison(OperationChanges):
+    selection: SpanCount
+    baseline: Baseline
+    attributes: list[AttributeDifference]
+
+
+class Logs(TypedDict):
+    logs: list[dict[str, object]]
+    nextPageToken: NotRequired[str]
+    partial: NotRequired[bool]
+
+
+class ErrorOrigin(TypedDict):
+    spanId: str
+    service: str
+    headline: str
+    operation: str
+    message: str
+
+
+class Diagnosis(TypedDict):
+    traceId: str
+    origin: ErrorOrigin | None
+
+
+class Labelled(TypedDict):
+    labels: dict[str, str]
+    annotations: dict[str, str]
+
+
+class RuleDefinition(Labelled):
+    id: str
+    group: str
+    alert: str
+    expr: str
+    comparison: str
+    threshold: float
+    traceql: str
+    rangeSeconds: float
+    forSeconds: float
+
+
+class AlertInstance(Labelled):
+    state: str
+    since: str
+    value: float
+    traceql: str
+
+
+class RuleStatus(RuleDefinition):
+    state: str
+    since: str | None
+    value: float | None
+    lastEvaluation: str | None
+    lastError: str | None
+    alerts: list[AlertInstance]
+
+
+class WebhookStatus(TypedDict):
+    waiting: int
+    problem: str | None
+
+
+class AlertStatus(TypedDict):
+    file: str | None
+    problem: str | None
+    webhook: WebhookStatus | None
+    rules: list[RuleStatus]
+
+
+class Firing(Labelled):
+    startsAt: str
+    endsAt: str | None
+    value: float
+
+
+class Backtest(TypedDict):
+    error: str | None
+    fired: list[Firing]
+    widenedIntervalSeconds: NotRequired[float]
+
+
+class CheckedRule(RuleDefinition, Backtest):
+    pass
+
+
+class CheckedRules(TypedDict):
+    rules: list[CheckedRule]
+
+
+class Backlog(TypedDict):
+    queuedSpans: int
+    droppedSpans: dict[str, int]
+
+
+class PipelineCounts(Backlog):
+    receivedSpans: int
+    passedSpans: int
+    sampledOutSpans: dict[str, int]
+
+
+class ExporterCounts(Backlog):
+    sentSpans: int
+
+
+class LedgerTotals(Backlog):
+    receivedSpans: int
+    storedSpans: int
+    sampledOutSpans: dict[str, int]
+    refusedRequests: dict[str, int]
+    repeatedRequests: int
+    unstoredItems: dict[str, int]
+    storedLogs: int
+    balanced: bool
+
+
+class LedgerCounts(LedgerTotals):
+    pipelines: dict[str, PipelineCounts]
+    exporters: dict[str, ExporterCounts]
+    store: dict[str, int]
+
+
+class DroppedSpan(TypedDict):
+    traceId: str
+    spanId: str
+    name: str
+    service: str
+    component: str
+    reason: str
+    timeNs: int
+
+
+class DroppedSpans(TypedDict):
+    spans: list[DroppedSpan]
+
+
+class Port(TypedDict):
+    purpose: str
+    number: int
+    exposed: bool
+    encrypted: bool
+    protection: str
+
+
+class DiskUsage(TypedDict):
+    usedBytes: int
+    freeBytes: int
+    totalBytes: int
+
+
+class About(TypedDict):
+    version: str
+    startedNs: int
+    problem: str | None
+    otlpHttp: str
+    otlpGrpc: str
+    sendingNeedsToken: bool
+    ports: list[Port]
+    disk: DiskUsage | None
+    settings: dict[str, object]

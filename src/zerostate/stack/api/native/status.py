@@ -12,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from zerostate.stack.api.native.schemas import About, DiskUsage
 from zerostate.stack.api.responses import json_response
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.settings import PORT_OPTIONS, StackConfig, StackUrls
@@ -30,32 +31,31 @@ def status_route(
 
     async def about(_request: Request) -> Response:
         directory = None if config.store else config.data_dir
-        return json_response(
-            {
-                "version": version("zerostate"),
-                "startedNs": started_ns,
-                "problem": problem() or None,
-                "otlpHttp": urls.otlp_http,
-                "otlpGrpc": urls.otlp_grpc,
-                "sendingNeedsToken": any(
-                    port.protection in {"token", "bearertokenauth"}
-                    for port in urls.ports
-                    if port.option != PORT_OPTIONS["ui_port"]
-                ),
-                "ports": [
-                    {
-                        "purpose": port.purpose,
-                        "number": port.number,
-                        "exposed": port.is_exposed,
-                        "encrypted": port.tls is not None,
-                        "protection": port.protection,
-                    }
-                    for port in urls.ports
-                ],
-                "disk": directory and await asyncio.to_thread(_disk, directory),
-                "settings": _settings(config),
-            }
-        )
+        body: About = {
+            "version": version("zerostate"),
+            "startedNs": started_ns,
+            "problem": problem() or None,
+            "otlpHttp": urls.otlp_http,
+            "otlpGrpc": urls.otlp_grpc,
+            "sendingNeedsToken": any(
+                port.protection in {"token", "bearertokenauth"}
+                for port in urls.ports
+                if port.option != PORT_OPTIONS["ui_port"]
+            ),
+            "ports": [
+                {
+                    "purpose": port.purpose,
+                    "number": port.number,
+                    "exposed": port.is_exposed,
+                    "encrypted": port.tls is not None,
+                    "protection": port.protection,
+                }
+                for port in urls.ports
+            ],
+            "disk": await asyncio.to_thread(_disk, directory) if directory else None,
+            "settings": _settings(config),
+        }
+        return json_response(body)
 
     return Route("/api/zs/about", about, methods=["GET"])
 
@@ -79,7 +79,7 @@ def _settings(config: StackConfig) -> dict[str, object]:
     }
 
 
-def _disk(directory: Path) -> dict[str, int] | None:
+def _disk(directory: Path) -> DiskUsage | None:
     """Return used, free and total bytes, or None if disk usage is unavailable."""
     try:
         usage = shutil.disk_usage(directory)
