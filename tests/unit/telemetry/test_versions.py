@@ -64,4 +64,6 @@ def test_too_old_opentelemetry_is_reported_on_import(tmp_path):
     )
 
     last_line = done.stderr.splitlines()[-1]
-    assert re.match(r".*ConfigError: opentelemetry-api 1\.27\.0 is incompatible", last_line)
+    assert re.match(
+        r".*ConfigError: opentelemetry-api 1\.27\.0 is incompatible", last_line
+    )
