@@ -87,6 +87,7 @@ def _watched(browser: Browser, **context: Any) -> WatchedPage:
 def _checked(page: Page, watch: Watch) -> Iterator[Page]:
     watch.problems.clear()
     yield page
+    page.unroute_all()
     # Reuse the page: a new one would start a renderer with a cold module cache.
     page.mouse.move(0, 0)
     page.goto("about:blank")
