@@ -17,6 +17,7 @@ from zerostate.cli.node.control import ControlClient, ControlError
 from zerostate.cli.progress import Progress
 from zerostate.cli.report import Report
 from zerostate.errors import PeerLostError, ProcessError, TraceIncompleteError
+from zerostate.stack.collector import Ledger
 
 FAKES = Path(__file__).parents[3] / "data" / "processes"
 TRACE = "ab" * 16
@@ -202,7 +203,12 @@ def test_complete_trace_succeeds(tmp_path):
 
 
 def test_incomplete_trace_fails_with_stack_losses(tmp_path):
-    counters = {"droppedSpans": {"store_unavailable": 5}, "store": {"failedWrites": 2}}
+    counters = Ledger().to_json() | {
+        "pipelines": {},
+        "exporters": {},
+        "droppedSpans": {"store_unavailable": 5},
+        "store": {"failedWrites": 2},
+    }
 
     report, error = run_scenario(tmp_path, [STARTED, DONE], GAPPED, counters=counters)
 
