@@ -1,5 +1,7 @@
 """``zerostate token``: manage a stack's access tokens."""
 
+import time
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -35,6 +37,28 @@ def _directory(data: Path | None) -> Path:
     return data or default_data_dir()
 
 
+def _parse_expiry(text: str) -> datetime:
+    """Parse a lifetime, or an ISO 8601 time that is in UTC unless it has an offset."""
+    from zerostate.units import NS_PER_S, OPTION_UNITS, parse_duration
+
+    now = datetime.now(UTC)
+    try:
+        if "-" in text:
+            expiry = datetime.fromisoformat(text.strip())
+            expiry = expiry.replace(tzinfo=expiry.tzinfo or UTC).astimezone(UTC)
+        else:
+            lifetime_ns = parse_duration(text, OPTION_UNITS)
+            expiry = now + timedelta(seconds=lifetime_ns / NS_PER_S)
+    except (ValueError, OverflowError) as error:
+        raise ConfigError(
+            f"--expires: invalid value {text[:80]!r}; expected a lifetime such as 12h "
+            "or 90d, or a date such as 2030-01-31"
+        ) from error
+    if expiry <= now:
+        raise ConfigError(f"--expires: {text[:80]!r} is not in the future")
+    return expiry
+
+
 @token_app.command()
 def add(
     name: Name,
@@ -45,6 +69,17 @@ def add(
     write: Annotated[
         bool, typer.Option("--write", help="Allow sending spans.")
     ] = False,
+    delete: Annotated[
+        bool, typer.Option("--delete", help="Allow deleting traces and logs.")
+    ] = False,
+    expires: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Lifetime, such as 90d, or expiry date, such as 2030-01-31 (UTC)."
+            " Default: never.",
+        ),
+    ] = None,
     data: StackDataDir = None,
     as_json: Json = False,
     _verbose: Verbose = False,
@@ -55,21 +90,26 @@ def add(
     """
     from zerostate.stack.access.token_file import add_token
 
-    chosen: dict[Permission, bool] = {"read": read, "write": write}
+    chosen: dict[Permission, bool] = {"read": read, "write": write, "delete": delete}
     permissions = [permission for permission, is_set in chosen.items() if is_set]
     with json_errors(as_json=as_json):
         if not permissions:
             raise ConfigError(
                 "no permission specified; use --read to query traces, --write to send "
-                "spans, or both"
+                "spans, --delete to delete data, or several of them"
             )
+        expiry = None if expires is None else _parse_expiry(expires)
         directory = _directory(data)
-        secret = add_token(directory, name, permissions)
+        secret = add_token(directory, name, permissions, expiry)
+    expiry_text = expiry and f"{expiry:%Y-%m-%dT%H:%M:%SZ}"
     if as_json:
-        print_json({"name": name, "permissions": permissions, "token": secret})
+        fields = {"name": name, "permissions": permissions, "token": secret}
+        print_json(fields | ({"expires": expiry_text} if expiry_text else {}))
         return EXIT_OK
     print_text([secret])
     print_notes([f"Token created for the stack in {directory}."])
+    if expiry_text:
+        print_notes([f"It expires at {expiry_text}."])
     if write:
         header = 'OTEL_EXPORTER_OTLP_HEADERS="Authorization=Bearer%20TOKEN"'
         print_notes([f"To send spans, set {header}."])
@@ -98,15 +138,22 @@ def list_(
                 "permissions": sorted(token.permissions),
                 "created": token.created,
             }
+            | ({"expires": token.expiry_text} if token.expires else {})
             for token in tokens
         ]
         print_json({"tokens": entries})
     elif tokens:
         rows = [
-            (token.name, ", ".join(sorted(token.permissions)), token.created)
+            (
+                token.name,
+                ", ".join(sorted(token.permissions)),
+                token.created,
+                (token.expiry_text or "never")
+                + " (expired)" * token.is_expired(time.time_ns()),
+            )
             for token in tokens
         ]
-        header = ("NAME", "PERMISSIONS", "CREATED")
+        header = ("NAME", "PERMISSIONS", "CREATED", "EXPIRES")
         print_text(columns([header, *rows]))
     else:
         print_text([f"No tokens in {_directory(data)}."])

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, Protocol, final
 
-from zerostate.stack.access.tokens import Tokens
+from zerostate.stack.access.tokens import Token, Tokens, session_of_candidate
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,10 @@ class TokenAuthenticator:
         self._tokens = tokens
 
     def deny(self, headers: Mapping[str, str]) -> AuthFailure | None:
-        token = self._tokens.find(bearer_secret(headers))
+        session = session_of_candidate(bearer_secret(headers))
+        token = self._tokens.find_session(session)
+        if token is None and (expired := self._tokens.find_expired(session)):
+            return AuthFailure(*UNAUTHENTICATED, expiry_message(expired))
         if token is None:
             return AuthFailure(
                 *UNAUTHENTICATED,
@@ -44,9 +47,18 @@ class TokenAuthenticator:
         if "write" not in token.permissions:
             return AuthFailure(
                 *PERMISSION_DENIED,
-                f"token {token.name} is read-only and cannot send spans",
+                f"token {token.name} is read-only and cannot send spans"
+                if token.permissions == {"read"}
+                else f"token {token.name} lacks the write permission",
             )
         return None
+
+
+def expiry_message(token: Token) -> str:
+    return (
+        f"token {token.name} expired at {token.expiry_text}; "
+        "create a new one with `zerostate token add` on the stack's host"
+    )
 
 
 def bearer_secret(headers: Mapping[str, str]) -> str:

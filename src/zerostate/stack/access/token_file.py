@@ -12,7 +12,9 @@ from typing import Final
 
 from zerostate.errors import ConfigError
 from zerostate.stack.access.tokens import (
+    EXTENDED_KEY,
     FORMAT_VERSION,
+    READ_WRITE,
     TOKENS_FILE,
     Permission,
     Token,
@@ -22,14 +24,19 @@ from zerostate.stack.access.tokens import (
 )
 
 MAX_TOKENS: Final = 5_000
-"""Maximum number of tokens, which keeps the file below its 1 MiB limit."""
+"""Maximum number of tokens, which bounds the time to reload the file."""
 
 _NAME: Final = re.compile(r"[\w.@-]{1,64}")
 _PRIVATE_DIRECTORY: Final = 0o700
 _PRIVATE_FILE: Final = 0o600
 
 
-def add_token(data_dir: Path, name: str, permissions: Collection[Permission]) -> str:
+def add_token(
+    data_dir: Path,
+    name: str,
+    permissions: Collection[Permission],
+    expires: datetime | None = None,
+) -> str:
     """Create a token in a data directory, and return its secret.
 
     The secret is not stored. A running stack accepts the token within a second.
@@ -57,6 +64,7 @@ def add_token(data_dir: Path, name: str, permissions: Collection[Permission]) ->
             permissions=frozenset(permissions),
             digest=digest_of(secret),
             created=f"{datetime.now(UTC):%Y-%m-%d}",
+            expires=expires,
         )
         _write(path, (*tokens, added))
     return secret
@@ -101,18 +109,19 @@ def _locked(data_dir: Path) -> Iterator[Path]:
 
 
 def _write(path: Path, tokens: Iterable[Token]) -> None:
-    document = {
-        "version": FORMAT_VERSION,
-        "tokens": [
-            {
-                "name": token.name,
-                "permissions": sorted(token.permissions),
-                "digest": token.digest,
-                "created": token.created,
-            }
-            for token in tokens
-        ],
-    }
+    lists: dict[str, list[object]] = {"tokens": []}
+    for token in tokens:
+        entry = {
+            "name": token.name,
+            "permissions": sorted(token.permissions),
+            "digest": token.digest,
+            "created": token.created,
+        }
+        if token.expires:
+            entry["expires"] = token.expiry_text
+        is_extended = token.expires or token.permissions - READ_WRITE
+        lists.setdefault(EXTENDED_KEY if is_extended else "tokens", []).append(entry)
+    document = {"version": FORMAT_VERSION, **lists}
     # Replace the file atomically, so that a stack never reads a partial one.
     draft = path.with_name(f"{path.name}.new")
     try:

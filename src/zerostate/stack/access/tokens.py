@@ -1,4 +1,4 @@
-"""Named access tokens with read and write permissions."""
+"""Named access tokens, with permissions and an optional expiry time."""
 
 import hashlib
 import hmac
@@ -6,22 +6,34 @@ import logging
 import secrets
 from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Literal, final, get_args
 
 from zerostate._base.settings_file import read_settings
-from zerostate.clock import Clock
+from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError
 from zerostate.stack.access.file_watcher import FileWatcher
+from zerostate.units import NS_PER_S
 
-Permission = Literal["read", "write"]
-"""``read`` grants access to the web UI and its APIs; ``write`` allows sending spans."""
+Permission = Literal["read", "write", "delete"]
+"""``read`` grants access to the web UI and its APIs; ``write`` allows sending spans;
+``delete`` allows deleting traces and logs."""
 
 PERMISSIONS: Final[tuple[Permission, ...]] = get_args(Permission)
+
+READ_WRITE: Final[frozenset[Permission]] = frozenset({"read", "write"})
 
 TOKENS_FILE: Final = "tokens.json"
 
 FORMAT_VERSION: Final = 1
+
+EXTENDED_KEY: Final = "extended_tokens"
+"""The file's list of tokens that expire or may delete. Released versions ignore it. In
+``tokens``, they would ignore the expiry, and reject the file for the unknown permission."""
+
+_MAX_FILE_BYTES: Final = 8 << 20
+"""Enough for the maximum number of tokens with the longest names."""
 
 MAX_SECRET_CHARS: Final = 512
 """Maximum length of a secret. Longer values are rejected without being hashed."""
@@ -42,6 +54,19 @@ class Token:
     created: str = ""
     """The creation date, such as 2026-01-31."""
 
+    expires: datetime | None = None
+
+    def is_expired(self, now_ns: int) -> bool:
+        return (
+            self.expires is not None and self.expires.timestamp() <= now_ns / NS_PER_S
+        )
+
+    @property
+    def expiry_text(self) -> str:
+        """The expiry time in RFC 3339 format, or ""."""
+        expires = self.expires
+        return f"{expires.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if expires else ""
+
 
 def new_secret() -> str:
     """Generate a secret. The prefix makes it recognisable to secret scanners."""
@@ -56,6 +81,11 @@ def session_of(secret: str) -> str:
     return hmac.new(secret.encode(), b"zerostate session", hashlib.sha256).hexdigest()
 
 
+def session_of_candidate(secret: str) -> str:
+    """Return `session_of` for a secret from a request, or "" if it is too long."""
+    return session_of(secret) if len(secret) <= MAX_SECRET_CHARS else ""
+
+
 def digest_of(secret: str) -> str:
     return _digest_of_session(session_of(secret))
 
@@ -65,10 +95,10 @@ def _digest_of_session(session: str) -> str:
 
 
 def full_access_token(secret: str) -> Token:
-    """Return an in-memory token with all permissions."""
+    """Return an in-memory token with read and write permission."""
     return Token(
         name="(not stored)",
-        permissions=frozenset(PERMISSIONS),
+        permissions=READ_WRITE,
         digest=digest_of(secret),
     )
 
@@ -89,23 +119,31 @@ class Tokens:
             ConfigError: The file is unreadable or malformed.
         """
         self._path = path
+        self._clock = clock or SystemClock()
         self._temporary = tuple(more)
         self._watcher = FileWatcher(*([path] if path else []), clock=clock)
         self._by_digest = self._read()
 
     def find(self, secret: str) -> Token | None:
-        if len(secret) > MAX_SECRET_CHARS:
-            return None
-        return self.find_session(session_of(secret))
+        return self.find_session(session_of_candidate(secret))
 
     def find_session(self, session: str) -> Token | None:
+        token = self._lookup(session)
+        return None if token and token.is_expired(self._clock.wall_ns()) else token
+
+    def find_expired(self, session: str) -> Token | None:
+        """Return the token of a session if it has expired, to explain a rejection."""
+        token = self._lookup(session)
+        return token if token and token.is_expired(self._clock.wall_ns()) else None
+
+    def _lookup(self, session: str) -> Token | None:
         if self._watcher.have_changed():
             self._reload()
         # The lookup is by hash, so its timing does not leak the secret.
         return self._by_digest.get(_digest_of_session(session))
 
     def add_temporary(self) -> str:
-        """Add an in-memory token with all permissions, and return its secret."""
+        """Add an in-memory read-write token, and return its secret."""
         secret = new_secret()
         token = full_access_token(secret)
         self._temporary += (token,)
@@ -136,13 +174,15 @@ def read_tokens(path: Path) -> tuple[Token, ...]:
     """
     if not path.exists():
         return ()
-    match read_settings(path):
+    document = read_settings(path, max_bytes=_MAX_FILE_BYTES)
+    extended = document.get(EXTENDED_KEY, [])
+    match document:
         case {"version": int(version)} if version != FORMAT_VERSION:
             raise ConfigError(
                 f"{path}: unsupported version {version}; expected {FORMAT_VERSION}"
             )
-        case {"version": int(), "tokens": [*tokens]}:
-            return tuple(_token(entry, path) for entry in tokens)
+        case {"version": int(), "tokens": [*tokens]} if isinstance(extended, list):
+            return tuple(_token(entry, path) for entry in (*tokens, *extended))
         case _:
             raise ConfigError(f"{path}: not a valid token file")
 
@@ -160,9 +200,22 @@ def _token(entry: object, path: Path) -> Token:
                 permissions=frozenset(permissions),
                 digest=digest,
                 created=created,
+                expires=_expiry(entry.get("expires"), path),
             )
         case _:
             # The entry is not quoted, because it might contain a secret.
             raise ConfigError(
                 f"{path}: malformed token entry; create tokens with `zerostate token add`"
             )
+
+
+def _expiry(text: object, path: Path) -> datetime | None:
+    if text is None:
+        return None
+    try:
+        expires = datetime.fromisoformat(str(text))
+        return expires.replace(tzinfo=expires.tzinfo or UTC).astimezone(UTC)
+    except (ValueError, OverflowError) as error:
+        raise ConfigError(
+            f"{path}: malformed expiry time; expected one such as 2027-01-31T12:00:00Z"
+        ) from error

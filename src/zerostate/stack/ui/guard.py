@@ -1,29 +1,39 @@
 """ASGI middleware for access control of the web UI and the query API."""
 
-from http.cookies import CookieError, SimpleCookie
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from starlette.datastructures import Headers
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zerostate._base.loopback import is_loopback
-from zerostate.stack.access.ingest_auth import bearer_secret
+from zerostate.stack.access.audit import AuditLog, attach
+from zerostate.stack.access.ingest_auth import bearer_secret, expiry_message
 from zerostate.stack.access.tokens import (
     Permission,
     Token,
     Tokens,
     full_access_token,
     session_of,
+    session_of_candidate,
 )
-from zerostate.stack.server.reverse_proxy import path_prefix, public_hosts
+from zerostate.stack.server.reverse_proxy import (
+    forwarded_client,
+    forwarded_user,
+    host_name,
+    path_prefix,
+    public_hosts,
+)
 from zerostate.stack.ui.sign_in import accepts_html, is_form, read_token, sign_in_page
 
 COOKIE_NAME: Final = "zerostate_access"
 
 WRITING_PATHS: Final = frozenset({"/api/zs/import"})
+
+DELETION_PREFIXES: Final = ("/api/zs/delete", "/api/zs/deletions")
+
+_AUDITED_PREFIXES: Final = ("/api/", "/tempo/api/")
 
 _FORBIDDEN_HOST: Final = (
     "Invalid Host header. Use localhost, 127.0.0.1 or [::1], or start the server with "
@@ -46,7 +56,8 @@ class AccessGuard:
 
     A browser submits the token once, in the sign-in form or the older ``?token=``
     parameter. It receives an ``HttpOnly``, ``SameSite=Strict`` session cookie, which
-    does not reveal the token and is valid only as long as the token is.
+    does not reveal the token and is valid only as long as the token is. A user whom
+    `BehindProxy` has identified needs no token, and may only read.
 
     Lifespan events pass through. WebSockets are unused and rejected.
     """
@@ -59,6 +70,7 @@ class AccessGuard:
         token: str | None = None,
         tokens: Tokens | None = None,
         permission: Permission | None = None,
+        audit: AuditLog | None = None,
     ) -> None:
         """Wrap `app`.
 
@@ -68,6 +80,7 @@ class AccessGuard:
             token: A single secret that every request must present.
             tokens: The accepted tokens; overrides `token`.
             permission: The required permission, or None to derive it from the route.
+            audit: Records sign-ins, failures and API requests.
 
         Raises:
             ValueError: `host` is not a loopback address and no token is set. This
@@ -82,6 +95,7 @@ class AccessGuard:
         self._app = app
         self._tokens = tokens
         self._permission = permission
+        self._audit = audit
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
@@ -97,54 +111,136 @@ class AccessGuard:
         headers = request.headers
         hosts = headers.getlist("host")
         host = hosts[0] if len(hosts) == 1 else ""
-        if self._tokens is None and not is_loopback(_host_name(host)):
+        if self._tokens is None and not is_loopback(host_name(host)):
             return PlainTextResponse(_FORBIDDEN_HOST, 403)
         origin = headers.get("origin")
         own_hosts = (host, *public_hosts(request.scope))
         if origin is not None and not any(_same_host(origin, own) for own in own_hosts):
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         if self._tokens is None:
+            self._admit(request, {})
             return None
-        return await self._check_token(self._tokens, request, host)
+        return await self._authenticate(self._tokens, request, host)
 
-    async def _check_token(
+    async def _authenticate(
         self, tokens: Tokens, request: Request, host: str
     ) -> Response | None:
         cookie = cookie_name(request.scope["scheme"], host)
-        token = tokens.find(bearer_secret(request.headers)) or tokens.find_session(
-            _read_cookie(request.headers, cookie)
-        )
-        if token is not None:
-            return _check_permission(token, request, self._permission)
-        secret = next((value for name, value in _query(request) if name == "token"), "")
-        if is_form(request):
-            secret = await read_token(request)
-        elif request.method not in {"GET", "HEAD"}:
-            secret = ""
-        if secret and tokens.find(secret):
+        bearer = bearer_secret(request.headers)
+        user = forwarded_user(request.scope)
+        # A proxy may pass on its own bearer token, so an unknown one is not an error.
+        token = tokens.find(bearer)
+        if token is None and user.name:
+            return self._authorize_user(request, user.name)
+        session = request.cookies.get(cookie, "")
+        if token := token or tokens.find_session(session):
+            return self._authorize_token(request, token)
+        secret = await _submitted_secret(request)
+        if secret and (token := tokens.find(secret)):
+            if self._audit:
+                self._audit.sign_in(_actor(request, token=token.name))
             return _start_session(request, cookie, secret)
-        if accepts_html(request):
-            return sign_in_page(invalid_token=bool(secret))
-        needed = self._permission or "read"
-        return PlainTextResponse(
-            _UNAUTHORIZED.format(permission=needed),
-            401,
-            headers={"WWW-Authenticate": "Bearer"},
+        if secret or bearer:
+            session = session_of_candidate(secret or bearer)
+        return self._reject(
+            request,
+            tokens.find_expired(session),
+            has_credentials=bool(secret or bearer or session),
+            is_sign_in=bool(secret),
         )
 
+    def _reject(
+        self,
+        request: Request,
+        expired: Token | None,
+        *,
+        has_credentials: bool,
+        is_sign_in: bool,
+    ) -> Response:
+        user = forwarded_user(request.scope)
+        if expired:
+            self._record_failure(request, "expired token", token=expired.name)
+        elif user.problem or has_credentials:
+            self._record_failure(request, user.problem or "invalid token")
+        elif not accepts_html(request):
+            self._record_failure(request, "no credentials")
+        if accepts_html(request):
+            return sign_in_page(
+                invalid_token=is_sign_in, is_expired=bool(expired), note=user.problem
+            )
+        message = _UNAUTHORIZED.format(permission=self._needed(request))
+        if expired:
+            message = f"The {expiry_message(expired)}.\n"
+        elif user.problem:
+            message = f"Single sign-on failed: {user.problem}. {message}"
+        return PlainTextResponse(message, 401, headers={"WWW-Authenticate": "Bearer"})
 
-def _check_permission(
-    token: Token, request: Request, needed: Permission | None
-) -> Response | None:
-    if needed is None:
-        needed = "write" if request.scope["path"] in WRITING_PATHS else "read"
-    if needed in token.permissions:
-        return None
-    return PlainTextResponse(
-        f"Token {token.name} lacks the {needed} permission. To create a token that has "
-        f"it, run `zerostate token add NAME --{needed}`.\n",
-        403,
-    )
+    def _authorize_token(self, request: Request, token: Token) -> Response | None:
+        needed = self._needed(request)
+        if needed in token.permissions:
+            self._admit(request, {"token": token.name})
+            return None
+        self._record_failure(request, f"no {needed} permission", token=token.name)
+        return PlainTextResponse(
+            f"Token {token.name} lacks the {needed} permission. To create a token that "
+            f"has it, run `zerostate token add NAME --{needed}`.\n",
+            403,
+        )
+
+    def _authorize_user(self, request: Request, user: str) -> Response | None:
+        # Unlike the stack's cookie, the proxy's may be sent with another site's
+        # requests, and those for images and scripts have no Origin.
+        headers = request.headers
+        is_foreign = headers.get("sec-fetch-site") in {"cross-site", "same-site"}
+        if is_foreign and headers.get("sec-fetch-dest") != "document":
+            return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
+        if self._audit:
+            self._audit.sign_in(_actor(request, user=user))
+        if (needed := self._needed(request)) == "read":
+            self._admit(request, {"user": user})
+            return None
+        self._record_failure(request, f"no {needed} permission", user=user)
+        return PlainTextResponse(
+            f"Single sign-on grants only the read permission. Use the CLI with a token "
+            f"from `zerostate token add NAME --{needed}`.\n",
+            403,
+        )
+
+    def _needed(self, request: Request) -> Permission:
+        path = request.scope["path"]
+        if self._permission:
+            return self._permission
+        if path.startswith(DELETION_PREFIXES):
+            return "delete"
+        return "write" if path in WRITING_PATHS else "read"
+
+    def _admit(self, request: Request, identity: dict[str, str]) -> None:
+        if self._audit is None:
+            return
+        actor = _actor(request, **identity)
+        attach(request.scope, self._audit, actor)
+        if request.scope["path"].startswith(_AUDITED_PREFIXES):
+            self._audit.query(actor, request.scope)
+
+    def _record_failure(self, request: Request, reason: str, **identity: str) -> None:
+        if self._audit:
+            self._audit.failure(_actor(request, **identity), reason)
+
+
+def _actor(request: Request, **identity: str) -> dict[str, str]:
+    """Return the audit log fields that identify the sender of a request."""
+    actor = {**identity, "peer": request.client.host if request.client else ""}
+    if client := forwarded_client(request.scope):
+        actor["client"] = client
+    return actor
+
+
+async def _submitted_secret(request: Request) -> str:
+    if is_form(request):
+        return await read_token(request)
+    if request.method not in {"GET", "HEAD"}:
+        return ""
+    return next((value for name, value in _query(request) if name == "token"), "")
 
 
 def _start_session(request: Request, cookie: str, secret: str) -> Response:
@@ -183,17 +279,6 @@ def cookie_name(scheme: str, host: str) -> str:
     return f"{COOKIE_NAME}_{port or (443 if scheme == 'https' else 80)}"
 
 
-def _host_name(host: str) -> str:
-    """Return the name in a ``Host`` header (RFC 9110, section 7.2), or ''."""
-    try:
-        parts = urlsplit(f"//{host}")
-        _ = parts.port
-    except ValueError:
-        return ""
-    is_valid = parts.netloc == host and parts.username is None
-    return (parts.hostname or "") if is_valid else ""
-
-
 def _same_host(origin: str, host: str) -> bool:
     """Return whether `origin` (RFC 6454, section 7) has the host and port of `host`.
 
@@ -204,11 +289,3 @@ def _same_host(origin: str, host: str) -> bool:
     if not separator or not default or not host:
         return False
     return authority.lower().removesuffix(default) == host.lower().removesuffix(default)
-
-
-def _read_cookie(headers: Headers, name: str) -> str:
-    try:
-        morsel = SimpleCookie(headers.get("cookie", "")).get(name)
-    except CookieError:
-        return ""
-    return morsel.value if morsel else ""

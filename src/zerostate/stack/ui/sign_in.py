@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import html
 from contextlib import aclosing
 from typing import Final
 from urllib.parse import parse_qs
@@ -25,7 +26,7 @@ _PAGE: Final = """<!doctype html>
 <meta name="viewport" content="width=device-width">
 <title>Sign in to ZeroState</title>
 <style>{style}</style>
-<h1>ZeroState</h1>
+<h1>ZeroState</h1>{note}
 <form method="post">
 <p><label for="token">{label}</label></p>
 <input id="token" name="token" type="password" autocomplete="current-password" required autofocus>
@@ -48,10 +49,18 @@ def _headers() -> dict[str, str]:
     }
 
 
-def sign_in_page(*, invalid_token: bool = False) -> HTMLResponse:
-    """Return the sign-in form, which posts back to the current URL."""
+def sign_in_page(
+    *, invalid_token: bool = False, is_expired: bool = False, note: str = ""
+) -> HTMLResponse:
+    """Return the sign-in form, which posts back to the current URL.
+
+    `note` is the reason why single sign-on failed, if it did.
+    """
     label = "Invalid token." if invalid_token else "Token"
-    page = _PAGE.format(style=_STYLE, label=label)
+    if is_expired:
+        label = "The token has expired. Enter a new one."
+    note = note and f"<p>Single sign-on failed: {html.escape(note)}.</p>"
+    page = _PAGE.format(style=_STYLE, label=label, note=note)
     return HTMLResponse(page, 401, headers=_headers())
 
 
