@@ -9,6 +9,7 @@ from pathlib import Path
 from zerostate._base.launcher import launch, report_ready
 from zerostate.stack.access.tls_files import tls_files
 from zerostate.stack.access.variables import (
+    AUDIT_LOG_VARIABLE,
     OPEN_OTLP_VARIABLE,
     REQUIRE_TOKENS_VARIABLE,
     TLS_CERT_VARIABLE,
@@ -39,6 +40,7 @@ from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
 from zerostate.stack.server.public_url import (
     PUBLIC_URL_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
+    USER_HEADER_VARIABLE,
     split_proxies,
 )
 
@@ -75,6 +77,7 @@ def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackCon
         max_metric_disk=environ.get(MAX_METRIC_DISK_VARIABLE, ""),
         max_spans=environ.get(MAX_SPANS_VARIABLE, ""),
     )
+    proxies = environ.get(TRUSTED_PROXIES_VARIABLE, "")
     return StackConfig(
         data_dir=data_dir,
         host=options.host,
@@ -94,7 +97,10 @@ def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackCon
         requires_tokens=env_flag(environ, REQUIRE_TOKENS_VARIABLE),
         open_otlp=env_flag(environ, OPEN_OTLP_VARIABLE),
         public_url=environ.get(PUBLIC_URL_VARIABLE, "").strip(),
-        trusted_proxies=split_proxies([environ.get(TRUSTED_PROXIES_VARIABLE, "")]),
+        trusted_proxies=split_proxies([proxies]),
+        user_header=environ.get(USER_HEADER_VARIABLE, "").strip(),
+        audit_log=env_path(environ, AUDIT_LOG_VARIABLE),
+        chosen=frozenset({"trusted_proxies"} if proxies.strip(", \t\n") else ()),
     )
 
 

@@ -50,6 +50,7 @@ KNOWN_VARIABLES: Final = frozenset(
         "OTEL_TRACES_SAMPLER",
         "OTEL_TRACES_SAMPLER_ARG",
         "ZEROSTATE_ALERTS",
+        "ZEROSTATE_AUDIT_LOG",
         "ZEROSTATE_COMPILED",
         "ZEROSTATE_CONFIG",
         "ZEROSTATE_CORS_ORIGINS",
@@ -82,6 +83,7 @@ KNOWN_VARIABLES: Final = frozenset(
         "ZEROSTATE_TRUSTED_PROXIES",
         "ZEROSTATE_UI",
         "ZEROSTATE_URL",
+        "ZEROSTATE_USER_HEADER",
         "ZEROSTATE_VERBOSE",
     ]
 )

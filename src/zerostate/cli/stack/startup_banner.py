@@ -37,7 +37,11 @@ def report_ready(
 ) -> None:
     """Print or log the banner. `named_dir` is the value of ``--data``, if set."""
     shows_token = sys.stdout.isatty() and not json_logs
-    access_lines = exposure_lines(urls, named_dir, shows_token=shows_token)
+    access_lines = [
+        *_sign_on_lines(settings),
+        *exposure_lines(urls, named_dir, shows_token=shows_token),
+    ]
+    public_url = settings.public_url.rstrip("/")
     storage = settings.store or settings.data_dir
     if json_logs:
         fields = {
@@ -48,10 +52,12 @@ def report_ready(
             "retention": urls.retention,
             "access": [line.strip() for line in access_lines],
         }
+        if public_url:
+            fields["public_url"] = public_url
         _log.info("ready", extra=fields)
         return
     token = urls.token if shows_token and urls.token else PLACEHOLDER
-    lines = ready_lines(urls, storage, access_lines, token)
+    lines = ready_lines(urls, storage, access_lines, token, public_url)
     print_text(lines)
 
 
@@ -78,6 +84,7 @@ def ready_lines(
     storage: Path | StoreAddress,
     access_lines: Iterable[str] = (),
     token: str = PLACEHOLDER,
+    public_url: str = "",
 ) -> list[str]:
     receivers = [
         f"{url} (OTLP over {protocol})"
@@ -85,7 +92,8 @@ def ready_lines(
         if url
     ]
     return [
-        f"Web UI           {urls.ui}",
+        f"Web UI           {f'{public_url}/' if public_url else urls.ui}",
+        *([f"                 {urls.ui} (without the proxy)"] if public_url else []),
         f"Send traces to   {receivers[0]}",
         *(f"                 {receiver}" for receiver in receivers[1:]),
         f"Storage          {storage}",
@@ -116,6 +124,14 @@ def exposure_lines(
                 f"  From other machines, replace {host} with this machine's name or address."
             )
     return [*lines, *_advice(urls, exposed, data_dir, shows_token=shows_token)]
+
+
+def _sign_on_lines(settings: StackConfig) -> Iterator[str]:
+    if settings.user_header:
+        proxies = ", ".join(settings.trusted_proxies)
+        yield f"Single sign-on   {settings.user_header} from {proxies}"
+    if settings.audit_log:
+        yield f"Audit log        {settings.audit_log}"
 
 
 def _port(urls: StackUrls, address: str) -> Port | None:

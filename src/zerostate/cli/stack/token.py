@@ -47,7 +47,7 @@ def _parse_expiry(text: str) -> datetime:
             expiry = datetime.fromisoformat(text.strip())
             expiry = expiry.replace(tzinfo=expiry.tzinfo or UTC).astimezone(UTC)
         else:
-            lifetime_ns = parse_duration(text, OPTION_UNITS)
+            lifetime_ns = parse_duration(text, OPTION_UNITS, strict=False)
             expiry = now + timedelta(seconds=lifetime_ns / NS_PER_S)
     except (ValueError, OverflowError) as error:
         raise ConfigError(

@@ -13,6 +13,7 @@ from zerostate.cli.options import expand_home
 from zerostate.cli.stack.commands import StackDataDir
 from zerostate.errors import ConfigError
 from zerostate.stack.access.variables import (
+    AUDIT_LOG_VARIABLE,
     OPEN_OTLP_VARIABLE,
     REQUIRE_TOKENS_VARIABLE,
     TLS_CERT_VARIABLE,
@@ -40,6 +41,7 @@ from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
 from zerostate.stack.server.public_url import (
     PUBLIC_URL_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
+    USER_HEADER_VARIABLE,
     split_proxies,
 )
 
@@ -112,6 +114,26 @@ TrustedProxies = Annotated[
         envvar=TRUSTED_PROXIES_VARIABLE,
         help="IP address or network whose X-Forwarded-* headers are honoured;"
         " repeatable. Default: 127.0.0.1 and ::1.",
+    ),
+]
+UserHeader = Annotated[
+    str,
+    typer.Option(
+        metavar="NAME",
+        envvar=USER_HEADER_VARIABLE,
+        help="Header in which a --trusted-proxy names the signed-in user, such as"
+        " X-Forwarded-User. The user can read without a token.",
+    ),
+]
+AuditLog = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="DIR",
+        envvar=AUDIT_LOG_VARIABLE,
+        readable=False,
+        callback=expand_home,
+        help="Directory for a log of sign-ins, failed authentication, queries and"
+        " deletions; must be outside --data. Default: no audit log.",
     ),
 ]
 
@@ -243,6 +265,8 @@ def up(
     open_otlp: OpenOtlp = False,
     public_url: PublicUrl = "",
     trusted_proxy: TrustedProxies = None,
+    user_header: UserHeader = "",
+    audit_log: AuditLog = None,
     json_logs: Annotated[
         bool,
         typer.Option(
@@ -287,6 +311,7 @@ def up(
         max_metric_disk=max_metric_disk,
         max_spans=max_spans,
     )
+    has_proxies = "".join(trusted_proxy or ()).strip(", \t\n")
     settings = StackConfig(
         data_dir=data_dir,
         host=host,
@@ -305,7 +330,10 @@ def up(
         open_otlp=open_otlp,
         public_url=public_url.strip(),
         trusted_proxies=split_proxies(trusted_proxy or ()),
-        chosen=_explicit_settings(context),
+        user_header=user_header.strip(),
+        audit_log=audit_log and audit_log.absolute(),
+        chosen=_explicit_settings(context)
+        | ({"trusted_proxies"} if has_proxies else set()),
     )
     _warn_of_misspelt_variables(os.environ)
     # gRPC reads this on import. By default it logs every client that lacks a

@@ -102,6 +102,10 @@ class AuditLog:
             fields["peer"] = "other"
         self._record("auth_failure", tuple(fields.items()), fields)
 
+    def export_failure(self, address: str, message: str) -> None:
+        """Record a request that a receiver rejected; the remedy in `message` is omitted."""
+        self.failure({"peer": address, "port": "receiver"}, message.partition(";")[0])
+
     def query(self, actor: Fields, scope: Scope) -> None:
         parameters: dict[str, list[str]] = {}
         remaining_chars = MAX_TEXT_CHARS

@@ -84,7 +84,11 @@ def ui_port_settings(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -
     necessary.
     """
     hosts = (config.host, urlsplit(config.public_url).hostname or config.host)
-    needs_token = config.requires_tokens or not all(map(is_loopback, hosts))
+    needs_token = (
+        config.requires_tokens
+        or bool(config.user_header)
+        or not all(map(is_loopback, hosts))
+    )
     tls = config.tls or next((port.tls for port in receivers if port.tls), None)
     return Port(
         purpose="Web UI and APIs",

@@ -21,6 +21,7 @@ from starlette.routing import BaseRoute
 from starlette.types import ASGIApp
 
 from zerostate._base.sqlite import ensure_temporary_directory
+from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
@@ -126,6 +127,7 @@ class _Stack:
         self._on_ready = on_ready
         self._stopping = asyncio.Event()
         self._notifier = SystemdNotifier()
+        self._audit = config.audit_log and AuditLog(config.audit_log)
 
     async def run(self) -> None:
         config = self._config
@@ -234,7 +236,9 @@ class _Stack:
             page,
             host=listeners.page.port.host,
             tokens=tokens if listeners.page.port.protection == "token" else None,
+            audit=self._audit,
         )
+        ingest.auth_failures.on_failure = self._audit and self._audit.export_failure
         descriptors = DescriptorBudget.of_process()
         asyncio.get_running_loop().set_exception_handler(descriptors.handle_loop_error)
         receivers = Receivers(
@@ -246,11 +250,14 @@ class _Stack:
             max_connections=descriptors.for_connections,
         )
         proxied = BehindProxy(
-            guard, self._config.public_url, self._config.trusted_proxies
+            guard,
+            self._config.public_url,
+            self._config.trusted_proxies,
+            self._config.user_header,
         )
         servers = [listeners.page.web_server(proxied, _REQUESTS_DRAIN_S, descriptors)]
         if sampling and listeners.sampling:
-            app = sampling.app(listeners.sampling.port, tokens)
+            app = sampling.app(listeners.sampling.port, tokens, self._audit)
             servers.append(
                 listeners.sampling.web_server(app, _REQUESTS_DRAIN_S, descriptors)
             )
@@ -275,8 +282,11 @@ class _Stack:
                     tasks.create_task(upkeep.run()),
                     tasks.create_task(self._notifier.run_watchdog()),
                 ]
-                if alerting:
-                    background.append(tasks.create_task(alerting.run()))
+                background += [
+                    tasks.create_task(service.run())
+                    for service in (alerting, self._audit)
+                    if service
+                ]
                 await self._serve_until_stopped(servers, receivers, store, urls)
                 for task in background:
                     task.cancel()

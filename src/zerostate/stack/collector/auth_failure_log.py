@@ -2,11 +2,15 @@
 
 import ipaddress
 import logging
+from collections.abc import Callable
 from typing import Final, final
 from urllib.parse import unquote
 
 MAX_LOGGED_HOSTS: Final = 100
 """Maximum number of addresses to log, so that clients cannot flood the server log."""
+
+FailureListener = Callable[[str, str], None]
+"""A callback that receives the IP address and the reason of every failure."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -17,10 +21,13 @@ class AuthFailureLog:
 
     def __init__(self) -> None:
         self._logged_hosts: set[str] = set()
+        self.on_failure: FailureListener | None = None
 
     def record(self, address: str, reason: str) -> None:
         """Log the first rejected request from `address`, an IP address or a gRPC peer string."""
         host = _host(address)
+        if self.on_failure:
+            self.on_failure(host, reason)
         if host in self._logged_hosts or len(self._logged_hosts) >= MAX_LOGGED_HOSTS:
             return
         self._logged_hosts.add(host)

@@ -12,7 +12,11 @@ from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.server.cors import origin_problems
 from zerostate.stack.server.port_info import Port
-from zerostate.stack.server.public_url import LOOPBACK_PROXIES, proxy_problems
+from zerostate.stack.server.public_url import (
+    LOOPBACK_PROXIES,
+    proxy_problems,
+    user_header_problems,
+)
 
 ALERTS_VARIABLE: Final = "ZEROSTATE_ALERTS"
 
@@ -95,6 +99,13 @@ class StackConfig:
     trusted_proxies: tuple[str, ...] = LOOPBACK_PROXIES
     """IP addresses and networks whose ``X-Forwarded-*`` headers are honoured."""
 
+    user_header: str = ""
+    """The header in which a trusted proxy names the signed-in user, who may then read
+    without a token. Requires `public_url` and explicit `trusted_proxies`."""
+
+    audit_log: Path | None = None
+    """The directory of the audit log, outside `data_dir`; None disables it."""
+
     chosen: frozenset[str] = frozenset()
     """Fields that were set explicitly, even if to their defaults. The `pipelines` file must
     not contradict them."""
@@ -121,6 +132,18 @@ class StackConfig:
             f"cors_origins: {problem}" for problem in origin_problems(self.cors_origins)
         ]
         problems += proxy_problems(self.public_url, self.trusted_proxies)
+        problems += user_header_problems(
+            self.user_header,
+            self.public_url,
+            self.trusted_proxies if self.is_chosen("trusted_proxies") else (),
+        )
+        if self.audit_log and _real(self.audit_log).is_relative_to(
+            _real(self.data_dir)
+        ):
+            problems.append(
+                "audit_log: --audit-log must be outside the data directory, because "
+                "recorded queries can name deleted data; use one such as /var/log/zerostate"
+            )
         if problems:
             raise ConfigError(*problems)
 
@@ -140,6 +163,11 @@ class StackConfig:
                 )
             option_of[port] = option
         return problems
+
+
+def _real(path: Path) -> Path:
+    # Unlike `Path.resolve`, this does not raise for a symlink loop.
+    return Path(os.path.realpath(path))
 
 
 _DEFAULTS: Final = {setting.name: setting.default for setting in fields(StackConfig)}

@@ -1,8 +1,9 @@
-"""Validation of the reverse proxy settings: the public URL and the trusted proxies."""
+"""Validation of the reverse proxy settings: public URL, trusted proxies and user header."""
 
 import ipaddress
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -10,6 +11,14 @@ LOOPBACK_PROXIES: Final = ("127.0.0.1", "::1")
 
 PUBLIC_URL_VARIABLE: Final = "ZEROSTATE_PUBLIC_URL"
 TRUSTED_PROXIES_VARIABLE: Final = "ZEROSTATE_TRUSTED_PROXIES"
+USER_HEADER_VARIABLE: Final = "ZEROSTATE_USER_HEADER"
+
+_HEADER_NAME: Final = re.compile(r"[\w-]+", re.ASCII)
+
+_UNSAFE_USER_HEADERS: Final = re.compile(
+    r"(proxy-)?authorization|cookie|host|x-forwarded-for|.*[-_]token", re.IGNORECASE
+)
+"""Headers that hold secrets, or that a proxy also sends for anonymous clients."""
 
 _PREFIX: Final = re.compile(r"(/[\w~-][\w.~-]*)*", re.ASCII)
 """Path segments that need no escaping in a URL, a header or HTML."""
@@ -55,6 +64,32 @@ def proxy_problems(public_url: str, trusted_proxies: Sequence[str]) -> Iterator[
                 f"trusted_proxies: {proxy!r} is not an IP address or a network such as "
                 "10.0.0.0/8; change --trusted-proxy"
             )
+
+
+def user_header_problems(
+    header: str, public_url: str, explicit_proxies: Sequence[str]
+) -> Iterator[str]:
+    if not header:
+        return
+    if not _HEADER_NAME.fullmatch(header) or _UNSAFE_USER_HEADERS.fullmatch(header):
+        yield (
+            "user_header: --user-header must name the header that holds the user's "
+            "name, such as X-Forwarded-User"
+        )
+    if not public_url:
+        yield "user_header: --user-header requires --public-url, the URL at the proxy"
+    if not explicit_proxies:
+        yield (
+            "user_header: --user-header requires --trusted-proxy with the proxy's "
+            "address, such as 127.0.0.1; every process there can sign in as any user"
+        )
+    for proxy in explicit_proxies:
+        with suppress(ValueError):  # reported by `proxy_problems`
+            if ipaddress.ip_network(proxy, strict=False).prefixlen == 0:
+                yield (
+                    f"user_header: with --trusted-proxy {proxy}, anyone could sign in "
+                    "as any user; specify only the proxy's address"
+                )
 
 
 def _is_base_url(url: str) -> bool:

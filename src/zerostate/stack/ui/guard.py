@@ -219,7 +219,8 @@ class AccessGuard:
             return
         actor = _actor(request, **identity)
         attach(request.scope, self._audit, actor)
-        if request.scope["path"].startswith(_AUDITED_PREFIXES):
+        is_query = self._permission is None
+        if is_query and request.scope["path"].startswith(_AUDITED_PREFIXES):
             self._audit.query(actor, request.scope)
 
     def _record_failure(self, request: Request, reason: str, **identity: str) -> None:

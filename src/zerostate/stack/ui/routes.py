@@ -3,6 +3,7 @@
 import hashlib
 import re
 from dataclasses import dataclass
+from html import escape
 from importlib import resources
 from typing import Final
 
@@ -10,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute, Route
 
-from zerostate.stack.server.reverse_proxy import path_prefix
+from zerostate.stack.server.reverse_proxy import forwarded_user, path_prefix
 from zerostate.stack.ui.bundler import bundle, static_dependencies
 
 CONTENT_SECURITY_POLICY: Final = (
@@ -136,7 +137,10 @@ def ui_routes() -> list[BaseRoute]:
 
     async def page(request: Request) -> Response:
         prefix = path_prefix(request.scope)
-        response = (_with_prefix(index, prefix) if prefix else index).respond(request)
+        document = _with_prefix(index, prefix) if prefix else index
+        if user := forwarded_user(request.scope).name:
+            document = _with_user(document, user)
+        response = document.respond(request)
         response.headers["Link"] = preloads
         trace_id = request.path_params.get("trace_id", "").lower()
         if _FULL_TRACE_ID.fullmatch(trace_id) and "/trace/" in request.url.path:
@@ -166,6 +170,17 @@ def _with_prefix(index: _Asset, prefix: str) -> _Asset:
     html = index.body.decode().replace('="/', f'="{prefix}/')
     html = html.replace("<html ", f'<html data-prefix="{prefix}" ', 1)
     return _asset(html.encode(), "html")
+
+
+def _with_user(index: _Asset, user: str) -> _Asset:
+    name = escape(user)
+    label = (
+        f'<span class="user" title="Signed in as {name}">'
+        f'<span class="visually-hidden">Signed in as </span><bdi>{name}</bdi></span>'
+    )
+    return _asset(
+        index.body.replace(b"</header>", f"{label}</header>".encode()), "html"
+    )
 
 
 def _load_assets() -> dict[str, _Asset]:

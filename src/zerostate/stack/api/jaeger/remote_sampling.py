@@ -9,6 +9,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.pipelines import Configuration
@@ -33,7 +34,7 @@ class RemoteSampling:
         """Wrap `writer` so that the sampler observes every accepted request."""
         return _ObservingWriter(writer, self._sampling)
 
-    def app(self, port: Port, tokens: Tokens) -> ASGIApp:
+    def app(self, port: Port, tokens: Tokens, audit: AuditLog | None = None) -> ASGIApp:
         """Return the ASGI app that serves strategies on `port`.
 
         The endpoint requires the write permission, because its clients are the services
@@ -41,7 +42,9 @@ class RemoteSampling:
         """
         app = sampling_app(self._sampling)
         if port.protection == "token":
-            return AccessGuard(app, host=port.host, tokens=tokens, permission="write")
+            return AccessGuard(
+                app, host=port.host, tokens=tokens, permission="write", audit=audit
+            )
         return app if port.is_exposed else AccessGuard(app, host=port.host)
 
 

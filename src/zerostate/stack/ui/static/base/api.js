@@ -63,11 +63,13 @@ export async function getJson(path, signal, onHeaders) {
     text = await response.text();
   } catch (error) {
     if (signal.aborted) throw error;
+    if (!timeout.aborted) void reloadIfSignedOut();
     const wait = timeout.aborted ? ` within ${TIMEOUT_MS / 1000} s` : "";
     throw new ApiError(0, `No response from the server${wait}.`);
   }
-  // The token was revoked or the server restarted. Reloading shows the sign-in page.
+  // The session has expired or was revoked. Reloading shows the sign-in page.
   if (response.status === 401) location.reload();
+  else if (response.redirected || response.status === 403) void reloadIfSignedOut();
   if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status), errorFields(text, response));
   onHeaders?.(response.headers);
   try {
@@ -75,6 +77,17 @@ export async function getJson(path, signal, onHeaders) {
   } catch {
     throw new ApiError(response.status, "The server response is not valid JSON.");
   }
+}
+
+/**
+ * Reload if the session at an authenticating proxy has expired. The proxy then redirects to its
+ * identity provider, which `fetch` reports like a network failure, or serves its own sign-in page.
+ */
+async function reloadIfSignedOut() {
+  const headers = { Accept: "application/json" };
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const probe = await fetch(withPrefix("/api/zs/about"), { redirect: "manual", headers, signal }).catch(() => null);
+  if (probe?.type === "opaqueredirect" || probe?.status === 401) location.reload();
 }
 
 /**
