@@ -221,31 +221,45 @@ def backup(
 ) -> int:
     """Back up a stack's data, even while it is running.
 
-    Copies traces, logs, tokens and retention options. Use 'zerostate up --read-only
-    --data DIR' to open the backup without modifying it.
+    Copies traces, logs, tokens, alert state and retention options. Use 'zerostate up
+    --read-only --data DIR' to open the backup without modifying it. If traces are in
+    ClickHouse, only tokens and alert state are copied.
 
     Exit code: 0 complete, 3 incomplete because of damaged files. The intact data is
     still copied.
     """
     from zerostate.stack.access.tokens import TOKENS_FILE
+    from zerostate.stack.alerts.state_backup import copy_alert_state
+    from zerostate.stack.alerts.state_store import STATE_FILE_NAME
     from zerostate.stack.app.saved_retention import RETENTION_FILE
     from zerostate.stack.config.settings import default_data_dir
     from zerostate.stack.store.segments.write.backup import back_up
 
     with json_errors(as_json=as_json):
         result = back_up(
-            data or default_data_dir(), to.absolute(), (TOKENS_FILE, RETENTION_FILE)
+            data or default_data_dir(),
+            to.absolute(),
+            (TOKENS_FILE, RETENTION_FILE),
+            databases={STATE_FILE_NAME: copy_alert_state},
         )
     print_notes(
         f"warning: {path}: {problem}" for path, problem in result.damaged.items()
     )
     copied = f"{result.size_bytes / _MB:,.1f} MB to {to}"
+    if not result.has_traces:
+        copied = f"tokens and alert state to {to}"
+        print_notes(
+            [
+                "The data directory has no traces; back up ClickHouse with its BACKUP statement."
+            ]
+        )
     if as_json:
         print_json(
             {
                 "directory": str(to),
                 "bytes": result.size_bytes,
                 "complete": not result.damaged,
+                "has_traces": result.has_traces,
                 "damaged": [str(path) for path in result.damaged],
             }
         )

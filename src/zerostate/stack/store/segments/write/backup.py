@@ -35,6 +35,9 @@ class Backup:
     damaged: Mapping[Path, str]
     """The files that make the backup incomplete, each with its problem."""
 
+    has_traces: bool = True
+    """False for the directory of a stack that stores its traces on a database server."""
+
 
 def back_up(
     source: Path,
@@ -42,6 +45,7 @@ def back_up(
     others: tuple[str, ...] = (),
     *,
     on_copied: Callable[[], None] = lambda: None,
+    databases: Mapping[str, Callable[[Path, Path], Mapping[Path, str]]] | None = None,
 ) -> Backup:
     """Copy a consistent snapshot of each of the span, log and metric stores.
 
@@ -53,16 +57,18 @@ def back_up(
         others: Additional files to copy if present. Their writers must replace them
             atomically.
         on_copied: Called after each segment.
+        databases: Additional files that are modified in place, each with a function
+            that copies it from one directory to another and returns its problems.
 
     Raises:
         StoreUnavailableError: A directory is inaccessible.
         StoreCorruptError: The catalog is corrupt, or was written by a newer version.
     """
+    databases = databases or {}
     try:
-        if not (source / CATALOG).is_file():
-            raise StoreUnavailableError(
-                f"{source} contains no traces; pass the stack's data directory with --data"
-            )
+        has_traces = (source / CATALOG).is_file()
+        if not has_traces:
+            _require_state_only(source, (*others, *databases))
         if to.exists() and (not to.is_dir() or any(to.iterdir())):
             raise StoreUnavailableError(f"{to} exists; choose a new directory")
         to.parent.mkdir(parents=True, exist_ok=True)
@@ -70,7 +76,11 @@ def back_up(
             tempfile.mkdtemp(prefix=f"{to.name}.", suffix=".part", dir=to.parent)
         )
         try:
-            damaged = _copy_segments(source, staging, "spans", on_copied)
+            damaged = (
+                _copy_segments(source, staging, "spans", on_copied)
+                if has_traces
+                else {}
+            )
             for name, unit in ((LOGS, "log records"), (METRICS, "data points")):
                 if (source / name / CATALOG).is_file():
                     (staging / name).mkdir(mode=0o700)
@@ -82,6 +92,8 @@ def back_up(
             for name in others:
                 with suppress(FileNotFoundError):
                     shutil.copy2(source / name, staging / name)
+            for copy in databases.values():
+                damaged |= copy(source, staging)
             size_bytes = sum(
                 path.stat().st_size for path in staging.rglob("*") if path.is_file()
             )
@@ -95,7 +107,20 @@ def back_up(
         raise StoreUnavailableError(
             f"cannot access {error.filename or to}: {error.strerror}"
         ) from error
-    return Backup(size_bytes, damaged)
+    return Backup(size_bytes, damaged, has_traces)
+
+
+def _require_state_only(source: Path, names: Iterable[str]) -> None:
+    """Check that a directory without a catalog has one of `names`, and lost no store."""
+    if not any((source / name).is_file() for name in names):
+        raise StoreUnavailableError(
+            f"{source} contains no traces, tokens or alert state; pass the stack's data "
+            "directory with --data"
+        )
+    if read_acknowledged(source) or SegmentFiles(source).numbers():
+        raise StoreCorruptError(
+            f"{source / CATALOG} is missing; run {repair_command(source)}"
+        )
 
 
 def _copy_segments(
