@@ -20,21 +20,32 @@ _CANDIDATES: Final = {
     ),
     "bwrap": ("bwrap",),
     "docker-compose": ("docker-compose",),
+    "nginx": ("nginx", "/usr/sbin/nginx"),
+    "oauth2-proxy": ("oauth2-proxy",),
     "node": ("node", "nodejs"),
     "promtool": ("promtool",),
 }
 
 
 def require(
-    name: Literal["bwrap", "chromium", "docker-compose", "node", "promtool"],
+    name: Literal[
+        "bwrap",
+        "chromium",
+        "docker-compose",
+        "nginx",
+        "node",
+        "oauth2-proxy",
+        "promtool",
+    ],
 ) -> str:
     """Return the path of program `name`, or call `cannot_run` if it is not installed."""
     for candidate in _CANDIDATES[name]:
         path = shutil.which(candidate)
         if path is not None:
             return path
+    installer = "micromamba" if name == "oauth2-proxy" else "apt-get"
     return cannot_run(
-        name, f"{name} is not installed (apt-get install {_package(name)})"
+        name, f"{name} is not installed ({installer} install {_package(name)})"
     )
 
 
