@@ -145,11 +145,18 @@ def _json_values(pairs: AttributeOffsets, rows: Numbers, suffixes: Numbers) -> p
     texts = []
     for number, suffix in enumerate(_SUFFIXES):
         values = _values(pairs, rows[suffixes == number], suffix)
-        if suffix in "sd":
+        if suffix == "s" and not _needs_escapes(values):
+            values = pc.binary_join_element_wise('"', values, '"', "")
+        elif suffix in "sd":
             encode = encode_basestring if suffix == "s" else value_text
             values = pa.array(map(encode, values.to_pylist()), pa.string())
         texts.append(values.cast(pa.string()))
     return pa.concat_arrays(texts).take(np.argsort(np.argsort(suffixes, kind="stable")))
+
+
+def _needs_escapes(strings: pa.Array) -> bool:
+    data = np.frombuffer(strings.buffers()[2] or b"", np.uint8)
+    return bool(((data < ord(" ")) | (data == ord('"')) | (data == ord("\\"))).any())
 
 
 def _json_objects(members: pa.Array, counts: Numbers) -> pa.Array:

@@ -18,6 +18,7 @@ from zerostate.stack.store.segments.format.arrays import (
 from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
 from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, OVERFLOW
 from zerostate.stack.store.segments.format.json_text import (
+    origin_texts,
     resource_text,
     scope_text,
     value_text,
@@ -48,8 +49,8 @@ def log_segment(columns: LogColumns) -> Segment:
     has_trace: Numbers = np.asarray(trace_ids.any(axis=1))
     bodies, are_json = _bodies(columns)
     times = columns.starts()
-    resource_json = list(map(resource_text, resources))
-    scope_json = list(map(scope_text, scopes))
+    resource_json = origin_texts(resource_text, resources)
+    scope_json = origin_texts(scope_text, scopes)
     fixed = {
         "time_ns": times,
         "observed_ns": columns.values(records.observed, "<u8"),

@@ -31,6 +31,9 @@ _ROW_GROUP_BYTES: Final = 12 * 2**20
 _LARGE_COLUMN_BYTES: Final = 2 * 2**20
 """Size from which the values of a column count towards `_ROW_GROUP_BYTES`."""
 
+_BATCH_ROWS: Final = 20_000
+"""Rows encoded at a time, unless values are long. The writer computes statistics per batch."""
+
 _SHARED: Final = ("resource", "scope")
 """Columns that stay dictionary-encoded, because a request has each value once for many rows."""
 
@@ -60,6 +63,7 @@ def to_parquet(table: pa.Table) -> pa.Buffer:
         compression="zstd",
         compression_level=1,
         write_page_checksum=True,
+        write_batch_size=None if large else _BATCH_ROWS,
         use_dictionary=dictionary_columns,
         bloom_filter_options=blooms,
         column_encoding={

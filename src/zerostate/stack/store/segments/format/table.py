@@ -22,6 +22,7 @@ from zerostate.stack.store.segments.format.columns import OVERFLOW, SPAN_SCHEMA
 from zerostate.stack.store.segments.format.json_text import (
     member_text,
     object_text,
+    origin_texts,
     resource_text,
     scope_text,
 )
@@ -67,9 +68,9 @@ def span_table(columns: Columns) -> SpanTable:
             status, [entry.message or None for entry in statuses]
         ),
         "resource": dictionary_array(
-            spans.resource, list(map(resource_text, resources))
+            spans.resource, origin_texts(resource_text, resources)
         ),
-        "scope": dictionary_array(spans.scope, list(map(scope_text, scopes))),
+        "scope": dictionary_array(spans.scope, origin_texts(scope_text, scopes)),
         "trace_state": empty_to_null(
             columns.texts(spans.trace_state, spans.trace_state_end)
         ),

@@ -269,6 +269,9 @@ def _sum_by_key(keys: Numbers, counts: Numbers, end: int) -> tuple[Numbers, Numb
         sums = np.bincount(keys, counts)
         distinct = np.flatnonzero(sums)
         return distinct, sums[distinct].astype(np.result_type(counts, np.int64))
+    if counts.dtype == np.int64 and (counts == 1).all():
+        # Sorting is several times as fast as `argsort`.
+        return np.unique(keys, return_counts=True)
     order = np.argsort(keys)
     starts = np.flatnonzero(np.diff(keys[order], prepend=-1))
     return keys[order][starts], np.add.reduceat(counts[order], starts)
