@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
-from starlette.requests import ClientDisconnect, Request
+from starlette.requests import Request
 
 from zerostate.stack.collector.content_coding import (
     CODINGS,
@@ -14,6 +14,7 @@ from zerostate.stack.collector.content_coding import (
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.ledger import RefusalReason
 from zerostate.stack.collector.memory_budget import Reservation
+from zerostate.stack.server.drain_body import IS_RECEIVED
 
 MAX_BODY_BYTES: Final = 8 * 1024 * 1024
 """Maximum body size on the wire. A full SDK batch is below 1 MiB."""
@@ -74,8 +75,11 @@ async def read_body(
             f"Content-Encoding must be one of {', '.join(CODINGS)}",
         )
     try:
-        async with asyncio.timeout(timeout_s):
+        if IS_RECEIVED in request.scope:
             raw = await _raw_body(request, share, bounds.as_sent)
+        else:
+            async with asyncio.timeout(timeout_s):
+                raw = await _raw_body(request, share, bounds.as_sent)
     except TimeoutError as error:
         raise RequestRejectedError(
             "too_slow",
@@ -99,17 +103,18 @@ async def _raw_body(request: Request, share: Reservation, max_bytes: int) -> byt
     if content_length.isdecimal() and int(content_length) > max_bytes:
         raise _too_large(max_bytes, "as sent")
     parts: list[bytes] = []
-    try:
-        async for part in request.stream():
-            parts.append(part)
-            share.hold(share.count_bytes + len(part))
-            if share.count_bytes > max_bytes:
-                raise _too_large(max_bytes, "as sent")
-    except ClientDisconnect as error:
-        raise RequestRejectedError(
-            "disconnected", 400, INVALID_ARGUMENT, "request body is truncated"
-        ) from error
-    return b"".join(parts)
+    while True:
+        message = await request.receive()
+        if message["type"] == "http.disconnect":
+            raise RequestRejectedError(
+                "disconnected", 400, INVALID_ARGUMENT, "request body is truncated"
+            )
+        parts.append(message.get("body", b""))
+        share.hold(share.count_bytes + len(parts[-1]))
+        if share.count_bytes > max_bytes:
+            raise _too_large(max_bytes, "as sent")
+        if not message.get("more_body"):
+            return b"".join(parts)
 
 
 def _too_large(limit_bytes: int, stage: str) -> RequestRejectedError:

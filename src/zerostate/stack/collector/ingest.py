@@ -55,7 +55,7 @@ class Ingest:
         self._writer = writer
         self._receiver = "otlp"
         self._recent_requests = RequestCache()
-        self._in_flight: dict[int, asyncio.Task[Accepted]] = {}
+        self._in_flight: dict[int, asyncio.Future[Accepted]] = {}
         """In-flight writes, keyed by the hash of the request body."""
 
     def leading_to(self, writer: Writer, receiver: str) -> "Ingest":
@@ -98,10 +98,14 @@ class Ingest:
         body: bytes,
         decode: Callable[[bytes], DecodedRequest],
         transport: Transport = "http",
+        *,
+        shield: bool = True,
     ) -> Accepted:
         """Decode an export request and return once its valid spans are stored durably.
 
-        If the call is cancelled, the spans may still be stored.
+        If the call is cancelled, the spans may still be stored. A caller that is only
+        cancelled at shutdown can save a task with ``shield=False``; the ledger then
+        misses the spans of a cancelled call.
 
         Raises:
             BusyError: The decode queue is full or timed out. Nothing was decoded.
@@ -121,7 +125,7 @@ class Ingest:
             self.ledger.repeated_requests += 1
             return previous
         if decode is decode_protobuf and isinstance(self._writer, ProtobufWriter):
-            return await self._store_once(self._writer, body, transport)
+            return await self._store_once(self._writer, body, transport, shield=shield)
         request = await self.decode(body, decode)
         self.ledger.drop("malformed_ids", request.rejected_spans)
         await self._store(request, transport)
@@ -149,18 +153,27 @@ class Ingest:
             raise
 
     async def _store_once(
-        self, writer: ProtobufWriter, body: bytes, transport: Transport
+        self, writer: ProtobufWriter, body: bytes, transport: Transport, *, shield: bool
     ) -> Accepted:
         """Store a request, or await the in-flight write of an identical request."""
         key = hash(body)
-        if task := self._in_flight.get(key):
+        if result := self._in_flight.get(key):
             self.ledger.repeated_requests += 1
-        else:
-            task = asyncio.create_task(self._store_protobuf(writer, body, transport))
-            self._in_flight[key] = task
+            return await asyncio.shield(result)
+        storing = self._store_protobuf(writer, body, transport)
+        if shield:
+            task = self._in_flight[key] = asyncio.create_task(storing)
             task.add_done_callback(lambda _: self._in_flight.pop(key))
-        # Shielded so that a cancelled caller does not affect the ledger.
-        return await asyncio.shield(task)
+            return await asyncio.shield(task)
+        result = self._in_flight[key] = asyncio.get_running_loop().create_future()
+        try:
+            result.set_result(await storing)
+        except Exception as error:  # noqa: BLE001 - raised again by `result`
+            result.set_exception(error)
+        finally:
+            del self._in_flight[key]
+            result.cancel()
+        return result.result()
 
     async def _store_protobuf(
         self, writer: ProtobufWriter, body: bytes, transport: Transport

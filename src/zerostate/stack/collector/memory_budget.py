@@ -1,8 +1,6 @@
 """Memory budget for in-flight request bodies."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Final, final
+from typing import Final, Self, final
 
 MAX_BUFFERED_BYTES: Final = 128 * 1024 * 1024
 """Memory budget for request bodies, shared by both receivers: eight maximum-size bodies.
@@ -21,14 +19,9 @@ class MemoryBudget:
         self.total_bytes = 0
         self._max_bytes = max_bytes
 
-    @contextmanager
-    def share(self) -> Iterator["Reservation"]:
-        """Yield a reservation for one request and release it on exit."""
-        share = Reservation(self)
-        try:
-            yield share
-        finally:
-            share.hold(0)
+    def share(self) -> "Reservation":
+        """Return an empty reservation for one request, to be used as a context manager."""
+        return Reservation(self)
 
     def change(self, delta_bytes: int) -> None:
         """Add `delta_bytes`, which may be negative, to the total.
@@ -48,6 +41,12 @@ class Reservation:
     def __init__(self, budget: MemoryBudget) -> None:
         self.count_bytes = 0
         self._budget = budget
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.hold(0)
 
     def hold(self, count_bytes: int) -> None:
         """Resize the reservation to `count_bytes`. Shrinking always succeeds.

@@ -1,6 +1,6 @@
 """The OTLP/HTTP receiver (OTLP specification 1.x, "OTLP/HTTP"), which also accepts Zipkin."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, final
@@ -11,6 +11,8 @@ from starlette.middleware.cors import CORSMiddleware
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
+from starlette.types import Receive, Scope, Send
+from typing_extensions import override
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Authenticator
@@ -138,7 +140,7 @@ def otlp_http_app(
         origins=origins_pattern(cors_origins),
     )
     exports = (exports if serves_otlp else {}) | {"/api/v2/spans": zipkin}
-    return Starlette(
+    app = _App(
         routes=[
             *(
                 Route(path, export, methods=["POST"])
@@ -152,6 +154,29 @@ def otlp_http_app(
         else [],
         exception_handlers={404: _not_found} if serves_otlp else {},
     )
+    app.direct_routes = {} if cors_origins else exports
+    return app
+
+
+@final
+class _App(Starlette):
+    """An application that passes POST requests for `direct_routes` straight to their handlers.
+
+    Routing and the error middleware take a fifth of the time of a small request. The
+    handlers need neither, because they return their errors as responses.
+    """
+
+    direct_routes: Mapping[str, Callable[[Request], Awaitable[Response]]]
+
+    @override
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope.get("method") == "POST" and (
+            export := self.direct_routes.get(scope["path"])
+        ):
+            response = await export(Request(scope, receive))
+            await response(scope, receive, send)
+        else:
+            await super().__call__(scope, receive, send)
 
 
 async def _not_found(request: Request, _error: Exception) -> Response:
@@ -199,12 +224,12 @@ class _Receiver:
         self._bounds = bounds
 
     async def store(self, request: Request) -> Response:
+        return await self._export(request, self._accept_spans)
 
-        async def accept(body: bytes, encoding: _Encoding) -> bytes:
-            decoded = await self._ingest.accept(body, encoding.decode)
-            return encoding.response(decoded.rejected_spans, decoded.rejected_because)
-
-        return await self._export(request, accept)
+    async def _accept_spans(self, body: bytes, encoding: _Encoding) -> bytes:
+        # The server does not cancel a handler when its client disconnects.
+        decoded = await self._ingest.accept(body, encoding.decode, shield=False)
+        return encoding.response(decoded.rejected_spans, decoded.rejected_because)
 
     async def store_zipkin(
         self, request: Request, *, parses_tags: bool, origins: str

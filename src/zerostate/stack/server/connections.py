@@ -15,6 +15,7 @@ from uvicorn.protocols.http.httptools_impl import (
 from uvicorn.server import ServerState
 
 from zerostate.stack.server.descriptors import DescriptorBudget
+from zerostate.stack.server.drain_body import IS_RECEIVED
 
 HEAD_TIMEOUT_S: Final = 30.0
 """Timeout for reading request headers, measured from the connect or their first byte.
@@ -82,6 +83,8 @@ class Connection(HttpToolsProtocol):
         super().__init__(*arguments, **keywords)
         self.idle_since_s = self.loop.time()
         self._head_due_s: float | None = None
+        self._close_due_s: float | None = None
+        self._close_timer: asyncio.TimerHandle | None = None
         self._client_finished = False
         self._head_bytes = 0
         self._last_byte = b""
@@ -112,6 +115,12 @@ class Connection(HttpToolsProtocol):
         self._close_at(self.idle_since_s + HEAD_TIMEOUT_S)
 
     @override
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        if self._close_timer:
+            self._close_timer.cancel()
+
+    @override
     def data_received(self, data: bytes) -> None:
         self._unset_keepalive_if_required()
         self._head_bytes += len(data)
@@ -124,7 +133,6 @@ class Connection(HttpToolsProtocol):
         if self._between_requests and not self.transport.is_closing():
             if self._head_due_s is None:
                 self._head_due_s = self.loop.time() + HEAD_TIMEOUT_S
-            # uvicorn cancels its keep-alive timer on the first byte.
             self._close_at(self._head_due_s)
 
     def _parse(self, data: bytes) -> bool:
@@ -166,6 +174,11 @@ class Connection(HttpToolsProtocol):
         super().on_body(body)
 
     @override
+    def on_message_complete(self) -> None:
+        super().on_message_complete()
+        self.scope[IS_RECEIVED] = True  # type: ignore[literal-required]  # an extension
+
+    @override
     def eof_received(self) -> bool:  # type: ignore[override]  # as asyncio's
         self._client_finished = True
         if self.transport.get_extra_info("sslcontext"):
@@ -193,7 +206,11 @@ class Connection(HttpToolsProtocol):
     def on_response_complete(self) -> None:
         self._head_due_s = None
         self.idle_since_s = self.loop.time()
-        super().on_response_complete()
+        if self.pipeline or self.transport.is_closing():
+            super().on_response_complete()
+        else:
+            self.flow.resume_reading()
+            self._close_at(self.idle_since_s + self.timeout_keep_alive)
         if self._client_finished and self._between_requests:
             self.transport.close()
 
@@ -202,11 +219,27 @@ class Connection(HttpToolsProtocol):
         # Keeps uvicorn from dispatching a request that `_parse` is going to replay.
         return True
 
+    @override
+    def _unset_keepalive_if_required(self) -> None:
+        self._close_due_s = None
+
     def _close_at(self, due_s: float) -> None:
-        self._unset_keepalive_if_required()
-        self.timeout_keep_alive_task = self.loop.call_at(
-            due_s, self.timeout_keep_alive_handler
-        )
+        """Set the idle deadline. An earlier timer is kept, to save one per request."""
+        self._close_due_s = due_s
+        if self._close_timer:
+            if self._close_timer.when() <= due_s:
+                return
+            self._close_timer.cancel()
+        self._close_timer = self.loop.call_at(due_s, self._close_if_due, due_s)
+
+    def _close_if_due(self, now_s: float) -> None:
+        self._close_timer = None
+        if self._close_due_s is None:
+            return
+        if self._close_due_s <= now_s:
+            self.timeout_keep_alive_handler()
+        else:
+            self._close_at(self._close_due_s)
 
 
 def _is_browser(headers: Iterable[tuple[bytes, bytes]]) -> bool:

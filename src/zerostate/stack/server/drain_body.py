@@ -10,6 +10,9 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 LINGER_S: Final = 10.0
 """Timeout for draining a request body, equal to the default OTLP exporter timeout."""
 
+IS_RECEIVED: Final = "zerostate.is_received"
+"""Key that the server adds to the ASGI scope once it has received the whole request."""
+
 
 @final
 class DrainRequestBody:
@@ -24,7 +27,7 @@ class DrainRequestBody:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http":
+        if scope["type"] != "http" or IS_RECEIVED in scope:
             await self._app(scope, receive, send)
             return
         exchange = _Exchange(Headers(scope=scope), receive, send)

@@ -27,14 +27,16 @@ _log: Final = logging.getLogger(__name__)
 @dataclass(slots=True)
 class _PendingWrite:
     body: bytes
-    done: asyncio.Future[Accepted]
+    waiters: list[asyncio.Future[Accepted]]
+    """One future per caller, so that a cancelled caller does not affect the others."""
 
 
 @final
 class GroupCommitQueue:
     """A write queue that batches the requests that arrive during the previous commit.
 
-    Must be used from a single event loop.
+    Must be used from a single event loop. It is driven by callbacks, because each task or
+    chained future would add a loop iteration during which the writer thread is idle.
     """
 
     def __init__(
@@ -71,19 +73,19 @@ class GroupCommitQueue:
         self._linger_s = linger_s
         self._linger_bytes = min(linger_bytes, group_bytes)
         self._expected_requests = 0
-        self._linger_over = asyncio.Event()
+        self._linger: asyncio.TimerHandle | None = None
         self._concurrency = concurrency
         self._threads = ThreadPoolExecutor(
             concurrency, thread_name_prefix="zerostate-write"
         )
         self._known = known or RequestCache()
-        self._in_flight: dict[int, asyncio.Future[Accepted]] = {}
-        """Futures of uncommitted requests, keyed by the hash of the body."""
+        self._in_flight: dict[int, _PendingWrite] = {}
+        """Uncommitted requests, keyed by the hash of the body."""
 
         self._queue: list[_PendingWrite] = []
         self._queued_bytes = 0
-        self._flushing = 0
-        self._flushers: set[asyncio.Task[None]] = set()
+        self._commits = 0
+        self._is_flush_scheduled = False
         self._failures = FailureLog("storing requests")
         self._is_closed = False
 
@@ -101,22 +103,17 @@ class GroupCommitQueue:
             return replace(accepted, is_repeated=True)
         if original := self._in_flight.get(hash(body)):
             self.repeated += 1
-            return replace(await asyncio.shield(original), is_repeated=True)
+            return replace(await _add_waiter(original), is_repeated=True)
         if self._queued_bytes + len(body) > MAX_QUEUED_BYTES:
             raise StoreUnavailableError("the store's write queue is full; retry later")
-        request = _PendingWrite(body, asyncio.get_running_loop().create_future())
+        request = self._in_flight[hash(body)] = _PendingWrite(body, [])
         self._queue.append(request)
-        self._in_flight[hash(body)] = request.done
         self._queued_bytes += len(body)
-        if self._is_group_complete():
-            self._linger_over.set()
-        if self._flushing < self._concurrency:
-            self._flushing += 1
-            flusher = asyncio.create_task(self._flush())
-            self._flushers.add(flusher)
-            flusher.add_done_callback(self._flushers.discard)
-        # Shielded, because senders of duplicates wait on the same future.
-        return await asyncio.shield(request.done)
+        if self._commits < self._concurrency and not self._is_flush_scheduled:
+            # Not immediately, so that the requests of one loop iteration form a group.
+            self._is_flush_scheduled = True
+            asyncio.get_running_loop().call_soon(self._flush)
+        return await _add_waiter(request)
 
     async def run(self, work: Callable[[], _Result]) -> _Result:
         """Run `work` on the writer thread pool and return its result."""
@@ -125,30 +122,25 @@ class GroupCommitQueue:
     async def aclose(self) -> None:
         """Flush the queue and reject further writes. Idempotent."""
         self._is_closed = True
-        await asyncio.gather(*self._flushers)
+        waiters = map(_add_waiter, self._in_flight.values())
+        await asyncio.gather(*waiters, return_exceptions=True)
         await asyncio.to_thread(self._threads.shutdown)
 
-    async def _flush(self) -> None:
-        while self._queue:
-            if self._linger_s and not self._is_group_complete():
-                await self._linger()
-            group = self._next_group()
-            outcomes = await self._commit([request.body for request in group])
-            self._expected_requests = len(self._in_flight)
-            for request, outcome in zip(group, outcomes, strict=True):
-                self._queued_bytes -= len(request.body)
-                del self._in_flight[hash(request.body)]
-                if isinstance(outcome, Accepted):
-                    self._known.add(request.body, outcome)
-                    request.done.set_result(outcome)
-                else:
-                    request.done.set_exception(outcome)
-                    # Retrieve the exception, or asyncio logs it if all callers have
-                    # left.
-                    request.done.exception()
-        # `len(self._flushers)` is not a substitute: a caller may write again before
-        # this task is done.
-        self._flushing -= 1
+    def _flush(self, *, has_lingered: bool = False) -> None:
+        """Start as many commits as possible, or the linger timer."""
+        self._is_flush_scheduled = False
+        loop = asyncio.get_running_loop()
+        while self._queue and self._commits < self._concurrency:
+            if self._linger_s and not (has_lingered or self._is_group_complete()):
+                self._linger = self._linger or loop.call_later(
+                    self._linger_s, partial(self._flush, has_lingered=True)
+                )
+                return
+            if self._linger:
+                self._linger.cancel()
+                self._linger = None
+            self._threads.submit(self._commit, loop, self._next_group())
+            self._commits += 1
 
     def _is_group_complete(self) -> bool:
         return (
@@ -156,28 +148,44 @@ class GroupCommitQueue:
             or self._queued_bytes >= self._linger_bytes
         )
 
-    async def _linger(self) -> None:
-        self._linger_over.clear()
-        loop = asyncio.get_running_loop()
-        timer = loop.call_later(self._linger_s, self._linger_over.set)
-        await self._linger_over.wait()
-        timer.cancel()
-
-    async def _commit(self, bodies: list[bytes]) -> Sequence[Outcome]:
-        error: StoreError
+    def _commit(
+        self, loop: asyncio.AbstractEventLoop, group: list[_PendingWrite]
+    ) -> None:
+        """Store `group` and report the result to `loop`. Runs in a worker thread."""
+        result: Sequence[Outcome] | StoreError
         try:
-            outcomes = await self.run(partial(self._store, bodies))
-        except StoreError as store_error:
-            error = store_error
+            result = self._store([request.body for request in group])
+        except StoreError as error:
+            result = error
         except Exception as bug:  # noqa: BLE001 - must be propagated to the callers
             _log.exception("unexpected error while storing requests")
-            error = StoreUnavailableError(f"cannot store request: {bug!r}")
+            result = StoreUnavailableError(f"cannot store request: {bug!r}")
+        loop.call_soon_threadsafe(self._finish, group, result)
+
+    def _finish(
+        self, group: list[_PendingWrite], result: Sequence[Outcome] | StoreError
+    ) -> None:
+        if isinstance(result, StoreError):
+            self._failures.failed(result)
+            self.failed += 1
+            result = [result] * len(group)
         else:
             self._failures.recovered()
-            return outcomes
-        self._failures.failed(error)
-        self.failed += 1
-        return [error] * len(bodies)
+        self._commits -= 1
+        self._expected_requests = len(self._in_flight)
+        for request, outcome in zip(group, result, strict=True):
+            self._queued_bytes -= len(request.body)
+            del self._in_flight[hash(request.body)]
+            if isinstance(outcome, Accepted):
+                self._known.add(request.body, outcome)
+            for waiter in request.waiters:
+                if waiter.cancelled():
+                    continue
+                if isinstance(outcome, Accepted):
+                    waiter.set_result(outcome)
+                else:
+                    waiter.set_exception(outcome)
+        self._flush()
 
     def _next_group(self) -> list[_PendingWrite]:
         size = count = 0
@@ -188,3 +196,8 @@ class GroupCommitQueue:
             count += 1
         group, self._queue = self._queue[:count], self._queue[count:]
         return group
+
+
+def _add_waiter(request: _PendingWrite) -> asyncio.Future[Accepted]:
+    request.waiters.append(asyncio.get_running_loop().create_future())
+    return request.waiters[-1]
