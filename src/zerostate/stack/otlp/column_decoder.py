@@ -143,7 +143,8 @@ def read_scanning(data: Numbers, extents: SpanExtents) -> Columns:
 def _transposed(rows: BytesWriter, dtype: str, empty: Numbers) -> Numbers:
     if not len(rows):
         return empty
-    return np.frombuffer(rows.getvalue(), dtype).reshape(-1, len(empty)).T.copy()
+    # A view: the copy is left to `Columns.join`, after the acknowledgement.
+    return np.frombuffer(rows.getvalue(), dtype).reshape(-1, len(empty)).T
 
 
 def read_vectorised(data: Numbers, extents: SpanExtents) -> Columns:

@@ -238,10 +238,11 @@ class Concatenation:
         self, parts: Sequence[Numbers], offset_columns: int = len(Extents._fields)
     ) -> Numbers:
         """Concatenate column arrays, rebasing the first `offset_columns` columns."""
-        joined = np.concatenate(parts, axis=1)
-        joined[:offset_columns] += np.repeat(
-            self._bases.astype(joined.dtype), [part.shape[1] for part in parts]
-        )
+        counts = [part.shape[1] for part in parts]
+        # Contiguous columns, even if the parts are transposed views.
+        joined = np.empty((len(parts[0]), sum(counts)), np.result_type(*parts))
+        np.concatenate(parts, axis=1, out=joined)
+        joined[:offset_columns] += np.repeat(self._bases.astype(joined.dtype), counts)
         return joined
 
     def items(self, parts: Sequence[Numbers], offset_columns: int) -> Numbers:

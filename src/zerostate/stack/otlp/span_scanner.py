@@ -6,8 +6,8 @@ of its fixed cost per call. Interpreted, it is several times slower than that re
 
 from typing import Final
 
-from librt.strings import BytesWriter, read_i64_le, write_i32_le, write_i64_le
-from mypy_extensions import i32, i64
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
+from mypy_extensions import i64
 
 from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
@@ -53,6 +53,9 @@ _LAST_SHIFT: Final = 63
 _MAX_SIZE_SHIFT: Final = 35
 _UINT32: Final = 0xFFFFFFFF
 _NO_SECOND_BYTE: Final = -1
+_DOUBLE_FIELD_BYTES: Final = 9
+_SHORT_INT_FIELD_BYTES: Final = 6
+_CONTINUATION_BITS: Final = 0x8080808080
 
 
 class SpanScanner:
@@ -173,16 +176,25 @@ class SpanScanner:
         _write_pair(row, trace_id, span_id)
 
     def _attributes(self, tag: i64, extents: BytesWriter, stop: i64) -> i64:
+        data = self._data
+        offset = self._offset
         count: i64 = 0
-        while self._is_at(tag, stop):
-            end = self._enter(stop)
-            start = self._offset
-            if not self._is_scalar_attribute(end):
-                self.unchecked_attributes.add(self._data[start:end])
-            write_i32_le(extents, i32(start))
-            write_i32_le(extents, i32(end))
-            self._offset = end
+        while offset < stop:
+            head = read_i64_le(data, offset)
+            if head & 0xFF != tag:
+                break
+            start = offset + 2
+            end = start + (head >> 8 & 0xFF)
+            if end > stop or not _is_short_scalar(data, offset, head):
+                self._offset = offset
+                end = self._enter(stop)
+                start = self._offset
+                if not self._is_scalar_attribute(end):
+                    self.unchecked_attributes.add(data[start:end])
+            write_i64_le(extents, start | end << 32)
+            offset = end
             count += 1
+        self._offset = offset
         return count
 
     def _is_scalar_attribute(self, stop: i64) -> bool:
@@ -201,7 +213,7 @@ class SpanScanner:
             return self._offset == stop
         if self._is_at(_BOOL, stop):
             return self._offset + 2 == stop and data[stop - 1] < _CONTINUATION_BIT
-        return self._is_at(_DOUBLE, stop) and self._offset + 9 == stop
+        return self._is_at(_DOUBLE, stop) and self._offset + _DOUBLE_FIELD_BYTES == stop
 
     def _is_at(self, tag: i64, stop: i64) -> bool:
         return self._offset < stop and i64(self._data[self._offset]) == tag
@@ -266,6 +278,32 @@ class SpanScanner:
                 self._offset = offset
                 return value & _UINT32
             shift += 7
+
+
+def _is_short_scalar(data: bytes, offset: i64, head: i64) -> bool:
+    """Return whether the attribute field at `offset` is a scalar with one-byte lengths.
+
+    Most are, and two reads suffice to validate them. `head` is the field's first 8 bytes.
+    """
+    size = head >> 8 & 0xFF
+    key_size = head >> 24 & 0xFF
+    value_size = size - key_size - 4
+    if size >= _CONTINUATION_BIT or head >> 16 & 0xFF != _KEY or value_size <= 1:
+        return False
+    word = read_i64_le(data, offset + 4 + key_size)
+    if word & 0xFFFF != _VALUE | value_size << 8:
+        return False
+    kind = word >> 16 & 0xFF
+    if kind == _TEXT:
+        return word >> 24 & 0xFF == value_size - 2
+    if kind == _DOUBLE:
+        return value_size == _DOUBLE_FIELD_BYTES
+    if value_size > (_SHORT_INT_FIELD_BYTES if kind == _INT else 2):
+        return False
+    # Only the last byte of the varint may lack the continuation bit.
+    last_bit = i64(_CONTINUATION_BIT) << 8 * (value_size - 2)
+    bits = _CONTINUATION_BITS & (2 * last_bit - 1)
+    return (kind == _INT or kind == _BOOL) and word >> 24 & bits == bits - last_bit  # noqa: PLR1714  # faster
 
 
 def _write_pair(row: BytesWriter, first: i64, second: i64) -> None:

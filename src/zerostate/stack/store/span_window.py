@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import repeat
+from operator import getitem
 from threading import Condition
 from typing import Final, final
 
@@ -72,15 +74,18 @@ class SpanWindow:
         with self._changed:
             self._changed.wait_for(lambda: not self._is_in_flight(keys))
             is_new = self._is_new(hashes)
-            is_known = self._contains(anywhere)
-            is_new[rows[is_known & ~self._contains(here)]] = False
+            if len(rows):
+                is_known = self._contains(anywhere)
+                is_new[rows[is_known & ~self._contains(here)]] = False
             self._in_flight[id(hashes)] = keys
         try:
             yield (bodies, decoded) if is_new.all() else _select(decoded, is_new)
             with self._changed:
                 self._add(hashes[is_new])
-                first = is_new[rows] & ~is_known
-                self._insert(np.unique(np.concatenate((anywhere[first], here[first]))))
+                if len(rows):
+                    first = is_new[rows] & ~is_known
+                    new_keys = np.concatenate((anywhere[first], here[first]))
+                    self._insert(np.unique(new_keys))
         finally:
             with self._changed:
                 del self._in_flight[id(hashes)]
@@ -124,8 +129,9 @@ def _hashes(decoded: Sequence[Columns]) -> Numbers:
         spans = Spans(*columns.spans)
         base: object = columns.data.base
         data = base if isinstance(base, bytes) else columns.data.tobytes()
-        ranges = zip(spans.begin.tolist(), spans.stop.tolist(), strict=True)
-        messages = [data[begin:stop] for begin, stop in ranges]
+        # Lazily, so that each copy is hashed and freed while it is in the CPU cache.
+        ranges = map(slice, spans.begin.tolist(), spans.stop.tolist())
+        messages = map(getitem, repeat(data), ranges)
         hashes.append(np.fromiter(map(hash, messages), np.int64, len(columns)))
     return np.concatenate(hashes)
 
