@@ -53,6 +53,7 @@ _LAST_SHIFT: Final = 63
 _MAX_SIZE_SHIFT: Final = 35
 _UINT32: Final = 0xFFFFFFFF
 _NO_SECOND_BYTE: Final = -1
+_BOOL_FIELD_BYTES: Final = 2
 _DOUBLE_FIELD_BYTES: Final = 9
 _SHORT_INT_FIELD_BYTES: Final = 6
 _CONTINUATION_BITS: Final = 0x8080808080
@@ -298,12 +299,13 @@ def _is_short_scalar(data: bytes, offset: i64, head: i64) -> bool:
         return word >> 24 & 0xFF == value_size - 2
     if kind == _DOUBLE:
         return value_size == _DOUBLE_FIELD_BYTES
-    if value_size > (_SHORT_INT_FIELD_BYTES if kind == _INT else 2):
+    is_short_int = kind == _INT and value_size <= _SHORT_INT_FIELD_BYTES
+    if not (is_short_int or (kind == _BOOL and value_size == _BOOL_FIELD_BYTES)):
         return False
-    # Only the last byte of the varint may lack the continuation bit.
+    # Every byte of the varint but the last has the continuation bit.
     last_bit = i64(_CONTINUATION_BIT) << 8 * (value_size - 2)
     bits = _CONTINUATION_BITS & (2 * last_bit - 1)
-    return (kind == _INT or kind == _BOOL) and word >> 24 & bits == bits - last_bit  # noqa: PLR1714  # faster
+    return word >> 24 & bits == bits - last_bit
 
 
 def _write_pair(row: BytesWriter, first: i64, second: i64) -> None:
