@@ -8,11 +8,17 @@ MAX_FRAMES: Final = 5
 """Innermost application frames that identify an error, whichever route led to them."""
 
 _MAX_STACK_LINES: Final = 2_000
-_MAX_LINE_CHARS: Final = 1_000
+MAX_LINE_CHARS: Final = 1_000
 _MAX_VARIABLES: Final = 8
 
-_VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
+VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
 """Quoted text, and words with a digit or ``@``. The syntax is common to `re` and RE2."""
+
+FRAME_LINE: Final = (
+    r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
+    r"|[^ \t\n]+\.(?:rb:[0-9]+:in [^ \n]*|go:[0-9]+)"
+)
+"""The frames of a stack trace, without its messages, for `re` and RE2."""
 
 _PYTHON_FRAME: Final = re.compile(
     r'[ |]*File "(?P<file>[^"]+)", line (?P<line>\d+), in (?P<function>.+)'
@@ -54,20 +60,20 @@ def message_pattern(message: str) -> str:
     parts, is_truncated = _constant_parts(message)
     escaped = (re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", part) for part in parts)
     rest = "(?s:.*)" if is_truncated else r"(?:\n(?s:.*))?"
-    return f"(?:{_VARIABLE})".join(escaped) + rest
+    return f"(?:{VARIABLE})".join(escaped) + rest
 
 
 def _constant_parts(message: str) -> tuple[list[str], bool]:
     """Return the text around the variable parts, and whether it is truncated."""
     line = message.partition("\n")[0]
-    parts = re.split(_VARIABLE, line[:_MAX_LINE_CHARS])
+    parts = re.split(VARIABLE, line[:MAX_LINE_CHARS])
     # Counted without the variable parts, so that their length does not move the cut.
     remaining = MAX_MESSAGE_CHARS
     for index, part in enumerate(parts):
         if len(part) >= remaining or index == _MAX_VARIABLES:
             return [*parts[:index], part[:remaining]], True
         remaining -= len(part)
-    return parts, len(line) > _MAX_LINE_CHARS
+    return parts, len(line) > MAX_LINE_CHARS
 
 
 def application_frames(stacktrace: str) -> list[tuple[str, str, int]]:
@@ -75,7 +81,7 @@ def application_frames(stacktrace: str) -> list[tuple[str, str, int]]:
 
     Of chained exceptions, the one that was raised last comes first.
     """
-    lines = [line[:_MAX_LINE_CHARS] for line in stacktrace.splitlines()]
+    lines = [line[:MAX_LINE_CHARS] for line in stacktrace.splitlines()]
     # Python prints the innermost frame last, and the other runtimes first.
     matches = list(filter(None, map(_PYTHON_FRAME.match, lines[-_MAX_STACK_LINES:])))[
         ::-1

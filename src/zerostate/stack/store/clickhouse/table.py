@@ -1,13 +1,15 @@
 """The `queries.backend` implementation for the ClickHouse span table."""
 
 import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import Any, Final, Self, TypeVar
 
+import pyarrow as pa
 from sqlglot import exp, select
 
+from zerostate.stack.store.analysis import SpanRange, TraceSize
 from zerostate.stack.store.call_metrics import CallMetrics, call_metrics
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import (
@@ -31,6 +33,9 @@ from zerostate.stack.store.clickhouse.views import Views
 from zerostate.stack.store.matching import MAX_OVERLAP_NS, deduplicate_and_sort
 from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
+    BackendSelection,
+    Dialect,
+    Measure,
     Summarise,
 )
 from zerostate.stack.store.records import (
@@ -76,6 +81,10 @@ class ClickHouseBackend:
     schema: Schema
     views: Views
     deadline_s: float = math.inf
+
+    @property
+    def dialect(self) -> Dialect:
+        return "clickhouse"
 
     @property
     def rollups(self) -> Rollups:
@@ -141,6 +150,26 @@ class ClickHouseBackend:
     ) -> dict[bytes, Trace]:
         """Summarise without caching, because other writers may extend a trace at any time."""
         return summarise(trace_ids)
+
+    def sizes(
+        self, trace_ids: Sequence[bytes], measure: Measure
+    ) -> dict[bytes, TraceSize]:
+        return measure(trace_ids)
+
+    def partial_results(
+        self,
+        spans: SpanRange,
+        _key: Hashable,
+        compute: Callable[[BackendSelection], pa.Table],
+        /,
+    ) -> Iterator[pa.Table]:
+        """Query growing windows, without caching: other writers may change any of them."""
+        oldest_ns, newest_ns = self._time_range()
+        last_ns, window_ns = min(spans.last_ns, newest_ns), _FIRST_WINDOW_NS * _GROWTH
+        while last_ns >= max(spans.first_ns, oldest_ns):
+            first_ns = max(spans.first_ns, last_ns - window_ns)
+            yield compute(self.select_range(first_ns, last_ns, spans.condition))
+            last_ns, window_ns = first_ns - 1, window_ns * _GROWTH
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         first, last = (prefix.ljust(32, digit) for digit in "0f")

@@ -1,12 +1,21 @@
 """The interface that a SQL backend implements for this package."""
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    Callable,
+    Collection,
+    Hashable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from types import MappingProxyType
-from typing import Any, Final, Protocol, Self, TypeAlias, runtime_checkable
+from typing import Any, Final, Literal, Protocol, Self, TypeAlias, runtime_checkable
 
 import pyarrow as pa
 from sqlglot import exp
 
+from zerostate.stack.store.analysis import SpanRange, TraceSize
 from zerostate.stack.store.call_metrics import CallMetrics
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.records import Operation, Trace, TraceQuery
@@ -64,6 +73,10 @@ Columns: TypeAlias = Mapping[str, Column]
 
 Summarise: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, Trace]]
 """A function that returns summary-only traces for those ids that are stored."""
+
+Measure: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, TraceSize]]
+
+Dialect: TypeAlias = Literal["duckdb", "clickhouse"]
 
 MAX_LOADED_SPANS: Final = 4_000_000
 """Maximum number of spans loaded for trace-level evaluation: about 300 MB."""
@@ -164,6 +177,10 @@ class BackendSnapshot(Protocol):
     `QueryDeadlineError` on timeout and `StoreUnavailableError` if the engine fails.
     """
 
+    @property
+    def dialect(self) -> Dialect:
+        """The engine, for statements that sqlglot cannot translate."""
+
     def with_deadline(self, deadline_s: float) -> Self:
         """Return this snapshot with a query deadline on the monotonic clock."""
 
@@ -203,6 +220,23 @@ class BackendSnapshot(Protocol):
         self, trace_ids: Sequence[bytes], summarise: Summarise
     ) -> dict[bytes, Trace]:
         """Return trace summaries, calling `summarise` for those that are not cached."""
+
+    def sizes(
+        self, trace_ids: Sequence[bytes], measure: Measure
+    ) -> dict[bytes, TraceSize]:
+        """Return trace sizes, calling `measure` for those that are not cached."""
+
+    def partial_results(
+        self,
+        spans: SpanRange,
+        key: Hashable,
+        compute: Callable[[BackendSelection], pa.Table],
+        /,
+    ) -> Iterator[pa.Table]:
+        """Yield the results of `compute` for disjoint parts of `spans`, newest first.
+
+        A result MAY come from an earlier call with the same condition and `key`.
+        """
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         """Return the lowest `limit` trace ids that start with the hex digits `prefix`."""

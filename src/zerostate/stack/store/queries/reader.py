@@ -11,6 +11,7 @@ from zerostate.stack.store.call_metrics import CallMetrics
 from zerostate.stack.store.cancellation import run_in_thread
 from zerostate.stack.store.outlines import SpanOutline
 from zerostate.stack.store.queries import links_and_dependencies
+from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.queries.backend import BackendSnapshot
 from zerostate.stack.store.queries.outlines import find_outline_table, find_outlines
 from zerostate.stack.store.queries.series import find_series
@@ -51,6 +52,8 @@ class SqlReader:
         self._threads = ThreadPoolExecutor(
             _QUERY_THREADS, thread_name_prefix="zerostate-query"
         )
+        self._analysis = SqlAnalysis(self._run)
+        """See `analysis.analysis_of`."""
 
     async def services(self) -> tuple[str, ...]:
         operations = await self._run(lambda snapshot: snapshot.operations())
@@ -138,6 +141,10 @@ class SqlReader:
                 snapshot, start_min_ns, start_max_ns
             )
         )
+
+    def invalidate(self) -> None:
+        """Discard cached diagnoses. Call this after deleting spans or log records."""
+        self._analysis.generation += 1
 
     def close(self) -> None:
         """Wait for queries in flight, then shut down the thread pool."""

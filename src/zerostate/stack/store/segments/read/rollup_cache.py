@@ -1,10 +1,14 @@
 """Per-segment rollups, loaded from the catalog or computed on demand."""
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import fields
+from itertools import accumulate
 from threading import Lock
 from typing import Final, TypeVar, final
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
+import numpy as np
 import pyarrow as pa
 
 from zerostate.errors import StoreCorruptError
@@ -12,6 +16,7 @@ from zerostate.stack.store.segments.engine import UnreadableError
 from zerostate.stack.store.segments.format.parquet import from_parquet
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.read.partial_cache import PartialCache
 from zerostate.stack.store.segments.rollups.rollup import Rollup
 from zerostate.stack.store.segments.rollups.rollup_codec import (
     EncodedRollups,
@@ -22,6 +27,11 @@ from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.write.catalog import Catalog, Resolution
 from zerostate.stack.store.service_identity import plain_names
 from zerostate.stack.store.span_metrics import MetricsQuery
+
+_DECODED_BYTES: Final = 24 * 10**6
+"""Memory for decoded rollups: those of about 20 million spans."""
+
+_SERIES_BYTES: Final = 400
 
 _Aggregate = TypeVar("_Aggregate")
 
@@ -39,7 +49,14 @@ class RollupCache:
     def __init__(self, catalog: Catalog, files: SegmentFiles) -> None:
         self._catalog: Final = catalog
         self._files: Final = files
+        self.partials: Final = PartialCache()
+        """Aggregates that are not in the catalog, and are computed on demand."""
         self._backfill_lock = Lock()
+        self._decoded = PartialCache(_DECODED_BYTES)
+        self._decode_locks: dict[Resolution, Lock] = {
+            "whole": Lock(),
+            "minutes": Lock(),
+        }
         self._memtable_spans: WeakKeyDictionary[Segment, Rollup] = WeakKeyDictionary()
         self._memtable_calls: WeakKeyDictionary[Segment, ServiceGraph] = (
             WeakKeyDictionary()
@@ -61,11 +78,16 @@ class RollupCache:
             for name in [None] if present is None else present:
                 yield from self._catalog.rollups(column, numbers, name)
 
-        stored = {segment.number for segment in relevant if segment.table is None}
+        on_disk = {each.number: each for each in relevant if each.table is None}
+        stored = set(on_disk)
         rollups = []
         for column, numbers in _columns(relevant, query):
-            for number, data in select(column, numbers):
-                rollups.append(decode_rollup(data))
+            for number, rollup in (
+                self._of_all_services(column, [on_disk[n] for n in numbers])
+                if names is None
+                else ((n, decode_rollup(data)) for n, data in select(column, numbers))
+            ):
+                rollups.append(rollup)
                 stored.discard(number)
 
         def read(number: int) -> list[Rollup]:
@@ -75,6 +97,27 @@ class RollupCache:
             relevant, stored, self._memtable_spans, Rollup.of_spans, read
         )
         return rollups
+
+    def _of_all_services(
+        self, column: Resolution, segments: Sequence[Segment]
+    ) -> list[tuple[int, Rollup]]:
+        rollups, missing, parts = [], {}, defaultdict(list)
+        # The requests of one view arrive together and need the same rollups.
+        with self._decode_locks[column]:
+            for segment in segments:
+                if entry := self._decoded.get((column, ref(segment))):
+                    rollups.append((segment.number, entry[1]))
+                else:
+                    missing[segment.number] = segment
+            for number, data in self._catalog.rollups(column, list(missing), None):
+                parts[number].append(decode_rollup(data))
+            while parts:
+                number, services = parts.popitem()
+                segment, (rollup, size_bytes) = missing[number], _joined(services)
+                self._decoded.put((column, ref(segment)), [segment], rollup, size_bytes)
+                rollups.append((number, rollup))
+        # In a fixed order, which decides ties for the slowest span.
+        return sorted(rollups, key=lambda pair: pair[0])
 
     def calls(
         self, segments: Sequence[Segment], query: MetricsQuery
@@ -149,6 +192,19 @@ def _columns(
             )
             numbers["whole" if is_single_step else "minutes"].append(segment.number)
     yield from numbers.items()
+
+
+def _joined(parts: Sequence[Rollup]) -> tuple[Rollup, int]:
+    """Concatenate the rollups of different services; also return the size in bytes."""
+    series = tuple(key for part in parts for key in part.series)
+    offsets = accumulate((len(part.series) for part in parts), initial=0)
+    indices = [p.series_index + at for p, at in zip(parts, offsets, strict=False)]
+    columns = [np.concatenate(indices)] + [
+        np.concatenate([getattr(part, field.name) for part in parts])
+        for field in fields(Rollup)[2:]
+    ]
+    size_bytes = sum(column.nbytes for column in columns) + len(series) * _SERIES_BYTES
+    return Rollup(series, *columns), size_bytes
 
 
 def _services(segment: Segment) -> set[str]:

@@ -1,7 +1,15 @@
 """The query backend of the embedded store: an immutable snapshot of its segments."""
 
 import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    Callable,
+    Collection,
+    Hashable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from typing import Any, Final, Self
@@ -10,6 +18,7 @@ import numpy as np
 import pyarrow as pa
 from sqlglot import exp, select
 
+from zerostate.stack.store.analysis import SpanRange, TraceSize
 from zerostate.stack.store.call_metrics import CallMetrics, EdgePart, call_metrics
 from zerostate.stack.store.cancellation import check_deadline
 from zerostate.stack.store.matching import overlapping
@@ -17,7 +26,10 @@ from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
     NO_COLUMNS,
     SPANS,
+    BackendSelection,
     Columns,
+    Dialect,
+    Measure,
     Summarise,
     TooManySpansError,
     empty_spans_table,
@@ -200,6 +212,7 @@ class Snapshot:
     deadline_s: float = math.inf
     summary_cache: SummaryCache = field(default_factory=SummaryCache)
     segment_cache: SegmentCache = field(default_factory=SegmentCache)
+    dialect: Dialect = "duckdb"
 
     def with_deadline(self, deadline_s: float) -> Self:
         return replace(self, deadline_s=deadline_s)
@@ -271,6 +284,28 @@ class Snapshot:
     ) -> dict[bytes, Trace]:
         return self.summary_cache.summaries(
             trace_ids, self._segments_containing, summarise
+        )
+
+    def sizes(
+        self, trace_ids: Sequence[bytes], measure: Measure
+    ) -> dict[bytes, TraceSize]:
+        return self.rollups.partials.of_traces(trace_ids, self.segments, measure)
+
+    def partial_results(
+        self,
+        spans: SpanRange,
+        key: Hashable,
+        compute: Callable[[BackendSelection], pa.Table],
+    ) -> Iterator[pa.Table]:
+        conditions, files = (
+            Conditions(spans.query(1), spans.condition),
+            self.engine.files,
+        )
+        return self.rollups.partials.tables(
+            (key, spans.condition),
+            spans,
+            filter(conditions.may_match, self.segments),
+            lambda batch: compute(self._spans(batch, conditions.over(batch, files))),
         )
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:

@@ -1,0 +1,172 @@
+"""The queries behind findings and error groups, which a live view repeats every few seconds."""
+
+import asyncio
+import statistics
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple, Protocol, TypeAlias, cast, final
+
+import pyarrow as pa
+
+from zerostate.stack.store.contract import Reader
+from zerostate.stack.store.failure_shapes import failed_traces_of
+from zerostate.stack.store.matching import all_of
+from zerostate.stack.store.records import SeriesQuery, Trace, TraceQuery
+from zerostate.stack.traceql.syntax import (
+    Expression,
+    Field,
+    Filter,
+    Intrinsic,
+    MetricsFunction,
+    Series,
+    Type,
+    Unary,
+)
+from zerostate.units import NS_PER_S
+
+_MAX_FAILED_SPANS: Final = 10_000
+"""Maximum number of failed spans that `PlainAnalysis` loads."""
+
+_STEPS: Final = 12
+_COUNT: Final = MetricsFunction("count_over_time", None, (), ())
+_MEDIAN: Final = MetricsFunction(
+    "quantile_over_time", Field(Intrinsic.DURATION), (0.5,), ()
+)
+
+
+class SpanRange(NamedTuple):
+    """The spans that match a condition and start in an inclusive range."""
+
+    condition: Expression | None
+    first_ns: int
+    last_ns: int
+
+    def query(self, limit: int) -> TraceQuery:
+        return TraceQuery(
+            traceql=Filter(self.condition),
+            start_min_ns=self.first_ns,
+            start_max_ns=self.last_ns,
+            limit=limit,
+        )
+
+
+class TraceSize(NamedTuple):
+    """Totals of a trace, which change when it gains a span or a more complete copy of one."""
+
+    span_count: int
+    total_ns: float
+
+
+class Population(NamedTuple):
+    """Spans, by sampling weight. The median is within about 1 %."""
+
+    weight: float = 0
+    median_ns: int = 0
+    mean_start_ns: float = 0
+
+
+FailedTraces: TypeAlias = tuple[pa.Table, bool]
+"""A table of `failure_shapes.SCHEMA`, newest first, and whether older traces may be missing."""
+
+
+class Analysis(Protocol):
+    @property
+    def generation(self) -> int:
+        """A number that changes when data is deleted on request."""
+
+    async def newest_traces(self, spans: SpanRange, limit: int) -> list[bytes]:
+        """Return the ids of the newest traces that have one of `spans`."""
+
+    async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
+        """Return the sizes of the stored traces among `trace_ids`."""
+
+    async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+        """Load the stored traces among `trace_ids`."""
+
+    async def failed_traces(
+        self, spans: SpanRange, limit: int, timeout_s: float
+    ) -> FailedTraces:
+        """Return the shapes of the traces of `spans`, which must select only failed spans."""
+
+    async def split(
+        self, spans: SpanRange, by: Expression
+    ) -> tuple[Population, Population]:
+        """Return the spans that match `by` and those that do not; both empty on timeout."""
+
+
+def analysis_of(reader: Reader) -> Analysis:
+    """Return the incremental implementation of a built-in store, or a `PlainAnalysis`."""
+    return cast("Analysis", getattr(reader, "_analysis", None) or PlainAnalysis(reader))
+
+
+@final
+class PlainAnalysis:
+    """The reference implementation, for any `Reader`."""
+
+    generation: Final = 0
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+
+    async def newest_traces(self, spans: SpanRange, limit: int) -> list[bytes]:
+        query = replace(spans.query(limit), summarised=True)
+        return [trace.trace_id for trace in await self._reader.find_traces(query)]
+
+    async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
+        return {
+            key: TraceSize(
+                len(trace.spans), sum(row.span.duration_ns for row in trace.spans)
+            )
+            for key, trace in (await self._reader.outlined_traces(trace_ids)).items()
+        }
+
+    async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+        return {
+            key: trace for key in trace_ids if (trace := await self._reader.trace(key))
+        }
+
+    async def failed_traces(
+        self, spans: SpanRange, limit: int, timeout_s: float
+    ) -> FailedTraces:
+        query = replace(spans.query(_MAX_FAILED_SPANS), timeout_s=timeout_s)
+        page = await self._reader.find_spans(query)
+        table = await asyncio.to_thread(failed_traces_of, page.spans)
+        is_full = len(page.spans) == query.limit or len(table) > limit
+        return table[:limit], is_full or page.is_partial
+
+    async def split(
+        self, spans: SpanRange, by: Expression
+    ) -> tuple[Population, Population]:
+        return (
+            await self._population(spans, by),
+            await self._population(spans, Unary("!", by, Type.BOOLEAN)),
+        )
+
+    async def _population(self, spans: SpanRange, condition: Expression) -> Population:
+        length_ns = spans.last_ns + 1 - spans.first_ns
+        step_ns = -(-length_ns // _STEPS)
+        results = []
+        for function, width_ns in ((_MEDIAN, length_ns), (_COUNT, step_ns)):
+            page = await self._reader.series(
+                SeriesQuery(
+                    metrics=Series(
+                        Filter(all_of(spans.condition, condition)), function
+                    ),
+                    start_ns=spans.first_ns,
+                    end_ns=spans.last_ns + 1,
+                    step_ns=width_ns,
+                    extrapolate=True,
+                )
+            )
+            if page.is_partial or not page.series:
+                return Population()
+            results.append([value or 0 for value in page.series[0].values])
+        [median_s], counts = results
+        if not any(counts):
+            return Population()
+        mean_step = statistics.fmean(range(len(counts)), counts) + 0.5
+        return Population(
+            sum(counts),
+            round(median_s * NS_PER_S),
+            spans.first_ns + mean_step * step_ns,
+        )

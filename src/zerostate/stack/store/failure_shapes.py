@@ -1,0 +1,106 @@
+"""Shapes of failed traces: hashes that are equal for traces that failed in the same way.
+
+A trace's shape is the sum of the distinct hashes of its failed spans, so the shapes of the
+parts of a trace add up to a shape of the whole. Each level refines the one before it:
+
+- ``by_operation``: service, operation, kind, callee, status code and exception type.
+- ``by_frames``: also the service's version and the frames of the stack trace.
+- ``by_message``: also the message and the URL of a call, without their variable parts.
+
+Hashes are comparable only within one backend and process.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import pyarrow as pa
+
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store.records import StoredSpan
+from zerostate.stack.store.sampling_weight import weight_of
+from zerostate.stack.store.service_identity import NAMESPACE_KEY
+from zerostate.trace_analysis.calls import first_text
+from zerostate.trace_analysis.error_fingerprint import FRAME_LINE, normalise_message
+
+LEVELS: Final = ("by_operation", "by_frames", "by_message")
+
+SCHEMA: Final = pa.schema(
+    {
+        "trace_id": pa.binary(),
+        "last_ns": pa.uint64(),
+        "weight": pa.float64(),
+        **dict.fromkeys(LEVELS, pa.int64()),
+    }
+)
+"""One row per trace, with the latest start and the largest weight of its failed spans."""
+
+HASH_RANGE: Final = 2**40
+"""Small enough that the sum over millions of spans does not overflow."""
+
+STATUS_KEYS: Final = (
+    "http.response.status_code",
+    "http.status_code",
+    "rpc.grpc.status_code",
+)
+CALLEE_KEYS: Final = ("service.peer.name", "peer.service", "server.address")
+URL_KEYS: Final = ("url.full", "http.url")
+URL_ORIGIN: Final = "^[a-z]+://[^/?#]*"
+VERSION_KEY: Final = "service.version"
+
+
+def merge_failed_traces(parts: Sequence[pa.Table]) -> pa.Table:
+    """Combine tables that may hold parts of the same traces, and sort them newest first."""
+    totals = [("last_ns", "max"), ("weight", "max"), *((n, "sum") for n in LEVELS)]
+    table = pa.concat_tables([SCHEMA.empty_table(), *parts])
+    table = table.group_by("trace_id", use_threads=False).aggregate(totals)
+    table = table.select(["trace_id", *map("_".join, totals)])
+    return table.rename_columns(SCHEMA.names).sort_by([("last_ns", "descending")])
+
+
+def failed_traces_of(failed: Iterable[StoredSpan]) -> pa.Table:
+    """Return the shapes of the traces of failed spans. This is the reference implementation."""
+    traces = defaultdict(list)
+    for row in failed:
+        traces[row.span.trace_id].append(row)
+    records = [
+        (
+            trace_id,
+            max(row.span.start_ns for row in rows),
+            max(weight_of(row.span.trace_state) for row in rows),
+            *(sum(set(level)) for level in zip(*map(_hashes, rows), strict=True)),
+        )
+        for trace_id, rows in traces.items()
+    ]
+    named = [dict(zip(SCHEMA.names, record, strict=True)) for record in records]
+    return merge_failed_traces([pa.Table.from_pylist(named, SCHEMA)])
+
+
+def _hashes(row: StoredSpan) -> list[int]:
+    span, attributes = row.span, dict(row.span.attributes)
+    resource = dict(row.origin.resource.attributes)
+    events = [event.attributes for event in span.events if event.name == "exception"]
+    exception = dict(events[-1] if events else ())
+    call = attributes if span.kind == SpanKind.CLIENT else {}
+    url = first_text(call, *URL_KEYS).partition("?")[0]
+    by_operation = (
+        row.origin.service_name,
+        first_text(resource, NAMESPACE_KEY),
+        normalise_message(span.name),
+        span.kind,
+        not span.parent_span_id,
+        first_text(call, *CALLEE_KEYS),
+        *re.findall(URL_ORIGIN, url),
+        first_text(attributes, *STATUS_KEYS),
+        first_text(exception, "exception.type") or first_text(attributes, "error.type"),
+    )
+    stacktrace = first_text(exception, "exception.stacktrace")
+    by_frames = (
+        by_operation,
+        first_text(resource, VERSION_KEY),
+        *re.findall(FRAME_LINE, stacktrace),
+    )
+    message = first_text(exception, "exception.message") or span.status.message
+    by_message = by_frames, normalise_message(message), normalise_message(url)
+    return [hash(level) % HASH_RANGE for level in (by_operation, by_frames, by_message)]

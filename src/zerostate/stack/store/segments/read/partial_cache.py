@@ -1,0 +1,149 @@
+"""A cache of results that depend only on a few immutable segments.
+
+An entry is valid while its segments are stored. Sealing, compaction and deletion create
+new segments and late spans arrive in new ones, so nothing has to be invalidated.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import islice, takewhile
+from threading import Lock
+from typing import Any, Final, NamedTuple, TypeVar, final
+from weakref import ref
+
+import numpy as np
+import pyarrow as pa
+
+from zerostate.stack.store.analysis import SpanRange
+from zerostate.stack.store.segments.format.segment import Segment
+
+MAX_CACHED_BYTES: Final = 48 * 10**6
+
+_ENTRY_BYTES: Final = 1_000
+"""Overhead of an entry and its key."""
+
+_BATCH_SEGMENTS: Final = 8
+"""Segments per query. Planning a query costs as much as scanning a segment, but an entire
+batch is queried again when one of its segments leaves the range."""
+
+_Value = TypeVar("_Value")
+
+
+class _Entry(NamedTuple):
+    segments: tuple[ref[Segment], ...]
+    value: Any
+    size_bytes: int
+
+
+@final
+class PartialCache:
+    """An LRU cache. Thread-safe; concurrent misses may repeat a computation."""
+
+    def __init__(self, max_bytes: int = MAX_CACHED_BYTES) -> None:
+        self._free_bytes = max_bytes
+        self._entries: OrderedDict[Hashable, _Entry] = OrderedDict()
+        self._lock = Lock()
+        self._has_orphans = False
+
+    def get(self, key: Hashable) -> tuple[list[Segment | None], Any] | None:
+        """Return an entry's value, and its segments, with None for those that are gone."""
+        with self._lock:
+            if (entry := self._entries.get(key)) is None:
+                return None
+            self._entries.move_to_end(key)
+        return [segment() for segment in entry.segments], entry.value
+
+    def put(
+        self, key: Hashable, segments: Iterable[Segment], value: object, size_bytes: int
+    ) -> None:
+        references = tuple(ref(segment, self._on_orphan) for segment in segments)
+        entry = _Entry(references, value, size_bytes + _ENTRY_BYTES)
+        with self._lock:
+            stale = {key} if key in self._entries else set()
+            if self._has_orphans:
+                self._has_orphans = False
+                stale.update(
+                    each
+                    for each, old in self._entries.items()
+                    if not all(segment() for segment in old.segments)
+                )
+            self._free_bytes += sum(self._entries.pop(k).size_bytes for k in stale)
+            self._entries[key] = entry
+            self._free_bytes -= entry.size_bytes
+            while self._free_bytes < 0:
+                self._free_bytes += self._entries.popitem(last=False)[1].size_bytes
+
+    def _on_orphan(self, _reference: ref[Segment]) -> None:
+        self._has_orphans = True
+
+    def tables(
+        self,
+        key: Hashable,
+        spans: SpanRange,
+        segments: Iterable[Segment],
+        compute: Callable[[tuple[Segment, ...]], pa.Table],
+    ) -> Iterator[pa.Table]:
+        """Yield results that cover each of `segments` once, newest first.
+
+        Only the results of segments that are entirely inside the range are cached.
+        """
+        pending = dict.fromkeys(sorted(segments, key=lambda each: -each.last_start_ns))
+        # Hashed once, because it holds the syntax tree of a condition.
+        name = frozenset([key])
+
+        def is_inside(segment: Segment) -> bool:
+            return (
+                spans.first_ns <= segment.first_start_ns
+                and segment.last_start_ns <= spans.last_ns
+            )
+
+        def cached(first: Segment) -> tuple[list[Any], pa.Table] | None:
+            entry = self.get((name, ref(first)))
+            is_valid = entry and all(
+                s and s in pending and is_inside(s) for s in entry[0]
+            )
+            return entry if is_valid else None
+
+        def can_join(first: Segment, segment: Segment) -> bool:
+            kinds = {(is_inside(each), each.table is None) for each in (first, segment)}
+            return len(kinds) == 1 and not cached(segment)
+
+        # A caller that needs only the newest results stops after one file.
+        size = 1
+        while pending:
+            first = next(iter(pending))
+            if (entry := cached(first)) is None:
+                following = islice(pending, 1, size if first.table is None else None)
+                batch = [first, *takewhile(partial(can_join, first), following)]
+                entry = batch, compute(tuple(batch))
+                if is_inside(first):
+                    self.put((name, ref(first)), *entry, entry[1].nbytes)
+            if first.table is None:
+                size = _BATCH_SEGMENTS
+            for segment in entry[0]:
+                del pending[segment]
+            yield entry[1]
+
+    def of_traces(
+        self,
+        trace_ids: Sequence[bytes],
+        segments: Sequence[Segment],
+        compute: Callable[[Sequence[bytes]], dict[bytes, _Value]],
+    ) -> dict[bytes, _Value]:
+        """Return a small value per stored trace, computed again if its segments change."""
+        # Unlike `trace_fingerprints`, in the order of the ids.
+        numbers = np.frombuffer(b"".join(trace_ids), ">u4")[3::4].astype(np.uint32)
+        containing: dict[bytes, list[Segment]] = {key: [] for key in trace_ids}
+        for segment in segments:
+            for index in segment.may_contain_traces(numbers).nonzero()[0].tolist():
+                containing[trace_ids[index]].append(segment)
+        values = {
+            key: entry[1]
+            for key, own in containing.items()
+            if (entry := self.get(key)) and entry[0] == own
+        }
+        new = compute([key for key in containing if key not in values])
+        for key, value in new.items():
+            self.put(key, containing[key], value, 0)
+        return values | new

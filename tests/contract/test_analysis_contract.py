@@ -1,0 +1,116 @@
+"""Every backend's `Analysis` groups and measures spans in the same way."""
+
+from collections import defaultdict
+from dataclasses import replace
+
+import pytest
+
+from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.api.native.trace_sample import condition_of
+from zerostate.stack.otlp import Event, SpanKind
+from zerostate.stack.store.analysis import SpanRange, analysis_of
+from zerostate.stack.store.failure_shapes import LEVELS
+
+_END_NS = T0_NS + 3600 * 10**9
+_STACKS = (
+    'Traceback\n  File "/app/a.py", line 3, in {0}\n    x()\nKeyError: {1}',
+    "java.lang.Error: {1}\n\tat shop.Cart.{0}(Cart.java:3)",
+    "/app/a.rb:3:in '{0}': {1} (KeyError)",
+    "goroutine {1}:\nmain.f({1})\n\t/app/{0}.go:3 +0x1d",
+)
+
+
+def _failed(number, message, stack=""):
+    exception = {
+        "exception.type": "KeyError",
+        "exception.message": message,
+        "exception.stacktrace": stack,
+    }
+    events = (Event(T0_NS, "exception", tuple(exception.items())),)
+    return span(number, 1, "pay", start_ms=number, error=True, events=events)
+
+
+def _call(number, url, status):
+    attributes = {"url.full": url, "http.response.status_code": status}
+    return span(
+        number,
+        1,
+        "GET",
+        start_ms=number,
+        error=True,
+        kind=SpanKind.CLIENT,
+        attributes=tuple(attributes.items()),
+    )
+
+
+def _partition(table, level):
+    groups = defaultdict(list)
+    for row in table.to_pylist():
+        groups[row[level]].append(int.from_bytes(row["trace_id"]))
+    return sorted(map(sorted, groups.values()))
+
+
+def test_shapes_ignore_only_the_variable_parts_of_failures(query_store):
+    spans = [
+        _failed(1, "order 17 is late\nfirst"),
+        _failed(2, "order a3f is late\nsecond"),
+        _failed(3, "no stock"),
+        _call(4, "http://a:1/orders/1?q=x", 404),
+        _call(5, "http://a:1/orders/2?r=y", 404),
+        _call(6, "http://a:1/users/2", 404),
+        _call(7, "http://a:2/orders/2", 404),
+        _call(8, "http://a:1/orders/2", 500),
+        span(9, 1, "pay"),
+    ]
+    for at, stack in zip(range(10, 50, 10), _STACKS, strict=True):
+        spans += (
+            _failed(at + n, "late", stack.format(function, n))
+            for n, function in enumerate(("pay", "pay", "ship"))
+        )
+    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
+
+    async def query(reader):
+        analysis = analysis_of(reader)
+        return [await analysis.failed_traces(failed, n, 30) for n in (100, 2)]
+
+    (table, is_truncated), newest = query_store(
+        [batch(of_service("shop", *spans))], query
+    )
+
+    stacks = [ids for at in range(10, 50, 10) for ids in ([at, at + 1], [at + 2])]
+    thrown = [1, 2, 3, *(number for ids in stacks for number in ids)]
+    assert [_partition(table, level) for level in LEVELS] == [
+        [thrown, [4, 5, 6], [7], [8]],
+        [[1, 2, 3], [4, 5, 6], [7], [8], *stacks],
+        [[1, 2], [3], [4, 5], [6], [7], [8], *stacks],
+    ]
+    assert (is_truncated, newest) == (False, (table[:2], True))
+    assert table["last_ns"][0].as_py() == T0_NS + 42 * 10**6
+
+
+def test_split_weighs_sampled_spans_and_counts_copies_once(query_store):
+    slow = [
+        replace(
+            span(n, 1, "a", start_ms=3_000_000, duration_ms=n), trace_state="ot=th:8"
+        )
+        for n in (200, 300, 900)
+    ]
+    fast = [span(n, 1, "b", duration_ms=n) for n in (1, 2, 3)]
+    spans = SpanRange(None, T0_NS, _END_NS)
+
+    async def query(reader):
+        analysis = analysis_of(reader)
+        ids = await analysis.newest_traces(spans, 3)
+        return (
+            await analysis.split(spans, condition_of('name = "a"')),
+            await analysis.sizes([*ids, b"x" * 16]),
+        )
+
+    (late, early), sizes = query_store(
+        [batch(of_service("shop", *slow, *fast, fast[0]))], query
+    )
+
+    assert late[:2] == pytest.approx((6, 300 * 10**6))
+    assert early[:2] == pytest.approx((3, 2 * 10**6))
+    assert early.mean_start_ns < late.mean_start_ns
+    assert sizes == {each.trace_id: (1, each.duration_ns) for each in slow}
