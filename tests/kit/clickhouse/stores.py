@@ -30,7 +30,11 @@ def refresh(store):
 
 @asynccontextmanager
 async def open_with_views(address, *, is_sharded):
-    """Yield a writer and a reader. Every other write is followed by a refresh."""
+    """Yield a writer and a reader. A refresh follows writes 1, 3, 5, 7, 15, 31 and so on.
+
+    ClickHouse takes half a second of CPU time to analyse the statement that refreshes
+    the service graph, however few spans there are.
+    """
     from zerostate.stack.store.clickhouse.store import ClickHouseStore
 
     if is_sharded:
@@ -40,7 +44,8 @@ async def open_with_views(address, *, is_sharded):
     async def write(batch):
         await store.write(batch)
         batches.append(batch)
-        if len(batches) % 2:
+        count = len(batches)
+        if count == 5 or (count + 1).bit_count() == 1:
             refresh(store)
 
     try:
