@@ -58,6 +58,7 @@ _INSERT_SETTINGS: Final = _WRITE_SETTINGS | {
     "async_insert": 1,
     "wait_for_async_insert": 1,
 }
+_CONDITION_CACHE: Final = "use_query_condition_cache"
 _ARROW_STRINGS: Final = "output_format_arrow_string_as_string"
 
 # The library also logs every exception that it raises, with a traceback.
@@ -103,6 +104,12 @@ class Client:
                 autogenerate_session_id=False,
                 show_clickhouse_errors="scrub",
             )
+
+    @property
+    def caches_conditions(self) -> bool:
+        """Whether the user's profile prevents disabling the query condition cache."""
+        setting = self._client.server_settings.get(_CONDITION_CACHE)
+        return bool(setting and setting.readonly and setting.value != "0")
 
     def rows(self, query: str, deadline_s: float = math.inf) -> list[tuple[Any, ...]]:
         """Run `query` and return its rows, with `ID_COLUMNS` as bytes.
@@ -202,9 +209,9 @@ def _settings(deadline_s: float) -> dict[str, object]:
         "max_execution_time": timeout_s,
         # Consecutive queries read the same replicas, whose lag may differ.
         "load_balancing": "nearest_hostname",
-        # In ClickHouse 26.5, this cache confuses conditions that differ only in the
-        # subquery of GLOBAL IN, and so skips matching rows.
-        "use_query_condition_cache": 0,
+        # After an index has excluded granules for one subquery of GLOBAL IN, ClickHouse
+        # 26.5 skips them for other subqueries too.
+        _CONDITION_CACHE: 0,
     }
 
 

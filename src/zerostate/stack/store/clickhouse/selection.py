@@ -100,10 +100,12 @@ class ClickHouseSelection:
     def complete_traces(self, columns: Columns) -> pa.Table:
         condition = to_clickhouse_sql(self.condition)
         table = self.schema.table(TRACES)
-        trace_ids = f"SELECT TraceId FROM {table} WHERE {condition}"  # noqa: S608  # our names
+        # No index applies to the hash, so nothing wrong is cached; see `client._settings`.
+        key = "cityHash64(TraceId)" if self.client.caches_conditions else "TraceId"
+        trace_ids = f"SELECT {key} FROM {table} WHERE {condition}"  # noqa: S608  # our names
         spans = self._spans(columns, self._trace_window, f", {condition} AS {MATCHED}")
         statement = (
-            f"{spans} AND TraceId GLOBAL IN ({trace_ids}) LIMIT {MAX_LOADED_SPANS + 1}"
+            f"{spans} AND {key} GLOBAL IN ({trace_ids}) LIMIT {MAX_LOADED_SPANS + 1}"
         )
         result = check_size(
             self.client.table(
