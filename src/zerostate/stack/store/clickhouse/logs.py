@@ -24,7 +24,8 @@ from zerostate.stack.store.clickhouse.schema import (
     LOGS,
     MaxAge,
     Schema,
-    create_logs_table,
+    create_tables,
+    log_statements,
 )
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
@@ -71,7 +72,7 @@ class LogsTable:
         """Wrap the logs table. `keep_s` is its TTL if it has to be created."""
         self._client = client
         self._table = schema.table(LOGS)
-        self._database = schema.database
+        self._schema = schema
         self._keep_s = keep_s
         self._max_age = MaxAge(client, schema.database, LOGS)
         self._present: frozenset[str] = frozenset()
@@ -156,7 +157,7 @@ class LogsTable:
     def _columns(self) -> frozenset[str]:
         """Return the table's column names, or an empty set if it does not exist."""
         if not self._present:
-            in_database = exp.column("database").eq(self._database)
+            in_database = exp.column("database").eq(self._schema.database)
             names = (
                 exp.select("name")
                 .from_("system.columns")
@@ -181,7 +182,7 @@ class LogsTable:
         if not decoded:
             return outcomes_of(outcomes)
         if not self._columns():
-            create_logs_table(self._client, self._database, self._keep_s)
+            create_tables(self._client, self._schema, log_statements, self._keep_s)
         columns = LogColumns.join(decoded)
         min_ns = min_start_ns(self._max_age.seconds())
         self._client.insert(self._table, log_rows(columns, self._columns(), min_ns))

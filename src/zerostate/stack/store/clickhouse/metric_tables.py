@@ -17,14 +17,13 @@ from zerostate.stack.otlp.metric_points import (
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.insert import EXPIRED, min_start_ns
-from zerostate.stack.store.clickhouse.layout import Layout
 from zerostate.stack.store.clickhouse.metric_schema import (
     COLUMNS,
     metric_rows,
     metric_statements,
     table_name,
 )
-from zerostate.stack.store.clickhouse.schema import MaxAge, Schema
+from zerostate.stack.store.clickhouse.schema import MaxAge, Schema, create_tables
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.store.metrics.contract import (
     EXEMPLARS,
@@ -232,9 +231,7 @@ class MetricTables:
     def _insert(self, bodies: list[bytes]) -> Sequence[Outcome]:
         """Insert into each table in turn. Queries ignore the duplicates of a retry."""
         if len(self._types()) < len(COLUMNS):
-            layout = Layout(self._schema.database)
-            for statement in metric_statements(layout, self._keep_s):
-                self._client.run(statement)
+            create_tables(self._client, self._schema, metric_statements, self._keep_s)
         oldest_ns = {
             metric_type: min_start_ns(max_age.seconds())
             for metric_type, max_age in self._max_ages.items()

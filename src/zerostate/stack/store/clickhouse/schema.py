@@ -7,7 +7,7 @@ created here have one more column, so that their TTL counts from the insert.
 
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic
@@ -115,7 +115,12 @@ class Schema:
     database: str
     columns: frozenset[str]
     has_times: bool
-    is_distributed: bool = False
+    cluster: str = ""
+    """The cluster of the span table, if it is Distributed."""
+
+    @property
+    def is_distributed(self) -> bool:
+        return bool(self.cluster)
 
     def table(self, name: str) -> str:
         """Return the qualified name of a table, for use in SQL."""
@@ -182,10 +187,27 @@ class MaxAge:
         return self._max_age_s
 
 
-def create_logs_table(client: Client, database: str, keep_s: float) -> None:
-    """Create the logs table with a TTL of `keep_s`, unless it exists."""
-    for statement in log_statements(Layout(database), keep_s):
-        client.run(statement)
+def create_tables(
+    client: Client,
+    schema: Schema,
+    statements: Callable[[Layout, float], Iterator[str]],
+    keep_s: float,
+) -> None:
+    """Create missing tables with a TTL of `keep_s`, on the cluster of the span table.
+
+    Raises:
+        StoreUnavailableError: A statement failed.
+    """
+    try:
+        for statement in statements(Layout(schema.database, schema.cluster), keep_s):
+            client.run(statement)
+    except StoreUnavailableError as error:
+        if not schema.cluster:
+            raise
+        raise StoreUnavailableError(
+            f"cannot create tables on the cluster {schema.cluster} ({error}); apply the "
+            "DDL that `python -m zerostate.stack.store.clickhouse.cluster` prints"
+        ) from error
 
 
 def log_statements(layout: Layout, keep_s: float) -> Iterator[str]:

@@ -93,8 +93,8 @@ class ClickHouseStore:
         client = Client(address)
         try:
             schema = prepare(client, address.database, keep_s)
-            is_distributed = bool(engine_of(client, address.database, TRACES).cluster)
-            store = cls(client, replace(schema, is_distributed=is_distributed), keep_s)
+            cluster = engine_of(client, address.database, TRACES).cluster
+            store = cls(client, replace(schema, cluster=cluster), keep_s)
             store.views.inspect()
             if create_views:
                 store.maintenance.create_views()

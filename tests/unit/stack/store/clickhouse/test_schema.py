@@ -5,7 +5,8 @@ from zerostate.stack.store.clickhouse.rows import span_columns
 from zerostate.stack.store.clickhouse.schema import (
     ATTRIBUTES,
     TRACES,
-    create_logs_table,
+    create_tables,
+    log_statements,
     prepare,
 )
 
@@ -47,9 +48,9 @@ def test_existing_table_is_not_altered():
 def test_new_tables_use_retention_as_ttl(keep_s, ttl):
     client = FakeClient({})
 
-    prepare(client, "traces", keep_s)
+    schema = prepare(client, "traces", keep_s)
 
-    create_logs_table(client, "traces", keep_s)
+    create_tables(client, schema, log_statements, keep_s)
 
     _database, *tables, _view, logs = client.statements
     tables.append(logs)
