@@ -8,14 +8,20 @@ from math import inf
 
 import pytest
 
+from kit.clickhouse.server import CLUSTER
 from kit.clickhouse.stores import create_shards, execute, refresh
+from kit.stack.shop import shop_logs, shop_metrics
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import MemoryStore, MetricsQuery, SeriesQuery, TraceQuery
 from zerostate.stack.store.clickhouse import listings, minutes, rollups
 from zerostate.stack.store.clickhouse.client import Client
+from zerostate.stack.store.clickhouse.layout import Layout
+from zerostate.stack.store.clickhouse.schema import engine_of, span_statements
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
+from zerostate.stack.store.logs import LogQuery
+from zerostate.stack.store.omissions import collect_omissions
 from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.stack.traceql import parse
 
@@ -153,6 +159,25 @@ def test_large_range_combines_rollups_with_new_spans(connect, run, monkeypatch):
     assert run(overview(store.reader)) == expected(run, CALLS + late)
 
 
+@slow
+def test_rollup_lag_is_reported_until_the_refresh(connect, run, monkeypatch):
+    monkeypatch.setattr(minutes, "MAX_EXACT_ROWS", 0)
+    store = connect()
+    run(write(store, call(1)))
+    refresh(store)
+    run(write(store, call(2)))
+
+    def count():
+        with collect_omissions() as omissions:
+            rows = asyncio.run(store.reader.operation_metrics(MetricsQuery()))
+        return sum(row.durations.span_count for row in rows), [*omissions.values()]
+
+    lag = "results are partial: 2 recent or late span(s) are not aggregated yet"
+    assert count() == (2, [lag])
+    refresh(store)
+    assert count() == (4, [])
+
+
 @pytest.mark.parametrize("create_views", [True, pytest.param(False, marks=slow)])
 def test_copies_from_different_stacks_count_once(connect, run, create_views):
     first, second = (connect(create_views=create_views) for _ in range(2))
@@ -193,6 +218,39 @@ def test_read_only_user_can_query(connect, run, create_views):
     assert len(run(store.reader.outlines(trace_id(1)))) == 2
     with pytest.raises(StoreUnavailableError, match="readonly"):
         run(write(store, call(9)))
+
+
+def test_structural_searches_of_read_only_user_are_independent(address, connect, run):
+    writer = connect(create_views=False)
+    execute(address, f"SYSTEM STOP MERGES {address.database}.otel_traces")
+    run(write(writer, [*call(1), *call(2), *call(3)]))
+    reader = connect("reader", create_views=False).reader
+
+    def search(number):
+        text = f'{{ span.key{number} = "value" }} | count() > 0'
+        query = TraceQuery(traceql=parse(text).root)
+        return [trace.trace_id for trace in run(reader.find_traces(query))]
+
+    assert [search(n) for n in (1, 2, 3)] == [[trace_id(n)] for n in (1, 2, 3)]
+
+
+@slow
+def test_missing_log_and_metric_tables_are_created_on_the_cluster(
+    address, connect, run
+):
+    execute(address, *span_statements(Layout(address.database, CLUSTER), inf))
+    logs, points = shop_logs()[0], shop_metrics()[0]
+
+    with pytest.raises(StoreUnavailableError, match="apply the DDL"):
+        run(connect("writer").logs.write_protobuf(logs))
+    store = connect()
+    accepted = run(store.logs.write_protobuf(logs))
+    run(store.metrics.write_protobuf(points))
+
+    assert len(run(store.logs.find(LogQuery())).logs) == accepted.span_count
+    with closing(Client(address)) as client:
+        for table in ("otel_logs", "otel_metrics_gauge", "otel_metrics_sum"):
+            assert engine_of(client, address.database, table).cluster == CLUSTER
 
 
 def test_queries_without_views_are_bounded(connect, run, monkeypatch, caplog):

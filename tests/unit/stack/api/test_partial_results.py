@@ -8,9 +8,11 @@ from starlette.applications import Starlette
 from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span, trace_id
 from kit.stack.temp_store import open_store
+from zerostate.stack.api import partial_results, responses
 from zerostate.stack.api.partial_results import HEADER, PartialResults, damage_warnings
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.store.queries import links_and_dependencies
 
 TRACE = trace_id(1).hex()
 WARNING = damage_warnings({"traces": 10**6})["traces"]
@@ -60,3 +62,28 @@ def test_tempo_protobuf_response_has_status_and_message(store):
         (3, 1),
         (4, WARNING.encode()),
     ]
+
+
+def test_links_beyond_the_limit_are_reported(monkeypatch):
+    monkeypatch.setattr(links_and_dependencies, "MAX_LINKS", 2)
+    links = {2: ((1, 1), (9, 1)), 3: ((1, 1),), 4: ((1, 1),)}
+    spans = (span(number, 1, links=ends) for number, ends in links.items())
+    api = client(open_store(batch(of_service("a", *spans))))
+
+    complete = api.get(f"/api/zs/links/{trace_id(2).hex()}")
+    truncated = api.get(f"/api/zs/links/{TRACE}")
+
+    assert HEADER not in complete.headers
+    assert len(complete.json()["links"]) == len(truncated.json()["links"]) == 2
+    assert truncated.json()["warnings"] == [truncated.headers[HEADER]]
+    assert "at most 2 links" in truncated.headers[HEADER]
+
+
+def test_large_streamed_response_has_only_the_header(store, monkeypatch):
+    monkeypatch.setattr(responses, "_STREAM_CHUNK_BYTES", 10)
+    monkeypatch.setattr(partial_results, "_MAX_MARKED_BYTES", 50)
+
+    partial = client(store, traces=10**6).get(f"/api/traces/{TRACE}")
+
+    assert partial.headers[HEADER] == WARNING
+    assert partial.json() == client(store).get(f"/api/traces/{TRACE}").json()

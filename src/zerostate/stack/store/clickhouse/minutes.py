@@ -79,9 +79,13 @@ class Minute(NamedTuple):
         return self.stored is not None and self.stored.counts.near == self.counts.near
 
     @property
+    def missing_rows(self) -> int:
+        """The rows inserted since the refresh."""
+        return self.counts.own - (self.stored.counts.own if self.stored else 0)
+
+    @property
     def is_usable(self) -> bool:
-        missing = self.counts.own - (self.stored.counts.own if self.stored else 0)
-        return 0 <= missing <= self.counts.own * MAX_MISSING_RATIO
+        return 0 <= self.missing_rows <= self.counts.own * MAX_MISSING_RATIO
 
 
 def minutes_of(
@@ -104,6 +108,17 @@ def minutes_of(
 
 def rows_in(minutes: Sequence[Minute], intervals: Intervals) -> int:
     return sum(m.counts.own for m in minutes if covers(intervals, m.number))
+
+
+def omitted_rows(
+    minutes: Sequence[Minute], first: int, last: int, raw: Intervals
+) -> int:
+    """Return the rows in a range that are neither in a rollup nor in the minutes `raw`."""
+    return sum(
+        max(0, minute.missing_rows)
+        for minute in minutes
+        if first <= minute.number <= last and not covers(raw, minute.number)
+    )
 
 
 def plan(

@@ -30,6 +30,7 @@ from zerostate.stack.store.clickhouse.minutes import (
     batches,
     due,
     minutes_of,
+    omitted_rows,
     plan,
     rows_in,
 )
@@ -40,6 +41,7 @@ from zerostate.stack.store.clickhouse.views import (
     SPAN_METRICS,
     Views,
 )
+from zerostate.stack.store.omissions import report_omission
 from zerostate.stack.store.queries.backend import MAX_PARENT_GAP_NS, TooManySpansError
 from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery, OperationMetrics
 
@@ -101,7 +103,11 @@ class Rollups:
         else:
             raw = [(first, last)]
             count = self._count(raw)
-        if 1 < count <= MAX_AGGREGATED_SPANS:
+        if count > MAX_AGGREGATED_SPANS:
+            report_omission(
+                "copies", "spans without a rollup were not checked for copies"
+            )
+        elif count > 1:
             known += self._copied(raw, self.deadline_s)
         return around(known)
 
@@ -189,6 +195,11 @@ LEFT JOIN (
             minutes, now_s = self._minutes(table, first, last)
             raw, read = plan(minutes, first, last, reach, now_s)
             count = rows_in(minutes, read)
+            if omitted := omitted_rows(minutes, first, last, raw):
+                report_omission(
+                    "rollup lag",
+                    f"{omitted:,} recent or late span(s) are not aggregated yet",
+                )
             remedy = "retry when the rollups have caught up"
         else:
             raw, read = [(first, last)], [(first - margin, last + margin)]

@@ -7,6 +7,7 @@ from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.call_metrics import Connection
+from zerostate.stack.store.omissions import report_omission
 from zerostate.stack.store.queries.backend import (
     SPANS,
     BackendSnapshot,
@@ -55,20 +56,19 @@ in `dedup.deduplicate`. In ClickHouse, an unmatched outer join yields empty stri
 def links(snapshot: BackendSnapshot, trace_id: bytes) -> tuple[TraceLink, ...]:
     """Return up to `MAX_LINKS` links between a trace and other traces."""
     id_text = exp.func("unhex", exp.convert(trace_id.hex()), dialect="duckdb")
-    outgoing = LINKS.limit(MAX_LINKS)
+    outgoing = LINKS.limit(MAX_LINKS + 1)
     incoming = outgoing.where(exp.column("trace_id", "link").eq(id_text))
+    rows_out = snapshot.of_traces([trace_id]).rows(outgoing)
+    rows_in = snapshot.linking_to(trace_id).rows(incoming)
     results = {
         TraceLink("out", other, other_span, own_span)
-        for _, own_span, other, other_span in snapshot.of_traces([trace_id]).rows(
-            outgoing
-        )
-    }
-    results.update(
+        for _, own_span, other, other_span in rows_out
+    } | {
         TraceLink("in", other, other_span, own_span)
-        for other, other_span, _, own_span in snapshot.linking_to(trace_id).rows(
-            incoming
-        )
-    )
+        for other, other_span, _, own_span in rows_in
+    }
+    if max(len(rows_out), len(rows_in), len(results)) > MAX_LINKS:
+        report_omission("links", f"at most {MAX_LINKS:,} links of a trace are listed")
     return tuple(sorted(results)[:MAX_LINKS])
 
 
