@@ -65,8 +65,8 @@ class Workload:
 
     def requests(self, count: int, seed: int = 0) -> Iterator[tuple[bytes, int]]:
         """Yield request bodies with their span counts. Each pod batches its own spans."""
-        encode_span = _json_span if self.is_json else _protobuf_span
-        encode = _json_request if self.is_json else _protobuf_request
+        encode_span = _json_span if self.is_json else protobuf_span
+        encode = _json_request if self.is_json else protobuf_request
         resources = [self._resource(pod) for pod in range(self.pods)]
         batches: dict[int, list] = {}
         for pod, span in self.spans(count, seed):
@@ -255,7 +255,7 @@ def _protobuf_attributes(number: int, attributes: dict[str, Value]) -> bytes:
     return b"".join(map(_protobuf_attribute, numbers, attributes, attributes.values()))
 
 
-def _protobuf_span(span: Span) -> bytes:
+def protobuf_span(span: Span) -> bytes:
     parts = [
         b"\x0a\x10%b\x12\x08%b" % (span.trace_id, span.span_id),
         span.parent_id and b"\x22\x08" + span.parent_id,
@@ -271,7 +271,7 @@ def _protobuf_span(span: Span) -> bytes:
     return _field(2, b"".join(parts))
 
 
-def _protobuf_request(resource: dict[str, Value], spans: list[bytes]) -> bytes:
+def protobuf_request(resource: dict[str, Value], spans: list[bytes]) -> bytes:
     scope = _field(1, _field(1, b"benchmark") + _field(2, b"1.0"))
     head = _field(1, _protobuf_attributes(1, resource))
     return _field(1, head + _field(2, scope + b"".join(spans)))
