@@ -162,7 +162,12 @@ def remove_durably(path: Path) -> None:
     """Delete a file if it exists, and fsync its directory."""
     with suppress(FileNotFoundError):
         path.unlink()
-    _sync(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    sync_directory(path.parent)
+
+
+def sync_directory(path: Path) -> None:
+    """Make the creation, renaming and removal of the files in `path` durable."""
+    _sync(path, os.O_RDONLY | os.O_DIRECTORY)
 
 
 FileStamp = tuple[int, int, int] | None

@@ -19,6 +19,7 @@ from zerostate.stack.alerts.evaluation import (
     update_alerts,
 )
 from zerostate.stack.alerts.measurement import Measurement
+from zerostate.stack.alerts.orphans import orphaned_alerts
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.sender import Post, Sender
 from zerostate.stack.alerts.state_store import AlertStateStore
@@ -85,6 +86,7 @@ class Alerting:
         self._last_ns: dict[Group, int] = {}
         self._measurements: dict[str, Measurement] = {}
         self._write_lock = asyncio.Lock()
+        self._evaluation_lock = asyncio.Lock()
         self._failure_log = FailureLog("writing alerts")
 
     async def run(self) -> None:
@@ -107,7 +109,8 @@ class Alerting:
             if self._last_ns.get(group) != due_ns:
                 self._last_ns[group] = due_ns
                 for rule in group.rules:
-                    await self._evaluate(group, rule, due_ns)
+                    async with self._evaluation_lock:
+                        await self._evaluate(group, rule, due_ns)
         now_ns = self._clock.wall_ns()
         delays_s = (
             (group.interval_ns - now_ns % group.interval_ns) / NS_PER_S
@@ -122,17 +125,64 @@ class Alerting:
             for alert in alerts.values()
         )
 
+    async def erase_orphaned(self) -> None:
+        """Resolve and erase the alerts whose label values no stored span has any more.
+
+        Raises:
+            QueryError: A query failed.
+            StoreUnavailableError: The write failed, or a notification about such an
+                alert has not been delivered yet.
+        """
+        state = self.state_store
+        async with self._evaluation_lock:
+            # They remember the groups that had spans.
+            self._measurements.clear()
+            await self._resolve_removed_rules()
+            for group, rule in self.watched.rules.rules():
+                alerts = state.alerts.get(rule.id, {})
+                orphans = await orphaned_alerts(
+                    group, rule, alerts, self._reader_of(rule)
+                )
+                if orphans:
+                    await self._record(
+                        rule.id,
+                        {key: alerts[key] for key in alerts.keys() - orphans},
+                        [
+                            resolved_notification(alerts[key], self._clock.wall_ns())
+                            for key in orphans
+                            if alerts[key].state is State.FIRING
+                        ],
+                    )
+            known = {
+                frozenset(alert.labels.items())
+                for alerts in state.alerts.values()
+                for alert in alerts.values()
+            }
+            async with self._write_lock:
+                for number, notification in list(state.notifications.items()):
+                    if frozenset(notification.labels.items()) in known:
+                        continue
+                    if self.watched.rules.webhook:
+                        raise StoreUnavailableError(
+                            "waiting for the webhook to accept the notifications about "
+                            "erased alerts"
+                        )
+                    await asyncio.to_thread(state.acknowledge, number)
+                await asyncio.to_thread(state.vacuum)
+
+    def _reader_of(self, rule: Rule) -> Reader:
+        if rule.state is None:
+            return self._reader
+        return cast("Reader", StateReader(self._running, rule.state))
+
     def close(self) -> None:
         self.state_store.close()
 
     async def _evaluate(self, group: Group, rule: Rule, now_ns: int) -> None:
         if (measurement := self._measurements.get(rule.id)) is None:
-            reader = self._reader
-            if rule.state is not None:
-                reader = cast("Reader", StateReader(self._running, rule.state))
             # Unfinished spans are restored after a restart, so no window lacks them.
             known_from_ns = self._started_ns if rule.state is None else 0
-            measurement = Measurement(rule, reader, known_from_ns)
+            measurement = Measurement(rule, self._reader_of(rule), known_from_ns)
             self._measurements[rule.id] = measurement
         try:
             [window] = await measurement.windows(now_ns - group.offset_ns)

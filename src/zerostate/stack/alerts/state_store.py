@@ -146,6 +146,21 @@ class AlertStateStore:
             # it.
             del self.notifications[number]
 
+    def vacuum(self) -> None:
+        """Erase removed alerts and notifications from the file.
+
+        Raises:
+            StoreUnavailableError: The disk write failed.
+        """
+        self._write()
+        try:
+            self._db.execute("vacuum")
+            # In exclusive locking mode, the journal is otherwise kept with its old pages.
+            self._db.execute("pragma journal_mode=truncate")
+            self._db.execute(f"pragma user_version={FORMAT}")
+        except sqlite3.Error as error:
+            raise StoreUnavailableError(f"{self._path}: {error}") from error
+
     def close(self) -> None:
         self._db.close()
 

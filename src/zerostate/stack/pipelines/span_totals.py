@@ -31,6 +31,9 @@ class SpanMetricsConnector:
         self._account = account
         self._redact = redact
         self._requests = RequestCache()
+        self.reset()
+
+    def reset(self) -> None:
         self._parts: list[Rollup] = []
         self._admitted: set[Series] = set()
         self._series_counts: Counter[tuple[str, str]] = Counter()

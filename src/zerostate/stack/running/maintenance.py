@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, final
 
-from zerostate._base.files import replace_atomically
+from zerostate._base.files import remove_durably, replace_atomically
 from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.running.table import Entry, RunningSpans
 from zerostate.stack.store import Reader
@@ -107,6 +107,21 @@ class Maintenance:
             return
         stored = set(table["stored_id"].to_pylist())
         self._running.finish(entry.key for entry in entries if entry.key[1] in stored)
+
+    async def erase_deleted(self) -> None:
+        """Remove the spans of deleted traces from the table and its file.
+
+        Raises:
+            OSError: The file cannot be written.
+        """
+        for entry in self._running:
+            if entry.key[0] in self._running.deleted:
+                self._running.remove(entry.key)
+        async with self._lock:
+            entries = [entry for entry in self._running if not entry.is_ended]
+            await asyncio.to_thread(self._write, entries, self._running.clock.wall_ns())
+            # A crash during a save leaves this draft behind.
+            await asyncio.to_thread(remove_durably, Path(f"{self._path}.new"))
 
     async def save(self) -> None:
         """Write the table to its file. A failure is logged."""

@@ -1,7 +1,7 @@
 """The bounded in-memory table of running and abandoned spans."""
 
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final, final
 
@@ -91,7 +91,11 @@ class RunningSpans:
     reported first. If there are none, the new span is dropped and counted in `dropped`.
     """
 
-    def __init__(self, clock: Clock | None = None) -> None:
+    def __init__(
+        self, clock: Clock | None = None, deleted: Container[bytes] = ()
+    ) -> None:
+        """Create an empty table that ignores reports of the `deleted` traces."""
+        self.deleted: Final = deleted
         self.clock: Final = clock or SystemClock()
         self.dropped = 0
         self.revision = 0
@@ -117,6 +121,8 @@ class RunningSpans:
 
     def report(self, entry: Entry) -> None:
         """Insert or refresh a span, unless a later state is already known."""
+        if entry.key[0] in self.deleted:
+            return
         known = self._entries.get(entry.key)
         if entry.key in self._finished or (
             known

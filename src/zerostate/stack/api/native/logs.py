@@ -188,10 +188,10 @@ def _page_response(page: LogPage) -> Response:
         content["nextPageToken"] = f"{time_ns}-{count}"
     if page.is_partial:
         content["partial"] = True
-    return lazy_response({**content, "logs": map(_log, page.logs)})
+    return lazy_response({**content, "logs": map(log_json, page.logs)})
 
 
-def _log(stored: StoredLog) -> dict[str, object]:
+def log_json(stored: StoredLog) -> dict[str, object]:
     origin = stored.origin
     return {
         "service": origin.service_name,

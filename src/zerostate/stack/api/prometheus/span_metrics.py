@@ -93,6 +93,14 @@ class PrometheusApi:
         self._own_lines = own_lines
         self._clock = clock or SystemClock()
         self._lock = asyncio.Lock()
+        self._start_counters()
+
+    async def reset(self) -> None:
+        """Drop all series and start counting again, as after a restart."""
+        async with self._lock:
+            self._start_counters()
+
+    def _start_counters(self) -> None:
         self._estimated: set[str] = set()
         """The prefixes of the counters that include sampled spans."""
         bounds_ns = [bound_ms * NS_PER_MS for bound_ms in BOUNDS_MS]

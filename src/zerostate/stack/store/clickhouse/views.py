@@ -136,7 +136,7 @@ def attribute_keys_sql(source: str, columns: frozenset[str]) -> str:
 ) ARRAY JOIN pairs AS pair"""  # noqa: S608  # our own names
 
 
-def _queries(
+def derived_queries(
     table: str, columns: frozenset[str], where: str = "true", changed: str = "now()"
 ) -> dict[str, str]:
     source = f"{table} WHERE {where}"
@@ -157,7 +157,7 @@ def view_statements(layout: Layout, columns: frozenset[str]) -> Iterator[str]:
     """Yield the DDL of all derived tables and views, given the span table's `columns`."""
     for table in _TABLES:
         yield from layout.create_table(table)
-    for target, query in _queries(layout.local(TRACES), columns).items():
+    for target, query in derived_queries(layout.local(TRACES), columns).items():
         yield layout.create_view(target, query)
 
 
@@ -178,7 +178,7 @@ class Views:
     def inspect(self) -> None:
         """Update `exist` and `are_complete`."""
         names = [table.name for table in _TABLES]
-        names += (f"{name}_mv" for name in _queries("", frozenset()))
+        names += (f"{name}_mv" for name in derived_queries("", frozenset()))
         query = (
             exp.select("toString(uuid)", dialect="clickhouse")
             .from_("system.tables")
@@ -222,7 +222,7 @@ class Views:
                 return
             first = chunk * _CHUNK_MINUTES
             where = started_in([(first, first + _CHUNK_MINUTES - 1)])
-            queries = _queries(
+            queries = derived_queries(
                 self._spans, self._schema.columns, where, "toDateTime(0)"
             )
             for target, query in queries.items():

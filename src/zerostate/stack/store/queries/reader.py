@@ -11,6 +11,7 @@ from zerostate.stack.store.call_metrics import CallMetrics
 from zerostate.stack.store.cancellation import run_in_thread
 from zerostate.stack.store.outlines import SpanOutline
 from zerostate.stack.store.queries import links_and_dependencies
+from zerostate.stack.store.queries.all_matches import all_trace_ids
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.queries.backend import BackendSnapshot
 from zerostate.stack.store.queries.outlines import find_outline_table, find_outlines
@@ -106,6 +107,9 @@ class SqlReader:
 
     async def find_page(self, query: TraceQuery) -> TracePage:
         return await self._run(lambda snapshot: find_page(snapshot, query))
+
+    async def all_trace_ids(self, query: TraceQuery, limit: int) -> list[bytes]:
+        return await self._run(lambda snapshot: all_trace_ids(snapshot, query, limit))
 
     async def find_spans(self, query: TraceQuery) -> SpanPage:
         return await self._run(lambda snapshot: find_spans(snapshot, query))

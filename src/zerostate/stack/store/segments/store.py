@@ -16,6 +16,7 @@ from zerostate.stack.store.directory import DataDirectory
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.queries.reader import SqlReader
 from zerostate.stack.store.records import Accepted
+from zerostate.stack.store.segments.eraser import SegmentEraser
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.legacy.migration import import_v1_wal
 from zerostate.stack.store.segments.logs.log_store import LogStore
@@ -76,6 +77,7 @@ class DurableStore:
         )
         self.metrics = MetricStore(self.metric_segments)
         self._substores = (self.logs, self.metric_segments)
+        self.eraser = SegmentEraser(self._spans, self.logs, self.metric_segments)
         self._spans.start()
         segment_set = self._spans.segment_set
         self._rollups = RollupCache(log, self._spans.files)

@@ -79,6 +79,11 @@ class Substore:
         return store
 
     @property
+    def store(self) -> SegmentStore | None:
+        """The underlying store; None before the first write."""
+        return self._store
+
+    @property
     def counters(self) -> StoreCounters:
         """Storage statistics; the span counters count the signal's records."""
         return self._store.counters if self._store else StoreCounters()
@@ -113,7 +118,7 @@ class Substore:
         if self._is_closed:
             raise StoreUnavailableError("the store is closed")
 
-    async def _run_query(
+    async def run_query(
         self,
         snapshot: Callable[[Engine, tuple[Segment, ...]], _Snapshot],
         query: Callable[[_Snapshot], _Result],

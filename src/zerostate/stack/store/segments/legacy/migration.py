@@ -53,6 +53,11 @@ def import_v1_wal(directory: Path, catalog: Catalog, compactor: Compactor) -> No
     )
 
 
+def backups(directory: Path) -> list[Path]:
+    """Return the directories of format 1 files that migrations have left."""
+    return sorted(directory.glob(f"{_BACKUP}*"))
+
+
 def _import(path: Path, catalog: Catalog, compactor: Compactor) -> None:
     contents = path.read_bytes()
     digest = hashlib.blake2b(contents, digest_size=16).digest()

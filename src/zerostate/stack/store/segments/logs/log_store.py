@@ -16,17 +16,17 @@ class LogStore(Substore):
     signal = LOG_RECORDS
 
     async def find(self, query: LogQuery) -> LogPage:
-        return await self._run_query(
+        return await self.run_query(
             LogSnapshot, lambda snapshot: LogSearch(snapshot, query).run(), LogPage(())
         )
 
     async def volume(self, query: LogQuery, step_ns: int) -> LogVolume:
-        return await self._run_query(
+        return await self.run_query(
             LogSnapshot, lambda snapshot: log_volume(snapshot, query, step_ns), {}
         )
 
     async def services(self) -> tuple[str, ...]:
-        return await self._run_query(LogSnapshot, _services, ())
+        return await self.run_query(LogSnapshot, _services, ())
 
 
 def _services(snapshot: LogSnapshot) -> tuple[str, ...]:

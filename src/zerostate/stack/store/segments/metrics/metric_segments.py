@@ -62,10 +62,10 @@ class MetricSegments(Substore):
         self, services: Sequence[str], start_ns: int, end_ns: int
     ) -> list[MetricInfo]:
         selection = Selection(tuple(services), "", start_ns, end_ns, 0, 0)
-        return await self._run_query(_Snapshot, partial(_metrics, selection), [])
+        return await self.run_query(_Snapshot, partial(_metrics, selection), [])
 
     async def samples(self, selection: Selection) -> Samples:
-        return await self._run_query(_Snapshot, partial(_samples, selection), Samples())
+        return await self.run_query(_Snapshot, partial(_samples, selection), Samples())
 
 
 @final

@@ -309,6 +309,15 @@ class Catalog:
                 is_done = catalog_file.truncate_wal(self._db)
         return is_done
 
+    def vacuum(self) -> None:
+        """Rebuild the file, which blocks writes. Call `erase_deleted` afterwards.
+
+        Despite ``secure_delete``, SQLite leaves stale copies of rows in the unused parts
+        of pages when it rebalances a table.
+        """
+        with self._lock, self._translate_errors("write to", StoreUnavailableError):
+            self._db.execute("vacuum")
+
     def close(self) -> None:
         with self._translate_errors("close", StoreUnavailableError):
             with self._read_lock:

@@ -10,6 +10,7 @@ from typing import Final, TypeVar, final
 
 import pyarrow as pa
 
+from zerostate._base.files import sync_directory
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.failure_log import FailureLog
@@ -27,6 +28,7 @@ from zerostate.stack.store.segments.write.compaction_policy import expired, merg
 from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.quarantine import Quarantine
 from zerostate.stack.store.segments.write.retention_clock import RetentionClock
+from zerostate.stack.store.segments.write.rewrite import rebuilt, rebuilt_service_graph
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.stack.store.segments.write.service_graph_finalise import (
     ServiceGraphFinaliser,
@@ -94,6 +96,8 @@ class Compactor:
         self._obsolete = [] if catalog.read_only else list(files.disposable() - listed)
         self._unrecorded: list[int] = []
         """Expired segments that the catalog still lists."""
+        self._needs_vacuum = True
+        """Whether the catalog may hold remnants of a rewrite, also by an earlier process."""
         self._evicted_spans = 0
         self._warned_ns = 0
 
@@ -248,14 +252,67 @@ class Compactor:
             return False
         return True
 
+    def rewrite(self, old: Segment, edit: Callable[[pa.Table], pa.Table]) -> None:
+        """Replace a segment with the result of `edit`, unless that is its argument.
+
+        Raises:
+            StoreUnavailableError: A read or write failed.
+        """
+        table = self._read(old)
+        if table is None or (remaining := edit(table)) is table:
+            return
+        del table
+        self._needs_vacuum = True
+        if not len(remaining):
+            self._files.mark_disposable(old.number)
+            self._catalog.replace(self._time.now(), old=[old.number])
+            self._segment_set.replace([old])
+            self._is_manifest_stale = True
+            self.write_manifest()
+            self._obsolete.append(old.number)
+            return
+        new, sums = rebuilt(old, remaining, self._signal), None
+        del remaining
+        if self._signal.sums is not None:
+            others = self._segment_set.current.segments
+            calls = rebuilt_service_graph(old, new, self._catalog, others, self._read)
+            sums = self._signal.sums(new.table, calls)
+        self._commit(self._write(new, to_parquet(new.table)), [old], sums)
+        # Otherwise a large deletion would need twice the disk space.
+        self.delete_obsolete_files()
+
+    def obsolete(self) -> frozenset[int]:
+        """Return the numbers of the replaced and expired segments that still have files."""
+        return frozenset(self._obsolete)
+
+    def erase_remnants(self, obsolete: frozenset[int]) -> bool:
+        """Delete the files of `obsolete`, and erase deleted rows from the catalog.
+
+        Returns:
+            False if a reader prevented it; the caller must retry.
+        """
+        self.delete_obsolete_files()
+        if not obsolete.isdisjoint(self._obsolete):
+            return False
+        sync_directory(self._files.directory)
+        if self._needs_vacuum:
+            self._catalog.vacuum()
+            self._needs_vacuum = False
+        return self._catalog.erase_deleted(free_pages=False)
+
+    def _read(self, segment: Segment) -> pa.Table | None:
+        try:
+            return from_parquet(self._files.read(segment))
+        except StoreCorruptError as error:
+            self._segment_set.mark_damaged(segment, error)
+            return None
+
     def _merge(self, segments: Sequence[Segment]) -> None:
         tables = {}
         for segment in segments:
-            try:
-                tables[segment.number] = from_parquet(self._files.read(segment))
-            except StoreCorruptError as error:
-                self._segment_set.mark_damaged(segment, error)
+            if (table := self._read(segment)) is None:
                 return
+            tables[segment.number] = table
         merged = Segment.merged(
             segments, pa.concat_tables(tables.values(), promote_options="default")
         )

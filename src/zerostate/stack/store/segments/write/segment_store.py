@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from threading import Event
-from typing import Any, Final, final
+from typing import Any, Final, TypeVar, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreError, StoreUnavailableError
@@ -53,6 +53,8 @@ _SEAL_AFTER_NS: Final = 3600 * NS_PER_S
 retention period, because only segments expire."""
 
 READ_ONLY: Final = "cannot store data: the stack is running with --read-only"
+
+_Result = TypeVar("_Result")
 
 _log: Final = logging.getLogger(__name__)
 
@@ -194,6 +196,30 @@ class SegmentStore:
                 self._sealing, self.compactor.maintain
             )
 
+    async def flush(self) -> None:
+        """Seal all acknowledged records into segments.
+
+        Raises:
+            StoreUnavailableError: A memtable cannot be sealed.
+        """
+        # Earlier seals go first, so that the number of memtables stays bounded.
+        await self.run(lambda: None)
+        memtables = await self._writes.run(self._rotate_if_used)
+        await self.run(lambda: None)
+        if set(memtables) & set(self.segment_set.current.memtables):
+            raise StoreUnavailableError(
+                f"cannot write a segment in {self.files.directory}; see the stack's log"
+            )
+
+    async def run(self, work: Callable[[], _Result]) -> _Result:
+        """Run `work` on the sealing thread, after the seals that are queued."""
+        if self.closing.is_set():
+            raise StoreUnavailableError("the store is closed")
+        if error := self.compactor.failures.error:
+            # The thread may be retrying a write indefinitely.
+            raise StoreUnavailableError(str(error))
+        return await asyncio.get_running_loop().run_in_executor(self._sealing, work)
+
     def submit(self, work: Callable[[], None]) -> None:
         """Queue `work` on the sealing thread, unless the store is closing."""
         with suppress(RuntimeError):
@@ -288,6 +314,12 @@ class SegmentStore:
         self._rotations += 1
         self._sealing.submit(self._seal, full)
         return new
+
+    def _rotate_if_used(self) -> tuple[Memtable, ...]:
+        """Return the memtables that await a seal, after rotating the active one."""
+        if self.segment_set.current.memtables[-1].logged:
+            self._rotate()
+        return self.segment_set.current.memtables[:-1]
 
     def _rotate_if_old(self) -> None:
         version = self.segment_set.current

@@ -1,0 +1,66 @@
+"""Detection of alerts whose label values came from spans that have been deleted."""
+
+import json
+from collections import defaultdict
+
+from zerostate.errors import QueryDeadlineError
+from zerostate.stack.alerts.evaluation import Alerts
+from zerostate.stack.alerts.expression import grouping, label_name, label_strings
+from zerostate.stack.alerts.measurement import SILENCE_NS
+from zerostate.stack.alerts.rules import Group, Rule
+from zerostate.stack.store import Reader, SeriesQuery
+from zerostate.stack.traceql.syntax import Series
+
+
+async def orphaned_alerts(
+    group: Group, rule: Rule, alerts: Alerts, reader: Reader
+) -> set[str]:
+    """Return the keys of the alerts whose group has no spans in the window that raised them.
+
+    Raises:
+        QueryDeadlineError: A query timed out.
+    """
+    leaves = [
+        leaf for leaf in dict.fromkeys(rule.expression.leaves()) if grouping(leaf)
+    ]
+    range_ns = rule.range_ns + SILENCE_NS * rule.expression.holds_for_silent_group()
+    by_window: defaultdict[int, dict[str, dict[str, str]]] = defaultdict(dict)
+    for key, alert in alerts.items():
+        if leaves and (labels := json.loads(key)):
+            by_window[alert.seen_ns - group.offset_ns][key] = labels
+    orphans: set[str] = set()
+    for end_ns, candidates in by_window.items():
+        keys = set(candidates)
+        for leaf in leaves:
+            for names, stored in (
+                await _groups(reader, leaf, end_ns, range_ns)
+            ).items():
+                keys = {k for k in keys if _values(candidates[k], names) not in stored}
+        orphans |= keys
+    return orphans
+
+
+async def _groups(
+    reader: Reader, leaf: Series, end_ns: int, range_ns: int
+) -> dict[tuple[str, ...], set[tuple[str | None, ...]]]:
+    """Return the label values of the groups with spans, by their label names."""
+    query = SeriesQuery(
+        metrics=leaf,
+        start_ns=max(0, end_ns - range_ns),
+        end_ns=end_ns,
+        step_ns=range_ns,
+        by_end=True,
+    )
+    page = await reader.series(query)
+    if page.is_partial:
+        raise QueryDeadlineError("the query for the spans of an alert timed out")
+    groups = defaultdict(set)
+    for series in page.series:
+        labels = series.labels[: len(grouping(leaf))]
+        names = tuple(label_name(name) for name, _ in labels)
+        groups[names].add(_values(label_strings(labels), names))
+    return groups
+
+
+def _values(labels: dict[str, str], names: tuple[str, ...]) -> tuple[str | None, ...]:
+    return tuple(map(labels.get, names))
