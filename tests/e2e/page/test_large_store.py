@@ -107,7 +107,8 @@ def test_overview_lists_services_errors_and_tasks(
 ) -> None:
     screen.goto(f"{ui}/?{ALL}")
     assert_lists_all_services(screen.get_by_role("table").first)
-    expect(screen.get_by_role("link", name="out of fuel")).to_be_visible()
+    groups = screen.get_by_test_id("error-group")
+    expect(groups.filter(has_text="the fuel ran out")).to_be_visible()
     expect(screen.locator(f'a[href="/task/{task.trace_id}"]')).to_be_visible()
     assert_loaded(screen)
 
