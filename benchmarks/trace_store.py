@@ -1,16 +1,12 @@
 """Trace query latency on a large store: `python benchmarks/trace_store.py MILLIONS`.
 
 Generates MILLIONS million spans with 8 attributes (two of them unique per trace), one
-million
-per hour, and runs typical queries. Times include building the result objects, and are
-the median
-and maximum of `ROUNDS` rounds with different values. Process CPU time is the better
-guide on a
-busy machine.
+million per hour, and runs typical queries. Times include building the result objects,
+and are the median and maximum of `ROUNDS` rounds with different values. Process CPU time
+is the better guide on a busy machine.
 
 `--keep DIR` keeps the store for reuse. `--keys N` adds two attributes per span, drawn
-from N
-distinct keys. `--days N` spreads the spans over N days.
+from N distinct keys. `--days N` spreads the spans over N days.
 """
 
 import argparse
@@ -50,6 +46,13 @@ from zerostate.stack.store.segments.write.retention_clock import (
     BootTimeClock,
     RetentionClock,
 )
+from zerostate.stack.store.segments.write.segment_set import (
+    SegmentSet,
+    SegmentSetVersion,
+)
+from zerostate.stack.store.segments.write.service_graph_finalise import (
+    ServiceGraphFinaliser,
+)
 from zerostate.stack.traceql import parse
 
 SEGMENT_SPANS = 65_536
@@ -57,6 +60,8 @@ TRACE_SPANS = 11
 HOUR_NS = 3_600_000_000_000
 SERVICES = ("web", "shop", "stock", "bank", "mail")
 ROUNDS = 15
+MAINTENANCE_SEGMENTS = 24
+"""Segments between two rounds of the maintenance that a running stack performs."""
 
 Query = Callable[[int], Awaitable[object]]
 
@@ -155,12 +160,18 @@ def fill(path: Path, segments: int, keys: int, segment_ns: int) -> None:
     catalog, files = Catalog(path / "catalog.db"), SegmentFiles(path)
     clock = RetentionClock(BootTimeClock(), None)
     newest = first_segment(time.time_ns(), keys, segment_ns)
+    segment_set = SegmentSet(SegmentSetVersion((), ()))
+    finaliser = ServiceGraphFinaliser(catalog, segment_set)
     for number in range(1, segments + 1):
         part = shifted_copy(newest, (segments - number) * segment_ns, number)
         contents = to_parquet(part.table)
         segment = part.on_disk(number, clock.now().store_ns, contents)
         files.write(segment, contents)
         catalog.replace(clock.now(), segment, sums=EncodedRollups.of_spans(part.table))
+        stored = (*segment_set.current.segments, segment)
+        segment_set.current = SegmentSetVersion(stored, ())
+        if number % MAINTENANCE_SEGMENTS == 0 or number == segments:
+            finaliser.finalise(clock.now().store_ns)
         print(f"\r{number} of {segments} segments", end="", flush=True)
     print()
     catalog.close()

@@ -93,7 +93,10 @@ def pair(ends: CallEnds, names: Names) -> CallEnds:
     ids, kinds = ends["id"], ends["kind"]
     # A server span may share its client's id, and then is the parent of that id's
     # children; see `separate_shared_ids`.
-    at = np.searchsorted(keys, ends["parent"] | _ONE, "right") - 1
+    at = np.empty(len(ids), np.intp)
+    # Searching in sorted order avoids a cache miss at every step.
+    by_parent = np.argsort(ends["parent"])
+    at[by_parent] = np.searchsorted(keys, ends["parent"][by_parent] | _ONE, "right") - 1
     parent_at = np.where((ids[at] == ends["parent"]) & (ends["parent"] != 0), at, -1)
     twins = np.flatnonzero((ids[1:] == ids[:-1]) & (kinds[:-1] == SpanKind.CLIENT)) + 1
     parent_at[twins] = twins - 1

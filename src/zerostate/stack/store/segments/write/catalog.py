@@ -158,10 +158,11 @@ class Catalog:
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             return self._read_db.execute(query, (numbers, *values)).fetchall()
 
-    def with_ends(self) -> set[int]:
-        query = "select segment from calls where length(ends) > 0"
+    def ends_bytes(self) -> dict[int, int]:
+        """Return the size of the call ends of each segment that has any."""
+        query = "select segment, length(ends) from calls where length(ends) > 0"
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
-            return {number for (number,) in self._read_db.execute(query)}
+            return dict(self._read_db.execute(query))
 
     def finalise(
         self, finalised: Mapping[int, EncodedServiceGraph], obsolete: Iterable[int]

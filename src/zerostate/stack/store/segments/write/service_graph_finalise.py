@@ -1,5 +1,8 @@
 """Finalisation of service graph edges that span several segments."""
 
+from bisect import bisect_left
+from collections.abc import Mapping
+from itertools import accumulate
 from typing import Final, final
 
 from zerostate.stack.store.segments.format.segment import Segment
@@ -17,21 +20,25 @@ _PAIRING_WINDOW_NS: Final = 2 * 3600 * NS_PER_S
 """Maximum delay between storing the two ends of a call: an hour for late arrival, and
 another until the memtable is sealed."""
 
+_MAX_WINDOW_BYTES: Final = 10 * 2**20
+"""Maximum size of the stored ends in the pairing window, which shrinks to fit. Every
+service graph query pairs the ends again, at about a second and 200 MB per million. This
+is half a million ends, or about 4 million typical spans."""
+
 _BATCH_NS: Final = 1800 * NS_PER_S
 _MAX_BATCH_SEGMENTS: Final = 100
 """Time range and size limit of a batch. Batching amortises reading the neighbouring segments."""
 
-_MAX_NEIGHBOURS: Final = 1_000
-"""Maximum number of neighbouring segments to read, nearest first (about 200 MB). This
-covers the whole pairing window at 4,000 spans/s."""
+_MAX_BATCHES_PER_ROUND: Final = 4
+"""Enough for the highest ingest rate, without delaying flushes for long."""
 
 
 @final
 class ServiceGraphFinaliser:
     """A background job that pairs and deletes stored call ends. Not thread-safe.
 
-    A segment's pending calls are counted two hours after it was stored. Its ends are
-    deleted once all segments that may need them are finalised.
+    A segment's pending calls are counted once it has left the pairing window. Its ends
+    are deleted once all segments that may need them are finalised.
     """
 
     def __init__(self, catalog: Catalog, segment_set: SegmentSet) -> None:
@@ -41,65 +48,55 @@ class ServiceGraphFinaliser:
         """Watermark: segments stored up to this time have no pending calls."""
 
     def finalise(self, now_ns: int) -> None:
-        """Finalise the next batch of segments, if it is old enough.
+        """Finalise the oldest segments that have left the pairing window.
 
         Raises:
             StoreUnavailableError: The catalog cannot be read or written.
         """
-        numbers = self._catalog.with_ends()
-        # Backfilling runs newest first, and the watermark must not pass its segments.
-        if numbers and self._catalog.without_rollup():
-            return
-        with_ends = [
-            segment
-            for segment in self._segment_set.current.segments
-            if segment.number in numbers
-        ]
-        unsettled = sorted(
-            (
-                segment
-                for segment in with_ends
-                if segment.stored_ns > self._watermark_ns
-            ),
-            key=_stored_ns,
-        )
-        start_ns = unsettled[0].stored_ns if unsettled else now_ns
-        obsolete = [
-            segment.number
-            for segment in with_ends
-            if segment.stored_ns < start_ns - _PAIRING_WINDOW_NS
-        ]
-        finalised, end_ns = {}, self._watermark_ns
-        if start_ns + _BATCH_NS + _PAIRING_WINDOW_NS <= now_ns:
-            due = [
-                segment
-                for segment in unsettled[:_MAX_BATCH_SEGMENTS]
-                if segment.stored_ns <= start_ns + _BATCH_NS
-            ]
-            finalised = self._finalise_batch(with_ends, due)
-            end_ns = due[-1].stored_ns
-        if finalised or obsolete:
-            self._catalog.finalise(finalised, obsolete)
-        self._watermark_ns = end_ns
+        for _ in range(_MAX_BATCHES_PER_ROUND):
+            if not self._finalise_next_batch(now_ns):
+                break
 
-    def _finalise_batch(
-        self, with_ends: list[Segment], due: list[Segment]
-    ) -> dict[int, EncodedServiceGraph]:
-        """Return the encoded, finalised service graphs of the `due` segments."""
-        first_ns, last_ns = due[0].stored_ns, due[-1].stored_ns
-        neighbours = sorted(
+    def _finalise_next_batch(self, now_ns: int) -> bool:
+        sizes = self._catalog.ends_bytes()
+        # Backfilling runs newest first, and the watermark must not pass its segments.
+        if sizes and self._catalog.without_rollup():
+            return False
+        segments = sorted(
             (
                 segment
-                for segment in with_ends
-                if first_ns - _PAIRING_WINDOW_NS
-                <= segment.stored_ns
-                <= last_ns + _PAIRING_WINDOW_NS
+                for segment in self._segment_set.current.segments
+                if segment.number in sizes
             ),
-            key=lambda segment: max(
-                first_ns - segment.stored_ns, segment.stored_ns - last_ns
-            ),
+            key=lambda segment: segment.stored_ns,
         )
-        numbers = [segment.number for segment in neighbours[:_MAX_NEIGHBOURS]]
+        settled = [s for s in segments if s.stored_ns <= self._watermark_ns]
+        unsettled = segments[len(settled) :]
+        due = _next_batch(unsettled, sizes, now_ns)
+        waiting = unsettled[len(due) :]
+        finalised = {}
+        if due:
+            neighbours = [
+                *_window(settled[::-1], sizes, due[0].stored_ns),
+                *due,
+                *_window(waiting, sizes, due[-1].stored_ns),
+            ]
+            finalised = self._finalised_graphs(neighbours, due)
+        settled += due
+        needed = _window(
+            settled[::-1], sizes, waiting[0].stored_ns if waiting else now_ns
+        )
+        obsolete = settled[: len(settled) - len(needed)]
+        if finalised or obsolete:
+            self._catalog.finalise(finalised, [segment.number for segment in obsolete])
+        if due:
+            self._watermark_ns = due[-1].stored_ns
+        return bool(due)
+
+    def _finalised_graphs(
+        self, neighbours: list[Segment], due: list[Segment]
+    ) -> dict[int, EncodedServiceGraph]:
+        numbers = [segment.number for segment in neighbours]
         parts = {
             number: decode_service_graph(data, ends)
             for number, data, ends in self._catalog.calls("minutes", numbers)
@@ -108,5 +105,36 @@ class ServiceGraphFinaliser:
         return {number: encode_service_graph(graph) for number, graph in calls.items()}
 
 
-def _stored_ns(segment: Segment) -> int:
-    return segment.stored_ns
+def _next_batch(
+    unsettled: list[Segment], sizes: Mapping[int, int], now_ns: int
+) -> list[Segment]:
+    """Return the oldest segments of `unsettled`, if they are due."""
+    if not unsettled:
+        return []
+    end_ns = unsettled[0].stored_ns + _BATCH_NS
+    due = unsettled
+    if end_ns + _PAIRING_WINDOW_NS > now_ns:
+        due = unsettled[: -len(_fitting(unsettled[::-1], sizes))]
+    due = _fitting(due[:_MAX_BATCH_SEGMENTS], sizes)
+    if not due:
+        return []
+    # The watermark cannot separate segments that were stored at the same time.
+    end_ns = min(end_ns, due[-1].stored_ns)
+    return [segment for segment in unsettled if segment.stored_ns <= end_ns]
+
+
+def _window(
+    nearest_first: list[Segment], sizes: Mapping[int, int], origin_ns: int
+) -> list[Segment]:
+    """Return the segments in the pairing window on one side of `origin_ns`."""
+    return [
+        segment
+        for segment in _fitting(nearest_first, sizes)
+        if abs(segment.stored_ns - origin_ns) <= _PAIRING_WINDOW_NS
+    ]
+
+
+def _fitting(segments: list[Segment], sizes: Mapping[int, int]) -> list[Segment]:
+    """Return the shortest prefix of `segments` that fills a pairing window, or all."""
+    totals = list(accumulate(sizes[segment.number] for segment in segments))
+    return segments[: bisect_left(totals, _MAX_WINDOW_BYTES) + 1]

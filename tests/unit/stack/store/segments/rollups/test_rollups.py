@@ -10,6 +10,7 @@ from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import SpanKind, encode_protobuf
 from zerostate.stack.store import MetricsQuery
 from zerostate.stack.store.segments.rollups.rollup import Rollup
+from zerostate.stack.store.segments.write import service_graph_finalise
 from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.span_metrics import (
     OTHER_OPERATIONS,
@@ -161,3 +162,28 @@ def test_cross_segment_call_ends_are_finalised_and_deleted(tmp_path):
         return store.counters.segments
 
     assert with_store(tmp_path, merge, clock=clock) == 1
+
+
+def test_pending_call_ends_are_bounded_at_high_ingest_rate(tmp_path, monkeypatch):
+    """Each segment serves the calls of the previous one, all within the pairing window."""
+    monkeypatch.setattr(service_graph_finalise, "_MAX_WINDOW_BYTES", 1)
+    clock = FakeClock()
+    client = {"kind": SpanKind.CLIENT}
+    server = {"kind": SpanKind.SERVER, "parent": 1}
+
+    async def work(store):
+        for n in range(2, 26, 2):
+            sent = of_service("web", *(span(t, 1, **client) for t in (n + 2, n + 3)))
+            served = of_service("shop", *(span(t, 2, **server) for t in (n, n + 1)))
+            await store.write(batch(sent, served))
+            clock.advance(1)
+            await store.tidy()
+        rows = await store.reader.call_metrics(MetricsQuery())
+        return [(edge.server, edge.client_durations.span_count) for edge in rows]
+
+    edges = with_store(tmp_path, work, FOUR_SPAN_SEGMENTS, clock)
+
+    assert edges == [("shop", 22)]
+    with sqlite3.connect(tmp_path / "catalog.db") as catalog:
+        query = "select count(*), sum(length(ends) > 0) from calls"
+        assert catalog.execute(query).fetchone() == (12, 2)
