@@ -265,7 +265,9 @@ def test_queries_without_views_are_bounded(connect, run, monkeypatch, caplog):
     assert "cannot create materialised views" in caplog.text
     assert run(reader.services()) == ("api", "web")
     assert run(reader.truncated_listings()) == {"operations", "attributes"}
-    assert len(run(reader.links(trace_id(1)))) == 1
+    with collect_omissions() as omissions:
+        assert len(asyncio.run(reader.links(trace_id(1)))) == 1
+    assert "within 60 minutes" in omissions["link window"]
     with pytest.raises(StoreUnavailableError, match="create the materialised views"):
         run(reader.call_metrics(MetricsQuery()))
 

@@ -88,11 +88,18 @@ def clock_offsets(
         parents: The result of `parents_first`.
     """
     bounds: defaultdict[Hashable, list[tuple[Hashable, _Bound]]] = defaultdict(list)
+    tightest: dict[tuple[Hashable, Hashable, int], _Bound] = {}
     for index, parent_index in parents.items():
         if parent_index is None or spans[index].clock == spans[parent_index].clock:
             continue
         child, parent = spans[index], spans[parent_index]
         for bound in _bounds(child, parent):
+            # Most bounds of a large trace are redundant, and would take 400 bytes each.
+            key = child.clock, parent.clock, bound.sign
+            if key in tightest and tightest[key].implies(bound):
+                continue
+            if key not in tightest or bound.is_tighter_than(tightest[key]):
+                tightest[key] = bound
             bounds[child.clock].append((parent.clock, bound))
             bounds[parent.clock].append((child.clock, bound.inverted()))
     offsets: dict[Hashable, int] = {}
@@ -128,6 +135,14 @@ class _Bound(NamedTuple):
         return self._replace(
             limit_ns=self.limit_ns + by_ns, estimate_ns=self.estimate_ns + by_ns
         )
+
+    def is_tighter_than(self, other: "_Bound") -> bool:
+        return self.sign * (self.limit_ns - other.limit_ns) > 0
+
+    def implies(self, other: "_Bound") -> bool:
+        """Return whether this bound is at least as tight, with and without tolerances."""
+        margin_ns = self.sign * (self.limit_ns - other.limit_ns)
+        return margin_ns >= max(0, self.tolerance_ns - other.tolerance_ns)
 
     def is_violated_by(self, offset_ns: int) -> bool:
         return self.sign * (self.limit_ns - offset_ns) > self.tolerance_ns

@@ -67,21 +67,28 @@ def lazy_response(content: Mapping[str, object]) -> Response:
     Items are produced and encoded one at a time, so the response takes constant memory.
     Call it through `build_in_thread`.
     """
-    parts = _json_parts(content)
+    parts = json_parts(content)
     first = _next_chunk(parts)
     if len(first) < _STREAM_CHUNK_BYTES:
         return Response(first, 200, HEADERS, "application/json")
-    return StreamingResponse(_chunks(first, parts), 200, HEADERS, "application/json")
+    chunks = prepend(first, json_chunks(parts))
+    return StreamingResponse(chunks, 200, HEADERS, "application/json")
 
 
-def _json_parts(content: object) -> Iterator[bytes]:
+def json_parts(content: object) -> Iterator[bytes]:
+    """Encode `content`, in which iterators are arrays, one item at a time."""
     if isinstance(content, Iterator):
-        yield b"["
-        for index, item in enumerate(content):
-            if index:
-                yield b","
-            yield from _json_parts(item)
-        yield b"]"
+        separator = b"["
+        for item in content:
+            try:
+                part = separator + msgspec.json.encode(item)
+            except TypeError:
+                yield separator
+                yield from json_parts(item)
+            else:
+                yield part
+            separator = b","
+        yield b"]" if separator == b"," else b"[]"
         return
     try:
         yield msgspec.json.encode(content)
@@ -91,7 +98,7 @@ def _json_parts(content: object) -> Iterator[bytes]:
             raise
         for index, (name, item) in enumerate(content.items()):
             yield b"%b%b:" % (b"," if index else b"{", msgspec.json.encode(name))
-            yield from _json_parts(item)
+            yield from json_parts(item)
         yield b"}"
 
 
@@ -104,10 +111,10 @@ def _next_chunk(parts: Iterator[bytes]) -> bytes:
     return bytes(chunk)
 
 
-async def _chunks(chunk: bytes, parts: Iterator[bytes]) -> AsyncIterator[bytes]:
-    while chunk:
+async def json_chunks(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
+    """Join `parts`, which are produced in a worker thread."""
+    while chunk := await build_in_thread(lambda: _next_chunk(parts)):
         yield chunk
-        chunk = await build_in_thread(lambda: _next_chunk(parts))
 
 
 def columnar_response(content: Mapping[str, object]) -> Response:
@@ -150,7 +157,13 @@ def v1_response(
     errors: Sequence[Mapping[str, object]] = (),
     status: int = 200,
 ) -> Response:
-    """Return `data` in the v1 envelope; see `lazy_response` if it is an iterator.
+    return json_response(v1_envelope(data, total, errors=errors), status)
+
+
+def v1_envelope(
+    data: object, total: int = 0, *, errors: Sequence[Mapping[str, object]] = ()
+) -> dict[str, object]:
+    """Return `data` in the v1 envelope.
 
     Args:
         total: The result count, which Jaeger sets for services and operations but not
@@ -158,10 +171,7 @@ def v1_response(
         errors: Errors, each with a ``msg``. They may accompany partial data.
     """
     envelope = {"data": data, "total": total, "limit": 0, "offset": 0}
-    envelope["errors"] = list(errors) or None
-    if isinstance(data, Iterator):
-        return lazy_response(envelope)
-    return json_response(envelope, status)
+    return envelope | {"errors": list(errors) or None}
 
 
 def v1_error(status: int, message: str, **fields: object) -> Response:
@@ -232,7 +242,7 @@ async def _apply_pretty_print(request: Request, response: Response) -> Response:
         async for chunk in rest:
             body += chunk.encode() if isinstance(chunk, str) else chunk
             if len(body) > _MAX_PRETTY_BYTES:
-                response.body_iterator = _prepend(bytes(body), rest)
+                response.body_iterator = prepend(bytes(body), rest)
                 return response
     else:
         body = bytearray(response.body)
@@ -245,7 +255,7 @@ async def _apply_pretty_print(request: Request, response: Response) -> Response:
     )
 
 
-async def _prepend(
+async def prepend(
     first: Content, rest: AsyncIterable[Content]
 ) -> AsyncIterator[Content]:
     yield first

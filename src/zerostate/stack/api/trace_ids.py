@@ -6,6 +6,7 @@ from zerostate.errors import InvalidQueryError
 from zerostate.ids import parse_trace_prefix
 from zerostate.stack.api.params import parse_trace
 from zerostate.stack.store import Reader
+from zerostate.stack.store.result_memory import ResultTooLargeError, attempt
 
 MAX_CANDIDATES: Final = 8
 """Maximum candidates listed for an ambiguous prefix."""
@@ -32,7 +33,7 @@ async def find_trace_id(reader: Reader, name: str, text: str) -> bytes:
     except ValueError:
         return parse_trace(name, text)
     padded = bytes.fromhex(prefix.rjust(_ID_DIGITS, "0"))
-    if len(prefix) == _ID_DIGITS or await reader.trace(padded) is not None:
+    if len(prefix) == _ID_DIGITS or await _exists(reader, padded):
         return padded
     stored = set(await reader.trace_ids(prefix, MAX_CANDIDATES + 1))
     if len(prefix) < _SHORT_ID_DIGITS:
@@ -48,3 +49,11 @@ async def find_trace_id(reader: Reader, name: str, text: str) -> bytes:
         error.candidates = candidates
         raise error
     return matches[0] if matches else padded
+
+
+async def _exists(reader: Reader, trace_id: bytes) -> bool:
+    try:
+        with attempt(keep=False):
+            return await reader.trace(trace_id) is not None
+    except ResultTooLargeError:
+        return True

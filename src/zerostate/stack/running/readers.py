@@ -1,9 +1,9 @@
 """Views of the running spans through parts of the `Reader` interface."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
-from typing import Any, cast, final
+from typing import TYPE_CHECKING, Any, cast, final
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -26,8 +26,12 @@ from zerostate.stack.store.evaluation import (
 )
 from zerostate.stack.store.evaluation.values import first_label
 from zerostate.stack.store.outlines import collapse_outlines, outline_of, outline_table
+from zerostate.stack.store.records import END_OF_TIME_NS
 from zerostate.stack.traceql.syntax import Expression
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+
+if TYPE_CHECKING:
+    from zerostate.stack.store.contract import PagedReader
 
 
 @final
@@ -41,6 +45,7 @@ class LiveReader:
 
     def __init__(self, stored: Reader, running: RunningSpans) -> None:
         self._stored = stored
+        self._paged = cast("PagedReader", stored)
         self._running = running
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401  # delegated
@@ -55,6 +60,17 @@ class LiveReader:
         rows = [*stored, *await self._rows(entries, (r.span.span_id for r in stored))]
         rows.sort(key=lambda row: (row.span.start_ns, row.span.span_id))
         return Trace(trace_id, tuple(rows))
+
+    async def trace_part(
+        self, trace_id: bytes, span_ids: Collection[bytes], starts_ns: tuple[int, int]
+    ) -> tuple[StoredSpan, ...]:
+        """Like `PagedReader.trace_part`, with the unfinished spans last."""
+        wanted = set(span_ids)
+        entries = [e for e in self._running.of_trace(trace_id) if e.key[1] in wanted]
+        # A finished span may start earlier or later than its placeholder.
+        bounds_ns = (0, END_OF_TIME_NS) if entries else starts_ns
+        stored = await self._paged.trace_part(trace_id, span_ids, bounds_ns)
+        return *stored, *await self._rows(entries, (r.span.span_id for r in stored))
 
     async def spans(self, trace_id: bytes, span_id: bytes) -> tuple[StoredSpan, ...]:
         entries = [e for e in self._running.of_trace(trace_id) if e.key[1] == span_id]

@@ -96,7 +96,6 @@ class _Reservation:
 
 
 _current: Final[ContextVar[_Reservation | None]] = ContextVar("results", default=None)
-_is_exempt: Final = ContextVar("is_exempt", default=False)
 
 
 def reserve(size_bytes: int, *, clamp: bool = False) -> None:
@@ -110,10 +109,16 @@ def reserve(size_bytes: int, *, clamp: bool = False) -> None:
         MemoryContendedError: Other requests hold the memory.
     """
     if reservation := _current.get():
-        if clamp or _is_exempt.get():
+        if clamp:
             most_bytes = int(reservation.memory.request_bytes * _CLAMP_RATIO)
             size_bytes = min(size_bytes, max(0, most_bytes - reservation.held_bytes))
         reservation.add(size_bytes)
+
+
+def reserved_bytes() -> int:
+    """Return the memory that is charged to the current request."""
+    reservation = _current.get()
+    return reservation.held_bytes if reservation else 0
 
 
 def admit() -> None:
@@ -146,19 +151,9 @@ async def retry_turn(timeout_s: float) -> AsyncIterator[None]:
 def max_reservations(size_bytes: int) -> int | None:
     """Return how often `size_bytes` fits in the limit of a request, or None without a limit."""
     reservation = _current.get()
-    if reservation is None or _is_exempt.get():
+    if reservation is None:
         return None
     return max(1, reservation.memory.request_bytes // size_bytes)
-
-
-@contextmanager
-def exempt() -> Iterator[None]:
-    """Clamp every reservation in the block, for a result that cannot be made smaller."""
-    token = _is_exempt.set(True)
-    try:
-        yield
-    finally:
-        _is_exempt.reset(token)
 
 
 @contextmanager

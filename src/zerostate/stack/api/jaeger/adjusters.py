@@ -1,9 +1,8 @@
 """Trace adjusters, as in Jaeger: unique span ids and span warnings."""
 
-from collections import defaultdict
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, cast
 
 from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
 from zerostate.stack.store import SpanOrigin, StoredSpan, Trace, separate_shared_ids
@@ -27,15 +26,20 @@ def adjusted(trace: Trace) -> Trace:
     As in Jaeger's default configuration, timestamps are not changed.
     """
     spans = separate_shared_ids(trace.spans)
-    warnings: defaultdict[int, list[str]] = defaultdict(list)
-    for index, warning in _warnings(spans):
-        warnings[index].append(warning)
+    # Resources are slow to compare and to hash, so each clock gets a number.
+    origins = {id(stored.origin): stored.origin for stored in spans}
+    numbers: dict[Hashable, int] = {}
+    clocks = {
+        key: numbers.setdefault(_clock(origin), len(numbers))
+        for key, origin in origins.items()
+    }
+    warnings = span_warnings([timed(row, clocks[id(row.origin)]) for row in spans])
     if trace.omitted_spans:
-        warnings[0].append(truncation_warning(trace))
+        warnings[0] = *warnings.get(0, ()), truncation_warning(trace)
     return replace(
         trace,
         spans=tuple(
-            _with_warnings(stored, warnings[index]) if index in warnings else stored
+            with_warnings(stored, warnings[index]) if index in warnings else stored
             for index, stored in enumerate(spans)
         ),
     )
@@ -45,7 +49,7 @@ def marked(trace: Trace) -> Trace:
     """Return `trace` unadjusted, except for a warning on its first span if it is truncated."""
     if not trace.omitted_spans:
         return trace
-    first = _with_warnings(trace.spans[0], [truncation_warning(trace)])
+    first = with_warnings(trace.spans[0], [truncation_warning(trace)])
     return replace(trace, spans=(first, *trace.spans[1:]))
 
 
@@ -70,7 +74,7 @@ def _strings(value: AnyValue) -> list[str]:
     return [item for item in values if isinstance(item, str)]
 
 
-def _with_warnings(stored: StoredSpan, warnings: list[str]) -> StoredSpan:
+def with_warnings(stored: StoredSpan, warnings: Sequence[str]) -> StoredSpan:
     # A re-imported trace already has its warnings.
     rest, existing = split_warnings(stored.span.attributes)
     merged = tuple(dict.fromkeys([*existing, *warnings]))
@@ -79,28 +83,41 @@ def _with_warnings(stored: StoredSpan, warnings: list[str]) -> StoredSpan:
     )
 
 
-def _warnings(spans: tuple[StoredSpan, ...]) -> Iterator[tuple[int, str]]:
-    """Yield (span index, warning) pairs."""
-    by_id: dict[bytes, int] = {}
-    for index, stored in enumerate(spans):
-        if by_id.setdefault(stored.span.span_id, index) != index:
+def span_warnings(spans: Sequence[TimedSpan]) -> dict[int, tuple[str, ...]]:
+    """Return the warnings of the spans that have any, by index. Ids must be bytes."""
+    warnings: dict[int, tuple[str, ...]] = {}
+    # All spans of a large trace may have the same warning.
+    shared: dict[tuple[str, ...], tuple[str, ...]] = {}
+    for index, warning in _warnings(spans):
+        texts = *warnings.get(index, ()), warning
+        warnings[index] = shared.setdefault(texts, texts)
+    return warnings
+
+
+def _warnings(spans: Sequence[TimedSpan]) -> Iterator[tuple[int, str]]:
+    by_id: dict[Hashable, int] = {}
+    for index, span in enumerate(spans):
+        if by_id.setdefault(span.span_id, index) != index:
             yield (index, "duplicate span ID; skipping clock skew detection")
+    may_have_skew = False
     for index in by_id.values():
-        parent_id = spans[index].span.parent_span_id
-        if parent_id and parent_id not in by_id:
+        span = spans[index]
+        parent_id = cast("bytes", span.parent_id)
+        if parent_id in by_id:
+            parent = spans[by_id[parent_id]]
+            if span.clock != parent.clock:
+                may_have_skew |= (
+                    not parent.start_ns <= span.start_ns <= span.end_ns <= parent.end_ns
+                )
+        elif parent_id:
             missing = f"parent span ID={parent_id.hex()} is not in the trace"
             yield index, f"{missing}; skipping clock skew detection"
-    # Resources are slow to compare and to hash, so each clock gets a number.
-    origins = {id(stored.origin): stored.origin for stored in spans}
-    numbers: dict[Hashable, int] = {}
-    clocks = {
-        key: numbers.setdefault(_clock(origin), len(numbers))
-        for key, origin in origins.items()
-    }
-    yield from _skew_warnings([timed(row, clocks[id(row.origin)]) for row in spans])
+    if may_have_skew:
+        del by_id  # The traversal builds its own index.
+        yield from _skew_warnings(spans)
 
 
-def _skew_warnings(spans: list[TimedSpan]) -> Iterator[tuple[int, str]]:
+def _skew_warnings(spans: Sequence[TimedSpan]) -> Iterator[tuple[int, str]]:
     for index, skew_ns in clock_offsets(spans, parents_first(spans)).items():
         if skew_ns:
             off = format_duration(abs(skew_ns))

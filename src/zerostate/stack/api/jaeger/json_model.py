@@ -5,10 +5,11 @@ from OTLP (``jaegertracing/jaeger``, v2.20.0). Times are in microseconds.
 """
 
 import base64
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import Final
 
 from zerostate.stack.api.jaeger.adjusters import split_warnings, truncation_warning
+from zerostate.stack.api.paged_responses import convert_pages
 from zerostate.stack.otlp import (
     AnyValue,
     Attributes,
@@ -42,17 +43,47 @@ JsonDict = dict[str, object]
 def trace_to_jaeger(trace: Trace, *, lazy: bool = False) -> JsonDict:
     """Encode a trace. With `lazy`, its spans are an iterator."""
     processes: dict[tuple[str, Attributes], str] = {}
-    origins = {id(stored.origin): stored.origin for stored in trace.spans}
-    process_ids = {key: _process_id(origins[key], processes) for key in origins}
-    spans = (_span(stored, process_ids[id(stored.origin)]) for stored in trace.spans)
+    spans = _spans(trace, processes)
     return {
         "traceID": trace.trace_id.hex(),
         "spans": spans if lazy else list(spans),
-        "processes": {
-            process_id: {"serviceName": service, "tags": _tags(attributes)}
-            for (service, attributes), process_id in processes.items()
-        },
+        "processes": _processes(processes),
         "warnings": [truncation_warning(trace)] if trace.omitted_spans else None,
+    }
+
+
+def pages_to_jaeger(trace_id: bytes, pages: AsyncIterator[Trace]) -> JsonDict:
+    """Encode the pages of a trace for `paged_response`."""
+    processes: dict[tuple[str, Attributes], str] = {}
+    encoded: JsonDict = {}
+
+    def spans(page: Trace) -> Iterator[JsonDict]:
+        result = _spans(page, processes)
+        if len(processes) > len(encoded):
+            encoded.update(_processes(processes))
+        return result
+
+    return {
+        "traceID": trace_id.hex(),
+        "spans": convert_pages(pages, spans),
+        "processes": encoded,
+        "warnings": None,
+    }
+
+
+def _spans(
+    trace: Trace, processes: dict[tuple[str, Attributes], str]
+) -> Iterator[JsonDict]:
+    """Add the trace's processes to `processes`, and return an iterator of its spans."""
+    origins = {id(stored.origin): stored.origin for stored in trace.spans}
+    process_ids = {key: _process_id(origins[key], processes) for key in origins}
+    return (_span(stored, process_ids[id(stored.origin)]) for stored in trace.spans)
+
+
+def _processes(processes: dict[tuple[str, Attributes], str]) -> JsonDict:
+    return {
+        process_id: {"serviceName": service, "tags": _tags(attributes)}
+        for (service, attributes), process_id in processes.items()
     }
 
 

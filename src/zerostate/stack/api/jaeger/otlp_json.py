@@ -1,7 +1,8 @@
 """OTLP/JSON encoding of traces for the v3 API."""
 
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 
+from zerostate.stack.api.paged_responses import convert_pages
 from zerostate.stack.otlp import ResourceSpans, ScopeSpans, Span, resource_spans_to_json
 from zerostate.stack.store import SpanOrigin, Trace
 
@@ -10,6 +11,15 @@ def traces_to_otlp(traces: Iterable[Trace]) -> dict[str, object]:
     """Return ``{"result": {"resourceSpans": [...]}}`` for `lazy_response`."""
     groups = (group for trace in traces for group in regrouped(trace))
     return {"result": resource_spans_to_json(groups, lazy=True)}
+
+
+def pages_to_otlp(pages: AsyncIterator[Trace]) -> dict[str, object]:
+    """Like `traces_to_otlp`, for `paged_response`. Each page repeats its resources."""
+
+    def groups(page: Trace) -> object:
+        return resource_spans_to_json(regrouped(page), lazy=True)["resourceSpans"]
+
+    return {"result": {"resourceSpans": convert_pages(pages, groups)}}
 
 
 def regrouped(trace: Trace) -> list[ResourceSpans]:

@@ -13,8 +13,14 @@ from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.jaeger.adjusters import adjusted
 from zerostate.stack.api.jaeger.dependencies import dependency_links
-from zerostate.stack.api.jaeger.json_model import trace_to_jaeger
+from zerostate.stack.api.jaeger.json_model import (
+    JsonDict,
+    pages_to_jaeger,
+    trace_to_jaeger,
+)
+from zerostate.stack.api.jaeger.large_traces import LargeTrace, load_trace
 from zerostate.stack.api.jaeger.operation_listing import mark_truncated
+from zerostate.stack.api.paged_responses import paged_response
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
     bounded,
@@ -27,10 +33,17 @@ from zerostate.stack.api.params import (
     parse_tag_map,
     parse_tag_pair,
 )
-from zerostate.stack.api.responses import build_in_thread, v1_errors, v1_response
+from zerostate.stack.api.responses import (
+    build_in_thread,
+    lazy_response,
+    v1_envelope,
+    v1_errors,
+    v1_response,
+)
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import Reader, Trace, TraceQuery
+from zerostate.stack.store.result_memory import reserved_bytes
 from zerostate.units import NS_PER_MS, NS_PER_US
 
 MAX_SEARCH_TRACES: Final = 1_500
@@ -38,6 +51,9 @@ MAX_SEARCH_TRACES: Final = 1_500
 
 DEFAULT_SEARCH_TRACES: Final = 100
 """Default search limit, as in Jaeger."""
+
+_MAX_INLINE_BYTES: Final = 64_000
+"""Spans up to this size are encoded in about 1 ms, which is not worth a thread switch."""
 
 _NOT_FOUND: Final = "trace not found"
 _PARTIAL: Final = {"msg": "search timed out; newer matching traces may be missing"}
@@ -104,7 +120,7 @@ class V1Api:
 
     async def _search(self, request: Request) -> Response:
         params = request.query_params
-        traces_by_id: Mapping[bytes, Trace | None]
+        traces_by_id: Mapping[bytes, Trace | LargeTrace | None]
         is_partial = False
         if trace_ids := params.getlist("traceID"):
             traces_by_id = await self._by_id(trace_ids)
@@ -112,13 +128,13 @@ class V1Api:
             page = await self._reader.find_page(self._query(params))
             traces_by_id = {trace.trace_id: trace for trace in page.traces}
             is_partial = page.is_partial
-        return await build_in_thread(
-            partial(
-                _traces_response, traces_by_id, _is_raw(params), [_PARTIAL] * is_partial
-            )
+        return await _traces_response(
+            traces_by_id, [_PARTIAL] * is_partial, is_raw=_is_raw(params)
         )
 
-    async def _by_id(self, trace_ids: list[str]) -> dict[bytes, Trace | None]:
+    async def _by_id(
+        self, trace_ids: list[str]
+    ) -> dict[bytes, Trace | LargeTrace | None]:
         if len(trace_ids) > MAX_SEARCH_TRACES:
             raise InvalidQueryError(
                 f"parameter 'traceID' may be repeated at most {MAX_SEARCH_TRACES} times"
@@ -129,7 +145,7 @@ class V1Api:
                 for trace_id in trace_ids
             ]
         )
-        return {trace_id: await self._reader.trace(trace_id) for trace_id in unique_ids}
+        return {key: await load_trace(self._reader, key) for key in unique_ids}
 
     def _query(self, params: QueryParams) -> TraceQuery:
         tags = [parse_tag_pair("tag", bounded("tag", t)) for t in params.getlist("tag")]
@@ -162,13 +178,11 @@ class V1Api:
         trace_id = await find_trace_id(
             self._reader, "traceID", request.path_params["trace_id"]
         )
-        trace = await self._reader.trace(trace_id)
+        trace = await load_trace(self._reader, trace_id)
         if trace is None:
             raise TraceNotFoundError(_NOT_FOUND)
         is_raw = _is_raw(request.query_params)
-        return await build_in_thread(
-            partial(_traces_response, {trace_id: trace}, is_raw)
-        )
+        return await _traces_response({trace_id: trace}, is_raw=is_raw)
 
     async def _dependencies(self, request: Request) -> Response:
         params = request.query_params
@@ -197,23 +211,31 @@ def _is_raw(params: QueryParams) -> bool:
     return raw is not None and parse_bool(*raw)
 
 
-def _traces_response(
-    traces_by_id: Mapping[bytes, Trace | None],
-    is_raw: bool,  # noqa: FBT001 - bound by name
+async def _traces_response(
+    traces_by_id: Mapping[bytes, Trace | LargeTrace | None],
     errors: Iterable[Mapping[str, object]] = (),
+    *,
+    is_raw: bool,
 ) -> Response:
+    def encode(trace: Trace | LargeTrace) -> JsonDict:
+        if isinstance(trace, LargeTrace):
+            pages = trace.pages(unique_ids=not is_raw, warnings=not is_raw)
+            return pages_to_jaeger(trace.trace_id, pages)
+        return trace_to_jaeger(trace if is_raw else adjusted(trace), lazy=True)
+
     traces = [trace for trace in traces_by_id.values() if trace is not None]
-    return v1_response(
-        (trace_to_jaeger(t if is_raw else adjusted(t), lazy=True) for t in traces),
-        errors=[
-            *errors,
-            *(
-                {"msg": _NOT_FOUND, "traceID": trace_id.hex()}
-                for trace_id, trace in traces_by_id.items()
-                if trace is None
-            ),
-        ],
+    missing = (
+        {"msg": _NOT_FOUND, "traceID": trace_id.hex()}
+        for trace_id, trace in traces_by_id.items()
+        if trace is None
     )
+    envelope = v1_envelope(map(encode, traces), errors=[*errors, *missing])
+    if any(isinstance(trace, LargeTrace) for trace in traces):
+        data = await build_in_thread(lambda: list(map(encode, traces)))
+        return await paged_response(envelope | {"data": data})
+    if 0 < reserved_bytes() <= _MAX_INLINE_BYTES:
+        return lazy_response(envelope)
+    return await build_in_thread(partial(lazy_response, envelope))
 
 
 def _time_ns(params: QueryParams, name: str, unit_ns: int, default_ns: int) -> int:

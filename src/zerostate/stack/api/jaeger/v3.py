@@ -13,10 +13,12 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.jaeger.adjusters import adjusted, marked
+from zerostate.stack.api.jaeger.large_traces import LargeTrace, load_trace
 from zerostate.stack.api.jaeger.operation_listing import mark_truncated
-from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
+from zerostate.stack.api.jaeger.otlp_json import pages_to_otlp, traces_to_otlp
 from zerostate.stack.api.jaeger.summaries import qualify_services, summarise
 from zerostate.stack.api.jaeger.v1 import kind_name, search_limit
+from zerostate.stack.api.paged_responses import paged_response
 from zerostate.stack.api.paging import page_fields, parse_page_token
 from zerostate.stack.api.params import (
     check_tags,
@@ -97,10 +99,14 @@ class V3Api:
         trace_id = await find_trace_id(
             reader, "traceId", request.path_params["trace_id"]
         )
-        trace = await reader.trace(trace_id)
+        trace = await load_trace(reader, trace_id)
         if trace is None:
             raise TraceNotFoundError("No traces found")
         raw = get_param(request.query_params, "rawTraces", "raw_traces")
+        if isinstance(trace, LargeTrace):
+            is_adjusted = raw is None or not parse_bool(*raw)
+            pages = trace.pages(unique_ids=is_adjusted, warnings=is_adjusted)
+            return await paged_response(pages_to_otlp(pages))
         return await build_in_thread(partial(_traces_response, [trace], raw))
 
     async def _search(self, request: Request) -> Response:

@@ -5,8 +5,9 @@ from collections import Counter
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.store.outlines import timed_spans_in
+from zerostate.stack.store.queries.span_ids import span_ids
 from zerostate.stack.store.service_identity import Service, display_names
+from zerostate.stack.store.timed_columns import timed_spans_in
 from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
 
 
@@ -38,7 +39,7 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> dict[str, object]:
         "startTimeUnixNano": str(start_ns.as_py()),
         "services": [labels[service] for service in services],
         "names": names.dictionary.to_pylist(),
-        "spanIds": b"".join(ids.to_pylist()).hex(),
+        "spanIds": span_ids(spans["span_id"]).tobytes().hex(),
         "parent": _parent_indices(parents, parent_ids),
         "service": service_indices,
         "name": names.indices,

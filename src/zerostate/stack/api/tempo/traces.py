@@ -11,7 +11,13 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import TraceNotFoundError
+from zerostate.stack.api.jaeger.large_traces import LargeTrace, load_trace
 from zerostate.stack.api.jaeger.otlp_json import regrouped
+from zerostate.stack.api.paged_responses import (
+    convert_pages,
+    paged_response,
+    streamed_response,
+)
 from zerostate.stack.api.responses import HEADERS, build_in_thread, lazy_response
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.trace_ids import find_trace_id
@@ -51,20 +57,36 @@ class TracesApi:
         trace_id = await find_trace_id(
             self._reader, "traceID", request.path_params["trace_id"]
         )
-        trace = await self._reader.trace(trace_id)
+        trace = await load_trace(self._reader, trace_id)
         if trace is None:
             raise TraceNotFoundError("trace not found")
-        build = _json
-        if PROTOBUF in request.headers.get("accept", ""):
-            build = _protobuf
-        return await build_in_thread(partial(build, trace, is_wrapped=is_wrapped))
+        is_protobuf = PROTOBUF in request.headers.get("accept", "")
+        encode = partial(_protobuf, is_wrapped=is_wrapped)
+        if isinstance(trace, LargeTrace):
+            pages = trace.pages(unique_ids=True)
+            if is_protobuf:
+                # Decoders merge concatenated messages.
+                return await streamed_response(convert_pages(pages, encode), PROTOBUF)
+            groups = convert_pages(pages, _json_groups)
+            return await paged_response(_envelope(groups, is_wrapped=is_wrapped))
+        spans = trace.spans
+
+        def build() -> Response:
+            # Grafana draws one bar per span id.
+            unique = Trace(trace_id, separate_shared_ids(spans))
+            if is_protobuf:
+                return Response(encode(unique), headers=HEADERS, media_type=PROTOBUF)
+            return lazy_response(_envelope(_json_groups(unique), is_wrapped=is_wrapped))
+
+        return await build_in_thread(build)
 
 
-def _json(trace: Trace, *, is_wrapped: bool) -> Response:
-    groups = map(_lazy_json, regrouped(_with_unique_ids(trace)))
-    if is_wrapped:
-        return lazy_response({"trace": {"resourceSpans": groups}})
-    return lazy_response({"batches": groups})
+def _envelope(groups: object, *, is_wrapped: bool) -> dict[str, object]:
+    return {"trace": {"resourceSpans": groups}} if is_wrapped else {"batches": groups}
+
+
+def _json_groups(trace: Trace) -> Iterator[dict[str, object]]:
+    return map(_lazy_json, regrouped(trace))
 
 
 def _lazy_json(group: ResourceSpans) -> dict[str, object]:
@@ -88,14 +110,9 @@ def _json_spans(spans: tuple[Span, ...]) -> Iterator[object]:
         yield from content["scopeSpans"][0]["spans"]
 
 
-def _protobuf(trace: Trace, *, is_wrapped: bool) -> Response:
-    body = encode_protobuf(regrouped(_with_unique_ids(trace)))
+def _protobuf(trace: Trace, *, is_wrapped: bool) -> bytes:
+    body = encode_protobuf(regrouped(trace))
     if is_wrapped:
         # Field 1 of ``TraceByIDResponse``: an embedded message is encoded like bytes.
         body = BytesValue(value=body).SerializeToString()
-    return Response(body, headers=HEADERS, media_type=PROTOBUF)
-
-
-def _with_unique_ids(trace: Trace) -> Trace:
-    # Grafana draws one bar per span id.
-    return Trace(trace.trace_id, separate_shared_ids(trace.spans))
+    return body

@@ -31,6 +31,7 @@ from zerostate.stack.store.clickhouse.selection import ClickHouseSelection
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.clickhouse.views import Views
 from zerostate.stack.store.matching import MAX_OVERLAP_NS, deduplicate_and_sort
+from zerostate.stack.store.omissions import report_omission
 from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
     BackendSelection,
@@ -116,12 +117,15 @@ class ClickHouseBackend:
         *,
         outlined: bool = False,
         span_ids: Collection[bytes] | None = None,
+        starts_ns: tuple[int, int] | None = None,
     ) -> dict[bytes, Trace]:
         if not trace_ids:
             return {}
         columns = span_columns(self.schema.columns, outlined=outlined)
         statement = select(*columns.values(), dialect="clickhouse")
         statement = statement.where(self._of_traces(trace_ids))
+        if starts_ns:
+            statement = statement.where(started_between(*starts_ns))
         statements = [statement]
         if (wanted := span_ids if span_id is None else [span_id]) is not None:
             ids = sorted({value.hex() for value in wanted})
@@ -264,7 +268,13 @@ class ClickHouseBackend:
         condition = exp.func(
             "has", linked, exp.convert(trace_id.hex()), dialect="clickhouse"
         )
-        if self._listings.is_too_large() and (times := self._trace_times([trace_id])):
+        if is_bounded := self._listings.is_too_large():
+            report_omission(
+                "link window",
+                "without materialised views, incoming links are searched only within "
+                f"{WINDOW_MINUTES} minutes of the trace",
+            )
+        if is_bounded and (times := self._trace_times([trace_id])):
             [(first_s, last_s)] = times
             first, last = first_s // 60 - WINDOW_MINUTES, last_s // 60 + WINDOW_MINUTES
             window = started_in([(first, last)])

@@ -209,11 +209,12 @@ class BackendSnapshot(Protocol):
         *,
         outlined: bool = False,
         span_ids: Collection[bytes] | None = None,
+        starts_ns: tuple[int, int] | None = None,
     ) -> dict[bytes, Trace]:
         """Load the stored traces among `trace_ids`, or only their spans with `span_id`.
 
-        `span_ids` selects several spans. For `outlined`, see `TraceQuery.outlined`. The
-        memory is charged with `result_memory.reserve`.
+        `span_ids` selects several spans, and rows that start outside `starts_ns` may be
+        ignored. For `outlined`, see `TraceQuery.outlined`. The memory is charged with `result_memory.reserve`.
         """
 
     def summaries(

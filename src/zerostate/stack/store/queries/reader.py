@@ -1,6 +1,6 @@
 """The `Reader` for SQL backends, which runs queries in a thread pool."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Protocol, TypeVar, final
 
@@ -30,7 +30,6 @@ from zerostate.stack.store.records import (
     TracePage,
     TraceQuery,
 )
-from zerostate.stack.store.result_memory import exempt
 from zerostate.stack.store.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.traceql.syntax import Attribute, Expression
 
@@ -76,9 +75,18 @@ class SqlReader:
         )
 
     async def trace(self, trace_id: bytes) -> Trace | None:
-        with exempt():
-            traces = await self._run(lambda snapshot: snapshot.traces([trace_id]))
+        traces = await self._run(lambda snapshot: snapshot.traces([trace_id]))
         return traces.get(trace_id)
+
+    async def trace_part(
+        self, trace_id: bytes, span_ids: Collection[bytes], starts_ns: tuple[int, int]
+    ) -> tuple[StoredSpan, ...]:
+        traces = await self._run(
+            lambda snapshot: snapshot.traces(
+                [trace_id], span_ids=span_ids, starts_ns=starts_ns
+            )
+        )
+        return traces[trace_id].spans if traces else ()
 
     async def outlined_traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         if not trace_ids:

@@ -12,6 +12,8 @@ from collections.abc import Callable, Sequence
 from json.encoder import encode_basestring
 from typing import Final, TypeVar
 
+import msgspec
+
 from zerostate.stack.otlp import (
     AnyValue,
     Attributes,
@@ -63,7 +65,19 @@ def value_text(value: AnyValue) -> str:  # noqa: PLR0911  # one per type
             return json.dumps(value)
 
 
+_decode_flat: Final = msgspec.json.Decoder(dict[str, str | int | float | bool]).decode
+
+
 def attributes_from_text(text: str) -> Attributes:
+    # Most objects have only scalars under unique keys that need no unescaping.
+    if '"$' not in text:
+        try:
+            flat = _decode_flat(text)
+        except msgspec.DecodeError:
+            pass
+        else:
+            if len(flat) == text.count('":'):
+                return tuple(flat.items())
     value = _decode(text)
     return value.entries if isinstance(value, ValueMap) else ()
 

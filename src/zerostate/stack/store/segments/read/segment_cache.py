@@ -33,6 +33,9 @@ _MAX_SEGMENTS: Final = 32
 
 _TAKE_ROWS: Final = FETCH_BATCH_ROWS
 
+_FEW_VALUES: Final = 12
+"""Number of dictionary entries up to which single lookups are faster than decoding."""
+
 _SHARED: Final = ("resource", "scope")
 """Columns whose values a request has once for many spans, so that copies could be huge."""
 
@@ -137,16 +140,16 @@ def matching_indices(
     stored = _words(table["trace_id"]).reshape(-1, 2)
     wanted = np.frombuffer(b"".join(trace_ids), np.uint64).reshape(-1, 2)
     indices = _among(stored[:, 1], wanted[:, 1]).nonzero()[0]
-    ids = stored[indices].view("V16")[:, 0].tolist()
-    indices = indices[
-        np.fromiter(map(set(trace_ids).__contains__, ids), bool, len(ids))
-    ]
     if span_ids is not None:
         own_ids = _words(table["span_id"])[indices]
         indices = indices[
             np.isin(own_ids, np.frombuffer(b"".join(span_ids), np.uint64))
         ]
-    return np.asarray(indices)
+    if len(wanted) == 1:
+        return np.asarray(indices[stored[indices, 0] == wanted[0, 0]])
+    ids = stored[indices].view("V16")[:, 0].tolist()
+    is_wanted = np.fromiter(map(set(trace_ids).__contains__, ids), bool, len(ids))
+    return np.asarray(indices[is_wanted])
 
 
 def rows_at(table: pa.Table, indices: np.ndarray) -> Iterator[list[tuple[Any, ...]]]:
@@ -180,9 +183,11 @@ def _python_values(name: str, column: pa.ChunkedArray) -> list[Any]:
     for chunk in column.chunks:
         if not isinstance(chunk, pa.DictionaryArray):
             values += chunk.to_pylist()
-        elif name in _SHARED:
-            codes = chunk.indices.to_pylist()
-            texts = {code: chunk.dictionary[code].as_py() for code in set(codes)}
+            continue
+        codes, dictionary = chunk.indices.to_pylist(), chunk.dictionary
+        distinct = set(codes) - {None}
+        if len(distinct) <= _FEW_VALUES or name in _SHARED:
+            texts = {code: dictionary[code].as_py() for code in distinct}
             values += map(texts.get, codes)
         else:
             values += chunk.dictionary_decode().to_pylist()

@@ -265,6 +265,7 @@ class Snapshot:
         *,
         outlined: bool = False,
         span_ids: Collection[bytes] | None = None,
+        starts_ns: tuple[int, int] | None = None,
     ) -> dict[bytes, Trace]:
         lookup = SpanLookup(
             self.engine,
@@ -273,8 +274,15 @@ class Snapshot:
             self.deadline_s,
             is_outlined=outlined,
         )
-        containing = self._segments_containing(trace_ids)
-        return lookup.read({segment: self.decoded(segment) for segment in containing})
+        first_ns, last_ns = starts_ns or (0, math.inf)
+        return lookup.read(
+            {
+                segment: self.decoded(segment)
+                for segment in self._segments_containing(trace_ids)
+                if segment.first_start_ns <= last_ns
+                and segment.last_start_ns >= first_ns
+            }
+        )
 
     def decoded(self, segment: Segment) -> pa.Table | None:
         return self.segment_cache.table(segment, self.segments, self.engine.files)

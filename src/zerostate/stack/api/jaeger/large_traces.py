@@ -1,0 +1,146 @@
+"""Traces that exceed the memory for results, loaded and sent one page at a time."""
+
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, cast, final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from zerostate.stack.api.jaeger.adjusters import span_warnings, with_warnings
+from zerostate.stack.api.responses import build_in_thread
+from zerostate.stack.store import Reader, StoredSpan, Trace
+from zerostate.stack.store.contract import PagedReader
+from zerostate.stack.store.queries.span_ids import span_ids
+from zerostate.stack.store.records import END_OF_TIME_NS
+from zerostate.stack.store.result_memory import (
+    MAX_RESULT_BYTES,
+    ResultMemory,
+    ResultTooLargeError,
+    admit,
+    attempt,
+    reserve,
+)
+from zerostate.stack.store.timed_columns import timed_spans_in
+from zerostate.units import NS_PER_US
+
+_PAGE_BYTES: Final = 32 * 10**6
+"""Memory for the spans of a page. A page of one span may exceed it."""
+
+_MAX_PAGE_SPANS: Final = 10_000
+
+_KEY: Final = ("stored_id", "kind", "start_ns")
+"""The outline columns that identify a span."""
+
+
+async def load_trace(reader: Reader, trace_id: bytes) -> "Trace | LargeTrace | None":
+    """Return `Reader.trace`, or a `LargeTrace` if that does not fit in memory."""
+    try:
+        return await reader.trace(trace_id)
+    except ResultTooLargeError:
+        if not hasattr(reader, "trace_part"):
+            raise
+    return LargeTrace(cast("PagedReader", reader), trace_id)
+
+
+@dataclass(frozen=True, slots=True)
+class LargeTrace:
+    reader: PagedReader
+    trace_id: bytes
+
+    async def pages(
+        self, *, unique_ids: bool, warnings: bool = False
+    ) -> AsyncIterator[Trace]:
+        """Yield the spans that are stored when the iteration starts, oldest first.
+
+        Args:
+            unique_ids: Apply `separate_shared_ids`.
+            warnings: Also add the warnings of `adjusted`.
+
+        Raises:
+            StoreUnavailableError: A query failed, or the trace exceeds `MAX_OUTLINES`.
+        """
+        with attempt(keep=False):
+            table = await self.reader.outline_table(self.trace_id)
+            reserve(_PAGE_BYTES, clamp=True)
+            outline = await build_in_thread(partial(_Outline, table, warnings=warnings))
+            del table
+            first, size = 0, _MAX_PAGE_SPANS
+            while first < outline.span_count:
+                rows = outline.rows(first, first + size)
+                try:
+                    spans = await self._load(outline, rows, is_smallest=size == 1)
+                except ResultTooLargeError:
+                    if size == 1:
+                        raise
+                    size = max(1, min(size, len(rows)) // 4)
+                    continue
+                if unique_ids:
+                    spans = await build_in_thread(partial(outline.adjust, rows, spans))
+                yield Trace(self.trace_id, spans)
+                del spans  # Before the next page is loaded.
+                first += size
+                size = min(_MAX_PAGE_SPANS, size + size // 8 + 1)
+
+    async def _load(
+        self, outline: "_Outline", rows: pa.Table, *, is_smallest: bool
+    ) -> tuple[StoredSpan, ...]:
+        if not len(rows):
+            return ()
+        # A private budget, so that other requests cannot abort a response midway.
+        with ResultMemory(MAX_RESULT_BYTES if is_smallest else _PAGE_BYTES).request():
+            admit()
+            return await self.reader.trace_part(
+                self.trace_id, rows["stored_id"].to_pylist(), outline.starts_ns(rows)
+            )
+
+
+@final
+class _Outline:
+    """The order, the unique ids and the warnings of all spans of a trace."""
+
+    def __init__(self, table: pa.Table, *, warnings: bool) -> None:
+        self.span_count = len(table)
+        self._has_corrections = bool(np.any(table["correction_ns"]))
+        self._warnings = span_warnings(timed_spans_in(table)) if warnings else {}
+        # Spans with one id are loaded together, at the position of the first.
+        _, firsts, inverse = np.unique(
+            span_ids(table["stored_id"]), return_index=True, return_inverse=True
+        )
+        self._positions = firsts[inverse]
+        self._table = table.select([*_KEY, "span_id", "parent_id"]).combine_chunks()
+
+    def rows(self, first: int, end: int) -> pa.Table:
+        indices = np.flatnonzero((self._positions >= first) & (self._positions < end))
+        return self._table.take(indices).append_column("index", pa.array(indices))
+
+    def starts_ns(self, rows: pa.Table) -> tuple[int, int]:
+        """Return a range in which all copies of the spans in `rows` start; see `dedup`."""
+        if self._has_corrections:
+            return 0, END_OF_TIME_NS
+        first_ns, last_ns = pc.min_max(rows["start_ns"]).as_py().values()
+        return max(0, first_ns - NS_PER_US), min(last_ns + NS_PER_US, END_OF_TIME_NS)
+
+    def adjust(
+        self, rows: pa.Table, spans: tuple[StoredSpan, ...]
+    ) -> tuple[StoredSpan, ...]:
+        return tuple(self._adjusted(rows, spans))
+
+    def _adjusted(
+        self, rows: pa.Table, spans: tuple[StoredSpan, ...]
+    ) -> Iterator[StoredSpan]:
+        values = zip(*rows.to_pydict().values(), strict=True)
+        by_key = {row[: len(_KEY)]: row[len(_KEY) :] for row in values}
+        for stored in spans:
+            span, result = stored.span, stored
+            # A copy that arrived after the outline may have no row.
+            if row := by_key.get((span.span_id, span.kind, span.start_ns)):
+                span_id, parent_id, index = row
+                if (span_id, parent_id) != (span.span_id, span.parent_span_id):
+                    span = replace(span, span_id=span_id, parent_span_id=parent_id)
+                    result = replace(stored, span=span)
+                if index in self._warnings:
+                    result = with_warnings(result, self._warnings[index])
+            yield result

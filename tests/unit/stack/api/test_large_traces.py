@@ -1,0 +1,141 @@
+"""A trace that exceeds the memory for results is sent in pages, with the same content."""
+
+from dataclasses import replace
+
+import pytest
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.unknown_fields import UnknownFieldSet
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
+    ExportTraceServiceRequest,
+)
+from starlette.applications import Starlette
+
+from kit.stack.client import AppClient
+from kit.stack.spans import batch, of_service, span, trace_id
+from kit.stack.temp_store import open_store
+from zerostate.stack.api.jaeger import large_traces
+from zerostate.stack.api.query_limits import QueryLimits
+from zerostate.stack.api.routes import query_routes
+from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store.result_memory import ResultMemory
+
+TRACE = trace_id(1).hex()
+
+
+@pytest.fixture(scope="module")
+def store():
+    """A trace with a shared id, a retry, copies, an orphan, skew and one long span."""
+    web = [
+        span(1, 1, start_ms=1000, duration_ms=500),
+        span(1, 2, parent=1, kind=SpanKind.CLIENT, start_ms=1010, duration_ms=200),
+        span(1, 4, parent=99, start_ms=1020),
+        span(1, 5, parent=1, start_ms=1030, attributes=(("text", "x" * 9000),)),
+        span(1, 6, parent=1, start_ms=1031),
+        span(1, 6, parent=1, start_ms=1400),
+        *(span(1, n, parent=1, start_ms=1000 + n) for n in range(100, 130)),
+        span(2, 1),
+    ]
+    api = [
+        span(1, 2, parent=1, kind=SpanKind.SERVER, start_ms=10, duration_ms=100),
+        span(1, 3, parent=2, start_ms=20),
+    ]
+    copy = replace(web[-2], attributes=(("late", True),))
+    return open_store(
+        batch(of_service("web", *web), of_service("api", *api)),
+        batch(of_service("web", copy)),
+    )
+
+
+@pytest.fixture
+def get_both(store, monkeypatch):
+    """Return a function that returns the whole and the paged response."""
+    monkeypatch.setattr(large_traces, "_PAGE_BYTES", 8000)
+    app = Starlette(routes=[*query_routes(store.reader), *tempo_routes(store.reader)])
+    memory = ResultMemory(20_000)
+    free_bytes = memory.free_bytes
+
+    def get(path, **options):
+        whole = AppClient(app).get(path, **options)
+        paged = AppClient(QueryLimits(app, memory)).get(path, **options)
+        assert (whole.status_code, paged.status_code) == (200, 200)
+        assert "content-length" not in paged.headers
+        assert memory.free_bytes == free_bytes
+        return whole, paged
+
+    return get
+
+
+def jaeger_spans(response):
+    return sorted(
+        repr(item | {"processID": trace["processes"][item["processID"]]})
+        for trace in response.json()["data"]
+        for item in trace["spans"]
+    )
+
+
+def otlp_spans(groups):
+    return sorted(
+        repr((group["resource"], item))
+        for group in groups
+        for scope in group["scopeSpans"]
+        for item in scope["spans"]
+    )
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        f"/api/traces/{TRACE}",
+        f"/api/traces/{TRACE}?raw=true",
+        f"/api/traces/{TRACE.lstrip('0')}",
+        f"/api/traces?traceID={trace_id(2).hex()}&traceID={TRACE}&traceID={'f' * 32}",
+    ],
+)
+def test_jaeger_v1_pages_match_whole_trace(get_both, path):
+    whole, paged = get_both(path)
+
+    assert jaeger_spans(paged) == jaeger_spans(whole)
+    assert paged.json() | {"data": None} == whole.json() | {"data": None}
+    for warning in ("duplicate span ID", "not in the trace", "clock skew suspected"):
+        assert (warning in paged.text) == ("raw" not in path)
+
+
+@pytest.mark.parametrize(
+    ("path", "keys"),
+    [
+        (f"/api/v3/traces/{TRACE}", ("result", "resourceSpans")),
+        (f"/api/v3/traces/{TRACE}?running=true", ("result", "resourceSpans")),
+        (f"/api/v3/traces/{TRACE}?rawTraces=true", ("result", "resourceSpans")),
+        (f"/tempo/api/traces/{TRACE}", ("batches",)),
+        (f"/tempo/api/v2/traces/{TRACE}", ("trace", "resourceSpans")),
+    ],
+)
+def test_otlp_json_pages_match_whole_trace(get_both, path, keys):
+    whole, paged = (response.json() for response in get_both(path))
+    for key in keys:
+        whole, paged = whole[key], paged[key]
+
+    assert len(paged) > len(whole)
+    assert otlp_spans(paged) == otlp_spans(whole)
+
+
+def test_tempo_protobuf_pages_merge_into_whole_trace(get_both):
+    responses = get_both(
+        f"/tempo/api/v2/traces/{TRACE}", headers={"accept": "application/protobuf"}
+    )
+
+    def spans(response):
+        fields = UnknownFieldSet(Empty.FromString(response.content))
+        assert {field.field_number for field in fields} == {1}
+        request = ExportTraceServiceRequest.FromString(b"".join(f.data for f in fields))
+        return sorted(
+            item.SerializeToString()
+            for group in request.resource_spans
+            for scope in group.scope_spans
+            for item in scope.spans
+        )
+
+    whole, paged = map(spans, responses)
+    assert len(paged) == 38
+    assert paged == whole
