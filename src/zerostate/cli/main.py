@@ -37,13 +37,13 @@ from zerostate.cli.stack.commands import (
     compare,
     errors,
     findings,
-    logs,
     mcp,
     metrics,
     repair,
     services,
 )
 from zerostate.cli.stack.config import config_app
+from zerostate.cli.stack.logs_command import logs
 from zerostate.cli.stack.token import token_app
 from zerostate.cli.stack.up import VERBOSE_VARIABLE, up
 from zerostate.cli.task.command import task_app

@@ -20,6 +20,10 @@ DEFAULT_UI_URL: Final = "http://127.0.0.1:16686"
 URL_VARIABLE: Final = "ZEROSTATE_URL"
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Delete without confirmation.")]
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", help="Only show what would be deleted.")
+]
 StackUrl = Annotated[
     str,
     typer.Option(metavar="URL", envvar=URL_VARIABLE, help="URL of the stack's web UI."),

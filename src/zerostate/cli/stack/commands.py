@@ -233,13 +233,15 @@ def backup(
     from zerostate.stack.alerts.state_store import STATE_FILE_NAME
     from zerostate.stack.app.saved_retention import RETENTION_FILE
     from zerostate.stack.config.settings import default_data_dir
+    from zerostate.stack.deletion.intents import intent_files
     from zerostate.stack.store.segments.write.backup import back_up
 
+    source = data or default_data_dir()
     with json_errors(as_json=as_json):
         result = back_up(
-            data or default_data_dir(),
+            source,
             to.absolute(),
-            (TOKENS_FILE, RETENTION_FILE),
+            (TOKENS_FILE, RETENTION_FILE, *(p.name for p in intent_files(source))),
             databases={STATE_FILE_NAME: copy_alert_state},
         )
     print_notes(
@@ -349,69 +351,6 @@ def compare(
     return run_async(
         show_comparison(
             selection, others=others, since=since, ago=ago, url=url, as_json=as_json
-        ),
-        as_json=as_json,
-    )
-
-
-def logs(
-    words: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="WORDS", help="Words to search for (case-insensitive)."),
-    ] = None,
-    *,
-    since: Annotated[
-        str,
-        typer.Option(
-            metavar="TIME",
-            help="Lookback period, such as 15m. Default: 1h, or unlimited with --trace.",
-        ),
-    ] = "",
-    service: Annotated[
-        str, typer.Option(metavar="NAME", help="Filter by service.")
-    ] = "",
-    severity: Annotated[
-        str,
-        typer.Option(
-            metavar="LEVEL", help="Minimum severity: debug, info, warn or error."
-        ),
-    ] = "",
-    trace: Annotated[str, typer.Option(metavar="ID", help="Filter by trace id.")] = "",
-    limit: Annotated[
-        int,
-        typer.Option(metavar="N", min=1, max=1000, help="Maximum number of records."),
-    ] = 100,
-    follow: Annotated[
-        bool,
-        typer.Option(
-            "--follow",
-            "-f",
-            help="Keep printing new records; with --json, one record per line.",
-        ),
-    ] = False,
-    url: StackUrl = DEFAULT_UI_URL,
-    as_json: Json = False,
-    _verbose: Verbose = False,
-) -> int:
-    """Search log records and print the most recent ones."""
-    from zerostate.cli.stack.log_follow import follow_logs
-    from zerostate.cli.stack.logs import show_logs
-
-    params = {
-        "words": " ".join(
-            f'"{word.replace(chr(34), chr(32))}"' for word in words or []
-        ),
-        "since": since,
-        "service": service,
-        "severity": severity,
-        "traceId": trace,
-        "limit": str(limit),
-    }
-    return run_async(
-        (follow_logs if follow else show_logs)(
-            {name: text for name, text in params.items() if text},
-            url=url,
-            as_json=as_json,
         ),
         as_json=as_json,
     )

@@ -8,17 +8,19 @@ import typer
 from zerostate.cli.options import (
     DEFAULT_OTLP_URL,
     DEFAULT_UI_URL,
+    DryRun,
     FileFormat,
     Json,
     StackUrl,
     Verbose,
+    Yes,
 )
 from zerostate.cli.output import json_errors, print_json, print_lines, run_async
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-trace_app = typer.Typer(help="Find, show, import, export and verify traces.")
+trace_app = typer.Typer(help="Find, show, import, export, verify and delete traces.")
 
 
 TraceId = Annotated[
@@ -311,3 +313,45 @@ def trace_export(
         url=url,
     )
     return asyncio.run(command)
+
+
+@trace_app.command("delete")
+def trace_delete(
+    query: Annotated[
+        str,
+        typer.Argument(metavar="QUERY", help="TraceQL query, or a complete trace id."),
+    ],
+    *,
+    since: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Lookback period, such as 15m or 7d. Default: unlimited.",
+        ),
+    ] = None,
+    until: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DATE", help="Latest span start, such as 2026-01-31T00:00:00Z."
+        ),
+    ] = None,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Permanently delete all matching traces, with their logs and exemplars.
+
+    Shows what matches and asks for confirmation. Exit code: 1 cancelled, 3 incomplete.
+    """
+    from zerostate.cli.stack.deletion import delete, traceql_of
+
+    return delete(
+        "traces",
+        {"query": traceql_of(query), "since": since, "end": until},
+        url=url,
+        is_confirmed=yes,
+        is_dry_run=dry_run,
+        as_json=as_json,
+    )

@@ -73,7 +73,7 @@ class Conditions:
             "traceql": self.traceql,
             "serviceName": self.service,
             "operationName": self.operation,
-            "attributes": json.dumps(_tag_map(self.tags)) if self.tags else "",
+            "attributes": json.dumps(tag_map(self.tags)) if self.tags else "",
             "durationMin": _go_duration("--min-duration", self.min_duration),
             "durationMax": _go_duration("--max-duration", self.max_duration),
             "startTimeMin": _rfc3339(start_ns),
@@ -286,7 +286,7 @@ def _go_duration(option: str, text: str) -> str:
     return f"{duration_ns // GO_UNITS[unit]}{unit}"
 
 
-def _tag_map(tags: tuple[str, ...]) -> Mapping[str, str]:
+def tag_map(tags: tuple[str, ...]) -> Mapping[str, str]:
     pairs = [tag.partition("=") for tag in tags]
     for tag, (key, equals, _) in zip(tags, pairs, strict=True):
         if not key or not equals:

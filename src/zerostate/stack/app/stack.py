@@ -38,6 +38,7 @@ from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.api.query_limits import QueryLimits
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.app.deletion_steps import deletion_service
 from zerostate.stack.app.listeners import Listeners, open_listeners
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.saved_retention import (
@@ -53,6 +54,7 @@ from zerostate.stack.collector import (
     readiness_route,
 )
 from zerostate.stack.config.settings import StackConfig, StackUrls
+from zerostate.stack.deletion import Tombstones
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
 from zerostate.stack.pipelines import (
     Configuration,
@@ -158,20 +160,15 @@ class _Stack:
         listeners: Listeners,
     ) -> None:
         tokens = Tokens(self._config.data_dir / TOKENS_FILE)
-        needs_token = any(port.protection == "token" for port in listeners.ports)
-        urls = replace(
-            listeners.urls(),
-            has_lasting_tokens=len(tokens) > 0,
-            token=tokens.add_temporary() if needs_token else None,
-            oldest_ns=store.counters.oldest_ns,
-            retention=describe_retention(self._config),
+        urls = self._urls(store, listeners, tokens)
+        deleted = Tombstones()
+        writer = WatchedWriter(
+            deleted.guard(store, "traces"), partial(_free_bytes, self._config)
         )
-        writer = WatchedWriter(store, partial(_free_bytes, self._config))
         # A read-only stack is healthy, but its receivers are not ready.
         is_read_only = self._config.read_only
         shared = store if isinstance(store, SharedStore) else None
         problem = (lambda: "") if is_read_only else partial(_problem, writer, shared)
-        ingest_problem = (lambda: READ_ONLY) if is_read_only else problem
         refuse_loops(
             configuration.all_pipelines, [port.number for port in listeners.ports]
         )
@@ -181,13 +178,13 @@ class _Stack:
             self._config.data_dir / "pipelines",
             configuration.extensions,
             log_pipelines=configuration.log_pipelines,
-            log_store=store.log_writer,
+            log_store=deleted.guard(store.log_writer, "logs"),
             metric_pipelines=configuration.metric_pipelines,
-            metric_store=store.metrics,
+            metric_store=deleted.guard(store.metrics, "metrics"),
         )
         sampling = remote_sampling(configuration)
 
-        running = RunningSpans()
+        running = RunningSpans(deleted=deleted)
         upkeep = Maintenance(
             running,
             store.reader,
@@ -215,19 +212,30 @@ class _Stack:
             page_url=self._config.public_url.rstrip("/") or urls.ui,
             running=running,
         )
-        metrics = SelfMetrics(ingest.ledger, pipelines)
+        prometheus = PrometheusApi(
+            store.reader,
+            own_lines=partial(
+                _self_metric_lines, SelfMetrics(ingest.ledger, pipelines), store
+            ),
+            span_totals=pipelines.span_totals.totals if pipelines.span_totals else None,
+            is_exporter=shared.exports_metrics if shared else None,
+        )
+        deleter, deletion_routes = deletion_service(
+            self._config,
+            store,
+            deleted,
+            running=running,
+            upkeep=upkeep,
+            alerting=alerting,
+            prometheus=prometheus,
+            span_totals=pipelines.span_totals,
+        )
         stack_routes = [
             status_route(self._config, urls, problem),
             ImportApi(ingest, None if is_read_only else self._config.data_dir).route(),
             *pipeline_stats_routes(ingest.ledger, pipelines, store),
-            *PrometheusApi(
-                store.reader,
-                own_lines=partial(_self_metric_lines, metrics, store),
-                span_totals=pipelines.span_totals.totals
-                if pipelines.span_totals
-                else None,
-                is_exporter=shared.exports_metrics if shared else None,
-            ).routes(),
+            *prometheus.routes(),
+            *deletion_routes,
         ]
         page = RequestLimit(
             CancelOnDisconnect(_ui_app(store, problem, alerting, stack_routes, running))
@@ -246,7 +254,7 @@ class _Stack:
             entry,
             tokens,
             pipelines,
-            problem=ingest_problem,
+            problem=(lambda: READ_ONLY) if is_read_only else problem,
             max_connections=descriptors.for_connections,
         )
         proxied = BehindProxy(
@@ -277,14 +285,10 @@ class _Stack:
                         ipv6_loopback=bool(listener.ipv6),
                     )
             async with asyncio.TaskGroup() as tasks:
-                background = [
-                    tasks.create_task(pipelines.run()),
-                    tasks.create_task(upkeep.run()),
-                    tasks.create_task(self._notifier.run_watchdog()),
-                ]
+                background = [tasks.create_task(self._notifier.run_watchdog())]
                 background += [
                     tasks.create_task(service.run())
-                    for service in (alerting, self._audit)
+                    for service in (pipelines, upkeep, alerting, self._audit, deleter)
                     if service
                 ]
                 await self._serve_until_stopped(servers, receivers, store, urls)
@@ -295,6 +299,16 @@ class _Stack:
             await upkeep.save()
             if alerting:
                 alerting.close()
+
+    def _urls(self, store: Store, listeners: Listeners, tokens: Tokens) -> StackUrls:
+        needs_token = any(port.protection == "token" for port in listeners.ports)
+        return replace(
+            listeners.urls(),
+            has_lasting_tokens=len(tokens) > 0,
+            token=tokens.add_temporary() if needs_token else None,
+            oldest_ns=store.counters.oldest_ns,
+            retention=describe_retention(self._config),
+        )
 
     async def _serve_until_stopped(
         self,

@@ -6,9 +6,11 @@ from typing import Protocol, runtime_checkable
 
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.store_address import StoreAddress
-from zerostate.stack.store.contract import ProtobufWriter, Reader
+from zerostate.stack.store.contract import ProtobufWriter
+from zerostate.stack.store.erasure import Eraser
 from zerostate.stack.store.logs import LogReader, LogWriter
 from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.stack.store.queries.reader import SqlReader
 from zerostate.stack.store.segments.store import DurableStore
 from zerostate.stack.store.segments.write.counters import StoreCounters
 
@@ -17,7 +19,7 @@ class Store(ProtobufWriter, Protocol):
     """A storage backend. Must be used from a single event loop."""
 
     @property
-    def reader(self) -> Reader:
+    def reader(self) -> SqlReader:
         """The trace query interface."""
 
     @property
@@ -35,6 +37,10 @@ class Store(ProtobufWriter, Protocol):
     @property
     def metrics(self) -> MetricStore:
         """The interface for ingesting and querying OTLP metrics."""
+
+    @property
+    def eraser(self) -> Eraser:
+        """The interface for deleting traces and log records."""
 
     async def tend(self) -> None:
         """Run periodic maintenance until cancelled or closed."""

@@ -100,6 +100,10 @@ class LogsTable:
         )
         return tuple(sorted(name or UNKNOWN_SERVICE for (name,) in rows))
 
+    def condition(self, query: LogQuery) -> str:
+        """Return the SQL condition for the records that match `query`. Blocks."""
+        return _condition(query, self._columns())
+
     def _find(self, query: LogQuery) -> LogPage:
         time_ns, skip = query.after or (None, 0)
         if time_ns is not None:

@@ -98,11 +98,13 @@ class Engine(NamedTuple):
         is_standalone: Whether it is a MergeTree table that is not replicated.
         cluster: The cluster of a Distributed table.
         max_age_s: The age of a row's timestamp at which the TTL deletes it.
+        local: The database and name of the table behind a Distributed table.
     """
 
     is_standalone: bool = False
     cluster: str = ""
     max_age_s: float = math.inf
+    local: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,8 +166,8 @@ def engine_of(client: Client, database: str, table: str) -> Engine:
     if distributed := _DISTRIBUTED.match(text):
         cluster, *local = distributed.groups()
         if local == [database, table]:
-            return Engine(cluster=cluster)
-        return Engine(False, cluster, engine_of(client, *local).max_age_s)
+            return Engine(cluster=cluster, local=tuple(local))
+        return Engine(False, cluster, engine_of(client, *local).max_age_s, tuple(local))
     ttl = _EVENT_TIME_TTL.search(text)
     max_age_s = _UNITS_S.get(ttl[1], math.inf) * int(ttl[2]) if ttl else math.inf
     return Engine(text.startswith("MergeTree"), "", max_age_s)

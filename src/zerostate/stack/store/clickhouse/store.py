@@ -13,6 +13,7 @@ from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.store.clickhouse.client import Client
+from zerostate.stack.store.clickhouse.eraser import ClickHouseEraser
 from zerostate.stack.store.clickhouse.insert import (
     min_start_ns,
     outcomes_of,
@@ -71,6 +72,7 @@ class ClickHouseStore:
         self.reader = SqlReader(self.backend)
         self.logs = LogsTable(client, schema, keep_s)
         self.log_writer = self.logs
+        self.eraser = ClickHouseEraser(client, schema, self.views, self.logs)
         self._metric_tables = MetricTables(client, schema, keep_s)
         self.metrics = MetricStore(self._metric_tables)
         self._window = SpanWindow()

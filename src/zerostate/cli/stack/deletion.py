@@ -1,0 +1,152 @@
+"""``zerostate trace delete`` and ``zerostate logs --delete``."""
+
+import asyncio
+import json
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from time import monotonic
+from typing import Final, Literal
+
+from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, EXIT_TASK
+from zerostate.cli.output import json_errors, print_json, print_notes, print_text
+from zerostate.cli.query import open_query
+from zerostate.cli.responses import parse_response
+from zerostate.cli.stack import logs
+from zerostate.cli.trace import search
+from zerostate.errors import ConfigError, QueryError
+from zerostate.stack.api.native.deletion_schemas import DeletionPreview, DeletionStatus
+
+Signal = Literal["traces", "logs"]
+
+_PREVIEW_TIMEOUT_S: Final = 1_300.0
+"""Twice the stack's timeout, because a preview may wait for another."""
+
+_PROBLEM_WAIT_S: Final = 120.0
+"""How long the command waits for a deletion whose attempts fail."""
+
+_TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{32}")
+
+
+def traceql_of(text: str) -> str:
+    """Return `text`, or the query for a trace if it is a complete trace id."""
+    if _TRACE_ID.fullmatch(text.strip()):
+        return f'{{ trace:id = "{text.strip().lower()}" }}'
+    return text
+
+
+def delete(  # the command's options
+    signal: Signal,
+    filters: Mapping[str, object],
+    *,
+    url: str,
+    is_confirmed: bool,
+    is_dry_run: bool,
+    as_json: bool,
+) -> int:
+    """Preview, confirm and delete, in as many rounds as the stack's limit requires.
+
+    A filter of None is not set. The stack rejects empty ones, such as unset variables.
+    """
+    deleted, ids, code = 0, [], EXIT_OK
+    with json_errors(as_json=as_json):
+        if not (is_confirmed or is_dry_run or sys.stdin.isatty()):
+            raise ConfigError(
+                "cannot ask for confirmation, because standard input is not a "
+                "terminal; check the matches with --dry-run, then pass --yes"
+            )
+        while True:
+            preview = asyncio.run(_preview(url, signal, filters))
+            unsearched, count = preview["unsearched"], preview["count"]
+            # With --json, standard output is reserved for the result.
+            (print_notes if as_json else print_text)(_preview_lines(signal, preview))
+            if is_dry_run or not count:
+                break
+            if not is_confirmed and not _confirm(signal, count):
+                print_notes(["cancelled"])
+                code = EXIT_TASK
+                break
+            status = asyncio.run(_delete(url, signal, preview["keys"]))
+            deleted, unsearched = deleted + count, status["unsearched"]
+            ids.append(status["id"])
+            if not as_json:
+                print_text([f"deleted {_amount(signal, count)} ({status['id']})"])
+            if not preview["truncated"]:
+                break
+    print_notes(f"warning: not searched: {file}" for file in unsearched)
+    if as_json:
+        result = {"deleted": deleted, "deletions": ids, "unsearched": unsearched}
+        print_json(preview if is_dry_run else result)
+    return code or (EXIT_ENVIRONMENT if unsearched else EXIT_OK)
+
+
+async def _preview(
+    url: str, signal: Signal, filters: Mapping[str, object]
+) -> DeletionPreview:
+    async with open_query(url) as query:
+        response = await query.request(
+            f"/api/zs/delete/preview/{signal}",
+            content=json.dumps({k: v for k, v in filters.items() if v is not None}),
+            timeout_s=_PREVIEW_TIMEOUT_S,
+        )
+    return parse_response(DeletionPreview, response, "a preview", "stack")
+
+
+async def _delete(url: str, signal: Signal, keys: list[str]) -> DeletionStatus:
+    async with open_query(url) as query:
+        status = _status(
+            await query.request("/api/zs/delete", content=json.dumps({signal: keys}))
+        )
+        name, shown, healthy_s = status["id"], None, monotonic()
+        while not status["complete"]:
+            if (problem := status["problem"]) != shown:
+                shown = problem
+                print_notes([f"deletion {name}: {problem or 'in progress'}"])
+            if not problem:
+                healthy_s = monotonic()
+            elif monotonic() - healthy_s > _PROBLEM_WAIT_S:
+                raise QueryError(
+                    f"deletion {name} is incomplete: {problem}. The stack keeps "
+                    f"retrying; see {query.base_url}/api/zs/delete/{name}"
+                )
+            try:
+                status = _status(await query.request(f"/api/zs/delete/{name}"))
+            except QueryError as error:
+                raise QueryError(
+                    f"{error}; deletion {name} is recorded, and continues whenever "
+                    "the stack runs"
+                ) from error
+    return status
+
+
+def _status(response: object) -> DeletionStatus:
+    return parse_response(DeletionStatus, response, "a deletion", "stack")
+
+
+def _preview_lines(signal: Signal, preview: DeletionPreview) -> Iterator[str]:
+    count, sample = preview["count"], preview["sample"]
+    if not count:
+        yield f"no matching {'traces' if signal == 'traces' else 'log records'}"
+        return
+    if signal == "traces":
+        traces = map(search.TraceSummary.parse, sample)
+        yield from search.lines_of(traces, has_header=True)
+    else:
+        yield from (line for line, _ in logs.lines_of(sample))
+    shown = f", {len(sample)} shown" if len(sample) < count else ""
+    if preview["truncated"]:
+        yield f"matched: more than {_amount(signal, count)}{shown}; deleting takes several rounds"
+    else:
+        yield f"matched: {_amount(signal, count)}{shown}"
+
+
+def _confirm(signal: Signal, count: int) -> bool:
+    related = ", including log records and exemplars" if signal == "traces" else ""
+    sys.stderr.write(f"Permanently delete {_amount(signal, count)}{related}? [y/N] ")
+    sys.stderr.flush()
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}
+
+
+def _amount(signal: Signal, count: int) -> str:
+    noun = "trace" if signal == "traces" else "log record"
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -1,0 +1,115 @@
+"""``zerostate logs``: the command's definition and options."""
+
+import json
+from typing import Annotated
+
+import typer
+
+from zerostate.cli.options import DEFAULT_UI_URL, DryRun, Json, StackUrl, Verbose, Yes
+from zerostate.cli.output import json_errors, run_async
+from zerostate.errors import ConfigError
+
+# Heavy modules are imported lazily to keep --help fast.
+# ruff: noqa: PLC0415
+
+
+def logs(
+    words: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="WORDS", help="Words to search for (case-insensitive)."),
+    ] = None,
+    *,
+    since: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Lookback period, such as 15m. Default: 1h, or unlimited with --trace"
+            " or --delete.",
+        ),
+    ] = None,
+    service: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Filter by service.")
+    ] = None,
+    severity: Annotated[
+        str | None,
+        typer.Option(
+            metavar="LEVEL", help="Minimum severity: debug, info, warn or error."
+        ),
+    ] = None,
+    trace: Annotated[
+        str | None, typer.Option(metavar="ID", help="Filter by trace id.")
+    ] = None,
+    tag: Annotated[
+        list[str] | None,
+        typer.Option(metavar="KEY=VALUE", help="Filter by attribute; repeatable."),
+    ] = None,
+    limit: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N",
+            min=1,
+            max=1000,
+            help="Maximum number of records. Default: 100.",
+        ),
+    ] = None,
+    follow: Annotated[
+        bool,
+        typer.Option(
+            "--follow",
+            "-f",
+            help="Keep printing new records; with --json, one record per line.",
+        ),
+    ] = False,
+    is_deletion: Annotated[
+        bool,
+        typer.Option(
+            "--delete", help="Permanently delete all matches, after confirmation."
+        ),
+    ] = False,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Search log records and print the most recent ones, or delete all that match."""
+    from zerostate.cli.stack.deletion import delete
+    from zerostate.cli.stack.log_follow import follow_logs
+    from zerostate.cli.stack.logs import show_logs
+    from zerostate.cli.trace.search import tag_map
+
+    with json_errors(as_json=as_json):
+        tags = tag_map(tuple(tag or ()))
+        if is_deletion and (follow or limit):
+            raise ConfigError("--delete cannot be combined with --follow or --limit")
+        if is_deletion and len(tags) < len(tag or ()):
+            raise ConfigError("--delete accepts only one --tag for each key")
+        if is_deletion and not all(word.strip('" ') for word in words or ()):
+            raise ConfigError("WORDS: an empty word would match every record")
+        if not is_deletion and (yes or dry_run):
+            raise ConfigError("--yes and --dry-run require --delete")
+    phrases = (f'"{word.replace(chr(34), chr(32))}"' for word in words or ())
+    filters = {
+        "words": " ".join(phrases) or None,
+        "since": since,
+        "service": service,
+        "severity": severity,
+        "traceId": trace,
+        "attributes": json.dumps(tags) if tags else None,
+    }
+    if is_deletion:
+        return delete(
+            "logs",
+            filters,
+            url=url,
+            is_confirmed=yes,
+            is_dry_run=dry_run,
+            as_json=as_json,
+        )
+    params = {name: text for name, text in filters.items() if text}
+    return run_async(
+        (follow_logs if follow else show_logs)(
+            params | {"limit": str(limit or 100)}, url=url, as_json=as_json
+        ),
+        as_json=as_json,
+    )

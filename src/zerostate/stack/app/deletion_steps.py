@@ -1,0 +1,73 @@
+"""The places outside the store from which a deletion removes data."""
+
+import asyncio
+from pathlib import Path
+
+from starlette.routing import BaseRoute
+
+from zerostate.stack.alerts import Alerting
+from zerostate.stack.alerts.state_store import STATE_FILE_NAME
+from zerostate.stack.api.native.deletions import DeletionsApi
+from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
+from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.deletion import Deleter, Intent, Step, Tombstones
+from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
+from zerostate.stack.pipelines.span_totals import SpanMetricsConnector
+from zerostate.stack.running import Maintenance, RunningSpans
+from zerostate.stack.store import Store
+
+
+def deletion_service(  # one argument for each place
+    config: StackConfig,
+    store: Store,
+    tombstones: Tombstones,
+    *,
+    running: RunningSpans,
+    upkeep: Maintenance,
+    alerting: Alerting | None,
+    prometheus: PrometheusApi,
+    span_totals: SpanMetricsConnector | None,
+) -> tuple[Deleter | None, list[BaseRoute]]:
+    """Restore the pending deletions, and return their runner and the API routes.
+
+    A read-only stack has no runner.
+
+    Raises:
+        StoreCorruptError: The record of a deletion is unreadable.
+    """
+    directory = config.data_dir
+
+    async def clear_memory(intent: Intent) -> None:
+        store.reader.invalidate()
+        if intent.deletion.traces and not intent.passes:
+            # Label values may come from deleted spans, and counters cannot decrease.
+            if span_totals:
+                span_totals.reset()
+            await prometheus.reset()
+
+    async def erase_running(_intent: Intent) -> None:
+        await upkeep.erase_deleted()
+
+    async def erase_alerts(intent: Intent) -> None:
+        if alerting and intent.deletion.traces:
+            await alerting.erase_orphaned()
+
+    async def erase_queues(intent: Intent) -> None:
+        await asyncio.to_thread(
+            erase_pipeline_files, directory / "pipelines", intent.deletion
+        )
+
+    def unsearched_files() -> list[str]:
+        return [*store.eraser.unsearched_files(), *_unused_alerts(directory, alerting)]
+
+    steps: list[Step] = [clear_memory, erase_running, erase_alerts, erase_queues]
+    deleter = Deleter(directory, store.eraser, tombstones, steps, running.clock)
+    writable = None if config.read_only else deleter
+    return writable, DeletionsApi(store, running, writable, unsearched_files).routes()
+
+
+def _unused_alerts(directory: Path, alerting: Alerting | None) -> list[str]:
+    path = directory / STATE_FILE_NAME
+    if alerting or not path.exists():
+        return []
+    return [f"{path} holds alerts, but the stack runs without --alerts; remove it"]

@@ -1,0 +1,282 @@
+"""Deletion from ClickHouse by mutations, which rewrite the affected parts.
+
+A lightweight ``DELETE`` would only hide the rows. The server keeps the text of mutations,
+so they contain only ids and hashes.
+"""
+
+# ruff: noqa: S608  # statements contain only our own names, numbers and hex digits
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from time import monotonic
+from typing import Any, Final, TypeVar, final
+
+from sqlglot import exp
+
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.store.clickhouse import metric_schema
+from zerostate.stack.store.clickhouse.client import STATEMENT_TIMEOUT_S, Client
+from zerostate.stack.store.clickhouse.intervals import around, started_in
+from zerostate.stack.store.clickhouse.layout import Layout, quoted
+from zerostate.stack.store.clickhouse.logs import LogsTable
+from zerostate.stack.store.clickhouse.metrics import MINUTE
+from zerostate.stack.store.clickhouse.rollups import Rollups
+from zerostate.stack.store.clickhouse.schema import (
+    LOGS,
+    TRACE_TIMES,
+    TRACES,
+    Schema,
+    engine_of,
+)
+from zerostate.stack.store.clickhouse.views import (
+    ATTRIBUTE_KEYS,
+    LINKS,
+    MINUTES,
+    OPERATIONS,
+    SERVICE_GRAPH,
+    SPAN_METRICS,
+    Views,
+    derived_queries,
+)
+from zerostate.stack.store.erasure import SAMPLE_SIZE, Deletion, LogMatches
+from zerostate.stack.store.logs import LogQuery
+from zerostate.stack.store.span_metrics import MINUTE_NS
+
+_BATCH_KEYS: Final = 5_000
+"""Keys per statement, which stays below the default ``max_query_size`` of 256 KiB."""
+
+_DAY_MINUTES: Final = 24 * 60
+
+_LOG_KEY: Final = (
+    "lower(hex(concat(reinterpretAsFixedString(toUnixTimestamp64Nano(Timestamp)), "
+    "reinterpretAsFixedString(sipHash64(TraceId, SpanId, SeverityNumber, SeverityText, "
+    "ServiceName, Body, ScopeName, toString(ResourceAttributes), "
+    "toString(ScopeAttributes), toString(LogAttributes){})))))"
+)
+
+_LISTINGS: Final = {
+    OPERATIONS: "sipHash64(Day, ServiceName, SpanName, SpanKind)",
+    ATTRIBUTE_KEYS: "sipHash64(Day, Scope, Key)",
+}
+"""The tables of distinct names per day, and the hash of a row."""
+
+_EXEMPLAR_IDS: Final = "`Exemplars.TraceId`"
+
+_Value = TypeVar("_Value")
+
+
+@final
+class ClickHouseEraser:
+    """The `Eraser` of a `ClickHouseStore`."""
+
+    def __init__(
+        self,
+        client: Client,
+        schema: Schema,
+        views: Views,
+        logs: LogsTable,
+    ) -> None:
+        self._client = client
+        self._schema = schema
+        self._views = views
+        self._logs = logs
+
+    async def find_logs(self, query: LogQuery, limit: int) -> LogMatches:
+        counts = await asyncio.to_thread(self._count_logs, query, limit)
+        page = await self._logs.find(replace(query, limit=SAMPLE_SIZE))
+        return LogMatches(counts, page.logs)
+
+    async def locate(self, deletion: Deletion) -> frozenset[int]:
+        return await asyncio.to_thread(self._minutes_of, deletion)
+
+    async def erase(self, deletion: Deletion) -> None:
+        await asyncio.to_thread(self._erase, deletion)
+
+    def unsearched_files(self) -> list[str]:
+        return []
+
+    def _count_logs(self, query: LogQuery, limit: int) -> dict[bytes, int]:
+        if not self._columns(LOGS):
+            return {}
+        rows = self._client.rows(
+            f"SELECT {self._log_key()} AS key, count() FROM {self._schema.table(LOGS)} "
+            f"WHERE {self._logs.condition(query)} GROUP BY key LIMIT {limit}",
+            monotonic() + query.timeout_s,
+        )
+        return {bytes.fromhex(key): count for key, count in rows}
+
+    def _log_key(self) -> str:
+        return _LOG_KEY.format(", EventName" * ("EventName" in self._columns(LOGS)))
+
+    def _minutes_of(self, deletion: Deletion) -> frozenset[int]:
+        return frozenset(
+            minute
+            for ids in _batches([key.hex() for key in deletion.traces])
+            for (minute,) in self._rows(
+                f"SELECT DISTINCT {MINUTE} FROM {self._schema.table(TRACES)} "
+                f"WHERE TraceId IN {ids}"
+            )
+        )
+
+    def _erase(self, deletion: Deletion) -> None:
+        ids = [key.hex() for key in deletion.traces]
+        for table in (TRACES, TRACE_TIMES, LINKS, LOGS):
+            self._delete(table, "TraceId", ids)
+        if deletion.logs:
+            minutes = around((deletion.logs.times_ns() // MINUTE_NS).tolist())
+            keys = [key.hex() for key in deletion.logs]
+            self._delete(LOGS, self._log_key(), keys, started_in(minutes))
+        for metric_type in metric_schema.COLUMNS:
+            self._delete_exemplars(metric_schema.table_name(metric_type), ids)
+        self._views.inspect()
+        if deletion.minutes and self._views.exist:
+            for day in sorted({minute // _DAY_MINUTES for minute in deletion.minutes}):
+                self._prune_listings(day)
+            self._rebuild_rollups(sorted(deletion.minutes))
+
+    def _delete(
+        self, table: str, key: str, values: Sequence[object], where: str = "true"
+    ) -> None:
+        """Delete the rows whose `key` expression is among `values`."""
+        if values and self._columns(table):
+            self._mutate(
+                table,
+                lambda batch: (
+                    f"SELECT DISTINCT {key} FROM {self._schema.table(table)} "
+                    f"WHERE {where} AND {key} IN {batch}"
+                ),
+                lambda batch: f"DELETE WHERE {where} AND {key} IN {batch}",
+                values,
+            )
+
+    def _delete_exemplars(self, table: str, ids: Sequence[str]) -> None:
+        if not ids:
+            return
+        columns = [c for c in self._columns(table) if c.startswith("Exemplars.")]
+
+        def update(batch: list[Any]) -> str:
+            changes = ", ".join(
+                f"{name} = arrayFilter((value, id) -> id NOT IN {batch}, {name}, "
+                f"{_EXEMPLAR_IDS})"
+                for name in map(quoted, columns)
+            )
+            return (
+                f"UPDATE {changes} "
+                f"WHERE arrayExists(id -> id IN {batch}, {_EXEMPLAR_IDS})"
+            )
+
+        if columns:
+            self._mutate(
+                table,
+                lambda batch: (
+                    f"SELECT DISTINCT id FROM {self._schema.table(table)} "
+                    f"ARRAY JOIN {_EXEMPLAR_IDS} AS id WHERE id IN {batch}"
+                ),
+                update,
+                ids,
+                _BATCH_KEYS // (len(columns) + 1),
+            )
+
+    def _mutate(
+        self,
+        table: str,
+        select: Callable[[list[Any]], str],
+        command: Callable[[list[Any]], str],
+        values: Sequence[object],
+        batch_keys: int = _BATCH_KEYS,
+    ) -> None:
+        """Apply `command` to those `values` that `select` finds, and verify the result."""
+
+        def stored(values: Sequence[object]) -> list[object]:
+            return [row[0] for b in _batches(values) for row in self._rows(select(b))]
+
+        present = stored(values)
+        batches = list(_batches(present, batch_keys))
+        engine = engine_of(self._client, self._schema.database, table)
+        target = self._schema.table(table)
+        if engine.cluster:
+            on_cluster = Layout(self._schema.database, engine.cluster).on_cluster
+            target = ".".join(map(quoted, engine.local)) + on_cluster
+        for batch in batches:
+            # Mutations complete in order, and pending ones share the rewrite of a part.
+            wait = 2 if batch is batches[-1] else 0
+            self._client.run(
+                f"ALTER TABLE {target} {command(batch)} SETTINGS mutations_sync = {wait}"
+            )
+        if stored(present):
+            raise StoreUnavailableError(
+                f"ClickHouse table {table} still has matching rows: a replica lags, or "
+                "another writer inserts them"
+            )
+
+    def _prune_listings(self, day: int) -> None:
+        """Delete the span names and attribute keys that no span of `day` has any more."""
+        minutes = day * _DAY_MINUTES, (day + 1) * _DAY_MINUTES - 1
+        queries = derived_queries(
+            self._schema.table(TRACES), self._schema.columns, started_in([minutes])
+        )
+        for table, key in _LISTINGS.items():
+            listing, query = self._schema.table(table), queries[table]
+            rows = self._rows(
+                f"SELECT DISTINCT {key} FROM {listing} WHERE Day = {day} "
+                f"AND {key} GLOBAL NOT IN (SELECT {key} FROM ({query}))"
+            )
+            unused = [value for (value,) in rows]
+            self._delete(table, key, unused, f"Day = {day}")
+            for batch in _batches(unused):
+                # Restore the names of spans that arrived in the meantime.
+                self._client.run(
+                    f"INSERT INTO {listing} SELECT * FROM ({query}) WHERE {key} IN {batch}"
+                )
+
+    def _rebuild_rollups(self, minutes: Sequence[int]) -> None:
+        log = self._schema.table(MINUTES)
+        counts: dict[int, int] = {}
+        for batch in _batches(minutes):
+            # A change of the row count invalidates a minute's rollups on every stack.
+            self._client.run(
+                f"INSERT INTO {log} SELECT toInt64(arrayJoin({batch})), 1, now()"
+            )
+            counts |= self._rows(
+                f"SELECT Minute, sum(Rows) FROM {log} WHERE Minute IN {batch} "
+                "GROUP BY Minute"
+            )
+        if self._views.are_complete:
+            rollups = Rollups(self._client, self._schema, self._views)
+            for _ in rollups.refresh(is_forced=True):
+                pass
+        # Replaced rollups would remain on disk until a merge.
+        key = "sipHash64(Minute, Rows)"
+        for table in (SPAN_METRICS, SERVICE_GRAPH):
+            outdated = {
+                value
+                for batch in _batches(minutes)
+                for minute, count, value in self._rows(
+                    f"SELECT Minute, Rows, {key} FROM {self._schema.table(table)} "
+                    f"WHERE Minute IN {batch}"
+                )
+                if count < counts.get(minute, 0)
+            }
+            self._delete(table, key, sorted(outdated))
+
+    def _columns(self, table: str) -> list[str]:
+        """Return the column names of `table`; none if it does not exist."""
+        query = (
+            exp.select("name")
+            .from_("system.columns")
+            .where(exp.column("database").eq(self._schema.database))
+            .where(exp.column("table").eq(table))
+        )
+        return [name for (name,) in self._rows(query.sql("clickhouse"))]
+
+    def _rows(self, query: str) -> list[tuple[Any, ...]]:
+        return self._client.rows(query, monotonic() + STATEMENT_TIMEOUT_S)
+
+
+def _batches(
+    values: Iterable[_Value], size: int = _BATCH_KEYS
+) -> Iterator[list[_Value]]:
+    """Yield lists, whose ``repr`` is an array literal."""
+    items = list(values)
+    return (items[start : start + size] for start in range(0, len(items), size))

@@ -1,0 +1,174 @@
+"""Deletion of traces and log records, on every backend."""
+
+import asyncio
+from math import inf
+
+import pytest
+
+from kit.clickhouse.stores import create_shards, refresh
+from kit.stack.deletion import MARKER, deletion_of, fill, run_deletion
+from kit.stack.logs import log_request, text_record
+from kit.stack.shop import shop_batches, shop_logs, shop_metrics
+from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from zerostate.stack.store import DurableStore, LogQuery, MetricsQuery, TraceQuery
+from zerostate.stack.store.erasure import Deletion, KeySet
+
+
+@pytest.fixture(
+    params=["durable", "clickhouse", pytest.param("shards", marks=pytest.mark.slow)]
+)
+def with_stores(request, tmp_path):
+    """Return a function that runs a coroutine function with `count` fresh stores."""
+
+    def open_store(number):
+        if request.param == "durable":
+            return DurableStore.open(tmp_path / str(number))
+        from zerostate.stack.store.clickhouse.store import ClickHouseStore
+
+        address = request.getfixturevalue("clickhouse_addresses")()
+        if request.param == "shards":
+            create_shards(address)
+        return ClickHouseStore.open(address, keep_s=inf)
+
+    def run(scenario, count=1):
+        async def main():
+            stores = list(map(open_store, range(count)))
+            try:
+                await scenario(*stores)
+            finally:
+                for store in stores:
+                    await store.aclose()
+
+        asyncio.run(main())
+
+    return run
+
+
+def aggregate(store):
+    if not isinstance(store, DurableStore):
+        refresh(store)
+
+
+async def results(store, trace_ids):
+    reader = store.reader
+    page = await store.logs.find(LogQuery(limit=10**5))
+    services = await reader.services()
+    return {
+        "traces": [await reader.trace(key) for key in trace_ids],
+        "operations": [(name, await reader.operations(name)) for name in services],
+        "attributes": await reader.attributes(),
+        "metrics": await reader.operation_metrics(MetricsQuery()),
+        "calls": await reader.call_metrics(MetricsQuery()),
+        "links": await reader.links(trace_id(999)),
+        "logs": sorted(map(repr, page.logs)),
+    }
+
+
+def clickhouse_rows(store):
+    """Return every row of every table as text, including rows that await a merge."""
+    database = store._schema.database
+    tables = store._client.rows(
+        f"SELECT name FROM system.tables WHERE database = '{database}' "
+        "AND engine LIKE '%MergeTree'"
+    )
+    queries = [
+        f"SELECT toString(tuple(*)) FROM {database}.{name} SETTINGS apply_deleted_mask = 0"
+        for (name,) in tables
+    ]
+    queries.append(
+        f"SELECT command FROM system.mutations WHERE database = '{database}'"
+    )
+    return [repr(store._client.rows(query)) for query in queries]
+
+
+def test_store_after_deletion_equals_one_without_the_traces(with_stores, tmp_path):
+    async def scenario(store, expected):
+        await fill(store, {1: "ann", 2: MARKER, 3: "bob", 4: MARKER})
+        await fill(expected, {1: "ann", 3: "bob"})
+        aggregate(store)
+        ids = list(map(trace_id, range(1, 5)))
+        assert MARKER in repr(await results(store, ids))
+
+        deletion = await deletion_of(store)
+        await run_deletion(store, tmp_path, deletion)
+
+        assert list(deletion.traces) == [trace_id(2), trace_id(4)]
+        aggregate(expected)
+        assert await results(store, ids) == await results(expected, ids)
+        if not isinstance(store, DurableStore):
+            *tables, mutations = clickhouse_rows(store)
+            assert MARKER not in repr(tables) + mutations
+            assert trace_id(2).hex() not in repr(tables)
+            # Spans, trace times, links, logs, exemplars and the slowest span.
+            assert sum(trace_id(3).hex() in rows for rows in tables) >= 5
+
+    with_stores(scenario, 2)
+
+
+def test_log_deletion_removes_exactly_the_previewed_records(with_stores, tmp_path):
+    def records(*texts):
+        return log_request(*(text_record(text, T0_NS) for text in texts))
+
+    async def scenario(store):
+        write, query = store.log_writer.write_protobuf, LogQuery(words=(MARKER,))
+        await write(records(f"a {MARKER}", f"a {MARKER}", "other", f"b {MARKER}"))
+        matches = await store.eraser.find_logs(query, 100)
+        assert len((await store.eraser.find_logs(query, 1)).counts) == 1
+        await write(records(f"later {MARKER}"))
+
+        await run_deletion(store, tmp_path, Deletion(logs=KeySet(matches.counts)))
+
+        assert sorted(matches.counts.values()) == [1, 2]
+        assert len(matches.sample) == 3
+        page = await store.logs.find(LogQuery())
+        bodies = sorted(log.record.body for log in page.logs)
+        assert bodies == [f"later {MARKER}", "other"]
+
+    with_stores(scenario)
+
+
+@pytest.mark.slow
+def test_deletion_exceeds_search_limits_and_time_ranges(with_stores, tmp_path):
+    async def scenario(store):
+        day_ms = 86_400_000
+        spans = [
+            span(n, 1, "keep" if n % 4 == 0 else "drop", start_ms=n % 3 * 400 * day_ms)
+            for n in range(1, 8_001)
+        ]
+        await store.write(batch(of_service("web", *spans)))
+
+        deletion = await deletion_of(store, '{ name = "drop" }')
+        await run_deletion(store, tmp_path, deletion)
+
+        assert len(deletion.traces) == 6_000
+        remaining = await store.reader.all_trace_ids(TraceQuery(), 10**6)
+        assert sorted(remaining) == [trace_id(n) for n in range(4, 8_001, 4)]
+
+    with_stores(scenario)
+
+
+@pytest.mark.slow
+def test_deletion_from_the_shop_leaves_other_data_unchanged(with_stores, tmp_path):
+    async def scenario(store):
+        await store.write_protobuf(b"".join(part.payload for part in shop_batches()))
+        await store.log_writer.write_protobuf(b"".join(shop_logs()))
+        await store.metrics.write_protobuf(b"".join(shop_metrics()))
+        aggregate(store)
+        everything = TraceQuery(limit=10**4)
+        traces = await store.reader.find_traces(everything)
+        logs = (await store.logs.find(LogQuery(limit=10**5))).logs
+
+        deletion = await deletion_of(store, "{ } >> { status = error }")
+        await run_deletion(store, tmp_path, deletion)
+
+        kept = [trace for trace in traces if trace.trace_id not in deletion.traces]
+        assert 0 < len(kept) == len(traces) - len(deletion.traces) < len(traces)
+        assert list(await store.reader.find_traces(everything)) == kept
+        kept_logs = [log for log in logs if log.record.trace_id not in deletion.traces]
+        assert 0 < len(kept_logs) < len(logs)
+        assert list((await store.logs.find(LogQuery(limit=10**5))).logs) == kept_logs
+        metrics = await store.reader.operation_metrics(MetricsQuery())
+        counted = sum(row.durations.span_count for row in metrics)
+        assert counted == sum(len(trace.spans) for trace in kept)
+
+    with_stores(scenario)
