@@ -157,8 +157,8 @@ sections:
       summary: Stores a trace file of up to 64 MiB after decompression. Returns `format`, `spanCount`, `leftOut`, `traceCount` and up to 100 `traceIds`.
       body: [application/octet-stream]
     /api/zs/spans:
-      summary: Matching spans as OTLP JSON, paginated.
-      query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken
+      summary: Matching spans as OTLP JSON, paginated. With `query.namespaces=true`, `services` has the service of each span, as `namespace/name` where names collide.
+      query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken query.namespaces
     /api/zs/running:
       summary: Running spans, longest first, or abandoned spans, latest first, with the number of matches in each state.
       query: state service traceId minDuration limit
@@ -187,7 +187,7 @@ sections:
       summary: One attribute of every span. `value` holds an index into `values` for each ID in `spanIds`.
       query: of!
     /api/zs/traces/{trace_id}/critical-path:
-      summary: The critical path of a trace.
+      summary: The critical path of a trace. With `form=columns`, `summary` identifies the operation with the largest share.
       query: form
     /api/zs/links/{trace_id}:
       summary: Incoming and outgoing span links of a trace.

@@ -9,7 +9,11 @@ from zerostate.cli.cells import cell_len
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import display_name, fill, format_count
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
-from zerostate.trace_analysis.critical_path import critical_path, time_on_path
+from zerostate.trace_analysis.critical_path import (
+    PathSegment,
+    critical_path,
+    time_on_path,
+)
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_summary import summary_of, token_usage
 from zerostate.units import format_duration
@@ -127,9 +131,13 @@ def _aligned(
     return [_line(row, width, services, shares) for row in visible]
 
 
+def path_of(trace: Trace) -> tuple[PathSegment, ...]:
+    return critical_path([_timed(span) for span in trace.spans])
+
+
 def path_shares(trace: Trace) -> dict[str, float]:
     """Return each span's fraction of the critical path by span id; the fractions sum to 1."""
-    on_path = time_on_path(critical_path([_timed(span) for span in trace.spans]))
+    on_path = time_on_path(path_of(trace))
     total_ns = on_path.total()
     return {trace.spans[index].span_id: ns / total_ns for index, ns in on_path.items()}
 

@@ -2,7 +2,7 @@
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -28,6 +28,29 @@ class PathSegment:
     end_ns: int
     clock_offset_ns: int
     """Clock skew correction added to the span's timestamps; usually 0."""
+
+
+@dataclass(frozen=True, slots=True)
+class PathSummary:
+    """The operation with the most time on the critical path.
+
+    Attributes:
+        span: The index of the operation's span with the most time on the path.
+        span_count: The number of its spans on the path.
+        path_ns: The length of the path, which excludes idle time.
+        idle_ratio: The fraction of the trace in which no span on the path ran, or None
+            unless that time exceeds the operation's.
+    """
+
+    span: int
+    span_count: int
+    operation_ns: int
+    path_ns: int
+    idle_ratio: float | None
+
+    @property
+    def share(self) -> float:
+        return self.operation_ns / self.path_ns
 
 
 def critical_path(spans: Sequence[TimedSpan]) -> tuple[PathSegment, ...]:
@@ -63,6 +86,25 @@ def time_on_path(path: Iterable[PathSegment]) -> Counter[int]:
     for segment in path:
         total[segment.span] += segment.end_ns - segment.start_ns
     return total
+
+
+def summarise_path(
+    path: Sequence[PathSegment], operation_of: Callable[[int], Hashable]
+) -> PathSummary | None:
+    """Summarise `path`, grouping span indexes by `operation_of`; None if it is empty."""
+    times = time_on_path(path)
+    if not (path_ns := times.total()):
+        return None
+    operations: defaultdict[Hashable, list[int]] = defaultdict(list)
+    for index in times:
+        operations[operation_of(index)].append(index)
+    top = max(operations.values(), key=lambda spans: sum(map(times.__getitem__, spans)))
+    top_ns = sum(map(times.__getitem__, top))
+    extent_ns = path[-1].end_ns - path[0].start_ns
+    idle_ns = extent_ns - path_ns
+    idle_ratio = idle_ns / extent_ns if idle_ns > top_ns else None
+    longest = max(top, key=times.__getitem__)
+    return PathSummary(longest, len(top), top_ns, path_ns, idle_ratio)
 
 
 def _times(

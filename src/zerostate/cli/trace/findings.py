@@ -1,17 +1,16 @@
 """The findings of a trace as text, for ``zerostate trace show`` and MCP."""
 
-from collections import defaultdict
-
 from zerostate.cli.failures import one_line
 from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import display_name
-from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS, path_shares
+from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS, path_of
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import (
     Finding,
     TraceFindings,
 )
+from zerostate.trace_analysis.critical_path import summarise_path
 from zerostate.trace_analysis.findings import finding_line
 from zerostate.trace_analysis.span_summary import summary_of
 from zerostate.units import format_duration
@@ -37,22 +36,19 @@ def trace_finding_lines(response: TraceFindings | None) -> list[str]:
 
 def critical_path_lines(trace: Trace) -> list[str]:
     """Name the operation with the largest share of the critical path, if there is a choice."""
-    shares = path_shares(trace)
-    spans = [span for span in trace.spans if span.span_id in shares]
-    if len(trace.spans) < 2 or not spans:  # noqa: PLR2004  # see the docstring
+    spans = trace.spans
+    top = summarise_path(path_of(trace), lambda at: (spans[at].service, spans[at].name))
+    if len(spans) < 2 or top is None:  # noqa: PLR2004  # see the docstring
         return []
-    totals: defaultdict[tuple[str, str], float] = defaultdict(float)
-    for span in spans:
-        totals[span.service, span.name] += shares[span.span_id]
-    key, share = max(totals.items(), key=lambda item: item[1])
-    top = [span for span in spans if (span.service, span.name) == key]
-    name = display_name(key[1], MAX_NAME_CHARS)
-    if len(top) > 1:
-        name += f" ({len(top):,} spans)"
-    elif summary := summary_of(top[0].name, top[0].attributes):
+    span = spans[top.span]
+    name = display_name(span.name, MAX_NAME_CHARS)
+    if top.span_count > 1:
+        name += f" ({top.span_count:,} spans)"
+    elif summary := summary_of(span.name, span.attributes):
         name += f" {display_name(summary, MAX_NAME_CHARS)}"
-    service = display_name(key[0], MAX_SERVICE_CHARS)
-    return [f"Critical path: {share:.0%} in {service}: {name}."]
+    service = display_name(span.service, MAX_SERVICE_CHARS)
+    idle = f" Idle time: {top.idle_ratio:.0%} of the trace." if top.idle_ratio else ""
+    return [f"Critical path: {top.share:.0%} in {service}: {name}.{idle}"]
 
 
 def finding_text(finding: Finding) -> str:

@@ -17,18 +17,29 @@ _MAX_QUALIFIED_SPANS: Final = 200_000
 """Maximum number of spans to load for their namespaces; further traces keep plain names."""
 
 
-async def qualify_services(reader: Reader, traces: Sequence[Trace]) -> list[Trace]:
-    """Return `traces` with colliding service names replaced by ``namespace/name``."""
-    if not traces:
-        return []
-    minutes = [trace.start_ns // MINUTE_NS for trace in traces]
+async def service_names_around(
+    reader: Reader, times_ns: Sequence[int]
+) -> dict[tuple[str, str], str]:
+    """Return the display name of each (name, namespace) that is active around `times_ns`."""
+    if not times_ns:
+        return {}
     rows = await reader.operation_metrics(
         MetricsQuery(
-            first_minute=max(0, min(minutes) - _COLLISION_MARGIN_MINUTES),
-            last_minute=max(minutes) + _COLLISION_MARGIN_MINUTES,
+            first_minute=max(0, min(times_ns) // MINUTE_NS - _COLLISION_MARGIN_MINUTES),
+            last_minute=max(times_ns) // MINUTE_NS + _COLLISION_MARGIN_MINUTES,
         )
     )
-    names = service_names((row.service, row.namespace) for row in rows)
+    return service_names((row.service, row.namespace) for row in rows)
+
+
+def service_name_of(row: StoredSpan, names: Mapping[tuple[str, str], str]) -> str:
+    service = Service.of(row.origin.resource)
+    return names.get(service[:2], service.name)
+
+
+async def qualify_services(reader: Reader, traces: Sequence[Trace]) -> list[Trace]:
+    """Return `traces` with colliding service names replaced by ``namespace/name``."""
+    names = await service_names_around(reader, [trace.start_ns for trace in traces])
     colliding = {name for (name, _), shown in names.items() if shown != name}
     ids, budget = [], _MAX_QUALIFIED_SPANS
     for trace in traces if colliding else ():
@@ -48,8 +59,7 @@ async def qualify_services(reader: Reader, traces: Sequence[Trace]) -> list[Trac
 
 def _renamed(trace: Trace, names: Mapping[tuple[str, str], str]) -> Trace:
     def rename(row: StoredSpan) -> StoredSpan:
-        service = Service.of(row.origin.resource)
-        name = names.get(service[:2], service.name)
+        name = service_name_of(row, names)
         return replace(row, origin=replace(row.origin, service_name=name))
 
     return replace(trace, spans=tuple(map(rename, trace.spans)))

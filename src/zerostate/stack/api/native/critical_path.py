@@ -19,7 +19,11 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader
 from zerostate.stack.store.outlines import timed_spans_in
 from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.critical_path import PathSegment, critical_path
+from zerostate.trace_analysis.critical_path import (
+    PathSegment,
+    critical_path,
+    summarise_path,
+)
 
 
 @final
@@ -37,6 +41,7 @@ class CriticalPathApi:
         )
         outlines = await self._reader.outline_table(trace_id)
         spans = await build_in_thread(partial(timed_spans_in, outlines))
+        services = outlines.select(["service", "namespace"])
         del outlines  # Free the table before the path is computed.
         if not spans:
             raise TraceNotFoundError("No traces found")
@@ -47,7 +52,13 @@ class CriticalPathApi:
         def build() -> Response:
             respond, serialise = _FORMS[form]
             path = critical_path(spans)
-            return respond({"traceId": trace_id.hex(), **serialise(spans, path)})
+            body = {"traceId": trace_id.hex(), **serialise(spans, path)}
+            if form == "columns":
+                columns = (column.to_pylist() for column in services.columns)
+                body["summary"] = _summary(
+                    spans, path, list(zip(*columns, strict=True))
+                )
+            return respond(body)
 
         return await build_in_thread(build)
 
@@ -80,6 +91,24 @@ def _columns(
         "start": [segment.start_ns - start_ns for segment in path],
         "duration": [segment.end_ns - segment.start_ns for segment in path],
         "spanIds": b"".join(_id_of(spans[index]) for index in index_of).hex(),
+    }
+
+
+def _summary(
+    spans: Sequence[TimedSpan],
+    path: Sequence[PathSegment],
+    services: Sequence[tuple[str, str]],
+) -> dict[str, object] | None:
+    top = summarise_path(path, lambda index: (services[index], spans[index].name))
+    if top is None:
+        return None
+    return {
+        "spanId": _id_of(spans[top.span]).hex(),
+        "spanCount": top.span_count,
+        "duration": top.operation_ns,
+        "pathDuration": top.path_ns,
+        "share": top.share,
+        "idleRatio": top.idle_ratio,
     }
 
 

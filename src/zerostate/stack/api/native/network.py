@@ -32,6 +32,7 @@ from zerostate.stack.analysis.network.gossip_propagation import (
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
+from zerostate.stack.traceql.syntax import Attribute, Filter, InSet, Scope
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.units import NS_PER_S
 
@@ -43,6 +44,13 @@ Enough for the initial health checks of a full mesh of fifty peers.
 
 MAX_MESSAGES: Final = 100
 """Maximum messages listed, newest first."""
+
+MAX_NAME_QUERIES: Final = 8
+"""Maximum searches for the names of peers; any that remain are shown by id."""
+
+SPANS_PER_QUERY: Final = 500
+
+_EMITTER: Final = Attribute(Scope.RESOURCE, attr.PEER_ID)
 
 CLOCK_WINDOW_NS: Final = 3_600 * NS_PER_S
 """How far before and after a message to search for clock measurements."""
@@ -67,7 +75,40 @@ class NetworkApi:
         stored_spans = [
             span for name in SPAN_NAMES for span in await self._spans(name, times)
         ]
-        return await build_in_thread(partial(_network_response, stored_spans))
+        connections = await build_in_thread(partial(connections_of, stored_spans))
+        peers = sorted(
+            {peer for connection in connections for peer in connection.peers}
+            | {connection.relay for connection in connections if connection.relay}
+        )
+        names = await build_in_thread(partial(peer_names, stored_spans))
+        names |= await self._names([peer for peer in peers if peer not in names], times)
+        return json_response(
+            {
+                "peers": [_peer(peer, names) for peer in peers],
+                "connections": [_connection(connection) for connection in connections],
+            }
+        )
+
+    async def _names(self, peers: list[str], times: tuple[int, int]) -> dict[str, str]:
+        """Find the names of peers that only return the spans of tasks, not their checks."""
+        names: dict[str, str] = {}
+        for _ in range(MAX_NAME_QUERIES):
+            if not peers:
+                break
+            page = await self._reader.find_spans(
+                TraceQuery(
+                    traceql=Filter(InSet(_EMITTER, frozenset(peers))),
+                    start_min_ns=times[0],
+                    start_max_ns=times[1],
+                    limit=SPANS_PER_QUERY,
+                )
+            )
+            names |= peer_names(page.spans)
+            # A busy peer may have filled the page; the next query excludes it.
+            if len(page.spans) < SPANS_PER_QUERY:
+                break
+            peers = [peer for peer in peers if peer not in names]
+        return names
 
     async def _messages(self, request: Request) -> Response:
         times = range_ns(request.query_params, self._clock.wall_ns())
@@ -110,24 +151,6 @@ class NetworkApi:
             )
         )
         return page.spans
-
-
-def _network_response(stored_spans: Iterable[StoredSpan]) -> Response:
-    stored_spans = list(stored_spans)
-    names = peer_names(stored_spans)
-    connections = connections_of(stored_spans)
-    peers = dict.fromkeys(
-        peer for connection in connections for peer in connection.peers
-    )
-    peers |= dict.fromkeys(
-        connection.relay for connection in connections if connection.relay
-    )
-    return json_response(
-        {
-            "peers": [_peer(peer, names) for peer in sorted(peers)],
-            "connections": [_connection(connection) for connection in connections],
-        }
-    )
 
 
 def _connection(connection: Connection) -> Mapping[str, object]:

@@ -21,6 +21,7 @@ from zerostate.stack.running.readers import decode_rows
 from zerostate.stack.running.table import MAX_SPANS, Entry, RunningSpans
 from zerostate.stack.store import StoredSpan
 from zerostate.trace_analysis.span_state import SpanState
+from zerostate.trace_analysis.span_summary import summary_of
 from zerostate.units import NS_PER_S
 
 DEFAULT_LIMIT: Final = 100
@@ -90,6 +91,8 @@ def _span_json(entry: Entry, row: StoredSpan) -> RunningSpan:
         "lastReportUnixNano": str(entry.seen_ns),
         "hasHeartbeats": bool(entry.interval_ns),
     }
+    if summary := summary_of(span.name, dict(span.attributes)):
+        listed["summary"] = summary
     if (profile := profile_of(span)) and profile.current:
         listed["location"] = profile.position()[0].location
     return listed

@@ -379,6 +379,7 @@ class RunningSpan(TypedDict):
     elapsedSeconds: float
     lastReportUnixNano: str
     hasHeartbeats: bool
+    summary: NotRequired[str]
     location: NotRequired[str]
 
 

@@ -9,8 +9,10 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
+from zerostate.stack.api.jaeger.summaries import service_name_of, service_names_around
 from zerostate.stack.api.jaeger.v3 import parse_query
 from zerostate.stack.api.paging import page_fields
+from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import build_in_thread, lazy_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store import Reader, SpanPage, Trace
@@ -35,15 +37,17 @@ class SpansApi:
         if len(page.spans) == query.limit and not query.longest_first:
             last = page.spans[-1].span
             after = last.start_ns, last.span_id
-        return await build_in_thread(partial(_spans_response, page, after))
+        fields = page_fields(after, is_partial=page.is_partial)
+        if (param := get_param(params, "query.namespaces")) and parse_bool(*param):
+            starts = [row.span.start_ns for row in page.spans]
+            names = await service_names_around(self._reader, starts)
+            fields |= {"services": [service_name_of(row, names) for row in page.spans]}
+        return await build_in_thread(partial(_spans_response, page, fields))
 
 
-def _spans_response(page: SpanPage, after: tuple[int, bytes] | None) -> Response:
+def _spans_response(page: SpanPage, fields: dict[str, object]) -> Response:
     # One trace per span: grouping by resource would lose the result order.
     single_span_traces = (
         Trace(stored.span.trace_id, (stored,)) for stored in page.spans
     )
-    return lazy_response(
-        traces_to_otlp(single_span_traces)
-        | page_fields(after, is_partial=page.is_partial)
-    )
+    return lazy_response(traces_to_otlp(single_span_traces) | fields)

@@ -30,6 +30,19 @@ def test_checks_from_both_peers_merge_into_one_connection():
     assert connection["checks"][0]["traceId"] == trace_id(1).hex()
 
 
+def test_peer_without_checks_is_named_by_its_other_spans(monkeypatch):
+    monkeypatch.setattr("zerostate.stack.api.native.network.SPANS_PER_QUERY", 2)
+    body = get(
+        "",
+        peer("alice", check(1, "bob"), check(2, "carol"), check(3, "silent")),
+        peer("bob", *(span(4, at, start_ms=at) for at in (1, 2, 3))),
+        peer("carol", span(5, 1)),
+    ).json()
+
+    names = [item["service"] for item in body["peers"]]
+    assert names == ["alice", "bob", "carol", None]
+
+
 def test_closed_connection_reopens_on_later_check():
     first = check(1, "bob")
     ended = close(2, "bob", start_ms=7_000)

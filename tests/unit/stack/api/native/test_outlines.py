@@ -117,6 +117,7 @@ def test_critical_path_in_columnar_form():
     groups = (of_service("web", page, query),)
     body = _get("1/critical-path?form=columns", *groups).json()
 
+    summary = body.pop("summary")
     assert _ids(body.pop("spanIds")) == [1, 2]
     assert body == {
         "traceId": _HEX1,
@@ -124,4 +125,29 @@ def test_critical_path_in_columnar_form():
         "span": [0, 1, 0],
         "start": [0, 3 * MS_NS, 4 * MS_NS],
         "duration": [3 * MS_NS, MS_NS, 5 * MS_NS],
+    }
+    assert summary["pathDuration"] == 9 * MS_NS
+
+
+def test_critical_path_summary_separates_namespaces_and_reports_idle_time():
+    def api(namespace, *spans):
+        return of_service("api", *spans, resource=(("service.namespace", namespace),))
+
+    groups = (
+        api("eu", span(1, 1, "GET", duration_ms=3)),
+        api(
+            "us",
+            span(1, 2, "GET", parent=1, start_ms=93, duration_ms=2),
+            span(1, 3, "GET", parent=2, start_ms=95, duration_ms=5),
+        ),
+    )
+    summary = _get("1/critical-path?form=columns", *groups).json()["summary"]
+
+    assert _ids(summary.pop("spanId")) == [3]
+    assert summary == {
+        "spanCount": 2,
+        "duration": 7 * MS_NS,
+        "pathDuration": 10 * MS_NS,
+        "share": 0.7,
+        "idleRatio": 0.9,
     }
