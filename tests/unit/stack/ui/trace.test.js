@@ -8,7 +8,7 @@ import { sorted, spanStats } from "./static/trace/span_stats.js";
 import { filterParams, filterSpans, findByName, inTreeOrder, readFilter, withAncestors } from "./static/trace/filters.js";
 import { buildTrace, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
-import { idleNs, readPath, topCriticalOperation } from "./static/trace/critical_path.js";
+import { readPath } from "./static/trace/critical_path.js";
 import { selfNs } from "./static/trace/self_time.js";
 import { FULL_VIEWPORT, byKey, clampViewport, formatViewport, moved, parseViewport, scaled, tickLabel } from "./static/trace/zoom.js";
 
@@ -149,7 +149,7 @@ test("findByName matches span and service names in tree order", () => {
   assert.deepEqual(inTreeOrder(built, findByName(built, "nothing")), []);
 });
 
-test("topCriticalOperation aggregates critical path time by operation", () => {
+test("readPath groups segments by span and skips unknown spans", () => {
   const built = trace(span("a", "", 0, 100), span("b", "a", 10, 40, { name: "q" }), span("c", "a", 50, 90, { name: "q" }));
   const columns = {
     startTimeUnixNano: String(START),
@@ -160,11 +160,7 @@ test("topCriticalOperation aggregates critical path time by operation", () => {
   };
   const path = readPath(built, columns);
   assert.deepEqual(path.get(at(built, "b")), [{ fromNs: 10, toNs: 40 }]);
-  const { span: longest, spanCount, ns, share } = topCriticalOperation(built, path);
-  assert.deepEqual([longest, spanCount, ns, share], [at(built, "c"), 2, 70, 0.7]);
-  assert.equal(idleNs(built, path), 0);
-  assert.equal(topCriticalOperation(built, new Map()), null);
-  assert.equal(idleNs(built, new Map()), 100);
+  assert.deepEqual([...path.values()].map(({ length }) => length), [3, 1, 1]);
 });
 
 test("operationsOf merges spans with the same call path", () => {

@@ -47,11 +47,15 @@ async function render() {
   const url = new URL(location.href);
   const page = { view, url, signal: navigation.signal, navigate };
   const path = routePath(url).replace(/(.)\/$/, "$1");
-  for (const link of document.querySelectorAll("nav a")) {
+  for (const link of document.querySelectorAll(".top nav a")) {
     const isHere = link.getAttribute("href") === withPrefix(path);
     if (isHere) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
+    // The navigation scrolls on narrow screens.
+    if (isHere) link.parentElement?.scrollBy(link.getBoundingClientRect().left - innerWidth / 2, 0);
   }
+  // The previous view stays until the next one has loaded. Its controls would act on the new URL.
+  for (const child of view.children) child.toggleAttribute("inert", true);
   const load = VIEWS.find(([pattern]) => pattern.test(path))?.[1];
   if (!load) {
     view.replaceChildren(notice("error", "Page not found"));
@@ -100,6 +104,12 @@ document.addEventListener("click", (event) => {
   event.preventDefault();
   // Chart links are SVG elements, whose href property is not a string.
   navigate(link.getAttribute("href") ?? "/");
+});
+
+// Following the link would fire popstate, which renders the view again.
+document.querySelector(".skip")?.addEventListener("click", (event) => {
+  event.preventDefault();
+  view.focus();
 });
 
 const find = /** @type {HTMLFormElement} */ (document.getElementById("find"));

@@ -6,6 +6,7 @@
 import { getJson } from "../base/api.js";
 import { copyButton, h, notice, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
+import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { PREFIX } from "../base/prefix.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
@@ -17,17 +18,41 @@ import { EXAMPLE, STATES, alertRange, condition, ownLabels, sortByUrgency, state
 /** @param {Page} page */
 export function show(page) {
   setTitle("Alerts");
-  page.view.replaceChildren(
-    h("div", { class: "view-head" }, h("h1", {}, "Alerts")),
-    asyncSection(page, getJson("/api/zs/alerts", page.signal), (status) => draw(page, status)),
-  );
+  /** @returns {Promise<AlertsStatus>} */
+  const load = () => getJson("/api/zs/alerts", page.signal);
+  const states = (/** @type {AlertsStatus} */ { rules }) => JSON.stringify(rules.map(({ id, value, alerts }) => [id, value, alerts.map(({ state }) => state)]));
+  const head = h("div", { class: "view-head" }, h("h1", {}, "Alerts"));
+  let shown = "";
+  /** @type {{key: string, element: HTMLElement} | undefined} */
+  let opened;
+  /** @param {Rule} rule A backtest is expensive, so it is repeated only when the rule or its state changes. */
+  const historyOf = (rule) => {
+    const key = `${rule.state} ${rule.expr}`;
+    if (opened?.key !== key) opened = { key, element: history(page, rule) };
+    return opened.element;
+  };
+  /** @param {AlertsStatus} status */
+  const redraw = (status) => {
+    shown = states(status);
+    return draw(page, status, historyOf);
+  };
+  const reload = async () => {
+    const status = await load();
+    return contentUpdate(content, states(status) !== shown, () => redraw(status));
+  };
+  const content = asyncSection(page, load(), (status) => {
+    if (status.file !== null) head.append(liveControl(page, reload));
+    return redraw(status);
+  });
+  page.view.replaceChildren(head, content);
 }
 
 /**
  * @param {Page} page
  * @param {AlertsStatus} status
+ * @param {(rule: Rule) => HTMLElement} historyOf
  */
-function draw(page, { file, problem, webhook, rules }) {
+function draw(page, { file, problem, webhook, rules }, historyOf) {
   if (file === null) return [emptyState()];
   const chosen = page.url.searchParams.get("rule");
   const nowMs = Date.now();
@@ -41,7 +66,7 @@ function draw(page, { file, problem, webhook, rules }) {
     ),
     problem && warning("Invalid rule file; the previous rules remain active.", problem),
     webhook?.problem && warning(`Webhook delivery failed; ${plural(webhook.waiting, "notification")} queued for retry.`, webhook.problem),
-    ...sortByUrgency(rules).map((rule) => ruleCard(page, rule, rule.id === chosen, nowMs)),
+    ...sortByUrgency(rules).map((rule) => ruleCard(rule, rule.id === chosen ? historyOf(rule) : null, nowMs)),
   ].filter((node) => node instanceof Node);
 }
 
@@ -54,12 +79,12 @@ function warning(summary, detail) {
 }
 
 /**
- * @param {Page} page
  * @param {Rule} rule
- * @param {boolean} isOpen
+ * @param {HTMLElement | null} details Null if the rule is collapsed.
  * @param {number} nowMs
  */
-function ruleCard(page, rule, isOpen, nowMs) {
+function ruleCard(rule, details, nowMs) {
+  const isOpen = details !== null;
   const { mark, label, title } = STATES[rule.state];
   const format = valueFormat(rule);
   const value = rule.value !== null ? format(rule.value) : rule.lastEvaluation ? "No data" : "Not evaluated yet";
@@ -77,7 +102,7 @@ function ruleCard(page, rule, isOpen, nowMs) {
     ),
     rule.lastError && warning("Evaluation failed.", rule.lastError),
     rule.alerts.length > 0 && h("ul", { class: "entries" }, ...rule.alerts.map((alert) => alertItem(rule, alert, nowMs))),
-    isOpen && history(page, rule),
+    details,
   );
 }
 
@@ -101,7 +126,7 @@ function alertItem(rule, alert, nowMs) {
       {},
       alert.state !== rule.state && h("span", { class: `mark ${mark}`, title }, label),
       ...labelChips(ownLabels(rule, alert.labels)),
-      h("span", {}, `${alert.state === "resolved" ? "Last value" : "Value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`),
+      h("span", {}, `${alert.state === "resolved" ? "Last value" : "Current value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`),
       h("span", {}, stateAge(alert.state, alert.since, nowMs)),
       h("a", { href: traces, "data-nav": true }, "View traces"),
     ),

@@ -41,8 +41,9 @@ export function history(page, rule) {
  * @param {[number, number | null][]} points Pairs of timestamp (ns) and value.
  */
 function chart(page, rule, points) {
+  if (!points.length) return h("p", { class: "hint" }, "Too little history for a chart.");
   return timeChart({
-    title: points.length ? "Last 24 hours" : "Last 24 hours: no history yet",
+    title: "Last 24 hours",
     timesS: points.map(([ns]) => ns / 1e9),
     series: [
       { label: "Value", values: points.map(([, value]) => value) },

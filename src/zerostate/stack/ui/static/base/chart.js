@@ -3,11 +3,15 @@
 
 import uPlot from "../vendor/uplot/uPlot.esm.js";
 import { valueAxis } from "./axis.js";
+import { keepDrawn } from "./canvas.js";
 import { canvasColour } from "./colours.js";
 import { displayName, h, svg } from "./dom.js";
 import { dateMinute, dateTime } from "./format.js";
 
 const DAY_S = 86_400;
+
+/** Higher markers, relative to the lines, are pinned to the top, so that they do not flatten the lines. */
+const MAX_MARKER_FACTOR = 2;
 
 /** Upper bound for the width of a character in an axis label. */
 const LABEL_CHAR_PX = 7.5;
@@ -62,7 +66,9 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
       links[index].hidden = !isShown(self, markers[index]);
       // A marker in the last step lies beyond the end of the axis.
       links[index].style.left = `${self.valToPos(Math.min(timeS, self.scales.x.max ?? timeS), "x")}px`;
-      links[index].style.top = `${self.valToPos(value, "y")}px`;
+      const topPx = self.valToPos(value, "y");
+      links[index].style.top = `${Math.max(0, topPx)}px`;
+      links[index].classList.toggle("beyond", topPx < -1);
     }
     self.over.append(...links);
   };
@@ -84,7 +90,8 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
   let yAxis = valueAxis([], format, unit);
   /** @type {(plot: uPlot, min: number, max: number) => uPlot.Range.MinMax} */
   const range = (_plot, min, max) => {
-    yAxis = valueAxis([min ?? 0, max ?? 0, ...markers.map(({ value }) => value)], format, unit);
+    const near = markers.map(({ value }) => value).filter((value) => !max || value <= Math.abs(max) * MAX_MARKER_FACTOR);
+    yAxis = valueAxis([min ?? 0, max ?? 0, ...near], format, unit);
     return [yAxis.ticks[0], yAxis.ticks[yAxis.ticks.length - 1]];
   };
   // Without a cursor, the legend shows the latest values.
@@ -144,14 +151,14 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
     });
   };
 
-  const sizes = new ResizeObserver(() => {
-    if (!holder.isConnected) return;
-    if (plot) plot.setSize({ width: holder.clientWidth, height: heightPx });
-    else draw();
-  });
-  sizes.observe(holder);
-  const themes = new MutationObserver(() => (holder.isConnected ? draw() : themes.disconnect()));
-  themes.observe(document.documentElement, { attributeFilter: ["data-theme"] });
+  keepDrawn(
+    holder,
+    (isRestyled) => (plot && !isRestyled ? plot.setSize({ width: holder.clientWidth, height: heightPx }) : draw()),
+    () => {
+      plot?.destroy();
+      plot = null;
+    },
+  );
   return h("figure", { class: "chart" }, h("figcaption", {}, title), holder, valuesTable(title, timesS, series, format));
 }
 
@@ -207,7 +214,7 @@ export function sparkline(values, label, className = "") {
       const y = height - 2 - (value / top) * (height - 4);
       path += `${isOn ? "L" : "M"}${(at * step).toFixed(1)} ${y.toFixed(1)}`;
       // An isolated point would be a zero-length path.
-      if (!isOn && (values[at + 1] ?? null) === null) path += "h3";
+      if (!isOn && (values[at + 1] ?? null) === null) path += "m-3 0h6";
     }
     isOn = value !== null;
   }

@@ -13,6 +13,7 @@ const DESTINATIONS = {
   e: ["/errors", "Errors"],
   r: ["/running", "Running"],
   l: ["/logs", "Logs"],
+  m: ["/service-metrics", "Metrics"],
   v: ["/services", "Services"],
   t: ["/tasks", "Tasks"],
   n: ["/network", "Network"],

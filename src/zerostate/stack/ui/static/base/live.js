@@ -25,14 +25,19 @@ let isPaused = false;
 export function liveControl(page, load) {
   /** @type {Update | null} */
   let held = null;
+  let heldAt = new Date();
+  let loadedAt = heldAt;
   const apply = (/** @type {boolean} */ isForced) => {
     if (held?.(isForced)) held = null;
+    if (!held) loadedAt = heldAt;
     // The button keeps its space, so that the layout never shifts.
     showHeld.classList.toggle("idle", !held);
   };
   const showHeld = h("button", { type: "button", class: "link idle", onclick: () => apply(true) }, "Show updates");
+  const age = h("small", { class: "hint" });
   const toggle = h("button", { type: "button", class: "live-toggle", onclick: () => ((isPaused = !isPaused), label()) });
   const label = (/** @type {Error | null} */ error = null) => {
+    age.textContent = isPaused || error ? `As of ${loadedAt.toTimeString().slice(0, 8)}` : "";
     toggle.textContent = isPaused ? "Paused" : error ? "Retrying" : "Live";
     toggle.title = isPaused ? "Resume automatic refresh" : error ? `Refresh failed: ${error.message}` : "Pause automatic refresh";
     toggle.dataset.state = toggle.textContent.toLowerCase();
@@ -41,13 +46,13 @@ export function liveControl(page, load) {
     if (isPaused) return true;
     const update = await load({ ...page, pending: [] });
     if (isPaused || page.signal.aborted) return true;
-    held = update;
+    [held, heldAt] = [update, new Date()];
     apply(false);
     return true;
   };
   label();
   void poll(page.signal, refresh, label, INTERVAL_MS);
-  return h("span", { class: "live" }, showHeld, toggle);
+  return h("span", { class: "live" }, showHeld, age, toggle);
 }
 
 /**
@@ -55,8 +60,24 @@ export function liveControl(page, load) {
  *
  * @param {Element} element
  */
-export function isBeingRead(element) {
+function isBeingRead(element) {
   return scrollY > 0 || element.matches(":hover") || isInUse(element) || element.querySelector("details[open]") !== null;
+}
+
+/**
+ * Replace the content of `element`, unless it is being read.
+ *
+ * @param {Element} element
+ * @param {boolean} hasChanged Unchanged data is redrawn too, because of its relative times.
+ * @param {() => Node[]} draw
+ * @returns {Update}
+ */
+export function contentUpdate(element, hasChanged, draw) {
+  return (isForced) => {
+    if (!isForced && isBeingRead(element)) return !hasChanged;
+    element.replaceChildren(...draw());
+    return true;
+  };
 }
 
 /**
@@ -68,7 +89,7 @@ export function isBeingRead(element) {
  */
 export function cardUpdate(cards, next) {
   return (isForced) => {
-    const isUsed = (/** @type {Element} */ card) => card.matches(":hover") || isInUse(card);
+    const isUsed = (/** @type {Element} */ card) => card.matches(":hover, :has(details[open])") || isInUse(card);
     // After scrolling, the cards that start on the screen must stay in place, too.
     const anchors = isForced ? [] : cards.filter((card) => isUsed(card) || (scrollY > 0 && card.getBoundingClientRect().top >= 0));
     const positions = () => String(anchors.map((card) => card.getBoundingClientRect().top));

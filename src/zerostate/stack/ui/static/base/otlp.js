@@ -91,7 +91,9 @@ export function displayValue(value) {
   if (value?.bytesValue !== undefined) return { type: "bytes", text: hex(value.bytesValue) };
   if (value?.arrayValue !== undefined || value?.kvlistValue !== undefined) {
     const type = value.arrayValue !== undefined ? "array" : "map";
-    return { type, text: JSON.stringify(toJsonValue(value), null, 1) };
+    const text = JSON.stringify(toJsonValue(value), null, 1);
+    const isInline = type === "array" && text.length <= MAX_INLINE_CHARS;
+    return { type, text: isInline ? text.replace(/(,?)\n */g, (_, comma) => comma && ", ") : text };
   }
   return { type: "empty", text: "" };
 }
@@ -131,3 +133,6 @@ export function attribute(attributes, key) {
   const entry = attributes?.find((kv) => kv.key === key);
   return entry ? displayValue(entry.value).text : null;
 }
+
+/** Shorter arrays, such as the values of an HTTP header, are shown on one line. */
+const MAX_INLINE_CHARS = 80;

@@ -48,7 +48,7 @@ export function errorNotice(error, page, title = "Request failed") {
  */
 export function asyncSection(page, data, draw, className = "") {
   const element = h("div", { class: className, "aria-busy": "true" }, h("p", { class: "loading" }, "Loading…"));
-  const drawn = data.then((value) => element.replaceChildren(...draw(value)));
+  const drawn = data.then((value) => page.signal.aborted || element.replaceChildren(...draw(value)));
   page.pending?.push(drawn);
   drawn
     .catch((error) => {

@@ -69,6 +69,7 @@ export function buildUrl(path, params) {
 export function rangePicker(page, range) {
   /** @param {TimeRange} next */
   const go = (next) => {
+    if (page.signal.aborted) return;
     const url = new URL(page.url);
     for (const name of ["start", "end", "lookback"]) url.searchParams.delete(name);
     for (const [name, value] of Object.entries(rangeParams(next))) url.searchParams.set(name, value);
@@ -106,14 +107,31 @@ function endFields(range, go) {
   const ends = [range.startMs, range.endMs].map((atMs, index) =>
     h("input", { type: "datetime-local", step: "1", value: localTime(atMs), "aria-label": index ? "To" : "From" }),
   );
+  // Every digit fires a change event, so typed input is applied on Enter or on leaving the fields.
+  let isTyping = false;
+  let isEdited = false;
+  const apply = (/** @type {HTMLInputElement} */ end) => {
+    if (!isEdited) return;
+    isEdited = false;
+    const [startMs, endMs] = ends.map((input) => new Date(input.value).getTime());
+    const isOrdered = startMs < endMs;
+    for (const input of ends) input.setCustomValidity(isOrdered ? "" : "Start time must be before end time.");
+    if (isOrdered) go({ startMs, endMs, lookback: "" });
+    else end.reportValidity();
+  };
   for (const end of ends) {
-    end.addEventListener("change", () => {
-      const [startMs, endMs] = ends.map((input) => new Date(input.value).getTime());
-      const isOrdered = startMs < endMs;
-      for (const input of ends) input.setCustomValidity(isOrdered ? "" : "Start time must be before end time.");
-      if (isOrdered) go({ startMs, endMs, lookback: "" });
-      else end.reportValidity();
+    end.addEventListener("pointerdown", () => (isTyping = false));
+    end.addEventListener("keydown", (event) => {
+      isTyping = true;
+      if (event.key !== "Enter") return;
+      event.preventDefault();
+      apply(end);
     });
+    end.addEventListener("change", () => {
+      isEdited = true;
+      if (!isTyping) apply(end);
+    });
+    end.addEventListener("blur", ({ relatedTarget }) => ends.some((input) => input === relatedTarget) || apply(end));
   }
   return [ends[0], " to ", ends[1]];
 }

@@ -8,6 +8,7 @@ import { getJson } from "../base/api.js";
 import { sparkline } from "../base/chart.js";
 import { h, notice, untrustedText } from "../base/dom.js";
 import { ago, dateTime, number, percent, shortId } from "../base/format.js";
+import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
 import { analysisLoader, refinedSection } from "../findings/refine.js";
@@ -23,13 +24,16 @@ const MIN_DIFFERENCE = 0.5;
 /** @param {Page} page */
 export function show(page) {
   setTitle("Errors");
-  const range = readView(page.url.searchParams);
+  let range = readView(page.url.searchParams);
   const service = page.url.searchParams.get("service") ?? "";
   const filters = rangePicker(page, range);
   filters.prepend(...environmentPicker(page, []));
   const filter = service && h("p", {}, "Service ", untrustedText(service), " · ", h("a", { href: withParams(page.url, { service: "" }), "data-nav": true }, "Show all services"));
+  const counts = (/** @type {ErrorGroups} */ { groups }) => String(groups.map(({ id, count }) => [id, count]));
+  let shown = "";
   /** @param {ErrorGroups} result */
   const draw = (result) => {
+    shown = counts(result);
     if (!result.groups.length) return [notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")), ...incompleteNotice(result)];
     const selected = new URL(location.href).searchParams.get("group");
     const isEstimated = result.groups.some(({ precision }) => precision === "estimated");
@@ -39,10 +43,16 @@ export function show(page) {
       ...incompleteNotice(result),
     ];
   };
-  page.view.replaceChildren(
-    h("div", { class: "view-head" }, h("h1", {}, "Errors"), filters, filter),
-    refinedSection(page, analysisLoader("errors", range, page.signal, service), draw),
-  );
+  const content = refinedSection(page, analysisLoader("errors", range, page.signal, service), draw);
+  const reload = async () => {
+    const current = readView(page.url.searchParams);
+    const result = await analysisLoader("errors", current, page.signal, service)(false);
+    return contentUpdate(content, counts(result) !== shown, () => {
+      range = current;
+      return draw(result);
+    });
+  };
+  page.view.replaceChildren(h("div", { class: "view-head" }, h("h1", {}, "Errors"), range.lookback && liveControl(page, reload), filters, filter), content);
 }
 
 /**
@@ -67,8 +77,10 @@ function entry(page, range, group, isOpen) {
   );
   const details = h("details", { "data-testid": "error-group", open: isOpen }, summary);
   details.addEventListener("toggle", () => {
+    if (page.signal.aborted) return;
+    const url = new URL(location.href);
+    if (details.open || url.searchParams.get("group") === group.id) history.replaceState(null, "", withParams(url, { group: details.open ? group.id : "" }));
     if (!details.open) return;
-    history.replaceState(null, "", withParams(new URL(location.href), { group: group.id }));
     if (details.children.length === 1) details.append(body(page, range, group));
     details.scrollIntoView({ block: "nearest" });
   });

@@ -39,6 +39,32 @@ export function doctorCommand(origin) {
   return `zerostate doctor${origin === DEFAULT_UI_URL ? "" : ` --url ${origin}${PREFIX}`}`;
 }
 
+/** Indented with spaces, because a pasted tab triggers completion in some shells. */
+const GO_PROGRAM = `package main
+
+import (
+    "context"
+    "log"
+
+    "go.opentelemetry.io/otel"
+    "go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+    "go.opentelemetry.io/otel/sdk/trace"
+)
+
+func main() {
+    ctx := context.Background()
+    exporter, err := otlptracehttp.New(ctx)
+    if err != nil {
+        log.Fatal(err)
+    }
+    provider := trace.NewTracerProvider(trace.WithBatcher(exporter))
+    defer provider.Shutdown(ctx)
+    otel.SetTracerProvider(provider)
+
+    _, span := otel.Tracer("my-service").Start(ctx, "hello")
+    span.End()
+}`;
+
 /**
  * @param {string} address The receiver URL, without a path.
  * @param {number} nowMs Start time of the example span.
@@ -107,22 +133,18 @@ export function commands(address, nowMs, needsToken = false) {
     },
     {
       title: "Java",
-      text: [...variables, "java -javaagent:opentelemetry-javaagent.jar -jar app.jar"].join("\n"),
-      hint: tokenHint + "Download the agent from the releases of opentelemetry-java-instrumentation.",
+      text: [
+        "mvn -q dependency:copy -DoutputDirectory=. -Dmdep.stripVersion \\",
+        "  -Dartifact=io.opentelemetry.javaagent:opentelemetry-javaagent:RELEASE",
+        ...variables,
+        "java -javaagent:opentelemetry-javaagent.jar -jar app.jar",
+      ].join("\n"),
+      hint: tokenHint + "Without Maven, download the agent from the releases of opentelemetry-java-instrumentation.",
     },
     {
       title: "Go",
-      text: [
-        `exporter, err := otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL("${address}/v1/traces")${needsToken ? "," : ")"}`,
-        ...(needsToken ? ['\totlptracehttp.WithHeaders(map[string]string{"authorization": "Bearer TOKEN"}))'] : []),
-        "if err != nil {\n\tlog.Fatal(err)\n}",
-        "provider := trace.NewTracerProvider(trace.WithBatcher(exporter))",
-        "defer provider.Shutdown(ctx)",
-        "otel.SetTracerProvider(provider)",
-        '_, span := otel.Tracer("my-service").Start(ctx, "hello")',
-        "span.End()",
-      ].join("\n"),
-      hint: tokenHint + "Import go.opentelemetry.io/otel and its packages sdk/trace and exporters/otlp/otlptrace/otlptracehttp, and set OTEL_SERVICE_NAME.",
+      text: ["mkdir hello && cd hello && go mod init hello", "cat > main.go <<'EOF'", GO_PROGRAM, "EOF", "go mod tidy", ...variables, "go run ."].join("\n"),
+      hint: tokenHint,
     },
   ];
 }

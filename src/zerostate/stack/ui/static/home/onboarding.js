@@ -27,7 +27,7 @@ export function onboarding(page) {
           { class: "card" },
           h("h2", {}, title),
           h("div", { class: "command" }, h("pre", { tabindex: 0 }, text), copyButton(text, "snippet")),
-          hint && h("p", { class: "hint" }, hint),
+          hint && h("p", { class: "hint" }, ...hint.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part))),
         ),
       );
     }),

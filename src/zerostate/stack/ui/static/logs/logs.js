@@ -8,7 +8,7 @@ import { getJson } from "../base/api.js";
 import { timeChart } from "../base/chart.js";
 import { copyButton, h, notice, untrustedText } from "../base/dom.js";
 import { number } from "../base/format.js";
-import { isBeingRead, liveControl } from "../base/live.js";
+import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { MIN_FITTED_MIN } from "../services/steps.js";
@@ -35,12 +35,10 @@ export function show(page) {
     if (records === (await shown)) return null;
     const chart = volume(refreshing, current, query);
     await Promise.all(refreshing.pending ?? []);
-    return (/** @type {boolean} */ isForced) => {
-      if (!isForced && isBeingRead(content)) return false;
-      content.replaceChildren(chart, h("div", {}, ...results(page, current, query, response)));
+    return contentUpdate(content, true, () => {
       shown = Promise.resolve(records);
-      return true;
-    };
+      return [chart, h("div", {}, ...results(page, current, query, response))];
+    });
   };
   page.view.replaceChildren(...form(page, search, search.range.lookback ? liveControl(page, reload) : null), content);
 }

@@ -97,7 +97,7 @@ export function metricChart({ title, name, chart, steps, statistic, heightPx, on
   );
   const series = lines.map(({ group, key, ...line }) => ({ ...line, values: group.values[key] ?? timesS.map(() => null) }));
   const hints = [
-    markers.length > 0 && "Each ◆ is an exemplar; click it to open its trace.",
+    markers.length > 0 && "Each ◆ is an exemplar (▲ if above the scale); click it to open its trace.",
     /^p/.test(statistic) && "Percentiles are estimated from buckets.",
     lines.some(({ group, key }) => group.lowerBounds[key]) && "Some exceed the highest bucket bound, so the true values may be higher.",
     chart.omittedGroups > 0 && `${plural(chart.omittedGroups, "smaller group")} omitted.`,

@@ -3,13 +3,16 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
+/** @import { Steps } from "../services/steps.js" */
 /** @import { Chart, Metric } from "./chart.js" */
+import { getJson } from "../base/api.js";
 import { displayName, h, notice, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
-import { rangeParams, rangePicker } from "../base/timerange.js";
+import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
+import { byUrgency } from "../home/model.js";
 import { environmentPicker } from "../services/environment.js";
-import { stepsOf } from "../services/steps.js";
+import { fitSteps, stepsOf } from "../services/steps.js";
 import { readView, serviceUrl, withParams } from "../services/urls.js";
 import { getChart, getMetrics, metricChart } from "./chart.js";
 
@@ -32,7 +35,7 @@ export async function show(page) {
   const params = page.url.searchParams;
   const range = readView(params);
   const all = await getMetrics("", range, page.signal);
-  const service = params.get("service") || all.services[0];
+  const service = params.get("service") || (await defaultService(all.services, range, page.signal));
   // The name may be qualified differently than in the list, or the list may be truncated.
   const isListed = !service || (all.services.includes(service) && !all.truncated);
   const metrics = isListed ? all.metrics.filter((metric) => metric.service === service) : (await getMetrics(service, range, page.signal)).metrics;
@@ -54,6 +57,38 @@ export async function show(page) {
   const list = metricList(page, metrics, selected);
   page.view.replaceChildren(head, h("div", { class: "metric-view" }, list, details(page, selected, range)));
   list.querySelector("ul")?.scrollTo(0, listState.scrollTop);
+}
+
+/**
+ * Return the first service in the order of the Overview that has metrics.
+ *
+ * @param {string[]} names
+ * @param {TimeRange} range
+ * @param {AbortSignal} signal
+ */
+async function defaultService(names, { startMs, endMs, environment }, signal) {
+  if (names.length < 2) return names[0];
+  const url = buildUrl("/api/zs/services", { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment });
+  const { services } = await getJson(url, signal);
+  return byUrgency(services).find(({ service }) => names.includes(service))?.service ?? names[0];
+}
+
+/**
+ * Fetch a chart, omitting the time before its first value.
+ *
+ * @param {Metric} metric
+ * @param {string[]} groupBy
+ * @param {TimeRange} range
+ * @param {AbortSignal} signal
+ */
+async function getFittedChart(metric, groupBy, range, signal) {
+  const whole = stepsOf(range, CHART_POINTS);
+  const chart = await getChart(metric, groupBy, whole, signal);
+  const firstSteps = chart.groups.flatMap(({ values }) => Object.values(values).map((line) => line.findIndex((value) => value !== null)));
+  const first = Math.min(...firstSteps.filter((step) => step >= 0));
+  // The preceding step has the export from which the first rate is computed.
+  const steps = fitSteps(whole, whole.startMs + (first - 1) * whole.stepMin * 60_000);
+  return { steps, chart: steps === whole ? chart : await getChart(metric, groupBy, steps, signal) };
 }
 
 /**
@@ -99,13 +134,12 @@ function details(page, metric, range) {
   const { service, name, kind, unit } = metric;
   const params = page.url.searchParams;
   const groupBy = params.get("groupBy") ?? "";
-  const steps = stepsOf(range, CHART_POINTS);
   /** @param {Record<string, string>} changes */
   const go = (changes) => page.navigate(withParams(page.url, { service, name, kind, unit, ...changes }));
   /** @type {(startMs: number, endMs: number) => void} */
   const zoom = (startMs, endMs) => go({ lookback: "", ...rangeParams({ startMs, endMs, lookback: "" }) });
-  /** @param {Chart} chart */
-  const draw = (chart) => {
+  /** @param {{chart: Chart, steps: Steps}} fitted */
+  const draw = ({ chart, steps }) => {
     const available = [...new Set(chart.groups.flatMap(({ values }) => Object.keys(values)))];
     if (!groupBy && available.includes("p95")) available.unshift("percentiles");
     const statistic = [params.get("statistic"), "percentiles"].find((key) => key && available.includes(key)) ?? chart.statistic;
@@ -128,6 +162,6 @@ function details(page, metric, range) {
     { class: "card" },
     h("div", { class: "card-head" }, h("h2", {}, untrustedText(name)), h("a", { href: serviceUrl({ service }, range), "data-nav": true }, "View service")),
     h("p", { class: "service-hint" }, untrustedText([KINDS[kind], unit && `unit: ${unit}`, metric.description].filter(Boolean).join(" · "))),
-    asyncSection(page, getChart(metric, groupBy ? [groupBy] : [], steps, page.signal), draw),
+    asyncSection(page, getFittedChart(metric, groupBy ? [groupBy] : [], range, page.signal), draw),
   );
 }

@@ -38,7 +38,7 @@ export function runtimeMetrics(page, service, range, steps) {
         ),
       );
       section.append(
-        h("div", { class: "card-head" }, h("h2", {}, cards.length ? "Runtime" : "No runtime metrics"), link(`View ${plural(metrics.length, "metric")}`)),
+        h("div", { class: "card-head" }, cards.length ? h("h2", {}, "Runtime") : h("p", { class: "hint" }, "This service exports no runtime metrics."), link(`View ${plural(metrics.length, "metric")}`)),
         h("div", { class: "cards" }, ...cards),
       );
     })

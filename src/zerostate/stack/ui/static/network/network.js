@@ -62,7 +62,7 @@ function graphCard(page, peers, connections) {
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, `${plural(peers.length, "peer")} `, h("small", {}, `${plural(open, "connection")}${ended ? `, ${ended} closed` : ""}`)),
+    h("h2", {}, `${plural(peers.length, "peer")} `, h("small", {}, `${plural(open, ended ? "open connection" : "connection")}${ended ? `, ${ended} closed` : ""}`)),
     graph(page, peers, connections, page.url.searchParams.get("peer")),
   );
 }

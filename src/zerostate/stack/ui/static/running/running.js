@@ -19,6 +19,7 @@ import { buildUrl } from "../base/timerange.js";
  * @property {number} elapsedSeconds
  * @property {string} lastReportUnixNano
  * @property {boolean} hasHeartbeats
+ * @property {string} [summary] Statement, URL, model or topic.
  * @property {string} [location] The line of the latest stack sample.
  *
  * @typedef {{spans: RunningSpan[], running: number, abandoned: number, dropped: number}} RunningList
@@ -59,7 +60,7 @@ export function show(page) {
     const list = await load();
     const nodes = draw(list);
     // Rows must not move under the pointer or lose the focus, so then only their times change.
-    if (section.querySelector("tbody:hover") || isInUse(section)) updateTimes(section, list);
+    if (section.querySelector("tbody:hover") || isInUse(section)) updateTimes(section, list, state);
     else section.replaceChildren(...nodes);
     return true;
   };
@@ -93,9 +94,9 @@ function row(span, state) {
   return h(
     "tr",
     { "data-testid": "running-row", "data-key": span.traceId + span.spanId },
-    h("th", { scope: "row" }, h("a", { href, "data-nav": true }, untrustedText(span.name)), " ", unconfirmed, span.location ? h("div", { class: "aside mono" }, untrustedText(span.location)) : null),
+    h("th", { scope: "row" }, h("a", { href, "data-nav": true }, untrustedText(span.name)), " ", span.summary ? untrustedText(span.summary, "aside mono") : null, " ", unconfirmed, span.location ? h("div", { class: "aside mono" }, untrustedText(span.location)) : null),
     h("td", { "data-label": "Service" }, h("a", { href: buildUrl("/running", { state, service: span.service }), "data-nav": true }, untrustedText(span.service))),
-    h("td", { class: "n", "data-label": "Elapsed" }, duration(span.elapsedSeconds * NS_PER_S)),
+    h("td", { class: "n", "data-label": "Elapsed" }, elapsedText(span, state)),
     h("td", { "data-label": label }, dateTime(BigInt(time))),
     h("td", { class: "mono", "data-label": "Trace" }, shortId(span.traceId)),
   );
@@ -104,9 +105,10 @@ function row(span, state) {
 /**
  * @param {HTMLElement} section
  * @param {RunningList} list
+ * @param {State} state
  */
-function updateTimes(section, list) {
-  const elapsed = new Map(list.spans.map((span) => [span.traceId + span.spanId, duration(span.elapsedSeconds * NS_PER_S)]));
+function updateTimes(section, list, state) {
+  const elapsed = new Map(list.spans.map((span) => [span.traceId + span.spanId, elapsedText(span, state)]));
   for (const cell of section.querySelectorAll("td.n")) cell.textContent = elapsed.get(cell.parentElement?.dataset.key ?? "") ?? "–";
 }
 
@@ -118,4 +120,12 @@ function empty(state) {
     "No running spans",
     h("p", {}, "The ZeroState library reports spans that have been open for 2 seconds. Logfire's pending spans and G-Research's heartbeats are listed too. Other SDKs export a span only when it ends."),
   );
+}
+
+/**
+ * @param {RunningSpan} span
+ * @param {State} state
+ */
+function elapsedText({ elapsedSeconds }, state) {
+  return `${state === "abandoned" ? "≥ " : ""}${duration(elapsedSeconds * NS_PER_S)}`;
 }

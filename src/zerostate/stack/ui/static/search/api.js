@@ -6,7 +6,7 @@
 /** @import { AnyValue, KeyValue, OtlpSpan, ResourceSpans } from "../base/otlp.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { ApiError, getJson, getOldest } from "../base/api.js";
-import { attribute, displayValue } from "../base/otlp.js";
+import { displayValue } from "../base/otlp.js";
 import { quoted } from "../base/queries.js";
 import { literals } from "./suggest.js";
 import { attributeField, unquoted } from "./tokens.js";
@@ -25,6 +25,9 @@ const SKEW_MS = 60_000;
 /** Selects root spans. */
 const ROOTS = '{ span:parentID = "" }';
 
+/** Excludes traces of only client spans, such as a worker's polling. */
+const FOREGROUND = "{ kind != client }";
+
 /** Maximum autocomplete values per field. */
 const MAX_VALUES = 200;
 
@@ -36,6 +39,7 @@ const VALUES_MS = 3_600_000;
  * @typedef {object} ResultPage A page of results, newest first.
  * @property {T[]} items
  * @property {string} next Token for the next page; empty on the last page.
+ * @property {boolean} [omitsBackground] Traces of only client spans were excluded.
  * @property {boolean} isPartial The search timed out and may be incomplete. Results affected by
  *   corrupt files carry `warnings` and get a banner instead.
  */
@@ -52,6 +56,7 @@ const VALUES_MS = 3_600_000;
  * @property {string} query TraceQL query.
  * @property {TimeRange} range
  * @property {string} [sort] "longest" sorts on the server; any other value fetches the newest.
+ * @property {boolean} [background] Whether a search without conditions includes traces of only client spans.
  */
 
 /**
@@ -64,6 +69,7 @@ function parameters({ query, range: { startMs, endMs, lookback }, sort }, limit,
     "query.startTimeMin": new Date(startMs).toISOString(),
     "query.startTimeMax": new Date(lookback ? endMs + SKEW_MS : endMs).toISOString(),
     "query.overlap": "true",
+    "query.namespaces": "true",
     "query.searchDepth": String(limit),
   });
   if (query.trim()) params.set("query.traceql", query);
@@ -80,13 +86,19 @@ function parameters({ query, range: { startMs, endMs, lookback }, sort }, limit,
  * @returns {Promise<ResultPage<Summary>>}
  */
 export async function findTraces(request, limit, next, signal) {
-  // Without a query, rank by root span duration so that trailing asynchronous work is ignored.
-  const isAll = request.sort === "longest" && !request.query.trim();
-  const params = parameters(isAll ? { ...request, query: ROOTS } : request, limit, next);
-  params.set("query.rootDuration", "true");
-  params.set("query.namespaces", "true");
-  const body = await getJson(`/api/v3/trace-summaries?${params}`, signal);
-  return { items: body.summaries ?? [], next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
+  /** @type {(query: string) => Promise<ResultPage<Summary>>} */
+  const find = async (query) => {
+    const body = await getJson(`/api/v3/trace-summaries?${parameters({ ...request, query }, limit, next)}&query.rootDuration=true`, signal);
+    return { items: body.summaries ?? [], next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
+  };
+  if (!/^\s*(\{\s*\}\s*)?$/.test(request.query)) return find(request.query);
+  // Rank by root span duration, so that trailing asynchronous work is ignored.
+  if (request.sort === "longest") return find(ROOTS);
+  if (!request.background) {
+    const foreground = await find(FOREGROUND);
+    if (foreground.items.length || next) return { ...foreground, omitsBackground: true };
+  }
+  return find(request.query);
 }
 
 /**
@@ -98,30 +110,19 @@ export async function findTraces(request, limit, next, signal) {
  */
 export async function findSpans(request, limit, next, signal) {
   const body = await getJson(`/api/zs/spans?${parameters(request, limit, next)}`, signal);
-  const items = qualified((body.result?.resourceSpans ?? []).flatMap(spansOf));
+  /** @type {ResourceSpans[]} */
+  const blocks = body.result?.resourceSpans ?? [];
+  const items = blocks.flatMap(spansOf).map((result, at) => ({ ...result, service: body.services[at] }));
   return { items, next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
 }
 
 /**
- * Rename the services whose names collide among `results` to `namespace/name`.
- *
- * @param {SpanResult[]} results
- */
-function qualified(results) {
-  const names = results.map(({ service, resource }) => `${attribute(resource, "service.namespace") ?? ""}/${service}`);
-  const last = new Map(results.map(({ service }, index) => [service, names[index]]));
-  const colliding = new Set(results.filter(({ service }, index) => last.get(service) !== names[index]).map(({ service }) => service));
-  return results.map((result, index) => (colliding.has(result.service) ? { ...result, service: names[index] } : result));
-}
-
-/**
  * @param {ResourceSpans} from
- * @returns {SpanResult[]}
+ * @returns {Omit<SpanResult, "service">[]}
  */
 function spansOf({ resource, scopeSpans }) {
   const own = resource?.attributes ?? [];
-  const service = attribute(own, "service.name") ?? "";
-  return (scopeSpans ?? []).flatMap(({ spans }) => (spans ?? []).map((span) => ({ span, service, resource: own })));
+  return (scopeSpans ?? []).flatMap(({ spans }) => (spans ?? []).map((span) => ({ span, resource: own })));
 }
 
 /**

@@ -36,6 +36,8 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
   const status = h("span", { class: "visually-hidden", role: "status" });
   /** @type {Completions} */
   let shown = { items: [], from: 0, to: 0 };
+  /** The length of the text that `shown` was computed for. */
+  let shownLength = 0;
   let active = -1;
   let requestId = 0;
 
@@ -67,8 +69,10 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
   /** @param {Suggestion} chosen */
   const choose = ({ text, back = 0 }) => {
     const { from } = shown;
+    // The user may have typed more while the next list is loading.
+    const end = Math.max(from, shown.to + control.value.length - shownLength);
     // Reuse an existing space, except before a closing brace.
-    const to = shown.to + Number(text.endsWith(" ") && /^ [^}]/.test(control.value.slice(shown.to)));
+    const to = end + Number(text.endsWith(" ") && /^ [^}]/.test(control.value.slice(end)));
     control.setRangeText(text, from, to, "end");
     const caret = from + text.length - back;
     control.setSelectionRange(caret, caret);
@@ -89,19 +93,24 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
       close();
       return;
     }
-    shown = next;
+    // A list that arrives late must not reset a selection made in the previous one.
+    const selected = shown.items[active]?.text;
+    [shown, shownLength] = [next, control.value.length];
     list.replaceChildren(...next.items.map((suggestion, at) => option(suggestion, `${id}-${at}`, () => choose(suggestion))));
     const mayOmit = next.isTruncated || next.items.length >= MAX_SUGGESTIONS;
     if (mayOmit) list.append(h("li", { role: "option", "aria-disabled": "true" }, h("small", {}, "This list may be incomplete")));
     list.style.setProperty("--left", `${leftOf(next.from)}px`);
     list.hidden = false;
-    activate(-1);
+    activate(next.items.findIndex(({ text }) => text === selected));
     status.textContent = `${next.items.length} suggestions`;
     if (isCombobox) control.setAttribute("aria-expanded", "true");
   };
 
   if (isCombobox) control.setAttribute("aria-expanded", "false");
-  control.addEventListener("input", () => void open());
+  control.addEventListener("input", () => {
+    activate(-1);
+    void open();
+  });
   control.addEventListener("blur", close);
   control.addEventListener("click", () => list.hidden && void open());
   control.addEventListener("keydown", (event) => {

@@ -121,7 +121,7 @@ export function resultList(page, search, resultPage, colour, narrow) {
     try {
       const size = Math.min(resultPage.items.length, MAX_PAGE_SIZE);
       if (resultPage.next) {
-        const added = await resultType.find(search, size, resultPage.next, page.signal);
+        const added = await resultType.find({ ...search, background: !resultPage.omitsBackground }, size, resultPage.next, page.signal);
         Object.assign(resultPage, added, { items: [...resultPage.items, ...added.items], isPartial: resultPage.isPartial || added.isPartial });
       } else {
         // Results sorted by duration are not paginated; raise the limit instead.
@@ -138,5 +138,20 @@ export function resultList(page, search, resultPage, colour, narrow) {
   draw(FIRST_ROWS);
   void afterPaint().then(() => body.append(...rows(body.childElementCount)));
   const newestMs = Math.max(...resultPage.items.map((item) => resultType.point(item).atMs));
-  return h("div", {}, chart, commonAttributes(page, search, newestMs), h("div", { class: "results-head" }, status, order), list, more);
+  return h("div", {}, chart, commonAttributes(page, search, newestMs), h("div", { class: "results-head" }, status, backgroundToggle(page, search, resultPage), order), list, more);
+}
+
+/**
+ * Render the switch for background traces, if the search can omit them.
+ *
+ * @param {Page} page
+ * @param {Search} search
+ * @param {{omitsBackground?: boolean}} resultPage
+ */
+function backgroundToggle(page, search, { omitsBackground }) {
+  const isIncluded = search.background && search.query === "{ }" && search.show === "traces" && search.sort !== "longest";
+  if (!omitsBackground && !isIncluded) return null;
+  const onchange = () => page.navigate(searchUrl({ ...search, background: !isIncluded }));
+  const title = "Traces of only client spans, such as a worker's polling";
+  return h("label", { class: "results-background", title }, h("input", { type: "checkbox", checked: !isIncluded, onchange }), "Hide background calls");
 }

@@ -3,6 +3,7 @@
 
 /** @import { Colour } from "./traces.js" */
 import { logTickLabel } from "../base/axis.js";
+import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
 import { h, svg, untrustedText } from "../base/dom.js";
 import { duration, timeZone } from "../base/format.js";
@@ -151,9 +152,7 @@ export function scatterChart(points, colour, onSelect, navigate) {
     tip.replaceChildren(h("b", {}, untrustedText(name)), h("span", {}, untrustedText(service)), `${duration(durationNs)}${isError ? ", with errors" : ""}`);
   };
 
-  new ResizeObserver(draw).observe(holder);
-  const themes = new MutationObserver(() => (holder.isConnected ? draw() : themes.disconnect()));
-  themes.observe(document.documentElement, { attributeFilter: ["data-theme"] });
+  keepDrawn(holder, draw);
   return h("figure", { class: "card scatter-card" }, legend(services, points, colour), holder);
 }
 

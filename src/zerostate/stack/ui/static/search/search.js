@@ -9,7 +9,7 @@
 import { getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
 import { h } from "../base/dom.js";
-import { isBeingRead, liveControl } from "../base/live.js";
+import { contentUpdate, liveControl } from "../base/live.js";
 import { errorNotice, setTitle } from "../base/page.js";
 import { readRange } from "../base/timerange.js";
 import { MAX_PAGE_SIZE, hasTags, readSearch, searchUrl } from "./url_state.js";
@@ -116,16 +116,15 @@ async function reload(page, search, results) {
   const shown = resultCache.get(key)?.items ?? [];
   const current = { ...search, range: readRange(new URLSearchParams({ lookback: search.range.lookback }), Date.now()) };
   const resultPage = await resultTypeOf(search).find(current, Math.min(Math.max(search.limit, shown.length), MAX_PAGE_SIZE), "", page.signal);
-  if (JSON.stringify(resultPage.items) === JSON.stringify(shown)) return null;
+  const hasChanged = JSON.stringify(resultPage.items) !== JSON.stringify(shown);
+  if (!hasChanged && !shown.length) return null;
   const services = await getServices(page.signal);
-  return (isForced) => {
-    if (!isForced && isBeingRead(results)) return false;
+  return contentUpdate(results, hasChanged, () => {
     // "Load more" continues in the range of these results.
     search.range = current.range;
     resultCache.set(key, resultPage);
-    results.replaceChildren(resultsOf(page, search, resultPage, services));
-    return true;
-  };
+    return [resultsOf(page, search, resultPage, services)];
+  });
 }
 
 /**
@@ -140,7 +139,9 @@ async function firstPage(page, search, prefetched) {
   const cached = resultCache.get(history.state?.search);
   if (cached) return cached;
   const resultPage = await (prefetched ?? resultTypeOf(search).find(search, search.limit, "", page.signal));
-  const key = crypto.randomUUID();
+  page.signal.throwIfAborted();
+  // Not crypto.randomUUID, which plain HTTP lacks except on loopback.
+  const key = String(Math.random());
   history.replaceState({ search: key }, "");
   resultCache.set(key, resultPage);
   for (const old of [...resultCache.keys()].slice(0, -MAX_CACHED)) resultCache.delete(old);

@@ -22,6 +22,7 @@ const TAG = /\s*(?:"((?:[^"\\]|\\.)*)"|([^\s"=]+))=(?:"((?:[^"\\]|\\.)*)"|([^\s"
  * @property {"traces" | "spans"} show
  * @property {string} sort
  * @property {number} limit
+ * @property {boolean} [background] See `SearchRequest`.
  * @property {TimeRange} range
  */
 
@@ -38,6 +39,7 @@ export function readSearch(params, known, nowMs) {
     show: params.get("show") === "spans" ? "spans" : "traces",
     sort: params.get("sort") ?? "",
     limit: Number.isInteger(limit) && limit > 0 ? Math.min(limit, MAX_PAGE_SIZE) : PAGE_SIZE,
+    ...(params.get("background") === "true" && { background: true }),
     range: readRange(withTimes(params), nowMs),
   };
 }
@@ -60,12 +62,13 @@ function withTimes(params) {
  * @param {Search} search
  * @returns {string}
  */
-export function searchUrl({ query, show, sort, limit, range }) {
+export function searchUrl({ query, show, sort, limit, range, background }) {
   return buildUrl("/search", {
     traceql: query.trim() === "{ }" ? "" : query.trim(),
     ...rangeParams(range),
     show: show === "spans" ? show : "",
     sort,
+    background: background ? "true" : "",
     limit: limit === PAGE_SIZE ? "" : limit,
   });
 }

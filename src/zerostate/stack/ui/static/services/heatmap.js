@@ -5,6 +5,7 @@
 /** @import { Region } from "./heat.js" */
 /** @import { Steps } from "./steps.js" */
 import { logTickLabel } from "../base/axis.js";
+import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { plural, timeZone } from "../base/format.js";
@@ -128,9 +129,7 @@ export function heatMap({ steps, history, selected, onSelect }) {
     draw();
     mark(selected);
   };
-  new ResizeObserver(redraw).observe(holder);
-  const themes = new MutationObserver(() => (holder.isConnected ? redraw() : themes.disconnect()));
-  themes.observe(document.documentElement, { attributeFilter: ["data-theme"] });
+  keepDrawn(holder, redraw);
   return {
     element: h("div", {}, holder, hint),
     /** @param {Region | null} region */

@@ -9,11 +9,26 @@ import { Graph, layout } from "../vendor/dagre/dagre.esm.js";
  * @typedef {{width: number, height: number}} Size
  * @typedef {GraphNode & Position & Size} PlacedNode `x` and `y` are its centre.
  * @typedef {GraphEdge & Position & {points: Position[]}} PlacedEdge `x` and `y` locate its label.
- * @typedef {Size & {nodes: PlacedNode[], edges: PlacedEdge[], isDense: boolean, isHorizontal: boolean}} Drawing
+ * @typedef {Size & {nodes: PlacedNode[], edges: PlacedEdge[], extraChars: number, isDense: boolean, isHorizontal: boolean}} Drawing
  */
 
 /** Larger graphs show node names only and omit edge labels. */
 const MAX_DETAILED = { nodes: 30, edges: 45 };
+
+/** Nodes are widened by up to `MAX_EXTRA_CHARS` for the longest name. */
+const NODE_PX = 158;
+const CHAR_PX = 8;
+const MAX_EXTRA_CHARS = 14;
+
+/**
+ * Return the length of a name that fits a node of minimum width.
+ *
+ * @param {GraphNode["type"]} type
+ * @param {boolean} isFailing The error rate shares the line.
+ */
+export function nameChars(type, isFailing) {
+  return isFailing ? 12 : type === "service" ? 18 : 16;
+}
 
 /**
  * Lay out the graph left to right or top to bottom, whichever allows the larger scale.
@@ -45,7 +60,9 @@ export function scaleOf(content, box) {
  * @returns {Drawing}
  */
 function layOut({ nodes, edges }, direction, isDense) {
-  const size = isDense ? { width: 164, height: 24 } : { width: 158, height: 46 };
+  const lengths = [...nodes.values()].map(({ name, type, metrics }) => (type === "database" ? 0 : name.length - nameChars(type, Boolean(metrics?.errors))));
+  const extraChars = isDense ? 0 : Math.min(MAX_EXTRA_CHARS, Math.max(0, ...lengths));
+  const size = isDense ? { width: 164, height: 24 } : { width: NODE_PX + extraChars * CHAR_PX, height: 46 };
   const label = isDense ? { width: 0, height: 0 } : { width: 96, height: 28 };
   const spacing = isDense ? { nodesep: 8, edgesep: 4, ranksep: 90 } : { nodesep: 26, edgesep: 18, ranksep: 60 };
   const graph = new Graph({ multigraph: true });
@@ -73,6 +90,7 @@ function layOut({ nodes, edges }, direction, isDense) {
   return {
     width: Math.max(1, width),
     height: Math.max(1, height),
+    extraChars,
     isDense,
     isHorizontal,
     nodes: [...nodes.values()].map((node) => ({ ...node, ...graph.node(node.id) })),

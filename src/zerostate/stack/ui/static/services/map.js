@@ -8,16 +8,17 @@ import { h, svg } from "../base/dom.js";
 import { escapeName, truncate } from "../base/format.js";
 import { formatMicros, formatRate, formatRatio } from "./format.js";
 import { databaseParts, durationsOf, nameMatches } from "./graph.js";
-import { curve, drawingOf } from "./layout.js";
+import { curve, drawingOf, nameChars } from "./layout.js";
 import { callQuery, tracesUrl } from "./queries.js";
 import { centreOn, enablePanZoom, fitView } from "./zoom.js";
 
-/** Minimum legible scale; larger maps are panned instead of shrunk. */
-const MIN_SCALE = 0.72;
-const MAX_HEIGHT_PX = 620;
+/** A map is shown whole down to this scale. Larger maps are panned, at `PANNED_SCALE`. */
+const MIN_WHOLE_SCALE = 0.5;
+const PANNED_SCALE = 0.72;
 
-/** The length of a name that fits a rounded node. A longer database name omits its system. */
-const MAX_PILL_CHARS = 16;
+/** The frame grows beyond the preferred height only to keep a map legible. */
+const PREFERRED_HEIGHT_PX = 620;
+const MAX_HEIGHT_PX = 1100;
 
 /** Captions for nodes without metrics. */
 const TYPES = { service: "service", database: "database", external: "external", topic: "topic" };
@@ -32,23 +33,20 @@ const TYPES = { service: "service", database: "database", external: "external", 
  * @param {ServiceGraph} graph
  * @param {object} options
  * @param {{startMs: number, endMs: number, environment?: string}} options.range
- * @param {number} options.widthPx
+ * @param {number} options.widthPx The expected width, which decides the direction of the layout.
  * @param {string} options.focus ID of the focused node, if any.
  * @param {(node: PlacedNode) => string} options.href Returns a node's link target.
  * @returns {ServiceMap}
  */
 export function serviceMap(graph, { range, widthPx, focus, href }) {
-  const drawing = drawingOf(graph, { width: widthPx, height: MAX_HEIGHT_PX });
-  const least = Math.min(MIN_SCALE, MAX_HEIGHT_PX / 200);
-  const scale = Math.max(least, Math.min(1, widthPx / drawing.width));
-  const frameSize = { width: widthPx, height: Math.round(Math.min(MAX_HEIGHT_PX, Math.max(160, drawing.height * scale))) };
+  const drawing = drawingOf(graph, { width: widthPx, height: PREFERRED_HEIGHT_PX });
   const calls = Math.max(...drawing.edges.map(({ call }) => call.callsPerSecond));
   const lines = drawing.edges.map((edge) => edgeOf(edge, drawing, calls, range));
   const boxes = drawing.nodes.map((node) => nodeOf(node, drawing, node.id === focus, href(node)));
   const content = svg("g", {}, ...lines, ...boxes);
   const frame = svg(
     "svg",
-    { class: `map ${drawing.isDense ? "dense" : ""}`, height: frameSize.height, tabindex: 0, role: "group", "aria-label": "Service map. Use the arrow keys to pan, plus and minus to zoom." },
+    { class: `map ${drawing.isDense ? "dense" : ""}`, tabindex: 0, role: "group", "aria-label": "Service map. Use the arrow keys to pan, plus and minus to zoom." },
     svg("defs", {}, arrow("arrow"), arrow("arrow-bad")),
     content,
   );
@@ -58,27 +56,40 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
   const first = (uncalled.length ? uncalled : drawing.nodes).reduce((a, b) =>
     (b.metrics?.callsPerSecond ?? 0) > (a.metrics?.callsPerSecond ?? 0) ? b : a,
   );
-  view.set(centreOn(fitView(drawing, frameSize, least), drawing, frameSize, first));
+  const hint = h("small", { class: "hint" }, "Drag to see the rest of the map");
+  const frameSize = { width: 0, height: 0 };
+  /** @param {number} width */
+  const fit = (width) => {
+    if (!width || width === frameSize.width) return;
+    const whole = Math.min(1, width / drawing.width, Math.max(PANNED_SCALE, PREFERRED_HEIGHT_PX / drawing.height), MAX_HEIGHT_PX / drawing.height);
+    const isCut = whole < MIN_WHOLE_SCALE;
+    const scale = isCut ? PANNED_SCALE : whole;
+    const height = Math.max(160, Math.ceil(drawing.height * scale));
+    Object.assign(frameSize, { width, height: isCut ? Math.min(PREFERRED_HEIGHT_PX, height) : height });
+    frame.setAttribute("height", String(frameSize.height));
+    hint.hidden = !isCut;
+    view.set(centreOn(fitView(drawing, frameSize, scale), drawing, frameSize, first));
+  };
+  fit(widthPx);
+  new ResizeObserver(() => requestAnimationFrame(() => fit(frame.clientWidth))).observe(frame);
   highlightNeighbours(drawing, lines, boxes);
   const controls = h(
     "div",
     { class: "map-controls" },
+    hint,
     h("button", { type: "button", "aria-label": "Zoom in", onclick: () => view.zoom(1.3) }, "+"),
     h("button", { type: "button", "aria-label": "Zoom out", onclick: () => view.zoom(1 / 1.3) }, "−"),
-    h("button", { type: "button", onclick: () => view.set(fitView(drawing, { ...frameSize, width: frame.clientWidth })) }, "Fit to view"),
+    h("button", { type: "button", onclick: () => view.set(fitView(drawing, frameSize)) }, "Fit to view"),
   );
   return {
-    element: h("div", { class: "map-frame" }, frame, controls),
+    element: h("div", {}, frame, controls),
     highlight: (filterText) => {
       for (const [index, node] of drawing.nodes.entries()) {
         boxes[index].classList.toggle("found", Boolean(filterText.trim()) && nameMatches(node.name, filterText));
       }
       frame.classList.toggle("seeking", Boolean(filterText.trim()));
       const first = drawing.nodes.find(({ name }) => filterText.trim() && nameMatches(name, filterText));
-      const isCut = drawing.width * scale > widthPx + 1 || drawing.height * scale > frameSize.height + 1;
-      // The map may not be attached to the document yet.
-      const width = frame.clientWidth || widthPx;
-      if (first && isCut) view.set({ scale: 1, x: width / 2 - first.x, y: frameSize.height / 2 - first.y });
+      if (first && !hint.hidden) view.set({ scale: 1, x: frameSize.width / 2 - first.x, y: frameSize.height / 2 - first.y });
     },
   };
 }
@@ -104,13 +115,14 @@ function arrow(id) {
  * @param {boolean} isFocus
  * @param {string} href
  */
-function nodeOf({ name, type, metrics, x, y, width, height }, { isDense }, isFocus, href) {
+function nodeOf({ name, type, metrics, x, y, width, height }, { isDense, extraChars }, isFocus, href) {
+  const maxChars = isDense ? 20 : nameChars(type, Boolean(metrics?.errors)) + extraChars;
   // A database's address goes on the second line, so that the rest survives truncation.
   const { system, address, database } = databaseParts(type === "database" ? name : "");
   const parts = [system, database].filter(Boolean);
-  const isSplit = Boolean(address) && !isDense && parts.length > 1 && parts.join("/").length > MAX_PILL_CHARS;
+  const isSplit = Boolean(address) && !isDense && parts.length > 1 && parts.join("/").length > maxChars;
   const title = isSplit ? database : (address && parts.join("/")) || name;
-  const shown = truncate(escapeName(title) || "unnamed", isDense ? 20 : metrics?.errors ? 12 : type === "service" ? 18 : MAX_PILL_CHARS);
+  const shown = truncate(escapeName(title) || "unnamed", maxChars);
   const isFailing = Boolean(metrics && metrics.errors);
   const figures = metrics ? `${formatRate(metrics)} · p95 ${formatMicros(metrics.p95)}` : TYPES[type];
   const description = `${truncate(escapeName(name) || "unnamed", 300)}, ${metrics ? `${figures}, ${formatRatio(metrics.errorRatio)} errors` : figures}`;
@@ -121,7 +133,7 @@ function nodeOf({ name, type, metrics, x, y, width, height }, { isDense }, isFoc
     svg("title", {}, description),
     svg("rect", { x: left, y: y - height / 2, width, height, rx: type === "service" ? 7 : height / 2 }),
     svg("text", { class: "map-name", x: left + (type === "service" ? 10 : 16), y: middle }, shown),
-    !isDense && svg("text", { class: "map-figures", x: left + (type === "service" ? 10 : 16), y: y + 13 }, address ? truncate(escapeName(address), 21) : figures),
+    !isDense && svg("text", { class: "map-figures", x: left + (type === "service" ? 10 : 16), y: y + 13 }, address ? truncate(escapeName(address), 21 + extraChars) : figures),
     isFailing &&
       svg("text", { class: "map-errors", x: left + width - 8, y: middle, "text-anchor": "end" }, isDense ? "!" : formatRatio(metrics?.errorRatio ?? 0)),
   );

@@ -24,6 +24,9 @@ import { topQueries } from "./top_queries.js";
 /** Points per sparkline. */
 const POINTS = 40;
 
+/** The padding and borders of a card. */
+const CARD_INSET_PX = 34;
+
 /** @param {Page} page */
 export function show(page) {
   setTitle("Services");
@@ -59,7 +62,7 @@ function drawServices(page, range, response) {
   /** @type {(node: GraphNode) => string} */
   const href = (node) =>
     node.id === focus?.id && node.type === "service" ? serviceUrl({ service: node.name }, range) : withParams(page.url, { focus: node.id, q: "" });
-  const map = serviceMap(graph, { range, widthPx: page.view.clientWidth - 42, focus: focus?.id ?? "", href });
+  const map = serviceMap(graph, { range, widthPx: (page.view.firstElementChild ?? page.view).clientWidth - CARD_INSET_PX, focus: focus?.id ?? "", href });
   const tables = h("div", { class: "service-tables" });
   const search = h("input", { type: "search", placeholder: "Filter services", "aria-label": "Filter services", autocomplete: "off", value: params.get("q") ?? "" });
   const highlight = () => {

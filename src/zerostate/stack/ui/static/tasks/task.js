@@ -49,12 +49,15 @@ export async function show(page) {
   page.view.append(
     keepFresh(page, async () => {
       const latest = await getTask(traceId, page.signal, taskId);
+      let isCurrent = true;
       for (const [index, next] of sections(latest).entries()) {
         refreshElement(shown[index], next);
         if (next.isConnected) shown[index] = next;
+        // A section that is in use receives the final state later.
+        isCurrent &&= shown[index].textContent === next.textContent;
       }
       // The executor's last spans may arrive after the requester's.
-      return latest.state === "running" || latest.stages.some(({ state }) => state === "running" || state === "ended");
+      return !isCurrent || latest.state === "running" || latest.stages.some(({ state }) => state === "running" || state === "ended");
     }),
   );
 }

@@ -48,6 +48,8 @@ import { PROFILE_EVENT } from "./profile.js";
  * @typedef {object} PathColumns Critical path segments in columnar form.
  * @property {string} startTimeUnixNano
  * @property {number[]} span Index into `spanIds`.
+ * @property {{spanId: string, spanCount: number, duration: number, pathDuration: number, share: number, idleRatio: number | null} | null} summary
+ *   The operation with the largest share.
  * @property {number[]} start
  * @property {number[]} duration
  * @property {string} spanIds

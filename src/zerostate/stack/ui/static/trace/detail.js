@@ -127,7 +127,7 @@ function facts({ trace, span, path }, onSelect) {
   // The path loads after the first paint, so possibly after these details.
   path.then((segments) => {
     const ns = lengthNs(segments.get(span));
-    if (ns && !span.state) preceding?.after(h("dt", {}, "Critical path"), h("dd", {}, duration(ns), h("small", {}, percent(ns / trace.durationNs))));
+    if (ns && !span.state) preceding?.after(h("dt", {}, "Critical path"), h("dd", {}, duration(ns), h("small", {}, percent(ns / (segments.summary?.pathDuration ?? ns)))));
   }, () => {});
   add("Span ID", h("span", { class: "mono" }, span.spanId), copyButton(span.spanId, "span ID"));
   if (span.parentSpanId) add("Parent", parentLink(trace, span.parentSpanId, onSelect));

@@ -3,6 +3,7 @@
 
 /** @import { Frame, Operation } from "./operations.js" */
 /** @import { TraceContext } from "./trace.js" */
+import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
 import { h, notice, untrustedText } from "../base/dom.js";
 import { duration, escapeName, percent, plural } from "../base/format.js";
@@ -20,7 +21,7 @@ const MIN_TEXT_PX = 28;
 const HELP = "Click a frame or press Enter to zoom in, Escape to zoom out, and the arrow keys to navigate.";
 
 /** @param {TraceContext} traceContext */
-export function draw({ page, trace, colour }) {
+export function draw({ trace, colour }) {
   const whole = operationsOf(trace);
   if (!whole.totalNs) return { nodes: [notice("empty", "No flame graph available", h("p", {}, "All spans in this trace have zero duration."))] };
   const canvas = h("canvas", { class: "flame", tabindex: 0, role: "img", "aria-label": `Flame graph of the trace. ${HELP}` });
@@ -132,14 +133,7 @@ export function draw({ page, trace, colour }) {
     } else return;
     event.preventDefault();
   });
-  const sizes = new ResizeObserver(paint);
-  sizes.observe(canvas);
-  const themes = new MutationObserver(paint);
-  themes.observe(document.documentElement, { attributeFilter: ["data-theme"] });
-  page.signal.addEventListener("abort", () => {
-    sizes.disconnect();
-    themes.disconnect();
-  });
+  keepDrawn(canvas, paint);
   status.append(...describe(whole));
   return { nodes: [status, canvas, h("p", { class: "note" }, `${HELP} A red line marks errors. `, h("a", { href: buildUrl(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " shows the same data as a table.")] };
 }

@@ -12,7 +12,6 @@ import { buildUrl } from "../base/timerange.js";
 import { traceFindings } from "../findings/findings.js";
 import { getErrorOrigin, getValues } from "./api.js";
 import { titleSpan } from "./model.js";
-import { idleNs, topCriticalOperation } from "./critical_path.js";
 
 /** Maximum linked traces listed; a settlement may link to thousands of tasks. */
 const MAX_LINKS = 100;
@@ -154,18 +153,15 @@ function fact(term, value, className = "") {
 function criticalPathSummary({ trace, path }) {
   const line = h("p", { class: "where", "data-testid": "where-time-went" });
   path.then(
-    (loaded) => {
-      const wait = topCriticalOperation(trace, loaded);
-      if (!wait) return;
-      const { span, spanCount, ns } = wait;
+    ({ summary }) => {
+      const span = summary && trace.bySpanId.get(summary.spanId);
+      if (!span) return;
+      const { spanCount, share, idleRatio } = summary;
       const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
       const name = h("a", { href, "data-nav": true }, untrustedText(spanCount === 1 && span.summary ? `${span.name} ${truncate(span.summary, MAX_TITLE_CHARS)}` : span.name));
       const many = spanCount > 1 ? `, ${plural(spanCount, "span")}` : "";
-      line.append("Critical path: ", h("b", {}, percent(wait.share)), ` (${duration(ns)}${many}) in `, untrustedText(span.service), ": ", name, ".");
-      const waitedNs = idleNs(trace, loaded);
-      if (waitedNs <= ns) return;
-      const share = percent(waitedNs / trace.durationNs);
-      line.prepend(h("span", {}, `Idle time: ${share} (for example, queueing). `));
+      line.append("Critical path: ", h("b", {}, percent(share)), ` (${duration(summary.duration)}${many}) in `, untrustedText(span.service), ": ", name, ".");
+      if (idleRatio) line.prepend(h("span", {}, `Idle time: ${percent(idleRatio)} of the trace (for example, queueing). `));
     },
     () => {},
   );

@@ -24,7 +24,7 @@ const MISSING = "Span not received: it has not been exported yet, or its process
 
 const UNSHARED = "The peer that sent this message does not share this span.";
 
-/** @typedef {{viewport: Viewport, durationNs: number, path: Segment[] | undefined}} Scale */
+/** @typedef {{viewport: Viewport, durationNs: number, path: Segment[] | undefined, pathNs?: number}} Scale */
 
 /**
  * A recyclable row. While scrolling, updating text is much cheaper than creating elements.
@@ -80,12 +80,12 @@ export class SpanRow {
    * @param {Span} span The span shown in this row.
    * @param {Scale} scale
    */
-  drawTrack(span, { viewport, durationNs, path }) {
+  drawTrack(span, { viewport, durationNs, path, pathNs = durationNs }) {
     /** @param {number} ns */
     const place = (ns) => ((durationNs ? ns / durationNs : 0) - viewport.from) / (viewport.to - viewport.from);
     this.#drawBar(place(span.offsetNs), durationNs ? place(span.offsetNs + span.durationNs) : 1, span.isFold ? foldText(span) : elapsedText(span));
     const segments = path && durationNs ? mergeSegments(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)])) : [];
-    const title = `${percent(lengthNs(path) / durationNs)} of the critical path`;
+    const title = `${percent(lengthNs(path) / pathNs)} of the critical path`;
     for (const spare of this.#underlines.splice(segments.length)) spare.remove();
     for (const [at, [from, to]] of segments.entries()) {
       this.#underlines[at] ??= this.#track.appendChild(h("span", { class: "on-path", "data-testid": "on-path" }));

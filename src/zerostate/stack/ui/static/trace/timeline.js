@@ -322,7 +322,7 @@ export class Timeline {
   #drawTrack(element, node) {
     if (node.type !== "span") return;
     const path = node.isFold ? node.children.flatMap((span) => this.#path.get(span) ?? []).sort((a, b) => a.fromNs - b.fromNs) : this.#path.get(node);
-    this.#spanRows.get(element)?.drawTrack(node, { viewport: this.viewport, durationNs: this.trace.durationNs, path });
+    this.#spanRows.get(element)?.drawTrack(node, { viewport: this.viewport, durationNs: this.trace.durationNs, path, pathNs: this.#path.summary?.pathDuration });
   }
 
   /**
