@@ -1,16 +1,26 @@
 """Latency of the Overview's and the Errors view's requests: `python benchmarks/overview.py DIR`.
 
 Fills DIR, unless it exists, with copies of the shop's recording: 10 million spans in about
-12 hours (`--millions` changes that). Each view's requests are sent concurrently to a fresh
-API, as a browser sends them, without a socket. Process CPU time is the better guide on a
-busy machine. `--complete` measures the analyses that replace the previews.
+12 hours (`--millions` changes that). A view's requests are sent concurrently, as a browser
+sends them, without a socket. Process CPU time is the better guide on a busy machine.
+
+By default, each view is loaded once from a newly opened store. With `--live N`, it is then
+refreshed N times. Before each refresh, a simulated clock and the time range advance by 5 s,
+and the spans that `--shops` shops export in that time are written to a copy of DIR.
 """
 
 import argparse
 import asyncio
+import itertools
+import os
+import shutil
 import time
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from hashlib import blake2b
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
 
 import httpx
 import numpy as np
@@ -18,7 +28,8 @@ import pyarrow as pa
 from starlette.applications import Starlette
 
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.store import DurableStore
+from zerostate.stack.server.cpu_limiter import reduce_switch_interval
+from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.segments.format.parquet import to_parquet
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -30,25 +41,39 @@ from zerostate.stack.store.segments.write.retention_clock import (
     BootTimeClock,
     RetentionClock,
 )
-from zerostate.stack.trace_files import read_trace_file
+from zerostate.stack.trace_files import latest_time_ns, read_trace_file, shifted
 
 RECORDING = Path(__file__).parents[1] / "examples/shop/recording/shop.jsonl.gz"
 SEGMENT_COPIES = 6
 SEGMENT_NS = 265 * 10**9
 HOUR_NS = 3_600 * 10**9
 
+REFRESH_NS = 5 * 10**9
+
 ERRORS, FINDINGS = "zs/errors?{times}", "zs/findings?{times}"
 VIEWS = {
     "overview": (
-        "zs/services?{times}&step=30m",
+        "zs/services?{times}&step={step}",
         "zs/operations?{times}",
+        "zs/tasks?{times}&limit=6",
         "v3/trace-summaries?{search}&query.searchDepth=100&query.traceql={{kind!=client}}",
-        f"{ERRORS}&preview=true",
-        f"{FINDINGS}&preview=true",
+        ERRORS,
+        FINDINGS,
     ),
-    "errors view": (f"{ERRORS}&preview=true",),
+    "errors": (ERRORS,),
+    "findings": (FINDINGS,),
 }
-REFINEMENTS = {"complete errors": (ERRORS,), "complete findings": (FINDINGS,)}
+RANGES = {"1h": (HOUR_NS, "2m"), "all": (None, "30m")}
+"""The length of each time range, and the step that the UI chooses for it."""
+
+
+class SimulatedClock:
+    def __init__(self, now_ns: int) -> None:
+        self.now_ns = now_ns
+        self.monotonic_ns = time.monotonic_ns
+
+    def wall_ns(self) -> int:
+        return self.now_ns
 
 
 def fill(path: Path, millions: float) -> None:
@@ -94,47 +119,130 @@ def fill(path: Path, millions: float) -> None:
     catalog.close()
 
 
-async def load(client: httpx.AsyncClient, paths: Sequence[str]) -> str:
-    wall_s, cpu_s = time.perf_counter(), time.process_time()
-    for response in await asyncio.gather(
-        *(client.get(f"/api/{path}") for path in paths)
-    ):
-        response.raise_for_status()
-    wall_s, cpu_s = time.perf_counter() - wall_s, time.process_time() - cpu_s
-    return f"{wall_s * 1e3:,.0f} ms ({cpu_s * 1e3:,.0f} ms CPU)"
+def exports(now_ns: int, shops: int) -> Iterator[list[bytes]]:
+    """Yield the requests of each refresh interval, from shops at different points of the recording."""
+    with RECORDING.open("rb") as file:
+        portions = [each for each in read_trace_file(file) if each.batch.span_count]
+    intervals = defaultdict(list)
+    for portion in portions:
+        intervals[latest_time_ns(portion) // REFRESH_NS].append(portion)
+    first, length = min(intervals), max(intervals) - min(intervals) + 1
+    for refresh in itertools.count():
+        bodies = []
+        for shop in range(shops):
+            cycle, position = divmod(refresh + shop * length // shops, length)
+            offset_ns = now_ns + (refresh - first - position) * REFRESH_NS
+            for portion in intervals[first + position]:
+                batch = shifted(portion, offset_ns).batch
+                body = batch.payload
+                for trace_id in {
+                    span.trace_id
+                    for resource in batch.resource_spans
+                    for scope in resource.scope_spans
+                    for span in scope.spans
+                }:
+                    salted = blake2b(
+                        b"%d %d " % (shop, cycle) + trace_id, digest_size=16
+                    )
+                    body = body.replace(trace_id, salted.digest())
+                bodies.append(body)
+        yield bodies
 
 
-async def measure(path: Path, views: dict[str, Sequence[str]]) -> None:
-    store = DurableStore.open(path)
+async def load(client: httpx.AsyncClient, paths: Sequence[str]) -> list[float]:
+    """Return the milliseconds until the first and the complete results, and of CPU time."""
+
+    async def fetch(path: str) -> Any:  # JSON
+        return (await client.get(f"/api/{path}")).raise_for_status().json()
+
+    async def section(path: str) -> float:
+        is_analysis = path.startswith(("zs/errors", "zs/findings"))
+        body = await fetch(path + "&preview=true" * is_analysis)
+        first_s = time.perf_counter()
+        if body.get("preview"):
+            await fetch(path)
+        return first_s
+
+    start_s, cpu_s = time.perf_counter(), time.process_time()
+    first_s = max(await asyncio.gather(*map(section, paths)))
+    times_s = first_s - start_s, time.perf_counter() - start_s
+    return [each * 1e3 for each in (*times_s, time.process_time() - cpu_s)]
+
+
+async def measure(path: Path, view: str, length: str, live: int, shops: int) -> None:
+    # Retention must not delete a store that was filled long ago.
+    store = DurableStore.open(path, StoreBounds(keep_s=10**9))
     try:
         first_ns, last_ns = await store.reader.start_range()
-        for label, start_ns in (("1 hour", last_ns - HOUR_NS), ("all", first_ns)):
-            times = f"start={start_ns}&end={last_ns}"
+        clock = SimulatedClock(last_ns)
+        length_ns, step = RANGES[length]
+
+        def paths() -> list[str]:
+            end_ns = clock.now_ns
+            start_ns = end_ns - (length_ns or last_ns - first_ns)
             search = "&".join(
                 f"query.startTime{name}={np.datetime64(at_ns, 'ns')}Z"
-                for name, at_ns in (("Min", start_ns), ("Max", last_ns))
+                for name, at_ns in (("Min", start_ns), ("Max", end_ns))
             )
-            for view, templates in views.items():
-                paths = [each.format(times=times, search=search) for each in templates]
-                app = Starlette(routes=query_routes(store.reader, logs=store.logs))
-                async with httpx.AsyncClient(
-                    transport=httpx.ASGITransport(app), base_url="http://stack"
-                ) as client:
-                    first = await load(client, paths)
-                    again = await load(client, paths)
-                print(f"{label}, {view}: {first}; again {again}", flush=True)
+            times = f"start={start_ns}&end={end_ns}"
+            return [
+                t.format(times=times, search=search, step=step) for t in VIEWS[view]
+            ]
+
+        app = Starlette(routes=query_routes(store.reader, clock, logs=store.logs))
+        async with httpx.AsyncClient(
+            transport=httpx.ASGITransport(app), base_url="http://stack"
+        ) as client:
+            first, complete, cpu = await load(client, paths())
+            print(
+                f"{view}, {length}, cold: first results {first:,.0f} ms,"
+                f" complete {complete:,.0f} ms, CPU {cpu:,.0f} ms",
+                flush=True,
+            )
+            samples, spans, ingest_s = [], 0, 0.0
+            for bodies in itertools.islice(exports(last_ns, shops), live):
+                cpu_s = time.process_time()
+                for accepted in await asyncio.gather(
+                    *map(store.write_protobuf, bodies)
+                ):
+                    spans += accepted.span_count
+                ingest_s += time.process_time() - cpu_s
+                clock.now_ns += REFRESH_NS
+                samples.append(await load(client, paths()))
+        if samples:
+            _, complete_ms, cpu_ms = np.array(samples).T
+            median, p90, most = np.percentile(complete_ms, (50, 90, 100))
+            print(
+                f"{view}, {length}, live at {spans / live / 5:,.0f} spans/s: complete"
+                f" {median:,.0f} ms (median), {p90:,.0f} (p90), {most:,.0f} (max); CPU per"
+                f" refresh {cpu_ms.mean():,.0f} ms, for writes {ingest_s / live * 1e3:,.0f} ms",
+                flush=True,
+            )
     finally:
         await store.aclose()
+
+
+def _link_or_copy(source: str, target: str) -> None:
+    (os.link if source.endswith(".parquet") else shutil.copy)(source, target)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=Path)
     parser.add_argument("--millions", type=float, default=10)
-    parser.add_argument("--complete", action="store_true")
-    arguments = parser.parse_args()
-    if not arguments.directory.exists():
-        fill(arguments.directory, arguments.millions)
-    asyncio.run(
-        measure(arguments.directory, REFINEMENTS if arguments.complete else VIEWS)
+    parser.add_argument(
+        "--views", nargs="+", choices=VIEWS, default=["overview", "errors"]
     )
+    parser.add_argument("--ranges", nargs="+", choices=RANGES, default=list(RANGES))
+    parser.add_argument("--live", type=int, default=0)
+    parser.add_argument("--shops", type=int, default=SEGMENT_COPIES)
+    arguments = parser.parse_args()
+    directory = arguments.directory
+    if not directory.exists():
+        fill(directory, arguments.millions)
+    reduce_switch_interval()
+    for each in itertools.product(arguments.views, arguments.ranges):
+        with TemporaryDirectory(dir=directory.parent) as temporary:
+            copy = Path(temporary, "store")
+            shutil.copytree(directory, copy, copy_function=_link_or_copy)
+            asyncio.run(measure(copy, *each, arguments.live, arguments.shops))

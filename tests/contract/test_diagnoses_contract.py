@@ -5,7 +5,7 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.shop import shop_batches, shop_end_ns
-from zerostate.stack.api.native import error_groups, error_search
+from zerostate.stack.api.native import error_search
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import decode_protobuf
 
@@ -13,10 +13,9 @@ pytestmark = pytest.mark.slow
 
 
 def test_shop_has_exactly_the_problems_of_its_ground_truth(query_store, monkeypatch):
-    # Small rounds, so that the backend has to exclude and count signatures.
-    monkeypatch.setattr(error_search, "ROUND_TRACES", 30)
+    # So that the counts depend on the shapes that the backend computes.
+    monkeypatch.setattr(error_search, "MAX_EXACT_TRACES", 30)
     monkeypatch.setattr(error_search, "SEARCH_TIMEOUT_S", 600)
-    monkeypatch.setattr(error_groups, "COUNT_TIMEOUT_S", 600)
     times = {"start": shop_end_ns() - 600 * 10**9, "end": shop_end_ns()}
 
     async def query(reader):

@@ -89,7 +89,7 @@ class Analysis(Protocol):
         """Return the shapes of the traces of `spans`, which must select only failed spans."""
 
     async def split(
-        self, spans: SpanRange, by: Expression
+        self, spans: SpanRange, by: Expression | None
     ) -> tuple[Population, Population]:
         """Return the spans that match `by` and those that do not; both empty on timeout."""
 
@@ -135,14 +135,18 @@ class PlainAnalysis:
         return table[:limit], is_full or page.is_partial
 
     async def split(
-        self, spans: SpanRange, by: Expression
+        self, spans: SpanRange, by: Expression | None
     ) -> tuple[Population, Population]:
+        if by is None:
+            return await self._population(spans, None), Population()
         return (
             await self._population(spans, by),
             await self._population(spans, Unary("!", by, Type.BOOLEAN)),
         )
 
-    async def _population(self, spans: SpanRange, condition: Expression) -> Population:
+    async def _population(
+        self, spans: SpanRange, condition: Expression | None
+    ) -> Population:
         length_ns = spans.last_ns + 1 - spans.first_ns
         step_ns = -(-length_ns // _STEPS)
         results = []

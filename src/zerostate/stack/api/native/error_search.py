@@ -1,143 +1,260 @@
-"""The search for one sample of every kind of failure in a time range.
+"""The failed traces of a time range, each attributed to a diagnosed trace of its shape.
 
-Each round loads the newest traces that have a failed span with an unknown signature. A
-burst therefore fills one round, and the next round looks past it.
+The store lists every failed trace with its shape; see `failure_shapes`. Only a few traces
+of each shape are loaded, so a burst neither hides other errors nor takes longer.
 """
 
 import asyncio
-from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
-from time import monotonic
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple, final
 
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
-from zerostate.stack.api.native.error_origin import Cause, ErrorDiagnoser
-from zerostate.stack.api.native.error_signature import Signature
-from zerostate.stack.api.native.trace_sample import Window, condition_of, sample_traces
+from zerostate.stack.api.native.error_origin import ErrorDiagnoser
+from zerostate.stack.api.native.error_signature import Failure
+from zerostate.stack.api.native.trace_cache import TraceCache
+from zerostate.stack.api.native.trace_sample import (
+    MAX_READ_SPANS,
+    Window,
+    condition_of,
+    within_budget,
+)
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.store import LogReader, Reader, StoredSpan, Trace
+from zerostate.stack.store import LogReader, Reader
+from zerostate.stack.store.analysis import TraceSize, analysis_of
+from zerostate.stack.store.failure_shapes import LEVELS, SCHEMA
+from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
+from zerostate.stack.store.span_metrics import MINUTE_NS
 
-ROUND_TRACES: Final = 100
+MAX_EXACT_TRACES: Final = 100
+"""Up to this many failed traces are all diagnosed."""
+
+MAX_DIAGNOSED_TRACES: Final = 200
+SHAPE_SAMPLES: Final = 5
 PREVIEW_TRACES: Final = 40
-MAX_ROUNDS: Final = 8
 
-SEARCH_TIMEOUT_S: Final = 10.0
+SEARCH_TIMEOUT_S: Final = 15.0
 """Time after which the search ends, having covered the newest part of the window."""
 
+_PREVIEW_TIMEOUT_S: Final = 2.0
+
 MAX_EXEMPLARS: Final = 30
-"""Maximum number of failing operations that an incomplete search looks up in the rollups."""
+"""Maximum number of failing operations that a truncated search looks up in the rollups."""
 
-MAX_SIGNATURES: Final = 200
-"""Maximum number of signatures that a query excludes."""
+_MAX_LOADED_SPANS: Final = 5 * MAX_READ_SPANS
 
-_MAX_MESSAGES: Final = 5
-"""An error with more messages than this has variable text, and is excluded as a whole."""
+_MAX_LARGE_TRACES: Final = 10
+"""Maximum number of traces that are too large to load and are diagnosed by outline."""
 
-_MAX_LARGE_TRACES: Final = 5
-"""Maximum number of traces per round that are too large to load and are diagnosed by outline."""
+_REUSE_NS: Final = 10 * MINUTE_NS
+"""Maximum age of a diagnosis, which also depends on log records and on other traces."""
+
+_FAILED: Final = condition_of("status = error")
 
 
-@dataclass(slots=True)
-class Failures:
-    """Diagnosed traces.
+class Failures(NamedTuple):
+    """The failed traces of a window. Each array has one element per attributed trace.
 
     Attributes:
-        causes: The error origin of each trace.
-        spans: The number of sampled spans with each signature.
-        frequent: The signatures that may have more spans than were sampled.
-        is_complete: Whether every signature in the window was found.
+        owners: The index of the diagnosed trace that stands for the trace.
+        undercounted: The indices of diagnosed traces that may stand for more traces.
+        is_complete: Whether every failed trace in the window was attributed.
     """
 
-    causes: dict[bytes, Cause] = field(default_factory=dict)
-    spans: Counter[Signature] = field(default_factory=Counter)
-    frequent: set[Signature] = field(default_factory=set)
-    is_complete: bool = False
-
-    def canonical(self, signature: Signature) -> Signature:
-        return signature.coarse if signature.coarse in self.frequent else signature
-
-    def add_frequent(self, signatures: set[Signature]) -> None:
-        self.frequent |= signatures
-        messages = Counter(signature.coarse for signature in self.frequent)
-        self.frequent |= {
-            key for key, count in messages.items() if count > _MAX_MESSAGES
-        }
-        self.frequent = set(map(self.canonical, self.frequent))
+    diagnosed: Sequence[Failure]
+    owners: np.ndarray
+    starts_ns: np.ndarray
+    weights: np.ndarray
+    undercounted: set[int]
+    is_complete: bool
 
 
-async def search_failures(
-    reader: Reader, logs: LogReader | None, window: Window
-) -> Failures:
-    failures, diagnoser = Failures(), ErrorDiagnoser(logs, reader)
-    if all(row.status != StatusCode.ERROR for row in window.rows):
-        return Failures(is_complete=not window.is_preview)
-    deadline_s = monotonic() + SEARCH_TIMEOUT_S
-    for _ in range(1 if window.is_preview else MAX_ROUNDS):
-        query = window.query(
-            condition_of("status = error"),
-            *(
-                condition_of(each.exclusion(window))
-                for each in sorted(failures.frequent)
-            ),
-            limit=PREVIEW_TRACES if window.is_preview else ROUND_TRACES,
+@final
+class FailureSearch:
+    def __init__(self, reader: Reader, logs: LogReader | None, clock: Clock) -> None:
+        self._analysis = analysis_of(reader)
+        self._clock = clock
+        self._cache = TraceCache[Failure | None](self._analysis, clock)
+        self._new_diagnoser = partial(ErrorDiagnoser, logs, reader)
+        self._diagnoser = (0, 0), self._new_diagnoser()
+
+    async def search(self, window: Window) -> Failures:
+        if all(row.status != StatusCode.ERROR for row in window.rows):
+            table = SCHEMA.empty_table()
+            return _attribute(table, {}, [], is_truncated=window.is_preview)
+        table, is_truncated = await self._analysis.failed_traces(
+            window.spans(_FAILED),
+            PREVIEW_TRACES if window.is_preview else MAX_FAILED_TRACES,
+            _PREVIEW_TIMEOUT_S if window.is_preview else SEARCH_TIMEOUT_S,
         )
-        # The first round is cheap, and without it there would be no result.
-        if failures.frequent:
-            query = replace(query, timeout_s=max(0.0, deadline_s - monotonic()))
-        sample = await sample_traces(reader, query)
-        seen: Counter[Signature] = Counter()
-        for trace in sample.traces:
-            if trace.trace_id not in failures.causes and (
-                cause := await diagnoser.diagnose_loaded(trace)
-            ):
-                failures.causes[trace.trace_id] = cause
-                seen += await asyncio.to_thread(_signatures, trace, cause.row)
-        seen += await _diagnose(diagnoser, failures, sample.skipped[:_MAX_LARGE_TRACES])
-        failures.spans += seen
-        if not sample.is_truncated and len(sample.skipped) <= _MAX_LARGE_TRACES:
-            failures.is_complete = True
-            break
-        before = set(failures.frequent)
-        failures.add_frequent(set(seen))
-        if failures.frequent == before or len(failures.frequent) > MAX_SIGNATURES:
-            break
-    if not failures.is_complete and not window.is_preview:
-        # Rollups name a trace of every failing operation, however old it is.
-        known = {(each.service, each.name, each.kind) for each in failures.spans}
-        ids = [
-            row.slowest.trace_id
-            for row in window.rows
-            if row.status == StatusCode.ERROR
-            and (row.identity._replace(environment=""), row.operation, row.kind)
-            not in known
+        samples = MAX_EXACT_TRACES if len(table) <= MAX_EXACT_TRACES else SHAPE_SAMPLES
+        rows = await asyncio.to_thread(
+            _representatives,
+            table,
+            self._cache.trace_ids(),
+            1 if window.is_preview and is_truncated else samples,
+        )
+        ids: list[bytes] = table["trace_id"].take(rows).to_pylist()
+        extra = []
+        if is_truncated and not window.is_preview:
+            extra = await asyncio.to_thread(_exemplars, window, table)
+        results = await self._diagnose(window, ids + extra)
+        return await asyncio.to_thread(
+            _attribute,
+            table,
+            {
+                row: results[key]
+                for row, key in zip(rows.tolist(), ids, strict=True)
+                if key in results
+            },
+            [
+                failure
+                for failure in map(results.get, extra)
+                # Rollups have whole minutes, and so exceed the window.
+                if failure and window.start_ns <= failure.start_ns < window.end_ns
+            ],
+            is_truncated=is_truncated,
+        )
+
+    async def _diagnose(
+        self, window: Window, trace_ids: Sequence[bytes]
+    ) -> dict[bytes, Failure | None]:
+        sizes = await self._analysis.sizes(trace_ids)
+        large = [
+            key
+            for key in trace_ids
+            if key in sizes and sizes[key].span_count > MAX_READ_SPANS
         ]
-        seen = await _diagnose(diagnoser, failures, ids[:MAX_EXEMPLARS])
-        failures.spans += seen
-        failures.add_frequent(set(seen))
-    return failures
+        chosen = within_budget(
+            (key for key in trace_ids if key not in large), sizes, _MAX_LOADED_SPANS
+        )
+        chosen |= {key: sizes[key] for key in large[:_MAX_LARGE_TRACES]}
+        # It remembers the service at each address, whose lookup is a structural query.
+        epoch = self._analysis.generation, window.end_ns // _REUSE_NS
+        if self._diagnoser[0] != epoch:
+            self._diagnoser = epoch, self._new_diagnoser()
+        return await self._cache.results(
+            chosen, partial(self._analyse, self._diagnoser[1])
+        )
+
+    async def _analyse(
+        self, diagnoser: ErrorDiagnoser, sizes: dict[bytes, TraceSize]
+    ) -> dict[bytes, tuple[Failure | None, float]]:
+        small = [key for key in sizes if sizes[key].span_count <= MAX_READ_SPANS]
+        traces = await self._analysis.traces(small)
+        causes = {}
+        for key in sizes:
+            with suppress(TraceNotFoundError):
+                causes[key] = await (
+                    diagnoser.diagnose_loaded(traces[key])
+                    if key in traces
+                    else diagnoser.diagnose(key)
+                )
+        now_ns = self._clock.wall_ns()
+
+        def expiring() -> dict[bytes, tuple[Failure | None, float]]:
+            results = {}
+            for key, cause in causes.items():
+                span = cause and cause.row.span
+                age_ns = abs(now_ns - span.end_ns) if span else 0
+                # The older a trace, the less likely is a late log record. The id spreads
+                # the expiry of the traces that were diagnosed together.
+                reuse_ns = min(age_ns, _REUSE_NS * (0.5 + key[-1] / 512))
+                results[key] = cause and Failure.of(cause), now_ns + reuse_ns
+            return results
+
+        return await asyncio.to_thread(expiring)
 
 
-async def _diagnose(
-    diagnoser: ErrorDiagnoser, failures: Failures, trace_ids: Iterable[bytes]
-) -> Counter[Signature]:
-    """Add the causes of traces without loading them, and return their origins' signatures."""
-    seen: Counter[Signature] = Counter()
-    for trace_id in trace_ids:
-        with suppress(TraceNotFoundError):
-            if trace_id not in failures.causes and (
-                cause := await diagnoser.diagnose(trace_id)
-            ):
-                failures.causes[trace_id] = cause
-                seen[Signature.of(cause.row)] += 1
-    return seen
+def _ranks(keys: np.ndarray) -> np.ndarray:
+    """Return the number of earlier elements that equal each element."""
+    order = np.argsort(keys, kind="stable")
+    positions = np.arange(len(keys))
+    is_first = np.diff(keys[order], prepend=-1) != 0
+    ranks = np.empty(len(keys), np.int64)
+    ranks[order] = positions - np.maximum.accumulate(positions * is_first)
+    return ranks
 
 
-def _signatures(trace: Trace, origin: StoredSpan) -> Counter[Signature]:
-    """Count the signatures of the origin and of the spans that propagate its error."""
-    return Counter(
-        Signature.of(row)
-        for row in trace.spans
-        if row is origin or row.span.status.code == StatusCode.ERROR
+def _representatives(
+    table: pa.Table, cached: Sequence[bytes], samples: int
+) -> np.ndarray:
+    """Return the rows to diagnose: the newest of each shape, then further samples.
+
+    Shapes take turns with their siblings, so that one with countless variants leaves
+    room for the others.
+    """
+    by_operation, by_frames, by_message = (table[name].to_numpy() for name in LEVELS)
+    ranks = _ranks(by_message)
+    newest = np.flatnonzero(ranks == 0)
+    variant = _ranks(by_frames[newest])
+    distinct = newest[variant == 0]
+    is_cached = pc.is_in(table["trace_id"], pa.array(cached, pa.binary())).to_numpy()
+    is_further = (ranks > 0) & (is_cached | (ranks < samples))
+    further = np.flatnonzero(is_further)
+    further = further[np.argsort(~is_cached[further], kind="stable")]
+    turn = _ranks(by_message[further]) + 1
+    stages = (
+        (distinct, _ranks(by_operation[distinct])),
+        (newest[variant > 0], variant[variant > 0]),
+        (further[turn < samples], turn[turn < samples]),
+    )
+    ordered = [rows[np.argsort(turns, kind="stable")] for rows, turns in stages]
+    return np.concatenate(ordered)[:MAX_DIAGNOSED_TRACES]
+
+
+def _exemplars(window: Window, table: pa.Table) -> list[bytes]:
+    """Return a trace of each failing operation, rarest first, unless it is in `table`."""
+    failing = [row for row in window.rows if row.status == StatusCode.ERROR]
+    failing.sort(key=lambda row: row.durations.weight)
+    ids = pa.array(dict.fromkeys(row.slowest.trace_id for row in failing), pa.binary())
+    is_listed = pc.is_in(ids, table["trace_id"].combine_chunks())
+    unlisted: list[bytes] = ids.filter(pc.invert(is_listed)).to_pylist()
+    return unlisted[:MAX_EXEMPLARS]
+
+
+def _attribute(
+    table: pa.Table,
+    by_row: Mapping[int, Failure | None],
+    extra: Sequence[Failure],
+    *,
+    is_truncated: bool,
+) -> Failures:
+    failures = {row: failure for row, failure in by_row.items() if failure}
+    rows, diagnosed = np.array(list(failures), np.int64), list(failures.values())
+    by_operation, by_frames, by_message = (table[name].to_numpy() for name in LEVELS)
+    owners = np.full(len(table), -1)
+    owners[rows] = np.arange(len(rows))
+    is_open = np.ones(len(table), bool)
+    is_open[list(by_row)] = False
+    any_message = np.flatnonzero([each.ignores_message for each in diagnosed])
+    for shapes, eligible in (
+        (by_message, np.arange(len(rows))),
+        (by_frames, any_message),
+    ):
+        ordered = eligible[np.argsort(shapes[rows[eligible]], kind="stable")]
+        keys, open_rows = shapes[rows[ordered]], np.flatnonzero(is_open)
+        first = keys.searchsorted(shapes[open_rows])
+        counts = keys.searchsorted(shapes[open_rows], "right") - first
+        matched, first, counts = (a[counts > 0] for a in (open_rows, first, counts))
+        # The samples of a shape may have different causes, and then share its traces.
+        owners[matched] = ordered[first + _ranks(first) % counts]
+        is_open[matched] = False
+    starts_ns = table["last_ns"].to_numpy().copy()
+    starts_ns[rows] = [each.start_ns for each in diagnosed]
+    undercounted = np.flatnonzero(np.isin(by_operation[rows], by_operation[is_open]))
+    known, count = owners >= 0, len(diagnosed) + len(extra)
+    return Failures(
+        [*diagnosed, *extra],
+        np.append(owners[known], np.arange(len(diagnosed), count)),
+        np.append(starts_ns[known], np.array([f.start_ns for f in extra], np.uint64)),
+        np.append(table["weight"].to_numpy()[known], [f.weight for f in extra]),
+        set(range(count) if is_truncated else undercounted.tolist()),
+        not (is_truncated or is_open.any()),
     )

@@ -1,19 +1,27 @@
-"""Signatures of failed spans: the fields that TraceQL can exclude and count them by."""
+"""The parts of a diagnosis that group it with others and find them with TraceQL."""
 
 import re
-from typing import Final, NamedTuple, Self
+from collections.abc import Hashable
+from typing import NamedTuple, Self
 
 from zerostate.stack.api.jaeger.v1 import kind_name
+from zerostate.stack.api.native.error_origin import (
+    HANDLED_NOTE,
+    MAX_MESSAGE_CHARS,
+    Cause,
+)
+from zerostate.stack.api.native.schemas import ErrorOrigin
 from zerostate.stack.api.native.trace_sample import Window, quoted
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import StoredSpan
+from zerostate.stack.store.failure_shapes import STATUS_KEYS, VERSION_KEY
+from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.store.service_identity import Service
-from zerostate.trace_analysis.error_fingerprint import message_pattern
-
-_STATUS_KEYS: Final = (
-    "http.response.status_code",
-    "http.status_code",
-    "rpc.grpc.status_code",
+from zerostate.trace_analysis.calls import first_text, http_status
+from zerostate.trace_analysis.error_fingerprint import (
+    application_frames,
+    message_pattern,
+    normalise_message,
 )
 
 
@@ -39,7 +47,7 @@ class Signature(NamedTuple):
         ]
         terms += (
             f"span.{key} = {code}"
-            for key in _STATUS_KEYS
+            for key in STATUS_KEYS
             if type(code := attributes.get(key)) is int
         )
         field, message = "statusMessage", span.status.message
@@ -77,13 +85,6 @@ class Signature(NamedTuple):
     def coarse(self) -> Self:
         return self._replace(message="")
 
-    def condition(self, window: Window) -> str:
-        return " && ".join(self.terms(window))
-
-    def exclusion(self, window: Window) -> str:
-        # Unlike a negated conjunction, this lets DuckDB skip the events of other operations.
-        return " || ".join(f"!({term})" for term in self.terms(window))
-
     def terms(self, window: Window) -> list[str]:
         terms = (
             window.of_service(self.service),
@@ -93,3 +94,75 @@ class Signature(NamedTuple):
             self.message,
         )
         return list(filter(None, terms))
+
+
+class Failure(NamedTuple):
+    """The parts of a `Cause` that error groups need, without its span.
+
+    Attributes:
+        fingerprint: Equal for the members of a group.
+        ignores_message: Whether `fingerprint` is independent of the error message.
+        is_own: Whether the service at fault recorded the origin span.
+        version: The version of the service that recorded the origin span.
+    """
+
+    fingerprint: Hashable
+    ignores_message: bool
+    signature: Signature
+    origin: ErrorOrigin
+    title: str
+    frames: list[str]
+    impact: str
+    is_own: bool
+    has_orphans: bool
+    trace_id: bytes
+    start_ns: int
+    version: str
+    weight: float
+
+    @classmethod
+    def of(cls, cause: Cause) -> Self:
+        span, resource = cause.row.span, cause.row.origin.resource
+        own = Service.of(resource)
+        is_own = cause.origin["service"] in (own.name, own.qualified_name)
+        # The frames of a call without a response are the caller's, which is not at fault.
+        stacktrace = first_text(cause.exception, "exception.stacktrace")
+        frames = [] if cause.caller else application_frames(stacktrace)
+        return cls(
+            fingerprint=(cause.origin["service"], own[:2], *_details(cause, frames)),
+            ignores_message=bool(cause.caller or frames),
+            signature=Signature.of(cause.row),
+            origin=cause.origin,
+            title=_title(cause, is_own=is_own),
+            frames=[
+                f"{function} ({file}:{line})".lstrip()
+                for file, function, line in frames
+            ],
+            impact=cause.impact,
+            is_own=is_own,
+            has_orphans=cause.has_orphans,
+            trace_id=span.trace_id,
+            start_ns=span.start_ns,
+            version=first_text(dict(resource.attributes), VERSION_KEY),
+            weight=weight_of(span.trace_state),
+        )
+
+
+def _details(cause: Cause, frames: list[tuple[str, str, int]]) -> tuple[Hashable, ...]:
+    if cause.caller:
+        # Refused, reset and timed-out connections are symptoms of the same outage.
+        return ()
+    kind = first_text(cause.exception, "exception.type")
+    if frames:
+        return kind, *(frame[:2] for frame in frames)
+    span, origin = cause.row.span, cause.origin
+    message = first_text(cause.exception, "exception.message") or span.status.message
+    texts = map(normalise_message, (origin["operation"], message or origin["message"]))
+    return kind, http_status(dict(span.attributes)), *texts
+
+
+def _title(cause: Cause, *, is_own: bool) -> str:
+    if not is_own or cause.caller:
+        return cause.origin["headline"].removesuffix(HANDLED_NOTE)
+    kind = first_text(cause.exception, "exception.type")[:MAX_MESSAGE_CHARS]
+    return f"{kind.rpartition('.')[2] or 'Error'} in {cause.origin['service']}"

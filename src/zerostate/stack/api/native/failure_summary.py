@@ -2,16 +2,13 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Final, NamedTuple
 
 from zerostate.stack.api.native.error_origin import Cause, ErrorDiagnoser
-from zerostate.stack.api.native.trace_sample import among_traces, sample_traces
+from zerostate.stack.api.native.trace_sample import sample_traces
 from zerostate.stack.store import LogReader, Reader, TraceQuery
-from zerostate.stack.traceql.syntax import (
-    Filter,
-    SpansetExpression,
-)
+from zerostate.stack.store.analysis import analysis_of
+from zerostate.stack.traceql.syntax import SpansetExpression
 
 MAX_DIAGNOSED_TRACES: Final = 60
 """Sample size; a trace may cost one log query."""
@@ -49,8 +46,7 @@ async def summarise_failures(
     sample = [ids[index * len(ids) // size] for index in range(size)]
     diagnoser = ErrorDiagnoser(logs, reader)
     groups: defaultdict[tuple[str, bool], list[Cause]] = defaultdict(list)
-    by_id = replace(query, traceql=Filter(among_traces(sample)))
-    for trace in (await sample_traces(reader, by_id)).traces if sample else ():
+    for trace in await sample_traces(analysis_of(reader), sample):
         if cause := await diagnoser.diagnose_loaded(trace):
             groups[cause.origin["service"], bool(cause.caller)].append(cause)
     total = sum(map(len, groups.values()))

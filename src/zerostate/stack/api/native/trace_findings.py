@@ -67,8 +67,11 @@ class AnalysedTrace(NamedTuple):
         return cls(rows, [services[id(row.origin)] for row in rows], tree)
 
     def findings(self, now_ns: int) -> list[Finding]:
-        end_ns = max(map(self.tree.end_ns, range(len(self.rows))))
-        return find_problems(self.tree, is_settled=now_ns - end_ns >= SETTLING_NS)
+        return find_problems(self.tree, is_settled=now_ns >= self.settled_ns)
+
+    @property
+    def settled_ns(self) -> int:
+        return max(map(self.tree.end_ns, range(len(self.rows)))) + SETTLING_NS
 
     def finding_json(self, finding: Finding) -> schemas.Finding:
         spans = [self.rows[index].span for index in finding.spans[:MAX_SPAN_IDS]]

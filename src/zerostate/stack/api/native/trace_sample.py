@@ -1,7 +1,7 @@
 """Bounded samples of complete traces, and the scope and cache of analyses based on them."""
 
 import json
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Generic, NamedTuple, Self, TypeVar, cast, final
 
@@ -16,9 +16,8 @@ from zerostate.stack.store import (
     OperationMetrics,
     Reader,
     Trace,
-    TraceQuery,
-    summary_of,
 )
+from zerostate.stack.store.analysis import Analysis, SpanRange, TraceSize
 from zerostate.stack.store.matching import all_of
 from zerostate.stack.store.service_identity import (
     ENVIRONMENT_KEYS,
@@ -28,7 +27,7 @@ from zerostate.stack.store.service_identity import (
 )
 from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.stack.traceql import parse
-from zerostate.stack.traceql.syntax import Expression, Field, Filter, InSet, Intrinsic
+from zerostate.stack.traceql.syntax import Expression, Filter
 
 MAX_READ_SPANS: Final = 20_000
 """Maximum number of spans that one sample loads: about a second of CPU time."""
@@ -39,6 +38,9 @@ LARGE_SPANS: Final = 100_000
 _PREVIEW_MINUTES: Final = 15
 
 CACHE_NS: Final = MINUTE_NS
+_REUSE_FACTOR: Final = 10
+"""A result is reused for this multiple of the time that it took, which limits the load."""
+
 _CACHE_ENTRIES: Final = 32
 _MAX_DRIFT_RATIO: Final = 0.01
 """A cached result expires early when the span or error count changes by this much."""
@@ -116,13 +118,9 @@ class Window:
             terms.append(f"resource.{NAMESPACE_KEY} = {namespace}")
         return " && ".join(filter(None, [*terms, self._in_environment()]))
 
-    def query(self, *conditions: Expression | None, limit: int) -> TraceQuery:
-        return TraceQuery(
-            traceql=Filter(all_of(*conditions, condition_of(self._in_environment()))),
-            start_min_ns=self.start_ns,
-            start_max_ns=self.end_ns - 1,
-            limit=limit,
-        )
+    def spans(self, *conditions: Expression | None) -> SpanRange:
+        condition = all_of(*conditions, condition_of(self._in_environment()))
+        return SpanRange(condition, self.start_ns, self.end_ns - 1)
 
     def _in_environment(self) -> str:
         terms = (
@@ -131,75 +129,65 @@ class Window:
         return f"({' || '.join(terms)})" if self.environment else ""
 
 
-class Sample(NamedTuple):
-    """The newest traces that match a query.
-
-    Attributes:
-        skipped: The ids of the traces that exceeded `MAX_READ_SPANS`.
-        is_truncated: Whether older traces may match too.
-    """
-
-    traces: Sequence[Trace]
-    skipped: Sequence[bytes]
-    is_truncated: bool
-
-
-async def sample_traces(reader: Reader, query: TraceQuery) -> Sample:
-    """Load as many results of `query` as `MAX_READ_SPANS` allows, in two queries."""
-    page = await reader.find_page(replace(query, summarised=True))
-    chosen, skipped, budget = [], [], MAX_READ_SPANS
-    for trace in page.traces:
-        if (count := summary_of(trace).span_count) <= budget:
-            chosen.append(trace)
-            budget -= count
-        else:
-            skipped.append(trace.trace_id)
-    is_truncated = page.is_partial or len(page.traces) == query.limit
-    if not chosen:
-        return Sample((), skipped, is_truncated)
-    loaded = await reader.find_page(
-        TraceQuery(
-            traceql=Filter(among_traces(trace.trace_id for trace in chosen)),
-            start_min_ns=min(trace.start_ns for trace in chosen),
-            start_max_ns=max(trace.start_ns for trace in chosen),
-            limit=len(chosen) + 1,
-        )
-    )
-    return Sample(loaded.traces, skipped, is_truncated or loaded.is_partial)
+def within_budget(
+    trace_ids: Iterable[bytes], sizes: Mapping[bytes, TraceSize], max_spans: int
+) -> dict[bytes, TraceSize]:
+    """Return the first stored traces that fit into `max_spans`, skipping larger ones."""
+    chosen = {}
+    for key in trace_ids:
+        if key in sizes and sizes[key].span_count <= max_spans:
+            chosen[key] = sizes[key]
+            max_spans -= sizes[key].span_count
+    return chosen
 
 
-def among_traces(trace_ids: Iterable[bytes]) -> InSet:
-    return InSet(Field(Intrinsic.TRACE_ID), frozenset(map(bytes.hex, trace_ids)))
+async def sample_traces(analysis: Analysis, trace_ids: Sequence[bytes]) -> list[Trace]:
+    """Load as many of the traces as `MAX_READ_SPANS` allows, in their order."""
+    chosen = within_budget(trace_ids, await analysis.sizes(trace_ids), MAX_READ_SPANS)
+    traces = await analysis.traces(list(chosen))
+    return [traces[key] for key in chosen if key in traces]
 
 
 def _weight(rows: Iterable[OperationMetrics]) -> float:
     return sum(row.durations.weight for row in rows)
 
 
+class _Entry(NamedTuple, Generic[_Result]):
+    key: tuple[str, int]
+    window: Window
+    at_ns: int
+    reuse_ns: int
+    result: _Result
+
+
 @final
 class AnalysisCache(Generic[_Result]):
-    """Complete results for large windows, reused for `CACHE_NS` while the data is steady."""
+    """Complete results for large windows, which also serve as previews for `CACHE_NS`."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, analysis: Analysis, clock: Clock) -> None:
+        self._analysis = analysis
         self._clock = clock
-        self._entries: list[tuple[int, str, Window, _Result]] = []
+        self._entries: list[_Entry[_Result]] = []
 
     async def get(
-        self, window: Window, key: str, analyse: Callable[[], Awaitable[_Result]]
+        self, window: Window, name: str, analyse: Callable[[], Awaitable[_Result]]
     ) -> _Result:
-        now_ns = self._clock.wall_ns()
-        for at_ns, cached_key, cached, result in self._entries:
+        key, now_ns = (name, self._analysis.generation), self._clock.wall_ns()
+        for entry in self._entries:
+            max_age_ns = CACHE_NS if window.is_preview else entry.reuse_ns
             if (
-                0 <= now_ns - at_ns < CACHE_NS
-                and cached_key == key
-                and _is_similar(cached, window)
+                0 <= now_ns - entry.at_ns < max_age_ns
+                and entry.key == key
+                and _is_similar(entry.window, window)
             ):
-                return result
+                return entry.result
+        started_ns = self._clock.monotonic_ns()
         result = await analyse()
         if not window.is_preview and _weight(window.rows) >= LARGE_SPANS:
-            self._entries = [(now_ns, key, window, result), *self._entries][
-                :_CACHE_ENTRIES
-            ]
+            cost_ns = self._clock.monotonic_ns() - started_ns
+            reuse_ns = min(CACHE_NS, cost_ns * _REUSE_FACTOR)
+            entry = _Entry(key, window, now_ns, reuse_ns, result)
+            self._entries = [entry, *self._entries][:_CACHE_ENTRIES]
         return result
 
 

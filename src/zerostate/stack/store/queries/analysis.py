@@ -85,7 +85,7 @@ class SqlAnalysis:
         return await self._run(partial(_failed_traces, spans, limit, timeout_s))
 
     async def split(
-        self, spans: SpanRange, by: Expression
+        self, spans: SpanRange, by: Expression | None
     ) -> tuple[Population, Population]:
         with suppress(QueryDeadlineError):
             return await self._run(partial(_split, spans, by))
@@ -135,7 +135,7 @@ def _failed_traces(
 
 
 def _split(
-    spans: SpanRange, by: Expression, snapshot: BackendSnapshot
+    spans: SpanRange, by: Expression | None, snapshot: BackendSnapshot
 ) -> tuple[Population, Population]:
     columns = {
         "is_met": Column(by, Type.BOOLEAN),

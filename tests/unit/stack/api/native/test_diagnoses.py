@@ -13,10 +13,12 @@ from zerostate.stack.otlp import Event, SpanKind
 _RANGE = {"start": str(T0_NS), "end": str(T0_NS + 60 * 10**9)}
 
 
-def _failure(number, message, kind="KeyError", line=None, **fields):
+def _failure(number, message, kind="KeyError", line=None, function="pay", **fields):
     exception = {"exception.type": kind, "exception.message": message}
     if line:
-        exception["exception.stacktrace"] = f'  File "/app/a.py", line {line}, in pay'
+        exception["exception.stacktrace"] = (
+            f'  File "/app/a.py", line {line}, in {function}'
+        )
     events = (Event(T0_NS, "exception", tuple(exception.items())),)
     return span(number, 1, "pay", start_ms=number, error=True, events=events, **fields)
 
@@ -32,7 +34,7 @@ def _get(path, *groups, **params):
 
 
 def test_burst_does_not_hide_other_errors_of_its_operation(monkeypatch):
-    monkeypatch.setattr(error_search, "ROUND_TRACES", 10)
+    monkeypatch.setattr(error_search, "MAX_EXACT_TRACES", 10)
     rare = [
         _failure(1, "no stock"),
         _failure(2, "order 1 is late", "OSError"),
@@ -53,7 +55,7 @@ def test_burst_does_not_hide_other_errors_of_its_operation(monkeypatch):
 
 
 def test_frames_group_errors_whatever_their_message_and_line(monkeypatch):
-    monkeypatch.setattr(error_search, "ROUND_TRACES", 10)
+    monkeypatch.setattr(error_search, "MAX_EXACT_TRACES", 10)
     spans = [_failure(n, "user " + "x" * n, line=n) for n in range(1, 41)]
 
     [group] = _get("errors", of_service("shop", *spans))["groups"]
@@ -61,16 +63,41 @@ def test_frames_group_errors_whatever_their_message_and_line(monkeypatch):
     assert (group["count"], group["frames"]) == (40, ["pay (a.py:40)"])
 
 
+def test_burst_does_not_hide_error_that_differs_only_in_its_stack_trace():
+    rare = _failure(1, "late", line=1, function="ship")
+    burst = [_failure(n, "late", line=1) for n in range(2, 300)]
+
+    body = _get("errors", of_service("shop", rare, *burst))
+
+    assert [(g["frames"], g["count"], g["precision"]) for g in body["groups"]] == [
+        (["pay (a.py:1)"], 298, "estimated"),
+        (["ship (a.py:1)"], 1, "exact"),
+    ]
+    assert (body["complete"], body["analysedTraces"]) == (True, 6)
+
+
+def test_error_with_countless_messages_leaves_room_for_others(monkeypatch):
+    monkeypatch.setattr(error_search, "MAX_DIAGNOSED_TRACES", 5)
+    burst = [_failure(n, "user " + "x" * n) for n in range(2, 30)]
+
+    body = _get("errors", of_service("shop", _failure(1, "full", "OSError"), *burst))
+
+    assert {(g["title"], g["precision"]) for g in body["groups"]} == {
+        ("KeyError in shop", "lower_bound"),
+        ("OSError in shop", "exact"),
+    }
+    assert not body["complete"]
+
+
 def test_incomplete_search_still_lists_every_failing_operation(monkeypatch):
-    monkeypatch.setattr(error_search, "ROUND_TRACES", 10)
-    monkeypatch.setattr(error_search, "MAX_ROUNDS", 1)
-    burst = [_failure(n, "late") for n in range(2, 30)]
+    monkeypatch.setattr(error_search, "MAX_FAILED_TRACES", 10)
+    burst = [_failure(n, "late", duration_ms=n) for n in range(2, 30)]
 
     body = _get("errors", of_service("shop", span(1, 1, "old", error=True), *burst))
 
-    assert [(g["operation"], g["count"]) for g in body["groups"]] == [
-        ("pay", 28),
-        ("old", 1),
+    assert [(g["operation"], g["count"], g["precision"]) for g in body["groups"]] == [
+        ("pay", 10, "lower_bound"),
+        ("old", 1, "lower_bound"),
     ]
     assert not body["complete"]
 

@@ -1,0 +1,188 @@
+"""The comparison of samples of the slow and the fast requests of an operation."""
+
+import statistics
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+from zerostate.stack.analysis.attribute_comparison import (
+    Counts,
+    Value,
+    differences,
+)
+from zerostate.stack.api.native.trace_findings import AnalysedTrace
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import (
+    StoredSpan,
+    Trace,
+)
+from zerostate.stack.store.failure_shapes import VERSION_KEY
+from zerostate.stack.store.service_identity import Service
+from zerostate.trace_analysis.critical_path import time_on_path
+
+_MIN_SHARE: Final = 0.7
+"""Minimum share of the slow requests that must have the value."""
+
+_MAX_VALUE_CHARS: Final = 100
+_RESOURCE_KEYS: Final = (
+    VERSION_KEY,
+    "k8s.pod.name",
+    "host.name",
+    "cloud.availability_zone",
+)
+"""Resource attributes to compare, in order of preference: a deployment changes them all."""
+
+_INCIDENTAL: Final = ("thread.", "port", "status_code", "size", "length", "http.route")
+"""Parts of the names of attributes that describe the handling or the result of a request."""
+
+Operation: TypeAlias = tuple[Service, str, int]
+_Location: TypeAlias = tuple[str, str]
+"""A service, and one of its calls or the name of one of its spans."""
+
+
+class Suspect(NamedTuple):
+    operation: Operation
+    scope: str
+    key: str
+    value: str
+
+
+class Comparison:
+    """The differences between the slow and the fast requests of an operation.
+
+    Attributes:
+        location: Where the slow requests spend their additional time.
+        added_ns: The difference between the median critical path times of `location`.
+        chain: The operations that wait for `location`, innermost first.
+        suspects: Attribute values that are typical of slow requests, most specific first.
+    """
+
+    def __init__(
+        self, operation: Operation, slow: Sequence[Trace], fast: Sequence[Trace]
+    ) -> None:
+        with CPU_LIMITER:
+            self._slow = list(map(AnalysedTrace.of, slow))
+            self._fast = list(map(AnalysedTrace.of, fast))
+            slow_times, fast_times = (
+                [_times_by_location(trace, operation) for trace in traces]
+                for traces in (self._slow, self._fast)
+            )
+
+            def added_ns(location: _Location) -> float:
+                return statistics.median(
+                    times[location][0] if location in times else 0
+                    for times in slow_times
+                ) - statistics.median(
+                    times[location][0] if location in times else 0
+                    for times in fast_times
+                )
+
+            locations = Counter(location for times in slow_times for location in times)
+            common = [
+                each for each, count in locations.items() if 2 * count >= len(slow)
+            ]
+            self.location = max(common, key=added_ns, default=("", ""))
+            self.added_ns = round(added_ns(self.location))
+            self._examples = [
+                (trace, times[self.location][1])
+                for trace, times in zip(self._slow, slow_times, strict=True)
+                if self.location in times
+            ]
+            self.chain = [
+                _operation_of(trace, index)
+                for trace, located in self._examples[:1]
+                for index in trace.tree.ancestry(located)
+                if trace.tree.entries[index] == index
+            ]
+            self.suspects = [
+                each for link in self.chain for each in self._suspects(link)
+            ]
+
+    def example(self, suspect: Suspect) -> tuple[AnalysedTrace, int]:
+        """Return the newest slow trace that has the value, and its span at `location`."""
+        for trace, index in self._examples:
+            if any(_has(row, suspect) for row in _spans([trace], suspect.operation)):
+                return trace, index
+        return self._examples[0]
+
+    def _suspects(self, operation: Operation) -> Iterator[Suspect]:
+        slow, fast = _spans(self._slow, operation), _spans(self._fast, operation)
+        ranked = sorted(
+            differences(_counts(slow), _counts(fast)),
+            key=lambda each: (each.attribute != f"resource.{VERSION_KEY}", -each.score),
+        )
+        for difference in ranked:
+            top = difference.values[0]
+            share = top.selected / len(slow)
+            if share >= _MIN_SHARE and share > top.others / len(fast):
+                scope, _, key = difference.attribute.partition(".")
+                yield Suspect(operation, scope, key, str(top.value))
+
+
+def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
+    return (
+        trace.services[index],
+        trace.rows[index].span.name,
+        trace.rows[index].span.kind,
+    )
+
+
+def _spans(traces: Sequence[AnalysedTrace], operation: Operation) -> list[StoredSpan]:
+    """Return one span of the operation per trace, so that the samples are independent."""
+    firsts = (
+        next(
+            (row for i, row in enumerate(t.rows) if _operation_of(t, i) == operation),
+            None,
+        )
+        for t in traces
+    )
+    return list(filter(None, firsts))
+
+
+def _times_by_location(
+    trace: AnalysedTrace, operation: Operation
+) -> dict[_Location, tuple[int, int]]:
+    """Return the critical path time within `operation` by location, with the slowest span."""
+    tree = trace.tree
+    inside: set[int | None] = set()
+    for index, parent in tree.parents.items():
+        if parent in inside or _operation_of(trace, index) == operation:
+            inside.add(index)
+    times: dict[_Location, tuple[int, int]] = {}
+    for index, time_ns in time_on_path(tree.path).most_common():
+        if index in inside:
+            span, call = tree.spans[index], tree.calls.get(index)
+            location = span.service, call.template if call else span.name
+            total_ns, slowest = times.get(location, (0, index))
+            times[location] = total_ns + time_ns, slowest
+    return times
+
+
+def _values(row: StoredSpan) -> Iterator[tuple[str, str, str]]:
+    resource = dict(row.origin.resource.attributes)
+    for key in _RESOURCE_KEYS:
+        if isinstance(text := resource.get(key), str):
+            yield "resource", key, text
+    for key, value in row.span.attributes:
+        # Headers are arrays, nearly always of one element.
+        text = value[0] if isinstance(value, tuple) and len(value) == 1 else value
+        if (
+            isinstance(text, str)
+            and len(text) <= _MAX_VALUE_CHARS
+            and not any(
+                key.startswith(part) or key.endswith(part) for part in _INCIDENTAL
+            )
+        ):
+            yield "span", key, text
+
+
+def _has(row: StoredSpan, suspect: Suspect) -> bool:
+    return (suspect.scope, suspect.key, suspect.value) in _values(row)
+
+
+def _counts(rows: Sequence[StoredSpan]) -> Counts:
+    values: defaultdict[str, Counter[Value]] = defaultdict(Counter)
+    for row in rows:
+        for scope, key, text in _values(row):
+            values[f"{scope}.{key}"][text] += 1
+    return Counts(len(rows), values)
