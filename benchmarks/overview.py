@@ -70,7 +70,10 @@ RANGES = {"1h": (HOUR_NS, "2m"), "all": (None, "30m")}
 class SimulatedClock:
     def __init__(self, now_ns: int) -> None:
         self.now_ns = now_ns
-        self.monotonic_ns = time.monotonic_ns
+
+    def monotonic_ns(self) -> int:
+        # Analyses then seem to take no time, so that no complete result is ever reused.
+        return 0
 
     def wall_ns(self) -> int:
         return self.now_ns
