@@ -58,7 +58,10 @@ class TraceSize(NamedTuple):
 
 
 class Population(NamedTuple):
-    """Spans, by sampling weight. The median is within about 1 %."""
+    """Spans, by sampling weight. The median is within about 1 %.
+
+    Spans within 0.2 % of the time range from one of its ends may be misplaced.
+    """
 
     weight: float = 0
     median_ns: int = 0

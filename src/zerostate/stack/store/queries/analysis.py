@@ -8,7 +8,7 @@ from typing import Final, Protocol, TypeVar, final
 
 import numpy as np
 import pyarrow as pa
-from sqlglot import exp, parse_one
+from sqlglot import exp, parse_one, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.analysis import (
@@ -28,7 +28,8 @@ from zerostate.stack.store.queries.failed_spans import failed_traces_query
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S, Trace, TraceQuery
 from zerostate.stack.store.span_metrics import BUCKETS_PER_OCTAVE, nearest_rank
-from zerostate.stack.traceql.syntax import Expression, Field, Filter, Intrinsic, Type
+from zerostate.stack.traceql.syntax import Expression, Field, Intrinsic, Type
+from zerostate.units import NS_PER_US
 
 MAX_FAILED_TRACES: Final = 500_000
 """Maximum number of failed traces per query: 30 MB, and 0.2 s to merge."""
@@ -36,23 +37,24 @@ MAX_FAILED_TRACES: Final = 500_000
 _Result = TypeVar("_Result")
 
 
-def _statement(text: str) -> exp.Select:
-    return parse_one(text.format(spans=SPANS), dialect="duckdb", into=exp.Select)
+_NEWEST: Final = (
+    select("trace_id", "min(start_ns) AS earliest")
+    .from_(SPANS)
+    .group_by("trace_id")
+    .order_by("earliest DESC", "trace_id")
+)
+_SIZES: Final = (
+    select("trace_id", "count(*)", "sum(duration_ns)").from_(SPANS).group_by("trace_id")
+)
+_HISTOGRAMS: Final = f"""
+    SELECT is_met, floor(ln(lasted + 1) / ln(2) * {BUCKETS_PER_OCTAVE}) AS bucket,
+        start_ns - start_ns % {{step_ns}} AS step, sum(span_weight), sum(span_weight * lasted),
+        sum(span_weight * (start_ns % {{step_ns}}))
+    FROM {SPANS} GROUP BY is_met, bucket, step"""  # noqa: S608  # our own names
+_HISTOGRAM_NAMES: Final = ("is_met", "bucket", "step", "weight", "total", "offsets")
 
-
-_NEWEST: Final = _statement(
-    "SELECT trace_id, min(start_ns) AS earliest FROM {spans}"
-    " GROUP BY trace_id ORDER BY earliest DESC, trace_id"
-)
-_SIZES: Final = _statement(
-    "SELECT trace_id, count(*), sum(duration_ns) FROM {spans} GROUP BY trace_id"
-)
-_HISTOGRAMS: Final = _statement(
-    f"SELECT is_met, floor(ln(lasted + 1) / ln(2) * {BUCKETS_PER_OCTAVE}) AS bucket,"  # noqa: S608  # our own names
-    " sum(span_weight), sum(span_weight * lasted), sum(span_weight * start_ns)"
-    " FROM {spans} GROUP BY is_met, bucket"
-)
-_HISTOGRAM_NAMES: Final = ("is_met", "bucket", "weight", "total_ns", "starts_ns")
+_TIME_BITS: Final = 10
+"""Histograms resolve a time range to this many bits, so that they can be cut to size."""
 
 
 class _Run(Protocol):
@@ -125,9 +127,13 @@ def _failed_traces(
         for part in snapshot.partial_results(
             spans, "failed", lambda part: part.table(statement, columns, SCHEMA)
         ):
-            parts.append(part)
-            count += len(part)
-            if is_truncated := count > limit:
+            starts_ns = part["last_ns"].to_numpy()
+            is_inside = (starts_ns >= spans.first_ns) & (starts_ns <= spans.last_ns)
+            parts.append(part if is_inside.all() else part.filter(is_inside))
+            count += len(parts[-1])
+            # The statement's own limit may have cut off traces in the range.
+            is_cut = len(part) > MAX_FAILED_TRACES
+            if is_truncated := count > limit or is_cut:
                 break
     except QueryDeadlineError:
         is_truncated = True
@@ -142,24 +148,38 @@ def _split(
         "lasted": Column(Field(Intrinsic.DURATION), Type.NUMBER),
         "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
     }
+    step_ns = 1 << max(0, (spans.last_ns - spans.first_ns).bit_length() - _TIME_BITS)
+    text = _HISTOGRAMS.format(step_ns=step_ns)
+    statement = parse_one(text, dialect="duckdb", into=exp.Select)
 
     def histograms(part: BackendSelection) -> pa.Table:
-        rows = np.array(part.rows(_HISTOGRAMS, columns), float)
+        rows = np.array(part.rows(statement, columns), float)
         values = rows.reshape(-1, len(_HISTOGRAM_NAMES)).T
         return pa.table(list(values), _HISTOGRAM_NAMES)
 
     snapshot = snapshot.with_deadline(monotonic() + DEFAULT_TIMEOUT_S)
-    if not (parts := list(snapshot.partial_results(spans, Filter(by), histograms))):
+    if not (parts := list(snapshot.partial_results(spans, (by, step_ns), histograms))):
         return Population(), Population()
-    is_met, *values = (column.to_numpy() for column in pa.concat_tables(parts).columns)
-    return (
-        _population(*(column[is_met != 0] for column in values)),
-        _population(*(column[is_met == 0] for column in values)),
+    is_met, buckets, steps, weights, totals_ns, offsets_ns = (
+        column.to_numpy() for column in pa.concat_tables(parts).columns
     )
+    starts_ns = steps + offsets_ns / weights
+    # Times as floats are rounded to a microsecond.
+    is_inside = (starts_ns >= spans.first_ns - NS_PER_US) & (
+        starts_ns <= spans.last_ns + NS_PER_US
+    )
+    met, others = (
+        _population(*(each[mask] for each in (buckets, weights, totals_ns, starts_ns)))
+        for mask in (is_inside & (is_met != 0), is_inside & (is_met == 0))
+    )
+    return met, others
 
 
 def _population(
-    buckets: np.ndarray, weights: np.ndarray, totals_ns: np.ndarray, starts: np.ndarray
+    buckets: np.ndarray,
+    weights: np.ndarray,
+    totals_ns: np.ndarray,
+    starts_ns: np.ndarray,
 ) -> Population:
     if not len(buckets):
         return Population()
@@ -168,4 +188,6 @@ def _population(
     middle = nearest_rank(counts.cumsum().tolist(), 0.5)
     median_ns = totals_ns[indices == middle].sum() / counts[middle]
     weight = float(counts.sum())
-    return Population(weight, round(median_ns), float(starts.sum()) / weight)
+    return Population(
+        weight, round(median_ns), float(np.average(starts_ns, weights=weights))
+    )

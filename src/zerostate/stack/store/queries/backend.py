@@ -236,7 +236,8 @@ class BackendSnapshot(Protocol):
     ) -> Iterator[pa.Table]:
         """Yield the results of `compute` for disjoint parts of `spans`, newest first.
 
-        A result MAY come from an earlier call with the same condition and `key`.
+        A part MAY exceed the time range, and its result MAY come from an earlier call with
+        the same condition and `key`.
         """
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:

@@ -5,7 +5,7 @@ from typing import Final
 
 from sqlglot import exp, parse_one
 
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.failure_shapes import (
     CALLEE_KEYS,
     HASH_RANGE,
@@ -33,15 +33,12 @@ def _name(key: str) -> str:
 
 
 def _texts(scope: Scope, *keys: str) -> dict[str, Column]:
-    return {
-        _name(key): Column(Attribute(scope, key), Type.STRING, is_label=True)
-        for key in keys
-    }
+    return {_name(key): Column(Attribute(scope, key), Type.STRING) for key in keys}
 
 
 _COLUMNS: Final = {
     "of_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
-    "of_status": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING, is_label=True),
+    "of_status": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
     **_texts(Scope.RESOURCE, NAMESPACE_KEY, VERSION_KEY),
     **_texts(Scope.SPAN, "error.type", *CALLEE_KEYS, *URL_KEYS),
     **{
@@ -118,7 +115,10 @@ def failed_traces_query(dialect: Dialect, limit: int) -> tuple[exp.Query, Column
 
 
 def _duckdb_spans(hashes: str, keys: list[str]) -> str:
-    """Return the hashes of each span. Equal exceptions, which are JSON, are parsed once."""
+    """Return the hashes of each span. Equal exceptions, which are JSON, are parsed once.
+
+    Unlike the selection's condition on the status, this one can be pushed into the scan.
+    """
     members = ", ".join(
         f"json_extract_string(thrown, '/{key}') AS {_name(key)}" for key in keys
     )
@@ -130,4 +130,4 @@ def _duckdb_spans(hashes: str, keys: list[str]) -> str:
                 list_last([one['attributes'] FOR one IN events IF one['name'] = 'exception'])
                     AS thrown,
                 list(trace_id) AS ids, list(start_ns) AS starts, list(of_weight) AS weights
-            FROM {SPANS} GROUP BY ALL)))"""  # noqa: S608  # our own names
+            FROM {SPANS} WHERE status = {int(StatusCode.ERROR)} GROUP BY ALL)))"""  # noqa: S608  # our own names

@@ -7,7 +7,7 @@ new segments and late spans arrive in new ones, so nothing has to be invalidated
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import islice, takewhile
+from itertools import takewhile
 from threading import Lock
 from typing import Any, Final, NamedTuple, TypeVar, final
 from weakref import ref
@@ -15,7 +15,6 @@ from weakref import ref
 import numpy as np
 import pyarrow as pa
 
-from zerostate.stack.store.analysis import SpanRange
 from zerostate.stack.store.segments.format.segment import Segment
 
 MAX_CACHED_BYTES: Final = 48 * 10**6
@@ -23,9 +22,9 @@ MAX_CACHED_BYTES: Final = 48 * 10**6
 _ENTRY_BYTES: Final = 1_000
 """Overhead of an entry and its key."""
 
-_BATCH_SEGMENTS: Final = 8
-"""Segments per query. Planning a query costs as much as scanning a segment, but an entire
-batch is queried again when one of its segments leaves the range."""
+_BATCH_SEGMENTS: Final = 16
+"""Segments per query. Planning a query costs as much as scanning several, but an entire
+batch is queried again when one of its segments is removed."""
 
 _Value = TypeVar("_Value")
 
@@ -80,49 +79,42 @@ class PartialCache:
     def tables(
         self,
         key: Hashable,
-        spans: SpanRange,
-        segments: Iterable[Segment],
+        stored: Sequence[Segment],
+        is_wanted: Callable[[Segment], bool],
         compute: Callable[[tuple[Segment, ...]], pa.Table],
     ) -> Iterator[pa.Table]:
-        """Yield results that cover each of `segments` once, newest first.
+        """Yield results that cover each wanted segment once, newest first.
 
-        Only the results of segments that are entirely inside the range are cached.
+        A result may also cover other stored segments.
         """
-        pending = dict.fromkeys(sorted(segments, key=lambda each: -each.last_start_ns))
+        wanted = sorted(filter(is_wanted, stored), key=lambda s: -s.last_start_ns)
+        uncovered = set(stored)
         # Hashed once, because it holds the syntax tree of a condition.
         name = frozenset([key])
 
-        def is_inside(segment: Segment) -> bool:
-            return (
-                spans.first_ns <= segment.first_start_ns
-                and segment.last_start_ns <= spans.last_ns
-            )
-
         def cached(first: Segment) -> tuple[list[Any], pa.Table] | None:
             entry = self.get((name, ref(first)))
-            is_valid = entry and all(
-                s and s in pending and is_inside(s) for s in entry[0]
-            )
-            return entry if is_valid else None
+            return entry if entry and uncovered.issuperset(entry[0]) else None
 
         def can_join(first: Segment, segment: Segment) -> bool:
-            kinds = {(is_inside(each), each.table is None) for each in (first, segment)}
-            return len(kinds) == 1 and not cached(segment)
+            # Those in memory are soon replaced, which would invalidate the batch.
+            is_alike = (first.table is None) == (segment.table is None)
+            return is_alike and segment in uncovered and not cached(segment)
 
         # A caller that needs only the newest results stops after one file.
         size = 1
-        while pending:
-            first = next(iter(pending))
+        for index, first in enumerate(wanted):
+            if first not in uncovered:
+                continue
             if (entry := cached(first)) is None:
-                following = islice(pending, 1, size if first.table is None else None)
-                batch = [first, *takewhile(partial(can_join, first), following)]
+                end = index + (size if first.table is None else _BATCH_SEGMENTS)
+                others = takewhile(partial(can_join, first), wanted[index + 1 : end])
+                batch = [first, *others]
                 entry = batch, compute(tuple(batch))
-                if is_inside(first):
-                    self.put((name, ref(first)), *entry, entry[1].nbytes)
+                self.put((name, ref(first)), *entry, entry[1].nbytes)
             if first.table is None:
                 size = _BATCH_SEGMENTS
-            for segment in entry[0]:
-                del pending[segment]
+            uncovered.difference_update(entry[0])
             yield entry[1]
 
     def of_traces(

@@ -305,15 +305,13 @@ class Snapshot:
         key: Hashable,
         compute: Callable[[BackendSelection], pa.Table],
     ) -> Iterator[pa.Table]:
-        conditions, files = (
-            Conditions(spans.query(1), spans.condition),
-            self.engine.files,
-        )
+        in_range = Conditions(spans.query(1), spans.condition).may_match
+        over = Conditions(TraceQuery(), spans.condition).over
         return self.rollups.partials.tables(
             (key, spans.condition),
-            spans,
-            filter(conditions.may_match, self.segments),
-            lambda batch: compute(self._spans(batch, conditions.over(batch, files))),
+            self.segments,
+            in_range,
+            lambda batch: compute(self._spans(batch, over(batch, self.engine.files))),
         )
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
