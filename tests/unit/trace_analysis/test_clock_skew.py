@@ -1,7 +1,10 @@
 """Tests for clock skew estimation."""
 
+import random
+
 import pytest
 
+from zerostate.trace_analysis import clock_skew
 from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
 from zerostate.units import NS_PER_MS
 
@@ -64,3 +67,25 @@ def test_unprovable_or_negligible_skew_is_ignored(diagram):
 @pytest.mark.parametrize(("diagram", "expected"), _SKEWED.values(), ids=_SKEWED)
 def test_proven_skew_shifts_all_spans_of_the_clock(diagram, expected):
     assert _offsets_ms(diagram) == expected
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_redundant_bounds_do_not_change_offsets(seed, monkeypatch):
+    draw, traces = random.Random(seed), []
+    for _ in range(40):
+        skews_ms = [draw.choice((0, 3, -20, 50)) for _ in range(3)]
+        spans = []
+        for number in range(12):
+            clock = draw.randrange(3)
+            start_ns = (number * 2 + skews_ms[clock]) * 10**6
+            end_ns = start_ns + draw.choice((30, 60, 900)) * 10**6
+            parent = draw.randrange(number) if number else None
+            flags = draw.random() < 0.1, draw.random() < 0.3
+            spans.append(TimedSpan(number, parent, start_ns, end_ns, clock, *flags))
+        traces.append(spans)
+
+    pruned = [clock_offsets(spans, parents_first(spans)) for spans in traces]
+    monkeypatch.setattr(clock_skew._Bound, "implies", lambda *_: False)
+
+    assert any(any(offsets.values()) for offsets in pruned)
+    assert pruned == [clock_offsets(spans, parents_first(spans)) for spans in traces]
