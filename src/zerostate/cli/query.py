@@ -208,13 +208,13 @@ class QueryClient:
                 f"{self.base_url} does not serve the query API; use the web UI URL that "
                 "the stack printed"
             )
-        if status == _UNAUTHORIZED:
+        if status == _UNAUTHORIZED and b" expired at " not in body:
             raise InvalidQueryError(
                 f"{self.base_url} requires a token; set {TOKEN_VARIABLE} to a read token, "
                 "created on the stack's machine with `zerostate token add NAME --read`"
             )
         detail = one_line(body[:200].decode("utf-8", "replace").strip())
-        if status == _FORBIDDEN:
+        if status in {_UNAUTHORIZED, _FORBIDDEN}:
             raise InvalidQueryError(f"{self.base_url} denied access: {detail}")
         if status != _OK:
             raise QueryError(f"{self.base_url} returned HTTP {status}: {detail}")

@@ -124,3 +124,9 @@ def test_token_advice_is_omitted_when_tokens_exist():
     assert "Create tokens" not in "".join(
         exposure(ui_port, token="t", has_lasting_tokens=True)
     )
+
+
+def test_banner_shows_public_url_before_local_url():
+    lines = ready_lines(urls(), Path("/data"), public_url="https://ops.example/traces")
+    assert lines[0] == "Web UI           https://ops.example/traces/"
+    assert lines[1].strip() == f"{urls().ui} (without the proxy)"
