@@ -35,8 +35,9 @@ conventions: |
 
   ## Partial results
 
-  `"partial": true` marks an incomplete result: the search timed out, or segment files are damaged. In the
-  second case the body also has `warnings`, and every query response has the `ZeroState-Partial` header; see
+  `"partial": true` marks an incomplete result: the search timed out, segment files are damaged, a trace has too
+  many links, or [ClickHouse's rollups](../guides/scaling.md#views-and-rollups) lag. Except for a timeout,
+  the body also has `warnings`, and the response has the `ZeroState-Partial` header; see
   [Damage and repair](../guides/storage.md#damage-and-repair). Paginated responses contain
   `nextPageToken` if there may be more results. Clients must ignore unknown response fields.
 
