@@ -14,9 +14,7 @@ from zerostate.stack.store import DurableStore, LogQuery, MetricsQuery, TraceQue
 from zerostate.stack.store.erasure import Deletion, KeySet
 
 
-@pytest.fixture(
-    params=["durable", "clickhouse", pytest.param("shards", marks=pytest.mark.slow)]
-)
+@pytest.fixture
 def with_stores(request, tmp_path):
     """Return a function that runs a coroutine function with `count` fresh stores."""
 
@@ -81,6 +79,12 @@ def clickhouse_rows(store):
     return [repr(store._client.rows(query)) for query in queries]
 
 
+def on(*backends, slow=()):
+    slow = [pytest.param(name, marks=pytest.mark.slow) for name in slow]
+    return pytest.mark.parametrize("with_stores", [*backends, *slow], indirect=True)
+
+
+@on("durable", slow=["clickhouse", "shards"])
 def test_store_after_deletion_equals_one_without_the_traces(with_stores, tmp_path):
     async def scenario(store, expected):
         await fill(store, {1: "ann", 2: MARKER, 3: "bob", 4: MARKER})
@@ -98,6 +102,8 @@ def test_store_after_deletion_equals_one_without_the_traces(with_stores, tmp_pat
         if not isinstance(store, DurableStore):
             *tables, mutations = clickhouse_rows(store)
             assert MARKER not in repr(tables) + mutations
+            gauges = f"SELECT Value FROM {store._schema.table('otel_metrics_gauge')}"
+            assert store._client.rows(gauges) == [(5.0,)]
             assert trace_id(2).hex() not in repr(tables)
             # Spans, trace times, links, logs, exemplars and the slowest span.
             assert sum(trace_id(3).hex() in rows for rows in tables) >= 5
@@ -105,6 +111,7 @@ def test_store_after_deletion_equals_one_without_the_traces(with_stores, tmp_pat
     with_stores(scenario, 2)
 
 
+@on("durable", "clickhouse")
 def test_log_deletion_removes_exactly_the_previewed_records(with_stores, tmp_path):
     def records(*texts):
         return log_request(*(text_record(text, T0_NS) for text in texts))
@@ -127,7 +134,7 @@ def test_log_deletion_removes_exactly_the_previewed_records(with_stores, tmp_pat
     with_stores(scenario)
 
 
-@pytest.mark.slow
+@on(slow=["durable", "clickhouse"])
 def test_deletion_exceeds_search_limits_and_time_ranges(with_stores, tmp_path):
     async def scenario(store):
         day_ms = 86_400_000
@@ -147,7 +154,7 @@ def test_deletion_exceeds_search_limits_and_time_ranges(with_stores, tmp_path):
     with_stores(scenario)
 
 
-@pytest.mark.slow
+@on(slow=["durable", "clickhouse"])
 def test_deletion_from_the_shop_leaves_other_data_unchanged(with_stores, tmp_path):
     async def scenario(store):
         await store.write_protobuf(b"".join(part.payload for part in shop_batches()))

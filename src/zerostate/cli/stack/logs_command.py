@@ -73,9 +73,9 @@ def logs(
     _verbose: Verbose = False,
 ) -> int:
     """Search log records and print the most recent ones, or delete all that match."""
-    from zerostate.cli.stack.deletion import delete
     from zerostate.cli.stack.log_follow import follow_logs
-    from zerostate.cli.stack.logs import show_logs
+    from zerostate.cli.stack.logs import lines_of, show_logs
+    from zerostate.cli.trace.deletion import delete
     from zerostate.cli.trace.search import tag_map
 
     with json_errors(as_json=as_json):
@@ -104,6 +104,7 @@ def logs(
             url=url,
             is_confirmed=yes,
             is_dry_run=dry_run,
+            sample_lines=lambda sample: (line for line, _ in lines_of(sample)),
             as_json=as_json,
         )
     params = {name: text for name, text in filters.items() if text}

@@ -345,7 +345,7 @@ def trace_delete(
 
     Shows what matches and asks for confirmation. Exit code: 1 cancelled, 3 incomplete.
     """
-    from zerostate.cli.stack.deletion import delete, traceql_of
+    from zerostate.cli.trace.deletion import delete, traceql_of
 
     return delete(
         "traces",

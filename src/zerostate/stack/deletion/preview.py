@@ -1,10 +1,9 @@
 """Resolution of a TraceQL query to the traces that a deletion would remove."""
 
 import asyncio
-from dataclasses import replace
 
 from zerostate.stack.running import RunningSpans, live_reader
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.readers import decode_rows
 from zerostate.stack.store import Trace, TraceQuery
 from zerostate.stack.store.matching import matching_spans
 from zerostate.stack.store.queries.planner import is_span_level_query
@@ -26,17 +25,15 @@ async def matching_traces(
     live, now_ns = live_reader(reader, running), running.clock.wall_ns()
     needs_trace = query.traceql is not None and not is_span_level_query(query.traceql)
 
-    def matches(trace: Trace, entries: list[Entry]) -> bool:
-        if entries:
-            trace = replace(trace, spans=tuple(e.row(now_ns) for e in entries))
-        return any(matching_spans(query, trace))
-
     for trace_id, entries in unfinished.items():
         if trace_id in ids or len(ids) >= limit:
             continue
-        trace = await live.trace(trace_id) if needs_trace else Trace(trace_id, ())
-        if trace and await asyncio.to_thread(
-            matches, trace, [] if needs_trace else entries
-        ):
+        if needs_trace:
+            trace = await live.trace(trace_id)
+        else:
+            trace = Trace(trace_id, tuple(await decode_rows(entries, now_ns)))
+        if trace is None:
+            continue
+        if await asyncio.to_thread(any, matching_spans(query, trace)):
             ids[trace_id] = None
     return list(ids)

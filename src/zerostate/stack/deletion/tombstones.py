@@ -27,7 +27,7 @@ class Tombstones:
         """The number of writes in progress, by the set that filtered them."""
         self._write_ended = asyncio.Event()
 
-    def __contains__(self, trace_id: bytes) -> bool:
+    def __contains__(self, trace_id: object) -> bool:
         return trace_id in self.traces
 
     async def settle(self) -> None:

@@ -83,6 +83,10 @@ class DroppedSpans:
         while self._count - len(self._groups[0].trace_ids) >= MAX_DROPPED_SPANS:
             self._count -= len(self._groups.popleft().trace_ids)
 
+    def clear(self) -> None:
+        self._groups.clear()
+        self._count = 0
+
     def _label(self, text: AnyValue) -> AnyValue:
         return self._redact(str(text))[:_MAX_NAME_CHARACTERS]
 

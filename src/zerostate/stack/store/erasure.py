@@ -40,8 +40,10 @@ class KeySet:
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._keys.view(f"V{KEY_BYTES}").tolist())
 
-    def __contains__(self, key: bytes) -> bool:
-        return len(key) == KEY_BYTES and bool(self.mask(np.frombuffer(key, _KEY))[0])
+    def __contains__(self, key: object) -> bool:
+        if not isinstance(key, bytes) or len(key) != KEY_BYTES:
+            return False
+        return bool(self.mask(np.frombuffer(key, _KEY))[0])
 
     def mask(self, keys: Numbers) -> Numbers:
         """Return which elements of an array of 16-byte strings are in the set."""

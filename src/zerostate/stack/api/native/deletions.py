@@ -25,8 +25,8 @@ from zerostate.errors import (
 )
 from zerostate.stack.access.audit import record_deletion
 from zerostate.stack.api.jaeger.summaries import summarise
-from zerostate.stack.api.native.deletion_schemas import DeletionPreview, DeletionStatus
 from zerostate.stack.api.native.logs import log_json, log_query
+from zerostate.stack.api.native.schemas import DeletionPreview, DeletionStatus
 from zerostate.stack.api.params import parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import parse_time_ns
@@ -84,7 +84,7 @@ class DeletionsApi:
         }
         return [
             *(Route(p, v3_errors(h), methods=["POST"]) for p, h in posts.items()),
-            Route("/api/zs/delete/{id}", v3_errors(self._status)),
+            Route("/api/zs/delete/{deletion_id}", v3_errors(self._status)),
         ]
 
     async def _preview_traces(self, request: Request) -> Response:
@@ -209,7 +209,7 @@ class DeletionsApi:
         return await self._report(progress)
 
     async def _status(self, request: Request) -> Response:
-        name = request.path_params["id"]
+        name = request.path_params["deletion_id"]
         if not self._deleter or name not in self._deleter.progress:
             raise TraceNotFoundError(
                 f"this stack has no deletion {name[:80]!r} from the last 24 hours"

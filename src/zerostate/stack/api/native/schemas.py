@@ -388,3 +388,18 @@ class RunningList(TypedDict):
     running: int
     abandoned: int
     dropped: int
+
+
+class DeletionPreview(TypedDict):
+    count: int
+    keys: list[str]
+    truncated: bool
+    sample: list[dict[str, object]]
+    unsearched: list[str]
+
+
+class DeletionStatus(TypedDict):
+    id: str
+    complete: bool
+    problem: str
+    unsearched: list[str]

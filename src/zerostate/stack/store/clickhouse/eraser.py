@@ -7,7 +7,7 @@ so they contain only ids and hashes.
 # ruff: noqa: S608  # statements contain only our own names, numbers and hex digits
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from time import monotonic
 from typing import Any, Final, TypeVar, final
@@ -61,7 +61,7 @@ _LISTINGS: Final = {
 }
 """The tables of distinct names per day, and the hash of a row."""
 
-_EXEMPLAR_IDS: Final = "`Exemplars.TraceId`"
+_EXEMPLAR_IDS: Final = "Exemplars.TraceId"
 
 _Value = TypeVar("_Value")
 
@@ -140,71 +140,68 @@ class ClickHouseEraser:
     ) -> None:
         """Delete the rows whose `key` expression is among `values`."""
         if values and self._columns(table):
-            self._mutate(
-                table,
-                lambda batch: (
-                    f"SELECT DISTINCT {key} FROM {self._schema.table(table)} "
-                    f"WHERE {where} AND {key} IN {batch}"
-                ),
-                lambda batch: f"DELETE WHERE {where} AND {key} IN {batch}",
-                values,
-            )
+            source = f"{self._schema.table(table)} WHERE {where}"
+            batches = _batches(self._stored(key, source, values))
+            self._mutate(table, [f"{where} AND {key} IN {batch}" for batch in batches])
 
     def _delete_exemplars(self, table: str, ids: Sequence[str]) -> None:
-        if not ids:
+        """Replace data points with copies that lack the exemplars of the traces `ids`.
+
+        Not every build of ClickHouse can update nested columns. A retry may insert a copy
+        twice, which queries ignore.
+        """
+        columns = self._columns(table) if ids else []
+        if _EXEMPLAR_IDS not in columns:
             return
-        columns = [c for c in self._columns(table) if c.startswith("Exemplars.")]
-
-        def update(batch: list[Any]) -> str:
-            changes = ", ".join(
-                f"{name} = arrayFilter((value, id) -> id NOT IN {batch}, {name}, "
-                f"{_EXEMPLAR_IDS})"
-                for name in map(quoted, columns)
+        points, id_column = self._schema.table(table), quoted(_EXEMPLAR_IDS)
+        source = f"{points} ARRAY JOIN {id_column} AS id WHERE true"
+        # The list occurs in the statement once for each column of an exemplar.
+        for batch in _batches(self._stored("id", source, ids), _BATCH_KEYS // 8):
+            values = [
+                f"arrayFilter((value, id) -> id NOT IN {batch}, {quoted(name)}, {id_column})"
+                if name.startswith("Exemplars.")
+                else quoted(name)
+                for name in columns
+            ]
+            affected = f"arrayExists(id -> id IN {batch}, {id_column})"
+            # The copies keep the time of their insert, and so their expiry.
+            self._client.run(
+                f"INSERT INTO {points} ({', '.join(map(quoted, columns))}) "
+                "SETTINGS insert_allow_materialized_columns = 1, "
+                "parallel_distributed_insert_select = 0 "
+                f"SELECT {', '.join(values)} FROM {points} WHERE {affected}"
             )
-            return (
-                f"UPDATE {changes} "
-                f"WHERE arrayExists(id -> id IN {batch}, {_EXEMPLAR_IDS})"
+            self._mutate(table, [affected])
+
+    def _stored(self, key: str, source: str, values: Sequence[object]) -> list[object]:
+        """Return those `values` that `key` has in `source`, a table with a condition."""
+        return [
+            value
+            for batch in _batches(values)
+            for (value,) in self._rows(
+                f"SELECT DISTINCT {key} FROM {source} AND {key} IN {batch}"
             )
+        ]
 
-        if columns:
-            self._mutate(
-                table,
-                lambda batch: (
-                    f"SELECT DISTINCT id FROM {self._schema.table(table)} "
-                    f"ARRAY JOIN {_EXEMPLAR_IDS} AS id WHERE id IN {batch}"
-                ),
-                update,
-                ids,
-                _BATCH_KEYS // (len(columns) + 1),
-            )
-
-    def _mutate(
-        self,
-        table: str,
-        select: Callable[[list[Any]], str],
-        command: Callable[[list[Any]], str],
-        values: Sequence[object],
-        batch_keys: int = _BATCH_KEYS,
-    ) -> None:
-        """Apply `command` to those `values` that `select` finds, and verify the result."""
-
-        def stored(values: Sequence[object]) -> list[object]:
-            return [row[0] for b in _batches(values) for row in self._rows(select(b))]
-
-        present = stored(values)
-        batches = list(_batches(present, batch_keys))
+    def _mutate(self, table: str, conditions: Sequence[str]) -> None:
+        """Delete the rows that match any of `conditions`, and verify the result."""
+        if not conditions:
+            return
         engine = engine_of(self._client, self._schema.database, table)
-        target = self._schema.table(table)
+        target = rows = self._schema.table(table)
         if engine.cluster:
             on_cluster = Layout(self._schema.database, engine.cluster).on_cluster
             target = ".".join(map(quoted, engine.local)) + on_cluster
-        for batch in batches:
+        for number, condition in enumerate(conditions, 1):
             # Mutations complete in order, and pending ones share the rewrite of a part.
-            wait = 2 if batch is batches[-1] else 0
+            wait = 2 if number == len(conditions) else 0
             self._client.run(
-                f"ALTER TABLE {target} {command(batch)} SETTINGS mutations_sync = {wait}"
+                f"ALTER TABLE {target} DELETE WHERE {condition} "
+                f"SETTINGS mutations_sync = {wait}"
             )
-        if stored(present):
+        if any(
+            self._rows(f"SELECT 1 FROM {rows} WHERE {c} LIMIT 1") for c in conditions
+        ):
             raise StoreUnavailableError(
                 f"ClickHouse table {table} still has matching rows: a replica lags, or "
                 "another writer inserts them"
@@ -261,12 +258,13 @@ class ClickHouseEraser:
             self._delete(table, key, sorted(outdated))
 
     def _columns(self, table: str) -> list[str]:
-        """Return the column names of `table`; none if it does not exist."""
+        """Return the stored columns of `table`; none if it does not exist."""
         query = (
             exp.select("name")
             .from_("system.columns")
             .where(exp.column("database").eq(self._schema.database))
             .where(exp.column("table").eq(table))
+            .where(exp.column("default_kind").isin("ALIAS", "EPHEMERAL").not_())
         )
         return [name for (name,) in self._rows(query.sql("clickhouse"))]
 

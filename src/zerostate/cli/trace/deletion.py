@@ -4,20 +4,21 @@ import asyncio
 import json
 import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from time import monotonic
-from typing import Final, Literal
+from typing import Final, Literal, TypeAlias
 
 from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, EXIT_TASK
 from zerostate.cli.output import json_errors, print_json, print_notes, print_text
 from zerostate.cli.query import open_query
 from zerostate.cli.responses import parse_response
-from zerostate.cli.stack import logs
 from zerostate.cli.trace import search
 from zerostate.errors import ConfigError, QueryError
-from zerostate.stack.api.native.deletion_schemas import DeletionPreview, DeletionStatus
+from zerostate.stack.api.native.schemas import DeletionPreview, DeletionStatus
 
 Signal = Literal["traces", "logs"]
+
+SampleLines: TypeAlias = Callable[[list[dict[str, object]]], Iterable[str]]
 
 _PREVIEW_TIMEOUT_S: Final = 1_300.0
 """Twice the stack's timeout, because a preview may wait for another."""
@@ -35,6 +36,10 @@ def traceql_of(text: str) -> str:
     return text
 
 
+def trace_lines(sample: list[dict[str, object]]) -> Iterable[str]:
+    return search.lines_of(map(search.TraceSummary.parse, sample), has_header=True)
+
+
 def delete(  # the command's options
     signal: Signal,
     filters: Mapping[str, object],
@@ -43,6 +48,7 @@ def delete(  # the command's options
     is_confirmed: bool,
     is_dry_run: bool,
     as_json: bool,
+    sample_lines: SampleLines = trace_lines,
 ) -> int:
     """Preview, confirm and delete, in as many rounds as the stack's limit requires.
 
@@ -58,8 +64,9 @@ def delete(  # the command's options
         while True:
             preview = asyncio.run(_preview(url, signal, filters))
             unsearched, count = preview["unsearched"], preview["count"]
+            lines = _preview_lines(signal, preview, sample_lines)
             # With --json, standard output is reserved for the result.
-            (print_notes if as_json else print_text)(_preview_lines(signal, preview))
+            (print_notes if as_json else print_text)(lines)
             if is_dry_run or not count:
                 break
             if not is_confirmed and not _confirm(signal, count):
@@ -123,16 +130,14 @@ def _status(response: object) -> DeletionStatus:
     return parse_response(DeletionStatus, response, "a deletion", "stack")
 
 
-def _preview_lines(signal: Signal, preview: DeletionPreview) -> Iterator[str]:
+def _preview_lines(
+    signal: Signal, preview: DeletionPreview, sample_lines: SampleLines
+) -> Iterator[str]:
     count, sample = preview["count"], preview["sample"]
     if not count:
         yield f"no matching {'traces' if signal == 'traces' else 'log records'}"
         return
-    if signal == "traces":
-        traces = map(search.TraceSummary.parse, sample)
-        yield from search.lines_of(traces, has_header=True)
-    else:
-        yield from (line for line, _ in logs.lines_of(sample))
+    yield from sample_lines(sample)
     shown = f", {len(sample)} shown" if len(sample) < count else ""
     if preview["truncated"]:
         yield f"matched: more than {_amount(signal, count)}{shown}; deleting takes several rounds"

@@ -1,0 +1,71 @@
+"""Deletion through the CLI, in a real stack process."""
+
+import json
+
+import httpx
+import pytest
+
+from kit.processes.stack import StackProcess
+from kit.stack.deletion import MARKER, QUERY, call, exemplars_of, files_with, logs_of
+from kit.stack.logs import log_request, text_record
+from kit.stack.running import heartbeat, logs_request
+from kit.stack.spans import T0_NS, of_service, span
+from zerostate.cli.main import main
+from zerostate.clock import SystemClock
+
+pytestmark = pytest.mark.slow
+
+
+def export(stack, signal, body):
+    response = httpx.post(
+        f"{stack.ready['otlp_http']}/v1/{signal}",
+        content=body,
+        headers={"Content-Type": "application/x-protobuf"},
+        timeout=60,
+    )
+    return response.raise_for_status().content
+
+
+def test_deleted_data_is_in_no_file_or_response_and_stays_deleted(tmp_path, capsys):
+    data, audit = tmp_path / "data", tmp_path / "audit"
+    env = {"ZEROSTATE_AUDIT_LOG": str(audit)}
+    now_ms = (SystemClock().wall_ns() - T0_NS) // 10**6 + 120_000
+    unfinished = span(3, 1, attributes=(("user", MARKER),))
+    report = logs_request(heartbeat(of_service("web", unfinished)))
+
+    with StackProcess(data, env=env) as stack:
+        for part in (*call(1, "ann", now_ms), *call(2, MARKER, now_ms)):
+            export(stack, "traces", part.payload)
+        export(stack, "logs", logs_of(1, "ann") + logs_of(2, MARKER))
+        export(stack, "logs", log_request(text_record(f"Hi {MARKER.upper()} {MARKER}")))
+        export(stack, "logs", report)
+        export(stack, "metrics", exemplars_of({1: "ann", 2: MARKER}))
+        stack.end()
+    assert "running-spans.json" in files_with(data)
+
+    with StackProcess(data, env=env) as stack:
+        url = stack.ready["ui"]
+        assert MARKER in httpx.get(f"{url}/metrics", timeout=60).text
+        for command in (["trace", "delete", QUERY], ["logs", "--delete", MARKER]):
+            assert main([*command, "--yes", "--json", "--url", url]) == 0
+        results = map(json.loads, capsys.readouterr().out.splitlines())
+        assert [result["deleted"] for result in results] == [2, 1]
+        assert MARKER not in httpx.get(f"{url}/metrics", timeout=60).text
+        assert files_with(tmp_path) == []
+        stack.kill()
+
+    with StackProcess(data) as stack:
+        late = export(stack, "traces", call(2, MARKER)[0].payload)
+        export(stack, "logs", report)
+        assert b"the trace was deleted" in late
+        assert stack.get("/api/v3/services")["services"] == ["api-ann", "web"]
+        assert stack.get("/api/zs/running")["spans"] == []
+        stack.end()
+    assert files_with(tmp_path) == []
+    entries = map(json.loads, (audit / "deletions.jsonl").read_text().splitlines())
+    assert [(e["outcome"], e["traces"], e["logs"]) for e in entries] == [
+        ("started", 2, 0),
+        ("completed", 2, 0),
+        ("started", 0, 1),
+        ("completed", 0, 1),
+    ]
