@@ -176,8 +176,8 @@ def test_pending_call_ends_are_bounded_at_high_ingest_rate(tmp_path, monkeypatch
             sent = of_service("web", *(span(t, 1, **client) for t in (n + 2, n + 3)))
             served = of_service("shop", *(span(t, 2, **server) for t in (n, n + 1)))
             await store.write(batch(sent, served))
-            clock.advance(1)
             await store.tidy()
+            clock.advance(1)
         rows = await store.reader.call_metrics(MetricsQuery())
         return [(edge.server, edge.client_durations.span_count) for edge in rows]
 
@@ -186,4 +186,4 @@ def test_pending_call_ends_are_bounded_at_high_ingest_rate(tmp_path, monkeypatch
     assert edges == [("shop", 22)]
     with sqlite3.connect(tmp_path / "catalog.db") as catalog:
         query = "select count(*), sum(length(ends) > 0) from calls"
-        assert catalog.execute(query).fetchone() == (12, 2)
+        assert catalog.execute(query).fetchone() == (11, 2)
