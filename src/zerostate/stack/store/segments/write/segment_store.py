@@ -19,6 +19,7 @@ from zerostate.stack.store.request_dedup import RequestCache
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.catalog_file import PAGE_BYTES
 from zerostate.stack.store.segments.write.compaction import Compactor
 from zerostate.stack.store.segments.write.counters import StoreCounters
 from zerostate.stack.store.segments.write.manifest import write_acknowledged
@@ -41,6 +42,9 @@ _LINGER_S: Final = 0.002
 _LINGER_BYTES: Final = 128 * 1024
 """Under concurrent load, a smaller group waits that long for more requests. The fixed cost
 of a commit equals that of writing about this many bytes."""
+
+_SMALL_REQUEST_BYTES: Final = 2 * PAGE_BYTES
+"""Average size below which the requests of a group share one WAL entry."""
 
 _MAX_MEMTABLES: Final = 4
 """Maximum number of memtables, including the active one, before writes stall."""
@@ -107,7 +111,7 @@ class SegmentStore:
         self._rotations = 0
         self._seen_retired_spans = 0
         self._seen_damaged: frozenset[int] | None = None
-        """The damaged segments at the previous commit; None before the first."""
+        """The damaged segments at the last `_refresh`; None before the first."""
         self._bounds = bounds
         self.compactor: Final = Compactor(
             self.catalog,
@@ -120,6 +124,9 @@ class SegmentStore:
         )
         if not catalog.read_only:
             self._record_start()
+            if self._window:
+                # Before the replayed memtables are sealed.
+                self._refresh(self._window)
         self.engine: Final = Engine(
             self.files, spill=not catalog.read_only, has_metrics=signal is DATA_POINTS
         )
@@ -268,7 +275,7 @@ class SegmentStore:
                 if new:
                     if not memtable.span_count:
                         self._first_write_ns = self._time.now().store_ns
-                    logged = self.catalog.append(new)
+                    logged = self.catalog.append(self._log_entries(new))
                     write_acknowledged(self.files.directory, logged[-1])
                     memtable.publish(new, logged)
         except BaseException:
@@ -276,24 +283,37 @@ class SegmentStore:
             raise
         return outcomes
 
+    def _log_entries(self, bodies: list[bytes]) -> list[bytes]:
+        """Return the WAL entries for a group of requests.
+
+        SQLite rewrites the pages of small entries when they are deleted, so small
+        requests are concatenated, which yields a valid request. After a restart, only
+        the span window can recognise their retries; other signals have none.
+        """
+        is_small = sum(map(len, bodies)) < len(bodies) * _SMALL_REQUEST_BYTES
+        return [b"".join(bodies)] if self._window and is_small else bodies
+
     def _without_copies(
         self, bodies: list[bytes], decoded: list[Any]
     ) -> AbstractContextManager[tuple[list[bytes], list[Any]]]:
         if self._window is None:
             return nullcontext((bodies, decoded))
+        self._refresh(self._window)
+        return self._window.storing(bodies, decoded, self._rotations)
+
+    def _refresh(self, window: SpanWindow) -> None:
         retired, version = self.compactor.retired_spans, self.segment_set.current
         damaged = frozenset(segment.number for segment in version.damaged)
         # Retention deletes the oldest spans, and the window holds the newest.
         has_expired = retired != self._seen_retired_spans and (
-            self._window.added_spans > sum(part.span_count for part in version.readable)
+            window.added_spans > sum(part.span_count for part in version.readable)
         )
         if has_expired or damaged != self._seen_damaged:
             # A span that was deleted or is unreadable must be accepted again.
-            self._window.reset(
+            window.reset(
                 [part for memtable in version.memtables for part in memtable.published]
             )
         self._seen_retired_spans, self._seen_damaged = retired, damaged
-        return self._window.storing(bodies, decoded, self._rotations)
 
     def _active_memtable(self) -> Memtable:
         """Return the active memtable, rotating it first if it is full."""
