@@ -96,6 +96,23 @@ def test_idle_connection_times_out(sent, kept_s):
     assert run_jumping(run()) == pytest.approx(kept_s, abs=2)
 
 
+def test_keep_alive_timeout_starts_at_the_latest_response():
+    async def run():
+        loop = asyncio.get_running_loop()
+        async with _serving(_count) as connect:
+            reader, writer = await connect()
+            for _ in range(3):
+                await asyncio.sleep(HEAD_TIMEOUT_S - 2)
+                writer.write(_GET)
+                await _read_response(reader)
+            start_s = loop.time()
+            await reader.read()
+            writer.close()
+            return loop.time() - start_s
+
+    assert run_jumping(run()) == pytest.approx(KEEP_ALIVE_S, abs=2)
+
+
 def test_slowly_sent_headers_time_out():
     async def run():
         loop = asyncio.get_running_loop()

@@ -4,6 +4,7 @@ from dataclasses import replace
 from functools import cache
 
 import numpy as np
+import pytest
 from google.protobuf.message import DecodeError
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,6 +12,7 @@ from hypothesis import strategies as st
 from kit.plain_modules import plain_modules
 from kit.processes.requirements import cannot_run
 from kit.stack.otlp_bytes import canonical, damaged, non_canonical
+from kit.stack.spans import batch, of_service, span
 from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import (
@@ -126,6 +128,17 @@ def _read(read, bodies: list[bytes]) -> object:
 @given(st.lists(canonical | non_canonical | damaged, min_size=1, max_size=2))
 def test_scanner_matches_vectorised_reader(bodies: list[bytes]) -> None:
     assert _read(read_scanning, bodies) == _read(read_vectorised, bodies)
+
+
+@pytest.mark.parametrize("value", ["", "a", True, 1, 2**34, 2**35, -1, 0.5])
+def test_scanner_matches_vectorised_reader_if_an_attribute_byte_changes(value) -> None:
+    body = batch(of_service("a", span(1, 1, attributes=(("k", value),)))).payload
+    # The field's tag and size precede the key's.
+    first = body.index(b"\x0a\x01k") - 2
+    for offset in range(first, first + 2 + body[first + 1]):
+        for byte in (0x10, 0x18, 0x21, body[offset] ^ 1, body[offset] ^ 0x80):
+            changed = [body[:offset] + bytes([byte]) + body[offset + 1 :]]
+            assert _read(read_scanning, changed) == _read(read_vectorised, changed)
 
 
 def _extents(kind: type[SpanExtents], body: bytes) -> object:

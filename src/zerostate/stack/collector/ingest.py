@@ -35,6 +35,11 @@ Decoding takes about 3 ms, or 50 ms in the worst case (JSON with thousands of em
 _Request = TypeVar("_Request")
 
 
+def _as_protobuf_writer(writer: Writer) -> ProtobufWriter | None:
+    # Checking for a protocol is too slow to repeat for every request.
+    return writer if isinstance(writer, ProtobufWriter) else None
+
+
 @final
 class Ingest:
     """Ingest path that decodes and stores requests and records the outcomes in the ledger.
@@ -53,6 +58,7 @@ class Ingest:
         self.auth_failures: Final = AuthFailureLog()
         self._inline_decoding = LoopScheduler()
         self._writer = writer
+        self._protobuf_writer = _as_protobuf_writer(writer)
         self._receiver = "otlp"
         self._recent_requests = RequestCache()
         self._in_flight: dict[int, asyncio.Future[Accepted]] = {}
@@ -63,6 +69,7 @@ class Ingest:
         other = copy(self)
         other._receiver = receiver  # noqa: SLF001  # same class
         other._writer = writer  # noqa: SLF001  # same class
+        other._protobuf_writer = _as_protobuf_writer(writer)  # noqa: SLF001  # same class
         # Deduplicate per receiver: a request sent to two receivers must reach both.
         other._recent_requests = RequestCache()  # noqa: SLF001  # same class
         other._in_flight = {}  # noqa: SLF001  # same class
@@ -113,9 +120,10 @@ class Ingest:
             StoreUnavailableError: The store cannot write. Nothing was acknowledged, and
                 the client may retry.
         """
+        writer = self._protobuf_writer
         if (
             decode is decode_json
-            and isinstance(self._writer, ProtobufWriter)
+            and writer is not None
             and (payload := await self.decode(body, transcode_json))
         ):
             body, decode = payload, decode_protobuf
@@ -124,8 +132,8 @@ class Ingest:
             # does.
             self.ledger.repeated_requests += 1
             return previous
-        if decode is decode_protobuf and isinstance(self._writer, ProtobufWriter):
-            return await self._store_once(self._writer, body, transport, shield=shield)
+        if decode is decode_protobuf and writer is not None:
+            return await self._store_once(writer, body, transport, shield=shield)
         request = await self.decode(body, decode)
         self.ledger.drop("malformed_ids", request.rejected_spans)
         await self._store(request, transport)

@@ -2,6 +2,7 @@
 
 import asyncio
 import heapq
+import math
 from collections.abc import Iterable
 from operator import attrgetter
 from typing import Any, Final, final
@@ -85,6 +86,7 @@ class Connection(HttpToolsProtocol):
         self._head_due_s: float | None = None
         self._close_due_s: float | None = None
         self._close_timer: asyncio.TimerHandle | None = None
+        self._timer_due_s = math.inf
         self._client_finished = False
         self._head_bytes = 0
         self._last_byte = b""
@@ -226,14 +228,14 @@ class Connection(HttpToolsProtocol):
     def _close_at(self, due_s: float) -> None:
         """Set the idle deadline. An earlier timer is kept, to save one per request."""
         self._close_due_s = due_s
-        if self._close_timer:
-            if self._close_timer.when() <= due_s:
-                return
-            self._close_timer.cancel()
-        self._close_timer = self.loop.call_at(due_s, self._close_if_due, due_s)
+        if due_s < self._timer_due_s:
+            if self._close_timer:
+                self._close_timer.cancel()
+            self._timer_due_s = due_s
+            self._close_timer = self.loop.call_at(due_s, self._close_if_due)
 
-    def _close_if_due(self, now_s: float) -> None:
-        self._close_timer = None
+    def _close_if_due(self) -> None:
+        now_s, self._timer_due_s = self._timer_due_s, math.inf
         if self._close_due_s is None:
             return
         if self._close_due_s <= now_s:

@@ -22,7 +22,7 @@ from zerostate.stack.otlp import (
     encode_protobuf,
     resource_spans_to_json,
 )
-from zerostate.stack.store import MemoryStore
+from zerostate.stack.store import Accepted, MemoryStore
 
 _PROTOBUF = {"content-type": "application/x-protobuf"}
 _JSON = {"content-type": "application/json; charset=utf-8"}
@@ -170,6 +170,31 @@ def test_oversized_body_returns_413(receiver, body, headers):
     assert response.status_code == 413
     assert b"send smaller batches" in response.content
     assert receiver.ledger.refused_requests == {"too_large": 1}
+
+
+@pytest.mark.parametrize("error", [None, StoreUnavailableError("full")])
+def test_concurrent_identical_requests_share_one_write(error):
+    ledger, bodies = Ledger(), []
+
+    class SlowStore(_FullDisk):
+        async def write_protobuf(self, body):
+            bodies.append(body)
+            while not ledger.repeated_requests:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            if error:
+                raise error
+            return Accepted(2)
+
+    async def post_twice():
+        transport = httpx.ASGITransport(otlp_http_app(Ingest(SlowStore(), ledger)))
+        async with httpx.AsyncClient(transport=transport, headers=_PROTOBUF) as client:
+            body = encode_protobuf(_SPANS)
+            posts = (client.post("http://a/v1/traces", content=body) for _ in range(2))
+            return await asyncio.wait_for(asyncio.gather(*posts), 10)
+
+    statuses = [response.status_code for response in asyncio.run(post_twice())]
+    assert statuses == [503 if error else 200] * 2
+    assert (len(bodies), ledger.stored_spans) == (1, 0 if error else 2)
 
 
 def test_store_failure_returns_503_with_retry_after():
