@@ -303,7 +303,9 @@ def _is_short_scalar(data: bytes, offset: i64, head: i64) -> bool:
     if not (is_short_int or (kind == _BOOL and value_size == _BOOL_FIELD_BYTES)):
         return False
     # Every byte of the varint but the last has the continuation bit.
-    last_bit = i64(_CONTINUATION_BIT) << 8 * (value_size - 2)
+    # In two steps, because mypyc would shift a constant as a 32-bit C integer.
+    last_bit: i64 = _CONTINUATION_BIT
+    last_bit <<= 8 * (value_size - 2)
     bits = _CONTINUATION_BITS & (2 * last_bit - 1)
     return word >> 24 & bits == bits - last_bit
 
