@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Final, final
 
+import uvloop
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
@@ -117,7 +118,7 @@ def run(config: StackConfig, *, on_ready: Callable[[StackUrls], None]) -> None:
             server is unreachable.
     """
     reduce_switch_interval()
-    asyncio.run(_Stack(config, on_ready).run())
+    uvloop.run(_Stack(config, on_ready).run())
 
 
 @final
