@@ -4,6 +4,7 @@ The mapping is the inverse of OpenTelemetry's Zipkin exporter. A server span tha
 its client's span id is left unchanged; the query API disambiguates the two.
 """
 
+import json
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
@@ -33,8 +34,9 @@ from zerostate.stack.otlp.json_fields import (
     as_object,
     as_text,
     field,
+    to_text,
 )
-from zerostate.stack.otlp.validation import SpanValidator
+from zerostate.stack.otlp.validation import SpanValidator, valid_text
 from zerostate.stack.trace_files.hex_ids import span_id, trace_id
 from zerostate.stack.trace_files.scope_tags import SCOPE_KEYS, scope_of
 from zerostate.units import NS_PER_US
@@ -81,7 +83,13 @@ def decode_zipkin(
 
 def _tags(owner: JsonObject) -> Mapping[str, str]:
     tags = as_object(field(owner, "tags"), "tags")
-    return {key: as_text(tags, key) for key in tags}
+    # The specification requires strings, but Zipkin's server also accepts numbers.
+    return {
+        valid_text(key): json.dumps(value)
+        if isinstance(value, int | float)
+        else to_text("" if value is None else value, key)
+        for key, value in tags.items()
+    }
 
 
 def _typed(text: str) -> AnyValue:
@@ -97,6 +105,10 @@ def _span(
     start_us = as_int(owner, "timestamp", 0, _MAX_US)
     if not start_us:
         raise OtlpDecodeError("timestamp: missing")
+    endpoints = (
+        *_address(_endpoint(owner, "localEndpoint"), "network.local"),
+        *_peer(_endpoint(owner, "remoteEndpoint")),
+    )
     return Span(
         trace_id=trace_id(owner, "traceId"),
         span_id=span_id(owner, "id"),
@@ -112,8 +124,8 @@ def _span(
                 for key, value in tags.items()
                 if key not in _FIELD_KEYS
             ),
-            *_address(_endpoint(owner, "localEndpoint"), "network.local"),
-            *_peer(_endpoint(owner, "remoteEndpoint")),
+            # Exporters derive the endpoints from tags, and send both.
+            *((key, value) for key, value in endpoints if key not in tags),
         ),
         events=tuple(
             Event(

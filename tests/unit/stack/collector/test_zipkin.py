@@ -44,6 +44,18 @@ def test_json_and_protobuf_store_the_same_span() -> None:
     assert post(LIST_OF_SPANS, "application/x-protobuf") == (202, [group])
 
 
+def test_tags_may_be_numbers_and_take_precedence_over_endpoints() -> None:
+    tags = {"peer.service": "db", "n": 1, "ok": True}
+    span = SPAN | {"tags": tags, "remoteEndpoint": {"serviceName": "other"}}
+    _, [group] = post(json.dumps([span]))
+    assert group.scope_spans[0].spans[0].attributes == (
+        ("peer.service", "db"),
+        ("n", "1"),
+        ("ok", "true"),
+        ("network.local.address", "10.0.0.1"),
+    )
+
+
 def test_parse_string_tags_converts_numbers() -> None:
     _, [group] = post(json.dumps([SPAN]), parses_zipkin_tags=True)
     assert dict(group.scope_spans[0].spans[0].attributes)["n"] == 1
