@@ -24,6 +24,7 @@ ACTIONS = [
     {"key": "url", "pattern": "^/users/(?P<id>[0-9]+)", "action": "extract"},
     {"key": "ratio", "converted_type": "string", "action": "convert"},
     {"key": "id", "converted_type": "int", "action": "convert"},
+    {"key": "url", "pattern": "^/(?P<root>u)(?P<none>x)?", "action": "extract"},
     {"pattern": "^ta", "action": "delete"},
 ]
 SPAN_STATEMENTS = [
@@ -46,7 +47,32 @@ SPAN_STATEMENTS = [
     'delete_key(span.attributes, "ratio") where span.attributes["n"] > 5',
     'delete_matching_keys(span.attributes, "^sampling")',
 ]
+EDGE_STATEMENTS = [
+    'set(span.name, span.attributes["none"])',
+    'set(span.attributes["user.email"], Int(span.attributes["user.email"]))',
+    'set(span.attributes["hash"], FNV(TrimPrefix(span.attributes["url"], "/users")))',
+    'set(span.attributes["ms"], Milliseconds(span.end_time - span.start_time))',
+    'set(span.attributes["s"], Seconds(span.end_time - span.start_time) * .5)',
+    'set(span.attributes["keys"], Keys(span.attributes["nested"]))',
+    'set(span.attributes["any"], Coalesce([span.attributes["none"], UnixMilli(span.end_time)]))',
+    'append(span.attributes["tags"], values=[IsEmpty(span.attributes["n"]), ToUpperCase("ßé")])',
+    'replace_match(span.name, "GET /{0,[2-9]}", "other")',
+    'replace_all_matches(span.attributes, "/users/1?/*", "teen", SHA1, "h:%s")',
+    'replace_pattern(span.attributes["url"], "x*", "-")',
+]
+CACHE_GROUPS = [
+    {"statements": ['replace_pattern(resource.attributes["zone"], ".+", "$$0", SHA1)']},
+    {
+        "shared_cache": True,
+        "statements": ['set(span.cache["n"], span.attributes["n"])'],
+    },
+    {
+        "shared_cache": True,
+        "statements": ['set(span.attributes["m"], span.cache["n"])'],
+    },
+]
 LOG_STATEMENTS = [
+    f'set(log.trace_id.string, "{"ab" * 16}")',
     'merge_maps(log.cache, ParseJSON(log.body), "upsert") where IsString(log.body)',
     'set(log.severity_text, log.cache["level"]) where log.cache["level"] != nil',
     'merge_maps(log.attributes, log.cache, "insert")',
@@ -117,6 +143,22 @@ CASES = [
     ("logs", "probabilistic_sampler", {"sampling_percentage": 30, **BY_RECORD}),
     ("traces", "transform", {"trace_statements": SPAN_STATEMENTS}),
     ("traces", "transform", {"trace_statements": GROUPS}),
+    ("traces", "transform", {"trace_statements": EDGE_STATEMENTS}),
+    ("traces", "transform", {"trace_statements": CACHE_GROUPS}),
+    (
+        "traces",
+        "filter",
+        {
+            "trace_conditions": [
+                'not HasPrefix(span.attributes["sampling.priority"], "1")'
+            ]
+        },
+    ),
+    (
+        "logs",
+        "filter",
+        {"logs": {"exclude": {"match_type": "regexp", "bodies": ["pin"]}}},
+    ),
     ("logs", "transform", {"log_statements": LOG_STATEMENTS}),
     (
         "traces",
@@ -201,7 +243,10 @@ def outputs(tmp_path_factory):
             CollectorProcess(
                 collector_program(), file, ports[-1], directory
             ) as collector,
-            httpx.Client(trust_env=False, timeout=60) as client,
+            # The Collector serves its metrics before its receivers listen.
+            httpx.Client(
+                trust_env=False, timeout=60, transport=httpx.HTTPTransport(retries=5)
+            ) as client,
         ):
             for port, (signal, _, _) in zip(ports, CASES, strict=False):
                 client.post(
@@ -233,6 +278,6 @@ def test_processor_output_equals_collector_output(index, outputs, tmp_path) -> N
 
 
 def test_every_processor_in_the_collector_build_is_compared() -> None:
-    # Resource detection would add the SDKs of all cloud providers to the build.
+    # Leaving the cloud SDKs out of resource detection needs a version that requires Go 1.26.9.
     omitted = {"resourcedetection", "resource_detection"}
     assert KINDS["processors"].keys() - {name for _, name, _ in CASES} == omitted

@@ -68,6 +68,9 @@ _COLUMNS: Final[Mapping[str, _Column]] = {
     "log.event_name": _log_field("message.event_name"),
 }
 
+_AFFIX_TESTS: Final = ("HasPrefix", "HasSuffix")
+_STRING_FIELDS: Final = ("name", "message", "version", "severity_text", "event_name")
+
 _TYPE_TESTS: Final = {
     "IsString": str,
     "IsInt": int,
@@ -115,6 +118,7 @@ def parse_condition(
     context = context or record
     predicate = tolerant(Compiler(signal, context).predicate(tree), error_mode)
     try:
+        _check_failures(tree, is_tolerated=error_mode != "propagate")
         return _mask(tree, partial(_column, signal=signal, context=context))
     except _NotVectorisedError:
         pass
@@ -139,6 +143,16 @@ def tolerant(
             return False
 
     return predicate if error_mode == "propagate" else matches
+
+
+def _check_failures(node: Node, *, is_tolerated: bool) -> None:
+    """Reject a call that can fail, except where failing is equivalent to returning false."""
+    if node.kind == "call" and node.name in _AFFIX_TESTS and not is_tolerated:
+        target = node.children[0]
+        if target.name.rpartition(".")[2] not in _STRING_FIELDS:
+            raise _NotVectorisedError
+    for child in node.children:
+        _check_failures(child, is_tolerated=is_tolerated and node.name == "and")
 
 
 def _mask(node: Node, column: Callable[[Node], _Column]) -> Condition:
@@ -179,7 +193,9 @@ def _column(node: Node, signal: PipelineSignal, context: Context) -> _Column:
             children=[target, Node(value=str(text))],
         ):
             values, test = _column(target, signal, context), CONVERTERS[node.name]
-            return lambda batch: values(batch).each(lambda value: test(value, text))
+            return lambda batch: values(batch).each(
+                lambda value: isinstance(value, str) and test(value, text)
+            )
     raise _NotVectorisedError
 
 

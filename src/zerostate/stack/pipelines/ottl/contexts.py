@@ -11,7 +11,7 @@ from zerostate.stack.pipelines.ottl.syntax import Node
 from zerostate.stack.pipelines.ottl.values import (
     EvaluationError,
     Value,
-    as_text,
+    as_string,
     expect,
     read_map,
     read_value,
@@ -126,9 +126,7 @@ def _scalar(path: str, kind: type) -> Field:
 
     def set_(item: Item, value: Value) -> None:
         try:
-            setattr(
-                parent_of(item), name, kind() if value is None else expect(value, kind)
-            )
+            setattr(parent_of(item), name, expect(value, kind))
         except ValueError as error:
             raise EvaluationError(f"{path}: value is out of range") from error
 
@@ -145,13 +143,27 @@ def _decoded(name: str) -> Field:
     return Field(lambda item: item.load(name), set_)
 
 
-def _ids(**sizes: int) -> dict[str, Field]:
+def _ids(*, is_writable: bool = False, **sizes: int) -> dict[str, Field]:
     def accessors(name: str, size: int) -> Iterator[tuple[str, Field]]:
         def get(item: Item) -> bytes:
             return getattr(item.message, name) or bytes(size)
 
-        yield name, Field(get)
-        yield f"{name}.string", Field(lambda item: get(item).hex())
+        def set_(item: Item, value: Value) -> None:
+            if len(expect(value, bytes)) != size:
+                raise EvaluationError(f"{name}: expected {size} bytes")
+            setattr(item.message, name, value if any(value) else b"")
+
+        def set_text(item: Item, value: Value) -> None:
+            try:
+                set_(item, bytes.fromhex(expect(value, str)))
+            except ValueError as error:
+                raise EvaluationError(f"{name}: expected hexadecimal digits") from error
+
+        yield name, Field(get, set_ if is_writable else None)
+        yield (
+            f"{name}.string",
+            Field(lambda item: get(item).hex(), set_text if is_writable else None),
+        )
 
     return dict(pair for entry in sizes.items() for pair in accessors(*entry))
 
@@ -187,6 +199,8 @@ _FIELDS: Final[Mapping[Context, Mapping[str, Field]]] = {
         "status.message": _scalar("status.message", str),
         "trace_state": _scalar("trace_state", str),
         "flags": _scalar("flags", int),
+        "dropped_events_count": _scalar("dropped_events_count", int),
+        "dropped_links_count": _scalar("dropped_links_count", int),
         **_times("start_time", "end_time"),
         **_ids(trace_id=16, span_id=8, parent_span_id=8),
     },
@@ -194,13 +208,13 @@ _FIELDS: Final[Mapping[Context, Mapping[str, Field]]] = {
     "log": {
         **_COMMON,
         "body": _BODY,
-        "body.string": Field(lambda item: as_text(item.load("body")) or "", _BODY.set),
+        "body.string": Field(lambda item: as_string(item.load("body")), _BODY.set),
         "severity_number": _scalar("severity_number", int),
         "severity_text": _scalar("severity_text", str),
         "event_name": _scalar("event_name", str),
         "flags": _scalar("flags", int),
         **_times("time", "observed_time"),
-        **_ids(trace_id=16, span_id=8),
+        **_ids(trace_id=16, span_id=8, is_writable=True),
     },
 }
 
@@ -222,7 +236,8 @@ def infer_context(trees: Iterable[Node], signal: PipelineSignal) -> Context:
         split_path(node.name, signal)[0] or default
         for tree in trees
         for node in tree.walk()
-        if node.kind == "path"
+        # A capitalised path is a converter that is passed as an argument.
+        if (node.kind == "path" and node.name[0].islower()) or node.name == "IsRootSpan"
     ]
     return max(named, key=contexts.index, default=default)
 

@@ -5,11 +5,13 @@ Each function's signature defines the arguments of the OTTL function. A paramete
 """
 
 import hashlib
+import ipaddress
 import json
 import math
 import re
 import time
 from collections.abc import Callable, Mapping
+from fractions import Fraction
 from typing import Final
 
 from zerostate.stack.patterns import Pattern
@@ -22,6 +24,7 @@ from zerostate.stack.pipelines.ottl.values import (
     storable,
 )
 from zerostate.stack.pipelines.settings import parse_duration
+from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
 
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,19}")
 _CASES: Final = {"lower": str.lower, "upper": str.upper}
@@ -40,7 +43,15 @@ def _concat(vals: Value, delimiter: Value) -> str:
 def _convert_case(target: Value, to_case: Value) -> str:
     if expect(to_case, str) not in _CASES:
         raise EvaluationError("only the cases lower and upper are supported")
-    return _CASES[to_case](expect(target, str))
+    convert = _CASES[to_case]
+    if expect(target, str).isascii():
+        return convert(target)
+    # Go maps each character to one character, so ß does not become SS.
+    return "".join(
+        char if to_case == "upper" and converted[1:] else converted[0]
+        for char in target
+        for converted in [convert(char)]
+    )
 
 
 def _double(target: Value) -> float | None:
@@ -67,11 +78,49 @@ def _extract_patterns(target: Value, pattern: Pattern) -> dict[str, str]:
 
 
 def _int(target: Value) -> int | None:
-    if target is None or (isinstance(target, str) and not _INTEGER.fullmatch(target)):
+    if target is None:
         return None
+    if isinstance(target, str) and not _INTEGER.fullmatch(target):
+        raise EvaluationError("not an integer")
     if isinstance(target, float) and math.isfinite(target):
         return int(target)
     return int(target if isinstance(target, int) else expect(target, str))
+
+
+def _is_in_cidr(target: Value, networks: Value) -> bool:
+    try:
+        address = ipaddress.ip_address(expect(target, str))
+    except ValueError:
+        return False
+    address = getattr(address, "ipv4_mapped", None) or address
+    try:
+        return any(
+            address in ipaddress.ip_network(expect(network, str), strict=False)
+            for network in expect(networks, list)
+        )
+    except ValueError as error:
+        raise EvaluationError("expected a network such as 10.0.0.0/8") from error
+
+
+def _fnv(target: Value) -> int:
+    """Return the 64-bit FNV-1a hash as a signed integer."""
+    digest = 0xCBF29CE484222325
+    for byte in expect(target, str).encode():
+        digest = (digest ^ byte) * 0x100000001B3 % 2**64
+    return int.from_bytes(digest.to_bytes(8), signed=True)
+
+
+def _whole(unit_ns: int) -> Callable[[Value], int]:
+    """Return a converter from a duration to a number of units, truncated towards zero."""
+    return lambda duration: int(Fraction(expect(duration, int), unit_ns))
+
+
+def _fractional(unit_ns: int) -> Callable[[Value], float]:
+    return lambda duration: float(expect(duration, int) / unit_ns)
+
+
+def _since_epoch(unit_ns: int) -> Callable[[Value], int]:
+    return lambda time: int(expect(time, int) // unit_ns)
 
 
 def _length(target: Value) -> int:
@@ -111,11 +160,11 @@ def _typed(kind: type) -> Callable[[Value], bool]:
 
 CONVERTERS: Final[Mapping[str, Callable[..., Value]]] = {
     "IsMatch": _is_match,
-    "HasPrefix": lambda target, prefix: (
-        isinstance(target, str) and target.startswith(expect(prefix, str))
+    "HasPrefix": lambda target, prefix: expect(target, str).startswith(
+        expect(prefix, str)
     ),
-    "HasSuffix": lambda target, suffix: (
-        isinstance(target, str) and target.endswith(expect(suffix, str))
+    "HasSuffix": lambda target, suffix: expect(target, str).endswith(
+        expect(suffix, str)
     ),
     "IsString": _typed(str),
     "IsInt": _typed(int),
@@ -123,6 +172,11 @@ CONVERTERS: Final[Mapping[str, Callable[..., Value]]] = {
     "IsBool": _typed(bool),
     "IsList": _typed(list),
     "IsMap": _typed(dict),
+    "IsEmpty": lambda target: not target,
+    "IsInCIDR": _is_in_cidr,
+    "Coalesce": lambda values: next(
+        (value for value in expect(values, list) if value is not None), None
+    ),
     "Concat": _concat,
     "ContainsValue": lambda target, item: any(
         compare("==", member, item) for member in expect(target, list)
@@ -131,7 +185,9 @@ CONVERTERS: Final[Mapping[str, Callable[..., Value]]] = {
     "Double": _double,
     "Duration": _duration,
     "ExtractPatterns": _extract_patterns,
+    "FNV": _fnv,
     "Int": _int,
+    "Keys": lambda target: list(expect(target, dict)),
     "Len": _length,
     "MD5": _digest("md5"),
     "Now": lambda: time.time_ns(),  # noqa: PLW0108  # a builtin has no signature
@@ -144,4 +200,24 @@ CONVERTERS: Final[Mapping[str, Callable[..., Value]]] = {
     "Substring": _substring,
     "ToLowerCase": lambda target: _convert_case(target, "lower"),
     "ToUpperCase": lambda target: _convert_case(target, "upper"),
+    "Trim": lambda target, replacement=" ": expect(target, str).strip(
+        expect(replacement, str)
+    ),
+    "TrimPrefix": lambda target, prefix: expect(target, str).removeprefix(
+        expect(prefix, str)
+    ),
+    "TrimSuffix": lambda target, suffix: expect(target, str).removesuffix(
+        expect(suffix, str)
+    ),
+    "Values": lambda target: list(expect(target, dict).values()),
+    "Hours": _fractional(3600 * NS_PER_S),
+    "Minutes": _fractional(60 * NS_PER_S),
+    "Seconds": _fractional(NS_PER_S),
+    "Milliseconds": _whole(NS_PER_MS),
+    "Microseconds": _whole(NS_PER_US),
+    "Nanoseconds": _whole(1),
+    "UnixSeconds": _since_epoch(NS_PER_S),
+    "UnixMilli": _since_epoch(NS_PER_MS),
+    "UnixMicro": _since_epoch(NS_PER_US),
+    "UnixNano": _since_epoch(1),
 }

@@ -16,6 +16,9 @@ from zerostate.stack.pipelines.ottl.values import EvaluationError, Value, expect
 _GROUP: Final = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))")
 """A reference to a group in a replacement, in Go's syntax."""
 
+_OMITTED: Final = object()
+_CONTINUATION_BYTES: Final = range(0x80, 0xC0)
+
 
 def compile_statement(
     compiler: Compiler, call: Node, where: Node | None
@@ -62,10 +65,11 @@ def _replace_pattern(
         # Go skips an empty match that directly follows another match.
         if match.end() == end:
             continue
+        # After an empty match, the library advances by a byte instead of a character.
+        if match.end() < len(data) and data[match.end()] in _CONTINUATION_BYTES:
+            continue
         text = _expand(replacement, pattern, match)
-        if function:
-            text = expect(function(text), str)
-            text = expect(replacement_format, str).replace("%s", text, 1)
+        text = _formatted(text, function, replacement_format)
         parts += data[max(end, 0) : match.start()], text.encode()
         end = match.end()
     return b"".join([*parts, data[end:]]).decode(errors="replace") if parts else target
@@ -100,6 +104,51 @@ def _replace_all_patterns(  # noqa: PLR0917  # OTTL defines the arguments
     if mode == "key":
         return {replace(key): value for key, value in entries}
     return {key: replace(value) for key, value in entries}
+
+
+def _replace_match(
+    target: Value,
+    pattern: Pattern,
+    replacement: Value,
+    function: Callable[[str], Value] | None = None,
+    replacement_format: Value = "%s",
+) -> Value:
+    if not (isinstance(target, str) and pattern.search(target.encode())):
+        return target
+    return _formatted(expect(replacement, str), function, replacement_format)
+
+
+def _replace_all_matches(
+    target: Value,
+    pattern: Pattern,
+    replacement: Value,
+    function: Callable[[str], Value] | None = None,
+    replacement_format: Value = "%s",
+) -> dict[str, Value]:
+    return {
+        key: _replace_match(value, pattern, replacement, function, replacement_format)
+        for key, value in expect(target, dict).items()
+    }
+
+
+def _formatted(
+    text: str, function: Callable[[str], Value] | None, template: Value
+) -> str:
+    if function is None:
+        return text
+    return str(expect(template, str).replace("%s", expect(function(text), str), 1))
+
+
+def _append(target: Value, value: Value = _OMITTED, values: Value = _OMITTED) -> Value:
+    if isinstance(target, dict):
+        raise EvaluationError("cannot append to a map")
+    if not isinstance(target, list):
+        target = [] if target is None else [target]
+    return [
+        *target,
+        *(() if value is _OMITTED else [value]),
+        *(() if values is _OMITTED else expect(values, list)),
+    ]
 
 
 def _truncate_all(
@@ -137,6 +186,7 @@ def _merge_maps(target: Value, source: Value, strategy: str) -> Value:
 
 _EDITORS: Final[Mapping[str, Callable[..., Value]]] = {
     "set": lambda target, value: value,  # noqa: ARG005  # OTTL defines the arguments
+    "append": _append,
     "delete_key": lambda target, key: _keep(target, expect(key, str).__ne__),
     "delete_matching_keys": lambda target, pattern: _keep(
         target, lambda key: not pattern.search(key.encode())
@@ -147,7 +197,9 @@ _EDITORS: Final[Mapping[str, Callable[..., Value]]] = {
     ),
     "limit": _limit,
     "merge_maps": _merge_maps,
+    "replace_all_matches": _replace_all_matches,
     "replace_all_patterns": _replace_all_patterns,
+    "replace_match": _replace_match,
     "replace_pattern": _replace_pattern,
     "truncate_all": _truncate_all,
 }

@@ -8,6 +8,7 @@ from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.patterns import compile_pattern
 from zerostate.stack.pipelines.ottl.contexts import Context, Item, resolve_path
 from zerostate.stack.pipelines.ottl.converters import CONVERTERS
+from zerostate.stack.pipelines.ottl.globs import compile_glob
 from zerostate.stack.pipelines.ottl.syntax import COMPARISONS, Node
 from zerostate.stack.pipelines.ottl.values import (
     EvaluationError,
@@ -104,12 +105,12 @@ class Compiler:
         if name == "pattern":
             if not isinstance(value, str):
                 raise node.error(f"{call.name}(): expected a pattern in double quotes")
+            is_glob = call.name in {"replace_match", "replace_all_matches"}
             try:
-                pattern = compile_pattern(value)
+                pattern = compile_glob(value) if is_glob else compile_pattern(value)
             except ValueError as error:
-                raise call.error(
-                    f"{call.name}(): Invalid regular expression: {error}"
-                ) from error
+                kind = "glob pattern" if is_glob else "regular expression"
+                raise call.error(f"{call.name}(): Invalid {kind}: {error}") from error
             return lambda _: pattern
         if name == "function":
             if node.kind != "path" or node.name not in CONVERTERS:

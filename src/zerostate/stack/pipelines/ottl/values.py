@@ -61,6 +61,13 @@ def as_text(value: Value) -> str | None:
     return _json(value)
 
 
+def as_string(value: Value) -> str:
+    """Return the string form of a stored value: empty for nil, and Base64 for bytes."""
+    if isinstance(value, bytes):
+        return base64.b64encode(value).decode()
+    return as_text(value) or ""
+
+
 def _json(value: Value) -> str:
     match value:
         case ValueMap() | dict():
@@ -70,7 +77,7 @@ def _json(value: Value) -> str:
         case tuple() | list():
             return f"[{','.join(map(_json, value))}]"
         case bytes():
-            return _json(base64.b64encode(value).decode())
+            return _json(as_string(value))
         case float() if (
             not value or _PLAIN_NOTATION[0] <= abs(value) < _PLAIN_NOTATION[1]
         ):

@@ -194,7 +194,11 @@ class Filter:
     def _filter(self, batch: Batch) -> tuple[Numbers, Batch | None]:
         is_match = np.zeros(len(batch), bool)
         for condition in self._conditions[batch.signal]:
-            is_match |= condition(batch)
+            if not isinstance(condition, RowCondition):
+                is_match |= condition(batch)
+            elif not is_match.all():
+                # An earlier condition may guard this one against items that it fails on.
+                is_match[~is_match] = condition(batch.where(~is_match))
         if is_match.all():
             return is_match, None
         kept = batch.where(~is_match)

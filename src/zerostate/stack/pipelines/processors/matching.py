@@ -11,6 +11,7 @@ from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.pipelines.log_batch import Batch, LogBatch
+from zerostate.stack.pipelines.ottl.values import as_string
 from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
@@ -132,7 +133,7 @@ class SpanMatcher:
     def _log_predicates(self, settings: MatchSettings) -> Iterator[_Predicate]:
         if settings.log_bodies:
             is_listed = self._is_one_of(settings.log_bodies)
-            yield _body, lambda body: isinstance(body, str) and is_listed(body)
+            yield _body, lambda body: is_listed(as_string(body))
         if settings.log_severity_texts:
             yield _severity_text, self._is_one_of(settings.log_severity_texts)
         if settings.log_severity_number:
@@ -157,6 +158,8 @@ class SpanMatcher:
 
 
 def _text(value: object) -> str:
+    if isinstance(value, float):
+        return np.format_float_positional(value, trim="-")
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 

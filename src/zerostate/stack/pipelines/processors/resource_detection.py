@@ -3,10 +3,12 @@
 import asyncio
 import os
 import platform
+import re
 import socket
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final, Literal, final
 from urllib.parse import unquote_plus
@@ -20,6 +22,7 @@ from zerostate.stack.pipelines.log_batch import Batch, decode_batch
 from zerostate.stack.pipelines.unsupported import USE_A_COLLECTOR
 
 _ENABLED_BY_DEFAULT: Final = ("host.name", "os.type")
+_WILDCARDS: Final = {"*": ".*", "?": "."}
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "i686": "x86"}
 
 
@@ -45,7 +48,7 @@ class SystemSettings:
 
 @dataclass(frozen=True, slots=True)
 class KeyPatterns:
-    """Keys to keep and to omit, in which ``*`` matches any text."""
+    """Keys to keep and to omit, in which ``*`` matches any text and ``?`` one character."""
 
     included: tuple[str, ...] = ()
     excluded: tuple[str, ...] = ()
@@ -139,7 +142,9 @@ def _env(settings: EnvSettings) -> dict[str, str]:
 
 def _matches(key: str, patterns: tuple[str, ...]) -> bool:
     return any(
-        full_match(".*".join(map(escape, pattern.split("*"))), key)
+        full_match(
+            "".join(_WILDCARDS.get(char) or escape(char) for char in pattern), key
+        )
         for pattern in patterns
     )
 
@@ -185,7 +190,18 @@ def _os_description() -> str:
     return f"{release['NAME']} {version} ({' '.join(os.uname())})"
 
 
+def _cpu_info(name: str) -> str:
+    """Return a field of the first CPU, or an empty string outside Linux."""
+    match = re.search(rf"^{name}\s*: (.*)", _read("/proc/cpuinfo"), re.MULTILINE)
+    return match[1] if match else ""
+
+
 _SYSTEM_ATTRIBUTES: Final[Mapping[str, Callable[[], str]]] = {
+    "host.cpu.family": partial(_cpu_info, "cpu family"),
+    "host.cpu.model.id": partial(_cpu_info, "model"),
+    "host.cpu.model.name": partial(_cpu_info, "model name"),
+    "host.cpu.stepping": partial(_cpu_info, "stepping"),
+    "host.cpu.vendor.id": partial(_cpu_info, "vendor_id"),
     "host.arch": lambda: _ARCHITECTURES.get(platform.machine(), platform.machine()),
     "host.id": lambda: _read("/etc/machine-id") or _read("/var/lib/dbus/machine-id"),
     "os.description": _os_description,

@@ -44,6 +44,7 @@ class StatementGroup:
     conditions: tuple[str, ...] = ()
     context: Context | None = None
     error_mode: ErrorMode | None = None
+    shared_cache: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +111,14 @@ class Transform:
         if not self._programs[batch.signal]:
             return batch
         request = parse_request(batch.encode(), batch.signal)
+        caches: dict[Context, object] = {}
         for program in self._programs[batch.signal]:
             for item in items_of(request, batch.signal, program.context):
+                if program.shares_cache:
+                    item.decoded["cache"] = caches.get(program.context, {})
                 program.run(item)
+                if program.shares_cache:
+                    caches[program.context] = item.decoded["cache"]
         return decode_batch(request.SerializeToString(), batch.signal)[0]
 
 
@@ -125,6 +131,7 @@ class _Program:
     ) -> None:
         self._name = name
         self._mode: Final = group.error_mode or mode
+        self.shares_cache: Final = group.shared_cache
         self._reported: set[str] = set()
         statements, conditions = {}, {}
         for text in group.statements:
