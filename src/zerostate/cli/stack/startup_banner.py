@@ -29,6 +29,7 @@ _AUTH_LABELS: Final[Mapping[Protection, str]] = {
     "token": "write token",
     "certificate": "client certificate",
     "bearertokenauth": "bearertokenauth token",
+    "basicauth": "basicauth password",
 }
 
 
@@ -143,10 +144,13 @@ def _receiver_variables(port: Port, token: str) -> Iterator[str]:
     if port.protection in {"token", "bearertokenauth"}:
         value = token if port.protection == "token" else PLACEHOLDER
         yield f"OTEL_EXPORTER_OTLP_HEADERS=Authorization=Bearer%20{value}"
+    elif port.protection == "basicauth":
+        yield "OTEL_EXPORTER_OTLP_HEADERS=Authorization=Basic%20CREDENTIALS"
     if port.tls is None:
         return
-    if _is_self_signed(port.tls.cert_file):
-        path = shlex.quote(str(port.tls.cert_file.absolute()))
+    certificate = port.tls.cert_file
+    if isinstance(certificate, Path) and _is_self_signed(certificate):
+        path = shlex.quote(str(certificate.absolute()))
         yield f"OTEL_EXPORTER_OTLP_CERTIFICATE={path}"
     if port.tls.client_ca_file is not None:
         yield "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE=CERTIFICATE"

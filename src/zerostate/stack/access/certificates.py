@@ -1,14 +1,19 @@
 """TLS certificates with automatic reloading."""
 
 import logging
+import os
 import ssl
+import tempfile
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
 from zerostate.stack.access.file_watcher import FileWatcher
-from zerostate.stack.access.tls_files import TlsFiles
+from zerostate.stack.access.tls_files import InlinePem, TlsFiles
 
 _VERSIONS: Final = {
     "1.2": ssl.TLSVersion.TLSv1_2,
@@ -77,10 +82,12 @@ def _context(files: TlsFiles) -> ssl.SSLContext:
             raise ConfigError(f"{path}: cannot be read ({error.strerror})") from error
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = _VERSIONS[files.min_version]
+    context.maximum_version = _VERSIONS[files.max_version]
+    if files.ciphers:
+        context.set_ciphers(files.ciphers)
     context.set_alpn_protocols(["http/1.1"])
     try:
-        # The empty password stops OpenSSL from prompting on the terminal.
-        context.load_cert_chain(files.cert_file, files.key_file, password="")
+        load_key_pair(context, files.cert_file, files.key_file)
     except (ssl.SSLError, ValueError) as error:
         raise ConfigError(
             f"{files.cert_file}, {files.key_file}: expected a PEM certificate and its "
@@ -95,6 +102,30 @@ def _context(files: TlsFiles) -> ssl.SSLContext:
             ) from error
         context.verify_mode = ssl.CERT_REQUIRED
     return context
+
+
+def load_key_pair(
+    context: ssl.SSLContext, cert: Path | InlinePem, key: Path | InlinePem
+) -> None:
+    """Load a certificate chain and its key, or raise `ssl.SSLError`."""
+    with _as_file(cert) as cert_path, _as_file(key) as key_path:
+        # The empty password stops OpenSSL from prompting on the terminal.
+        context.load_cert_chain(cert_path, key_path, password="")
+
+
+@contextmanager
+def _as_file(source: Path | InlinePem) -> Iterator[Path]:
+    """Yield a path, as the ssl module cannot load keys from memory."""
+    if isinstance(source, Path):
+        yield source
+    elif hasattr(os, "memfd_create"):
+        with os.fdopen(os.memfd_create(source.name), "wb", 0) as memory:
+            memory.write(source.read_bytes())
+            yield Path(f"/proc/self/fd/{memory.fileno()}")
+    else:
+        with tempfile.NamedTemporaryFile(buffering=0) as private:
+            private.write(source.read_bytes())
+            yield Path(private.name)
 
 
 def _reason(error: Exception) -> str:

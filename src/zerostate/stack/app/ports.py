@@ -13,8 +13,10 @@ from zerostate.stack.collector.otlp_http import PREFLIGHT_MAX_AGE_S
 from zerostate.stack.config.settings import PORT_OPTIONS, StackConfig, default_data_dir
 from zerostate.stack.pipelines import Configuration, read_configuration, refuse_loops
 from zerostate.stack.pipelines.components import Component
+from zerostate.stack.pipelines.extensions.basic_auth import BasicAuthSettings
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokenSettings
 from zerostate.stack.pipelines.extensions.health_check import HealthCheckSettings
+from zerostate.stack.pipelines.extensions.htpasswd import HtpasswdSettings
 from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings
 from zerostate.stack.pipelines.receivers.otlp import (
     CorsSettings,
@@ -48,7 +50,10 @@ class ReceiverPort(Port):
 
     cors: CorsSettings = field(default_factory=CorsSettings)
 
-    authenticator: BearerTokenSettings | None = None
+    authenticator: BearerTokenSettings | HtpasswdSettings | None = None
+
+    includes_metadata: bool = False
+    """Whether processors may read the request headers."""
 
     http: HttpServerSettings | None = field(default=None, compare=False)
     """The settings of an HTTP port, which are `ZipkinSettings` if it serves only Zipkin."""
@@ -123,7 +128,13 @@ def receiver_ports(
     # If one port uses TLS, all of them do.
     shared = next((port.tls for port in ports if port.tls), None)
     if shared is not None:
-        shared = replace(shared, client_ca_file=None, min_version="1.2")
+        shared = replace(
+            shared,
+            client_ca_file=None,
+            min_version="1.2",
+            max_version="1.3",
+            ciphers="",
+        )
         ports = [replace(port, tls=port.tls or shared) for port in ports]
     _check_duplicates(ports)
     return tuple(ports)
@@ -218,22 +229,23 @@ def _port(
         )
     cors = cors or CorsSettings(config.cors_origins, ("*",), PREFLIGHT_MAX_AGE_S)
     tls = server.tls.files() if server.tls else config.tls
-    authenticator = None
+    authenticator, protection = None, _protection(config, host, tls)
     if server.auth:
         authenticator = _authenticator(server.auth.authenticator, key, extensions)
+        is_basic = isinstance(authenticator, HtpasswdSettings)
+        protection = "basicauth" if is_basic else "bearertokenauth"
     return ReceiverPort(
         purpose=_PURPOSES[protocol],
         option=option,
         host=host,
         number=number,
         tls=tls,
-        protection=(
-            "bearertokenauth" if authenticator else _protection(config, host, tls)
-        ),
+        protection=protection,
         protocol=protocol,
         receiver=name,
         cors=cors,
         authenticator=authenticator,
+        includes_metadata=server.include_metadata,
         http=http,
     )
 
@@ -248,14 +260,16 @@ def _protection(config: StackConfig, host: str, tls: TlsFiles | None) -> Protect
 
 def _authenticator(
     name: str, key: str, extensions: Mapping[str, Component]
-) -> BearerTokenSettings:
-    extension = extensions.get(name)
-    if extension is None or not isinstance(extension.settings, BearerTokenSettings):
+) -> BearerTokenSettings | HtpasswdSettings:
+    settings = extensions[name].settings if name in extensions else None
+    if isinstance(settings, BasicAuthSettings):
+        settings = settings.htpasswd
+    if not isinstance(settings, BearerTokenSettings | HtpasswdSettings):
         raise ConfigError(
             f"{key}.auth: {name} is not an authenticator in service.extensions; "
-            "supported: bearertokenauth"
+            "supported: bearertokenauth, basicauth with htpasswd"
         )
-    return extension.settings
+    return settings
 
 
 def _check_duplicates(ports: list[ReceiverPort]) -> None:

@@ -4,9 +4,11 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, final
 
-from starlette.types import ASGIApp
+from starlette.datastructures import Headers
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zerostate.stack.access.certificates import Certificates
+from zerostate.stack.access.client_info import set_client
 from zerostate.stack.access.ingest_auth import Authenticator, TokenAuthenticator
 from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.app.ports import ReceiverPort
@@ -20,6 +22,10 @@ from zerostate.stack.collector.http_body import BodyLimits
 from zerostate.stack.collector.otlp_grpc import MAX_MESSAGE_BYTES
 from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokenAuthenticator
+from zerostate.stack.pipelines.extensions.htpasswd import (
+    HtpasswdAuthenticator,
+    HtpasswdSettings,
+)
 from zerostate.stack.pipelines.headers import validate_headers
 from zerostate.stack.pipelines.receivers.otlp import HttpSettings
 from zerostate.stack.pipelines.receivers.zipkin import ZipkinSettings
@@ -80,6 +86,7 @@ class Receivers:
             parses_zipkin_tags=isinstance(http, ZipkinSettings)
             and http.parse_string_tags,
         )
+        app = _with_client_info(app, includes_metadata=port.includes_metadata)
         aliases = http.aliases if isinstance(http, HttpSettings) else {}
         return with_http_options(app, aliases, validate_headers(http.response_headers))
 
@@ -102,6 +109,7 @@ class Receivers:
             max_connections=self._max_connections,
             max_message_bytes=port.max_bytes or MAX_MESSAGE_BYTES,
             gate=self._gate(port),
+            includes_metadata=port.includes_metadata,
         )
         self._grpc_receivers.append(receiver)
         await receiver.start(
@@ -127,6 +135,17 @@ class Receivers:
         )
 
     def _gate(self, port: ReceiverPort) -> Authenticator | None:
+        if isinstance(port.authenticator, HtpasswdSettings):
+            return HtpasswdAuthenticator(port.authenticator)
         if port.authenticator is not None:
             return BearerTokenAuthenticator(port.authenticator)
         return TokenAuthenticator(self._tokens) if port.protection == "token" else None
+
+
+def _with_client_info(app: ASGIApp, *, includes_metadata: bool) -> ASGIApp:
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        headers = Headers(scope=scope).items() if includes_metadata else ()
+        set_client((scope.get("client") or [""])[0], headers)
+        await app(scope, receive, send)
+
+    return serve

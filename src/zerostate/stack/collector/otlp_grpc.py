@@ -7,6 +7,7 @@ path.
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, final
+from urllib.parse import unquote
 
 import grpc.aio  # type: ignore[import-untyped]  # grpcio ships no types
 from google.protobuf.any_pb2 import Any as AnyMessage
@@ -20,6 +21,7 @@ from google.rpc.status_pb2 import (  # type: ignore[import-untyped]  # no py.typ
 
 from zerostate.errors import OtlpDecodeError, PortInUseError, StoreUnavailableError
 from zerostate.stack.access.certificates import Certificates
+from zerostate.stack.access.client_info import set_client
 from zerostate.stack.access.ingest_auth import Authenticator
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.memory_budget import BusyError
@@ -76,6 +78,7 @@ class GrpcReceiver:
         max_connections: int | None = None,
         max_message_bytes: int = MAX_MESSAGE_BYTES,
         gate: Authenticator | None = None,
+        includes_metadata: bool = False,
     ) -> None:
         """Create the server. Requires a running event loop.
 
@@ -87,6 +90,7 @@ class GrpcReceiver:
             max_connections: Maximum connections, or None for no limit.
             max_message_bytes: Maximum decompressed message size.
             gate: Authenticates clients. None disables authentication.
+            includes_metadata: Whether processors may read a call's metadata.
         """
         self._ingest = ingest
         self._others = others or OtherSignals(ingest)
@@ -94,6 +98,7 @@ class GrpcReceiver:
         self._calls = 0
         self._max_calls = max_calls
         self._gate = gate
+        self._includes_metadata = includes_metadata
         self._server = grpc.aio.server(
             options=_options(max_connections, max_message_bytes)
         )
@@ -170,7 +175,11 @@ class GrpcReceiver:
 
     async def _export(self, context: Any, accept: _Accept) -> bytes:  # noqa: ANN401 - grpcio is untyped
         ledger = self._ingest.ledger
-        if denial := self._gate and self._gate.deny(_headers(context)):
+        # A peer has the form ipv4:127.0.0.1:80 or ipv6:%5B::1%5D:80.
+        address = unquote(context.peer()).partition(":")[2].rpartition(":")[0]
+        metadata = _metadata(context) if self._includes_metadata else ()
+        set_client(address.strip("[]"), metadata)
+        if denial := self._gate and self._gate.deny(dict(_metadata(context))):
             ledger.refuse("unauthorized")
             self._ingest.auth_failures.record(context.peer(), denial.message)
             await _abort(context, _STATUSES[denial.rpc_code], denial.message)
@@ -205,9 +214,9 @@ class GrpcReceiver:
         return bytes(body)
 
 
-def _headers(context: Any) -> dict[str, str]:  # noqa: ANN401 - grpcio is untyped
+def _metadata(context: Any) -> list[tuple[str, str]]:  # noqa: ANN401 - grpcio is untyped
     metadata = context.invocation_metadata() or ()
-    return {name: value for name, value in metadata if isinstance(value, str)}
+    return [(name, value) for name, value in metadata if isinstance(value, str)]
 
 
 def _credentials(certificates: Certificates) -> Any:  # noqa: ANN401 - grpcio is untyped

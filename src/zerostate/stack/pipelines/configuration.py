@@ -162,20 +162,21 @@ class _ConfigParser:
             problem = "service: no traces pipeline is defined"
             for name in service.keys() - _SERVICE_KEYS:
                 problem += did_you_mean(name, _SERVICE_KEYS)
-            self._report(top["service"], problem)
+            self._report(top["service"], "; ".join([problem, *self._warnings]))
         self._problems += mixed_file_errors(pipelines, log_pipelines)
+        unset = [
+            f"environment variable {name} is not set; using an empty string"
+            for name in sorted(self._references.unset)
+        ]
         if self._problems:
-            raise ConfigError(*self._problems)
+            raise ConfigError(*self._problems, *unset)
         if not any(_stores(pipe.exporters) for pipe in pipelines):
             self._warnings.append(
                 "no traces pipeline uses the zerostate exporter, so traces will not "
                 "be searchable on this server"
             )
         warnings = (
-            *(
-                f"environment variable {name} is not set; using an empty string"
-                for name in sorted(self._references.unset)
-            ),
+            *unset,
             *self._warnings,
             *self._settings.warnings,
             *self._unused(service),
@@ -396,14 +397,15 @@ class _ConfigParser:
     ) -> ResolvedAuth | None:
         for extension in self._extensions:
             settings = extension.settings
-            if extension.id == name and isinstance(
-                settings, BearerTokenSettings | BasicAuthSettings
+            if extension.id == name and (
+                isinstance(settings, BearerTokenSettings)
+                or (isinstance(settings, BasicAuthSettings) and settings.client_auth)
             ):
                 return ResolvedAuth(name, settings)
         self._report(
             reference,
             f"exporters.{exporter}.auth: {name} is not an authenticator in "
-            "service.extensions; supported: basicauth, bearertokenauth",
+            "service.extensions; supported: basicauth with client_auth, bearertokenauth",
         )
         return None
 

@@ -13,11 +13,11 @@ from zerostate.stack.pipelines.exporters.otlp_grpc import OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import OtlpHttpSettings
 from zerostate.stack.pipelines.exporters.sending import BatchSettings, QueueSettings
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings
-from zerostate.stack.pipelines.extensions.basic_auth import BasicAuthSettings
+from zerostate.stack.pipelines.extensions.basic_auth import ClientAuth
 from zerostate.stack.pipelines.extensions.bearer_token import BearerTokenSettings
 from zerostate.stack.pipelines.extensions.file_storage import FileStorageSettings
 from zerostate.stack.pipelines.extensions.health_check import HealthCheckSettings
-from zerostate.stack.pipelines.processors.attributes import Action
+from zerostate.stack.pipelines.extensions.htpasswd import HtpasswdSettings
 from zerostate.stack.pipelines.processors.filter import FilterSettings, LogProperties
 from zerostate.stack.pipelines.processors.matching import MatchSettings
 from zerostate.stack.pipelines.processors.memory_limiter import MemoryLimiterSettings
@@ -54,9 +54,10 @@ def _rejected(
 _CONNECTIONS: Final = "the stack manages its connections itself"
 _OTHER_SIGNAL: Final = "it applies to a signal that this component does not process"
 
-_TLS: Final = _rejected(
-    "cipher_suites curve_preferences include_insecure_cipher_suites tpm"
-) | _rejected("cert_pem key_pem", "use cert_file and key_file")
+_TLS: Final = _rejected("curve_preferences tpm") | _harmless(
+    "include_insecure_cipher_suites",
+    "cipher_suites accepts any suite with AES or ChaCha20",
+)
 
 _HTTP_SERVER: Final = (
     _harmless("dialer keepalive", _CONNECTIONS)
@@ -70,13 +71,14 @@ _EXPORTER: Final = (
     | _rejected("dialer_middleware middlewares")
 )
 
+_SECRET_PROVIDER: Final = _rejected("secret_provider", "read the secret from a file")
 _PATTERN_CACHE: Final = _harmless("regexp", "matches are not cached")
 _COMPRESSION_LEVEL: Final = _harmless("compression_params", "the level is fixed")
 
 OTHER_SETTINGS: Final[Mapping[type, _Settings]] = {
-    Action: _rejected("from_context"),
     AuthSettings: _rejected("request_params", "send the credentials in a header"),
-    BasicAuthSettings: _rejected("htpasswd", "protect receivers with bearertokenauth"),
+    ClientAuth: _SECRET_PROVIDER,
+    HtpasswdSettings: _SECRET_PROVIDER,
     BatchSettings: _harmless("partition", "requests carry no client metadata"),
     BearerTokenSettings: _harmless(
         "retry_on_failure wait_for_token_file", "the file must exist at startup"
@@ -86,9 +88,7 @@ OTHER_SETTINGS: Final[Mapping[type, _Settings]] = {
     CorsSettings: _harmless("exposed_headers", "the exposed headers are fixed"),
     DebugSettings: _harmless("sending_queue", "output is written synchronously")
     | _harmless("output_paths", "output goes to stderr or stdout"),
-    FileSettings: _COMPRESSION_LEVEL
-    | _rejected("encoding group_by")
-    | _rejected("directory_permissions", "create the directory beforehand"),
+    FileSettings: _COMPRESSION_LEVEL | _rejected("encoding group_by"),
     FileStorageSettings: _harmless(
         "max_size", "sending_queue.queue_size limits a queue"
     ),
@@ -149,8 +149,7 @@ OTHER_SETTINGS: Final[Mapping[type, _Settings]] = {
     | _harmless(
         "ca_file ca_pem include_system_ca_certs_pool",
         "clients are verified only with client_ca_file",
-    )
-    | _rejected("max_version"),
+    ),
     TransformSettings: _harmless("metric_statements profile_statements", _OTHER_SIGNAL)
     | _rejected("flatten flatten_data"),
     ZipkinSettings: _HTTP_SERVER,

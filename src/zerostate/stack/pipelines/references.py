@@ -1,4 +1,4 @@
-"""Expansion of ``${env:NAME}`` and ``${file:PATH}`` in configuration values."""
+"""Expansion of ``${env:NAME}``, ``${file:PATH}`` and ``${yaml:TEXT}`` in configuration values."""
 
 import re
 from collections.abc import Mapping
@@ -8,7 +8,13 @@ from typing import Final, final
 from zerostate._base.settings_file import read_text
 from zerostate.errors import ConfigError
 
-_REFERENCE: Final = re.compile(r"\$\$|\$\{([^}]*)\}")
+MAX_REFERENCES: Final = 1000
+"""Maximum number of references in one value, including indirect ones, as in the Collector."""
+
+MAX_DEPTH: Final = 32
+"""Maximum length of a chain of variables and files that refer to each other."""
+
+_TOKEN: Final = re.compile(r"(\$\$|\$\{|\})")
 _VARIABLE: Final = re.compile(r"(?:env:)?([A-Za-z_]\w*)(?::-(.*))?", re.DOTALL)
 _PROVIDER: Final = re.compile(r"\$\{(?:env|file|https?|yaml):[^}]*\}")
 
@@ -19,29 +25,48 @@ class ReferenceExpander:
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         self._environ = environ
+        self._count = 0
         self.unset: Final[set[str]] = set()
 
     def expand(self, text: str) -> str:
-        """Return `text` with its references replaced, and ``$$`` as a dollar sign.
+        """Return `text` with its references replaced, innermost first, and ``$$`` as ``$``.
+
+        The value of a variable or file is expanded too if it contains a reference with a
+        provider. Otherwise it is literal, so that a password may contain ``$$`` or ``${``.
 
         Raises:
-            ValueError: A reference is unsupported, or its file is unreadable.
+            ValueError: A reference is unsupported or circular, or its file is unreadable.
         """
-        return _REFERENCE.sub(self._replacement, text)
+        self._count = 0
+        return self._expand(text, 0)
 
-    def _replacement(self, reference: re.Match[str]) -> str:
-        if reference[1] is None:
-            return "$"
-        value = self._resolve(reference[1])
-        if "${" in reference[1] or _PROVIDER.search(value):
+    def _expand(self, text: str, depth: int) -> str:
+        # The output so far, followed by the text of each unclosed reference.
+        levels: list[list[str]] = [[]]
+        for token in _TOKEN.split(text):
+            if token == "${":  # noqa: S105  # not a password
+                levels.append([])
+            elif token == "}" and levels[1:]:  # noqa: S105  # likewise
+                value = self._value("".join(levels.pop()), depth)
+                levels[-1].append(value)
+            else:
+                levels[-1].append("$" if token == "$$" else token)  # noqa: S105  # likewise
+        return "${".join(map("".join, levels))
+
+    def _value(self, uri: str, depth: int) -> str:
+        self._count += 1
+        if self._count > MAX_REFERENCES or depth > MAX_DEPTH:
             raise ValueError(
-                f"{reference[0][:80]} contains or expands to another reference, which is "
-                "not supported; refer to the variable or file directly"
+                f"more than {MAX_REFERENCES} references or {MAX_DEPTH} levels of them; "
+                "check for a variable or file that refers to itself"
             )
-        return value
+        value = self._resolve(uri)
+        return self._expand(value, depth + 1) if _PROVIDER.search(value) else value
 
     def _resolve(self, uri: str) -> str:
-        if uri.startswith("file:") and "${" not in uri:
+        if uri.startswith("yaml:"):
+            return uri.removeprefix("yaml:")
+        if uri.startswith("file:"):
             try:
                 # Strip the trailing newline that editors and `echo` add.
                 return read_text(Path(uri.removeprefix("file:"))).rstrip("\r\n")
@@ -49,8 +74,10 @@ class ReferenceExpander:
                 raise ValueError(str(error)) from error
         variable = _VARIABLE.fullmatch(uri)
         if variable is None:
+            # The rest may come from a nested reference to a secret.
+            name = uri.partition(":-")[0]
             raise ValueError(
-                f"${{{uri[:80]}}} is not supported; expected ${{env:NAME}}, "
+                f"${{{name[:80]}}} is not supported; expected ${{env:NAME}}, "
                 "${env:NAME:-default} or ${file:PATH}, or $$ for a dollar sign"
             )
         name, default = variable.groups()

@@ -6,9 +6,9 @@ from typing import Literal
 from zerostate._base.loopback import is_loopback
 from zerostate.stack.access.tls_files import TlsFiles
 
-Protection = Literal["none", "token", "certificate", "bearertokenauth"]
-"""The required credential: none, a stack token, a client certificate, or a token of the
-``bearertokenauth`` extension."""
+Protection = Literal["none", "token", "certificate", "bearertokenauth", "basicauth"]
+"""The required credential: none, a stack token, a client certificate, or that of the
+``bearertokenauth`` or ``basicauth`` extension."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -186,8 +186,20 @@ def test_setting_without_effect_is_named_in_a_warning(file, warning) -> None:
         ({"exporters": "debug: {sampling_initial: 1,000}"}, "a comma inside"),
         ({"exporters": "file: {path: '${vault:a}'}"}, "is not supported"),
         ({"exporters": "file: {path: '${env:1A}'}"}, "is not supported"),
-        ({"exporters": "file: {path: '${env:A:-${file:b}}'}"}, "another reference"),
-        ({"exporters": "file: {path: '${A}'}", "A": "${file:b}"}, "another reference"),
+        ({"exporters": "file: {path: '${A}'}", "A": "${env:A}"}, "refers to itself"),
+        ({"exporters": "otlp_http: {endpoint: '${A}'}"}, "variable A is not set"),
+        (
+            {
+                "exporters": "otlp: {endpoint: 'a:1', tls: {cipher_suites: [TLS_AES_128_GCM_SHA256]}}"
+            },
+            "cannot be enforced",
+        ),
+        (
+            {
+                "exporters": "otlp_http: {endpoint: 'https://a', tls: {cipher_suites: [RC4]}}"
+            },
+            "RC4 is not supported",
+        ),
         (
             {"exporters": "file: {path: '${file:missing}'}"},
             "line 5.*missing: cannot be read",

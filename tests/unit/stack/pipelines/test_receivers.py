@@ -67,7 +67,7 @@ def test_connection_settings_are_ignored():
     protocols = read("""
       protocols:
         grpc:
-          include_metadata: true
+          max_concurrent_streams: 8
           keepalive: {server_parameters: {max_connection_age: 60s}}
         http: {idle_timeout: 10s}
     """).protocols

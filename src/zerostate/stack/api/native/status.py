@@ -38,7 +38,7 @@ def status_route(
             "otlpHttp": urls.otlp_http,
             "otlpGrpc": urls.otlp_grpc,
             "sendingNeedsToken": any(
-                port.protection in {"token", "bearertokenauth"}
+                port.protection in {"token", "bearertokenauth", "basicauth"}
                 for port in urls.ports
                 if port.option != PORT_OPTIONS["ui_port"]
             ),

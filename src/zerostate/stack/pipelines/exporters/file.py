@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Annotated, BinaryIO, Final, Literal, final
 
 from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.pipelines.exporters.encoding import COMPRESSORS, json_request
+from zerostate.stack.pipelines.extensions.file_storage import directory_mode
 from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.settings import Duration, NoEffect
 from zerostate.stack.pipelines.stats import ExporterStats
@@ -54,6 +56,10 @@ class FileSettings:
     flush_interval: Annotated[
         Duration, NoEffect("each request is flushed before it is acknowledged")
     ] = _FLUSH_INTERVAL
+    directory_permissions: str = ""
+
+    def __post_init__(self) -> None:
+        directory_mode(self.directory_permissions)
 
 
 @final
@@ -74,7 +80,8 @@ class FileExporter:
         self._lock = asyncio.Lock()
         try:
             if settings.create_directory:
-                self._path.parent.mkdir(parents=True, exist_ok=True)
+                mode = directory_mode(settings.directory_permissions or "755")
+                self._path.parent.mkdir(mode, parents=True, exist_ok=True)
             self._file = self._open(truncate=not (settings.append or settings.rotation))
         except OSError as error:
             problem = (
@@ -118,13 +125,16 @@ class FileExporter:
             if self._is_framed
             else data + b"\n"
         )
-        size = self._file.tell()
+        size = os.fstat(self._file.fileno()).st_size
         rotation = self._settings.rotation
         if rotation and size and size + len(data) > rotation.max_bytes:
             self._rotate(rotation)
             size = 0
         try:
-            self._file.write(data)
+            # On a nearly full disk, a write stores only some of the bytes.
+            remaining = memoryview(data)
+            while remaining:
+                remaining = remaining[self._file.write(remaining) :]
             os.fdatasync(self._file.fileno())
         except OSError:
             # A partial request would make the rest of the file unreadable.
@@ -140,9 +150,11 @@ class FileExporter:
     def _rotate(self, rotation: RotationSettings) -> None:
         now = datetime.now(None if rotation.localtime else UTC)
         stamp = now.strftime("%Y-%m-%dT%H-%M-%S.") + f"{now.microsecond // 1000:03}"
-        self._file.close()
-        self._path.rename(self._path.with_stem(f"{self._path.stem}-{stamp}"))
-        self._file = self._open(truncate=False)
+        # The file may have been moved or deleted. After any error, it must still be open.
+        with suppress(FileNotFoundError):
+            self._path.rename(self._path.with_stem(f"{self._path.stem}-{stamp}"))
+        previous, self._file = self._file, self._open(truncate=False)
+        previous.close()
         backups = sorted(self._backup_files(), reverse=True)
         if rotation.max_backups:
             for backup in backups[rotation.max_backups :]:

@@ -81,6 +81,10 @@ class OtlpGrpcSettings:
             raise ValueError(
                 "tls.max_version: cannot be enforced over gRPC; remove it, or use otlp_http"
             )
+        if self.tls.cipher_suites:
+            raise ValueError(
+                "tls.cipher_suites: cannot be enforced over gRPC; remove it, or use otlp_http"
+            )
         if self.tls.min_version == "1.3":
             raise ValueError(
                 "tls.min_version: 1.3 cannot be enforced over gRPC; remove it, or use "
@@ -132,8 +136,12 @@ class GrpcSender:
         if settings.is_encrypted:
             credentials = grpc.ssl_channel_credentials(
                 tls.root_certificates(),
-                read_file(tls.key_file) if tls.key_file else None,
-                read_file(tls.cert_file) if tls.cert_file else None,
+                read_file(tls.key_file)
+                if tls.key_file
+                else tls.key_pem.encode() or None,
+                read_file(tls.cert_file)
+                if tls.cert_file
+                else tls.cert_pem.encode() or None,
             )
             self._channel = grpc.aio.secure_channel(self._target, credentials, options)
         else:

@@ -2,11 +2,14 @@
 
 import ssl
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, Literal
 
 from zerostate.errors import ConfigError
+from zerostate.stack.access.certificates import load_key_pair
+from zerostate.stack.access.cipher_suites import openssl_ciphers
+from zerostate.stack.access.tls_files import pem_source
 
 TlsVersion = Literal["1.2", "1.3"]
 
@@ -28,6 +31,9 @@ class ClientTlsSettings:
         min_version: Minimum TLS version; never lower than 1.2.
         max_version: Maximum TLS version.
         ca_pem: Trusted CA certificates as text, instead of `ca_file`.
+        cert_pem: The client certificate as text, instead of `cert_file`.
+        key_pem: The private key as text, instead of `key_file`.
+        cipher_suites: IANA names of the suites allowed with TLS 1.2.
     """
 
     insecure: bool = False
@@ -40,9 +46,14 @@ class ClientTlsSettings:
     min_version: Literal["1.0", "1.1", TlsVersion] = "1.2"
     max_version: TlsVersion = "1.3"
     ca_pem: str = ""
+    cert_pem: str = ""
+    key_pem: str = field(default="", repr=False)
+    cipher_suites: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        if bool(self.cert_file) != bool(self.key_file):
+        openssl_ciphers(self.cipher_suites)
+        cert = pem_source("cert", self.cert_file, self.cert_pem)
+        if bool(cert) != bool(pem_source("key", self.key_file, self.key_pem)):
             raise ValueError("tls: cert_file and key_file must be set together")
         if self.ca_file and self.ca_pem:
             raise ValueError("tls: ca_file and ca_pem are both set; remove one")
@@ -55,7 +66,8 @@ class ClientTlsSettings:
 
     def check_encryption(self, *, is_encrypted: bool) -> None:
         """Raise ValueError if certificates are set for an unencrypted connection."""
-        if not is_encrypted and (self.ca_file or self.ca_pem or self.cert_file):
+        certificates = self.ca_file, self.ca_pem, self.cert_file, self.cert_pem
+        if not is_encrypted and any(certificates):
             raise ValueError(
                 "tls: certificates are set, but the connection is not encrypted; use "
                 "an https:// endpoint without tls.insecure, or remove them"
@@ -95,14 +107,19 @@ class ClientTlsSettings:
             )
             if self.include_system_ca_certs_pool:
                 context.load_default_certs()
-            if self.cert_file:
-                context.load_cert_chain(self.cert_file, self.key_file)
+            cert = pem_source("cert", self.cert_file, self.cert_pem)
+            if cert and (key := pem_source("key", self.key_file, self.key_pem)):
+                load_key_pair(context, cert, key)
         except ssl.SSLError as error:
             raise ConfigError(
                 f"tls: invalid certificate or key: {error.reason or error}"
             ) from error
         context.minimum_version = _VERSIONS.get(self.min_version, _VERSIONS["1.2"])
         context.maximum_version = _VERSIONS[self.max_version]
+        if ciphers := openssl_ciphers(self.cipher_suites):
+            context.set_ciphers(ciphers)
+        elif self.cipher_suites:
+            context.minimum_version = _VERSIONS["1.3"]
         if self.insecure_skip_verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

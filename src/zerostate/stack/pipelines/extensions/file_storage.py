@@ -13,6 +13,16 @@ from zerostate.units import NS_PER_S
 _TIMEOUT: Final = Duration(NS_PER_S)
 
 
+def directory_mode(permissions: str) -> int:
+    """Parse ``directory_permissions``, which defaults to 0750, or raise ValueError."""
+    if not re.fullmatch(r"(0?[0-7]{3})?", permissions):
+        raise ValueError(
+            "directory_permissions: expected an octal mode such as 0750, got "
+            f"{permissions[:80]!r}"
+        )
+    return int(permissions or "750", 8)
+
+
 @dataclass(frozen=True, slots=True)
 class FileStorageSettings:
     directory: str = "/var/lib/otelcol/file_storage"
@@ -26,11 +36,7 @@ class FileStorageSettings:
     recreate: Annotated[bool, NoEffect("a damaged queue is never discarded")] = False
 
     def __post_init__(self) -> None:
-        if not re.fullmatch(r"(0?[0-7]{3})?", self.directory_permissions):
-            raise ValueError(
-                "directory_permissions: expected an octal mode such as 0750, got "
-                f"{self.directory_permissions[:80]!r}"
-            )
+        directory_mode(self.directory_permissions)
 
     def prepare(self) -> Path:
         """Return the directory, creating it if the settings allow.
@@ -47,7 +53,7 @@ class FileStorageSettings:
                     f"file_storage: {path} does not exist; create it, or set "
                     "create_directory: true"
                 )
-            path.mkdir(int(self.directory_permissions or "750", 8), parents=True)
+            path.mkdir(directory_mode(self.directory_permissions), parents=True)
         except OSError as error:
             raise ConfigError(
                 f"file_storage: cannot create {path}: {error.strerror}"

@@ -10,12 +10,13 @@ from typing import Final, Literal, final
 
 import numpy as np
 
+from zerostate.stack.access.client_info import current_client
 from zerostate.stack.otlp import AnyValue, Attributes
 from zerostate.stack.otlp.attribute_changes import PipelineSignal, edit_resources
 from zerostate.stack.patterns import Pattern
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch, LogBatch, decode_batch
-from zerostate.stack.pipelines.ottl.values import as_text
+from zerostate.stack.pipelines.ottl.values import as_string
 from zerostate.stack.pipelines.patterns import compile_patterns, matches_any
 from zerostate.stack.pipelines.processors.matching import MatchSettings, SpanMatcher
 
@@ -27,6 +28,7 @@ _MAX_CACHED_KEY_CHARS: Final = 200
 _ACTIONS_BY_SETTING: Final = {
     "value": _VALUE_ACTIONS,
     "from_attribute": _VALUE_ACTIONS,
+    "from_context": _VALUE_ACTIONS,
     "default_value": _VALUE_ACTIONS,
     "pattern": _REMOVING_ACTIONS | {"extract"},
     "converted_type": frozenset({"convert"}),
@@ -44,20 +46,21 @@ class Action:
     default_value: object = None
     pattern: str = ""
     converted_type: Literal["int", "double", "string", ""] = ""
+    from_context: str = ""
 
     def __post_init__(self) -> None:
         if not self.key and not (self.pattern and self.action in _REMOVING_ACTIONS):
             raise ValueError("key is missing")
-        sources = (self.value, self.from_attribute or None, self.default_value)
-        if self.action in _VALUE_ACTIONS and not any(
-            source is not None for source in sources
-        ):
+        sources = ["value"] * (self.value is not None) + [
+            name for name in ("from_attribute", "from_context") if getattr(self, name)
+        ]
+        if self.action in _VALUE_ACTIONS and not sources and self.default_value is None:
             raise ValueError("value, from_attribute or default_value is missing")
         for name, actions in _ACTIONS_BY_SETTING.items():
             if self.action not in actions and getattr(self, name) not in {None, ""}:
                 raise ValueError(f"{name} does not apply to {self.action}; remove it")
-        if self.value is not None and self.from_attribute:
-            raise ValueError("value and from_attribute are both set; remove one")
+        if sources[1:]:
+            raise ValueError(f"{sources[0]} and {sources[1]} are both set; remove one")
         pattern = _pattern(self)
         if self.action == "extract" and not (pattern and pattern.groupindex):
             raise ValueError("pattern: expected a named group such as (?P<name>…)")
@@ -197,9 +200,7 @@ def _apply(
         case "extract":
             value = attributes.get(action.key)
             if pattern and isinstance(value, str) and (parts := pattern.search(value)):
-                attributes |= {
-                    k: v for k, v in parts.groupdict().items() if v is not None
-                }
+                attributes |= {k: v or "" for k, v in parts.groupdict().items()}
         case "convert":
             if action.key in attributes:
                 attributes[action.key] = _convert(
@@ -233,6 +234,8 @@ def _value(action: Action, attributes: dict[str, AnyValue]) -> AnyValue:
     value = action.value
     if value is None and action.from_attribute:
         value = attributes.get(action.from_attribute)
+    if action.from_context:
+        value = current_client().lookup(action.from_context)
     if value is None:
         value = action.default_value
     return value  # type: ignore[return-value]  # parsed from YAML
@@ -256,20 +259,18 @@ def _hash(value: AnyValue) -> AnyValue:
 
 def _convert(value: AnyValue, kind: str) -> AnyValue:
     """Convert `value` to `kind`, or return it unchanged if it cannot be converted."""
-    if kind == "string" and not isinstance(value, bytes):
-        return as_text(value) or ""
+    if kind == "string":
+        return as_string(value)
     if not isinstance(value, str | int | float):
         return value
+    # Python accepts more than Go: surrounding spaces, and the digits of other scripts.
+    if isinstance(value, str) and not (value.isascii() and value == value.strip()):
+        return value
     try:
-        number = float(value)
-        return (
-            int(value)
-            if kind == "int" and isinstance(value, str | int)
-            else _cast_number(kind, number)
-        )
+        if kind == "double":
+            return float(value)
+        number = int(value)
     except (ValueError, OverflowError):
         return value
-
-
-def _cast_number(kind: str, number: float) -> AnyValue:
-    return int(number) if kind == "int" else number
+    is_valid = -(2**63) <= number < 2**63 and "_" not in str(value)
+    return number if is_valid else value

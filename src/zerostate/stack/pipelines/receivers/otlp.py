@@ -1,11 +1,17 @@
 """Settings of the ``otlp`` receiver: endpoints, TLS, authentication and CORS."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Final, Literal
 
-from zerostate.stack.access.tls_files import RELOAD_INTERVAL_S, TlsFiles, TlsVersion
+from zerostate.stack.access.cipher_suites import openssl_ciphers
+from zerostate.stack.access.tls_files import (
+    RELOAD_INTERVAL_S,
+    TlsFiles,
+    TlsVersion,
+    pem_source,
+)
 from zerostate.stack.pipelines.headers import validate_headers
 from zerostate.stack.pipelines.settings import Duration, Ignored, NoEffect
 from zerostate.stack.server.cors import origin_problems
@@ -29,19 +35,38 @@ class TlsSettings:
     client_ca_file_reload: Annotated[
         bool, NoEffect("the file is always reloaded when it changes")
     ] = True
-    min_version: TlsVersion = "1.2"
+    min_version: Literal["1.0", "1.1", TlsVersion] = "1.2"
     reload_interval: Duration | None = None
+    max_version: TlsVersion = "1.3"
+    cert_pem: str = ""
+    key_pem: str = field(default="", repr=False)
+    cipher_suites: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        if not (self.cert_file and self.key_file):
-            raise ValueError("cert_file and key_file are required")
+        if self.min_version > self.max_version:
+            raise ValueError("min_version is higher than max_version")
+        self.files()
+
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        if self.min_version < "1.2":
+            yield "min_version", "versions below 1.2 are never negotiated"
 
     def files(self) -> TlsFiles:
+        cert = pem_source("cert", self.cert_file, self.cert_pem)
+        key = pem_source("key", self.key_file, self.key_pem)
+        if not (cert and key):
+            raise ValueError(
+                "cert_file and key_file are required, or cert_pem and key_pem"
+            )
+        ciphers = openssl_ciphers(self.cipher_suites)
+        needs_13 = self.min_version == "1.3" or (self.cipher_suites and not ciphers)
         return TlsFiles(
-            cert_file=Path(self.cert_file),
-            key_file=Path(self.key_file),
+            cert_file=cert,
+            key_file=key,
+            ciphers=ciphers,
+            max_version=self.max_version,
             client_ca_file=Path(self.client_ca_file) if self.client_ca_file else None,
-            min_version=self.min_version,
+            min_version="1.3" if needs_13 else "1.2",
             reload_interval_s=(
                 self.reload_interval / NS_PER_S
                 if self.reload_interval
@@ -73,7 +98,7 @@ class GrpcSettings:
     tls: TlsSettings | None = None
     auth: AuthSettings | None = None
     max_recv_msg_size_mib: int = 4
-    include_metadata: Ignored | None = None
+    include_metadata: bool = False
     keepalive: Ignored | None = None
     max_concurrent_streams: Ignored | None = None
     read_buffer_size: Ignored | None = None
@@ -81,7 +106,12 @@ class GrpcSettings:
 
     def __post_init__(self) -> None:
         parse_endpoint(self.endpoint)
-        if self.tls and self.tls.min_version != "1.2":
+        if self.tls and (self.tls.cipher_suites or self.tls.max_version != "1.3"):
+            raise ValueError(
+                "tls: cipher_suites and max_version cannot be enforced over gRPC; remove "
+                "them, or use http"
+            )
+        if self.tls and self.tls.min_version == "1.3":
             raise ValueError(
                 "tls.min_version: gRPC supports only 1.2 as the minimum version; "
                 "clients can still negotiate 1.3"
@@ -106,7 +136,7 @@ class HttpServerSettings:
     auth: AuthSettings | None = None
     cors: CorsSettings | None = None
     max_request_body_size: int = 20 * _MIB
-    include_metadata: Ignored | None = None
+    include_metadata: bool = False
     idle_timeout: Ignored | None = None
     keep_alives_enabled: Ignored | None = None
     read_header_timeout: Ignored | None = None

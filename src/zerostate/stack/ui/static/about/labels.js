@@ -64,7 +64,7 @@ import { number, plural } from "../base/format.js";
  * @property {number} number
  * @property {boolean} exposed Whether the port is reachable from other hosts.
  * @property {boolean} encrypted
- * @property {"none" | "token" | "certificate" | "bearertokenauth"} protection Required authentication.
+ * @property {"none" | "token" | "certificate" | "bearertokenauth" | "basicauth"} protection Required authentication.
  *
  * @typedef {object} Loss
  * @property {number} count
@@ -132,6 +132,7 @@ const AUTH_LABELS = {
   token: "token authentication",
   certificate: "client certificate",
   bearertokenauth: "bearertokenauth token",
+  basicauth: "basicauth password",
 };
 
 /**
