@@ -10,7 +10,7 @@ import secrets
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -179,8 +179,12 @@ class Part:
     span: JobSpan | None = None
     number: int = 1
     """Number of the current attempt."""
-    counted_number: int = 0
-    """Number of the last attempt whose price is already included in the cost."""
+    counted: Container[str] = ()
+    """Ids of the tasks whose price is already included in the cost."""
+    committed: int = 0
+    """Amount that an earlier run reserved for the current attempt."""
+    on_reserve: Callable[[str, int], None] = field(default=lambda _id, _amount: None)
+    """Called with the task id and the reserved amount before each submission."""
     on_retry: Callable[[Attempt], None] = field(default=lambda _attempt: None)
     is_stopping: bool = False
     """Whether a cancellation arrived too late to stop the current attempt."""
@@ -242,12 +246,16 @@ class JobRunner:
         insufficient = 0
         while True:
             async with self._budget.reserve(
-                part.manifest, attempt=part.number, insufficient=insufficient
+                part.manifest,
+                attempt=part.number,
+                insufficient=insufficient,
+                committed=part.committed,
             ) as amount:
+                part.on_reserve(part.task_id, amount)
                 part.fuel = fuel_within(part.manifest, amount)
                 accepted = self._accepted
                 attempt = await self._attempt(part)
-                if part.number > part.counted_number:
+                if attempt.task_id not in part.counted:
                     self._budget.cost += attempt.price
             if check := parse_optional(SpotCheck, attempt.report.get("spot_check")):
                 self.spot_checks[check.verdict] += 1
@@ -274,8 +282,28 @@ class JobRunner:
                     return attempt
                 retries -= 1
             part.on_retry(attempt)
-            part.number += 1
+            part.number, part.committed = part.number + 1, 0
             self.retried += 1
+
+    async def settle(self, task_id: str) -> int:
+        """Stop a task that is no longer needed; add its final price to the cost and return it."""
+        price = await _retry_while_restarting(lambda: self._stop(task_id))
+        self._budget.cost += price
+        return price
+
+    async def _stop(self, task_id: str) -> int:
+        params = {"task_id": task_id}
+        report: Response = {}
+        # A task that cannot be cancelled must end before it can be abandoned, and
+        # abandoning it may recover a result.
+        for method in ("task_cancel", "task_result", "task_abandon", "task_result"):
+            try:
+                report = await self._call(method, params)
+            except ControlError as exc:
+                if exc.reported.code == "invalid_query":
+                    raise
+                report = exc.data
+        return Attempt(task_id, 0, report, None).price
 
     async def _attempt(self, part: Part) -> Attempt:
         await self._queue_slots.acquire()

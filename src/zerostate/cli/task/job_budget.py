@@ -17,11 +17,7 @@ MAX_SHARES: Final = 64
 """Maximum number of shares: the number of tasks that a node assigns concurrently."""
 
 GROWTH_FACTOR: Final = 4
-"""Growth of the reservation per attempt.
-
-The reservation depends only on the attempt's number, so that a resumed job reserves the
-same amount for a task that is still running.
-"""
+"""Growth of the reservation per attempt."""
 
 
 def fuel_within(manifest: Manifest, amount: int) -> int:
@@ -50,11 +46,13 @@ class Budget:
 
     @asynccontextmanager
     async def reserve(
-        self, manifest: Manifest, *, attempt: int, insufficient: int
+        self, manifest: Manifest, *, attempt: int, insufficient: int, committed: int
     ) -> AsyncIterator[int]:
         """Yield the amount reserved for an attempt, waiting for running tasks if necessary.
 
         `insufficient` is the largest amount with which the input ran out of fuel.
+        `committed` is what an earlier run reserved for this attempt, which may still be
+        running.
 
         Raises:
             PriceError: The remainder is too small, even with no task running.
@@ -62,13 +60,14 @@ class Budget:
         price = manifest.price
         most = price.price(manifest.limits.fuel)
         if self._limit is None:
-            yield most
+            yield max(most, committed)
             return
         least: int = most
         if price.on_failure.out_of_fuel == "none":
             least = min(most, max(price.price(1), insufficient + 1))
         wanted = self._limit // self._shares * GROWTH_FACTOR ** (attempt - 1)
         wanted = min(most, max(wanted, least, GROWTH_FACTOR * insufficient))
+        wanted = max(wanted, committed)
         async with self._reserving:
             while self._reserved and self.cost + self._reserved + wanted > self._limit:
                 self._settled.clear()

@@ -15,7 +15,10 @@ from zerostate.cli.task.job import Attempt, new_job_id
 from zerostate.errors import ConfigError, InputFileError, OutputError
 
 JOURNAL_NAME: Final = ".zerostate-job"
-"""JSON Lines file with a header, the input root, the trace context, and one entry per attempt."""
+"""JSON Lines file with a header, the input root and the trace context.
+
+Each attempt adds its reservation before it is submitted, and its outcome when it ends.
+"""
 
 FILES_SUFFIX: Final = ".files"
 """Suffix of the directory for the files that the module writes for one input."""
@@ -90,7 +93,8 @@ class JobDirectory:
     Entries are not synced to disk, because the node returns the same outcome again.
 
     Attributes:
-        cost: Total price of the attempts in earlier runs.
+        prices: Price of each paid task of earlier runs, by id.
+        unsettled: Label and reservation of the other tasks of earlier runs, by id.
         trace_headers: Context of the first run's span, if there was one.
     """
 
@@ -102,7 +106,8 @@ class JobDirectory:
         self._has_files = False
         self.job_id = ""
         self.trace_headers: Mapping[str, object] | None = None
-        prices: dict[str, int] = {}
+        self.prices: Final[dict[str, int]] = {}
+        reservations: dict[str, tuple[str, int]] = {}
         line = b"\n"
         for line in journal:
             with suppress(TypeError, ValueError):  # a crash may truncate a line
@@ -124,11 +129,27 @@ class JobDirectory:
                         self.trace_headers = headers
                     case {"input_root": str(root)}:
                         self._input_root = root
+                    case {
+                        "task_id": str(task_id),
+                        "label": str(label),
+                        "reserved": int(amount),
+                    }:
+                        _, earlier = reservations.get(task_id, (label, 0))
+                        reservations[task_id] = label, max(earlier, amount)
+                    case {"task_id": str(task_id), "settled": int(price)}:
+                        # The same id is submitted again if the node never had the task.
+                        reservations.pop(task_id, None)
+                        self._add_price(task_id, price)
                     case fields:
                         entry = Entry(**fields)
                         self._latest[entry.label] = entry
-                        prices[entry.task_id] = entry.price
-        self.cost: Final = sum(prices.values())
+                        reservations.pop(entry.task_id, None)
+                        self._add_price(entry.task_id, entry.price)
+        self.unsettled: Final = {
+            task_id: reservation
+            for task_id, reservation in reservations.items()
+            if task_id not in self.prices
+        }
         if not line.endswith(b"\n"):
             journal.write(b"\n")
         if not self.job_id:
@@ -137,6 +158,11 @@ class JobDirectory:
                 {"version": _VERSION, "job_id": self.job_id, "program": fingerprint}
             )
             os.fsync(journal.fileno())
+
+    def _add_price(self, task_id: str, price: int) -> None:
+        # A task whose record has expired on the node is journalled again, as free.
+        if price:
+            self.prices[task_id] = price
 
     def bind(self, inputs: Mapping[str, Path], *, has_files: bool) -> dict[str, Path]:
         """Relabel the result of `label_inputs` relative to the root of earlier runs.
@@ -169,10 +195,7 @@ class JobDirectory:
         # Relative, so that the inputs and outputs can be moved together.
         relative = os.path.relpath(root.resolve(), base)
         if relative != self._input_root:
-            try:
-                self._append({"input_root": relative})
-            except OSError as exc:
-                raise OutputError(f"{self._directory}: {exc.strerror}") from exc
+            self._log({"input_root": relative})
         return dict(inputs)
 
     def latest(self, label: str) -> Entry | None:
@@ -186,7 +209,15 @@ class JobDirectory:
     def record_trace(self, headers: Mapping[str, object] | None) -> None:
         if self.trace_headers is None and headers:
             self.trace_headers = headers
-            self._append({"trace_headers": headers})
+            self._log({"trace_headers": headers})
+
+    def record_reservation(self, label: str, task_id: str, amount: int) -> None:
+        self._log({"task_id": task_id, "label": label, "reserved": amount})
+
+    def record_settlement(self, task_id: str, price: int) -> None:
+        """Record the price of an `unsettled` task whose output is not needed."""
+        self._add_price(task_id, price)
+        self._log({"task_id": task_id, "settled": price})
 
     def record(self, label: str, input_sha256: str, attempt: Attempt) -> None:
         """Save the output of a successful attempt, then append the attempt to the journal.
@@ -215,6 +246,12 @@ class JobDirectory:
         directory = _files_directory(path) if attempt.task.get("files") else None
         copy_archived_output(attempt.task, output=draft, directory=directory)
         return draft.replace(path).stat().st_size
+
+    def _log(self, document: Mapping[str, object]) -> None:
+        try:
+            self._append(document)
+        except OSError as exc:
+            raise OutputError(f"{self._directory}: {exc.strerror}") from exc
 
     def _append(self, document: Mapping[str, object]) -> None:
         self._journal.write(json.dumps(document).encode() + b"\n")

@@ -6,7 +6,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, final
@@ -70,7 +70,7 @@ def run_map(
                 client,
                 retries=retries,
                 budget=budget,
-                cost=directory.cost,
+                cost=sum(directory.prices.values()),
                 inputs=len(inputs),
             )
             limits = {"inputs": len(inputs), "budget": budget}
@@ -128,6 +128,8 @@ class _Job:
         slots = asyncio.Semaphore(MAX_ACTIVE)
         reporter = asyncio.create_task(self._report_progress(len(inputs)))
         try:
+            # Tasks that may still be running reserve their share of the budget first.
+            inputs = {**await self._settle_earlier_runs(inputs), **inputs}
             async with asyncio.TaskGroup() as group:
                 for label, path in inputs.items():
                     await slots.acquire()
@@ -141,6 +143,31 @@ class _Job:
             reporter.cancel()
             totals = {"completed": self.completed, "failed": len(self._failures)}
             await self._span.end({**totals, "cost": self._runner.cost})
+
+    async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
+        """Settle the tasks that a killed run left behind, except those that this run continues.
+
+        An input that has changed, or is no longer selected, may still have been paid for.
+
+        Returns:
+            The inputs whose tasks this run continues.
+        """
+        continued: dict[str, Path] = {}
+        for task_id, (label, _) in self._directory.unsettled.items():
+            part = None
+            if path := inputs.get(label):
+                with suppress(InputFileError):
+                    part = self._part(label, path, _sha256(path))
+            if part is not None and part.task_id == task_id:
+                continued[label] = inputs[label]
+                continue
+            try:
+                price = await self._runner.settle(task_id)
+                self._directory.record_settlement(task_id, price)
+            except ZeroStateError as exc:
+                self._stop(failure_of(exc))
+                break
+        return continued
 
     async def _process(self, label: str, path: Path) -> None:
         try:
@@ -188,15 +215,18 @@ class _Job:
                 return None
             # A deleted output is copied from the node again, if it still has it.
             number = latest.attempt + (not is_current)
-        return Part(
+        part = Part(
             key=f"{directory.job_id} {input_sha256} {label!a}",
             params={**self._program.params, "job_id": directory.job_id, "label": label},
             input=path,
             manifest=self._program.manifest,
             span=self._span,
             number=number,
-            counted_number=0 if latest is None else latest.attempt,
+            counted=directory.prices,
+            on_reserve=partial(directory.record_reservation, label),
         )
+        _, part.committed = directory.unsettled.get(part.task_id, (label, 0))
+        return part
 
     def _fail(self, label: str, failure: Failure, task_id: str | None) -> None:
         self._failures.append(
