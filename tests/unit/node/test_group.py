@@ -18,12 +18,14 @@ from zerostate.errors import (
     WireError,
 )
 from zerostate.evidence.identity import Identity
+from zerostate.node.group import service
 from zerostate.node.group.invite import Invite
 from zerostate.node.group.joining import join_group, join_request, parse_join_request
 from zerostate.node.group.roster import Roster
 from zerostate.node.group.service import Group
 from zerostate.node.group.template import endpoint_of
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
+from zerostate.p2p.messages.frames import write_frame
 from zerostate.p2p.node import INVITEE_SESSION_S
 from zerostate.testing.network import MemoryNetwork
 
@@ -64,11 +66,14 @@ class World:
 
     async def join(self, invite, identity, name="peer"):
         """Join, and return the roster or the error."""
-        opener = self.network.opener(invite.key)
+        opener, own = map(self.network.opener, (invite.key, identity))
         try:
-            return (await join_group(invite, identity, name, self.clock, opener))[1]
+            _, roster = await join_group(
+                invite, identity, name, self.clock, opener, member_opener=own
+            )
         except P2PError as exc:
             return exc
+        return roster
 
     async def member(self, invite, identity, name):
         await self.join(invite, identity, name)
@@ -113,6 +118,20 @@ async def test_members_connect_and_trust_each_other(open_world):
         assert bob.trusted(ALICE.peer_id)
         assert not group.roster.payment
         assert not group.invites
+
+
+async def test_single_use_invite_survives_a_lost_response(open_world, monkeypatch):
+    async def lose_first(stream, data, **limits):
+        monkeypatch.setattr(service, "write_frame", write_frame)
+        raise PeerUnreachableError("connection reset")
+
+    async with open_world() as world:
+        invite = await world.group.invite(60, 1)
+        monkeypatch.setattr(service, "write_frame", lose_first)
+
+        assert ALICE.peer_id in (await world.join(invite, ALICE)).members
+        assert ALICE.peer_id in (await world.join(invite, ALICE)).members
+        assert isinstance(await world.join(invite, BOB), PeerUnreachableError)
 
 
 async def test_non_member_cannot_connect_to_owner_or_member(open_world):

@@ -2,6 +2,8 @@
 
 import json
 import random
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
@@ -69,8 +71,13 @@ async def join_group(
     name: str,
     clock: Clock,
     opener: HostOpener | None = None,
+    *,
+    member_opener: HostOpener | None = None,
 ) -> tuple[str, Roster]:
     """Add `identity` to a group; return the owner's address that worked, and the roster.
+
+    Idempotent: if an earlier response was lost, the invite may be used up, but the owner
+    then serves the roster to `identity` as a member.
 
     Raises:
         PeerUnreachableError: The owner is unreachable, or no longer accepts the invite.
@@ -78,25 +85,40 @@ async def join_group(
         WireError: The response is invalid.
     """
     config = P2PConfig(listen=(), group=invite.owner, dht=False, health_interval_s=0)
+    open_as = partial(open_peer_node, config, tracer=P2PTracer(), clock=clock)
     request = join_request(identity, invite.key.peer_id, name)
+    async with open_as(invite.key, opener=opener) as peers:
+        try:
+            return await _register(peers, invite, request, clock)
+        except (PeerUnreachableError, PeerDeniedError) as exc:
+            failure = exc
+    async with open_as(identity, opener=member_opener) as peers:
+        for endpoint in invite.endpoints:
+            address = f"{endpoint}/p2p/{invite.owner}"
+            with suppress(P2PError, WireError):
+                response = await _exchange(peers, address, None)
+                return address, Roster.from_wire(response, invite.owner)
+    raise failure
+
+
+async def _register(
+    peers: PeerNode, invite: Invite, request: bytes, clock: Clock
+) -> tuple[str, Roster]:
     has_expired = clock.wall_ns() > invite.expires_unix_s * NS_PER_S
     failures: dict[str, str] = {}
-    async with open_peer_node(
-        config, invite.key, tracer=P2PTracer(), clock=clock, opener=opener
-    ) as peers:
-        # The local clock may be wrong, so even an expired invite is tried once.
-        for attempt in range(1 if has_expired else ATTEMPTS):
-            if attempt:
-                await peers.disconnect(invite.owner)
-                await trio.sleep(random.uniform(0, RETRY_JITTER_S * 2 ** (attempt - 1)))  # noqa: S311  # not a secret
-            for endpoint in invite.endpoints:
-                address = f"{endpoint}/p2p/{invite.owner}"
-                try:
-                    response = await _exchange(peers, address, request)
-                except (P2PError, WireError) as exc:
-                    failures[endpoint] = str(exc)
-                else:
-                    return address, _parse_response(response, invite.owner)
+    # The local clock may be wrong, so even an expired invite is tried once.
+    for attempt in range(1 if has_expired else ATTEMPTS):
+        if attempt:
+            await peers.disconnect(invite.owner)
+            await trio.sleep(random.uniform(0, RETRY_JITTER_S * 2 ** (attempt - 1)))  # noqa: S311  # not a secret
+        for endpoint in invite.endpoints:
+            address = f"{endpoint}/p2p/{invite.owner}"
+            try:
+                response = await _exchange(peers, address, request)
+            except (P2PError, WireError) as exc:
+                failures[endpoint] = str(exc)
+            else:
+                return address, _parse_response(response, invite.owner)
     problem = "the invite has expired" if has_expired else "cannot join the group"
     raise PeerUnreachableError(f"{problem}: {'; '.join(failures.values())}").with_hint(
         "if the owner closed the connection, the invite has expired, is used up or was"
@@ -105,12 +127,13 @@ async def join_group(
     )
 
 
-async def _exchange(peers: PeerNode, address: str, request: bytes) -> bytes:
+async def _exchange(peers: PeerNode, address: str, request: bytes | None) -> bytes:
     await peers.connect(address)
     stream = await peers.open_group_stream()
     try:
         with trio.move_on_after(EXCHANGE_TIMEOUT_S):
-            await write_frame(stream, request, max_bytes=MAX_REQUEST_BYTES)
+            if request is not None:
+                await write_frame(stream, request, max_bytes=MAX_REQUEST_BYTES)
             return await read_frame(stream, max_bytes=MAX_ROSTER_BYTES)
     finally:
         await stream.aclose()
