@@ -104,3 +104,13 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
             "channel", "show", payment["channel_id"], "--node", "alice"
         )
         assert channel["paid"] == payment["amount"] + summary["cost"]
+
+        # It cannot parse a longer wall time limit, so the requester passes it over.
+        (tmp_path / "long.json").write_text('{"limits": {"wall_s": 601}}')
+        code, _, errors = zerostate(
+            *("task", "submit", TASKS / "word_count.wasm", "--manifest", "long.json"),
+            *("--node", "bob"),
+            cwd=tmp_path,
+        )
+        assert code != 0
+        assert "earlier release, whose limit is 600" in errors

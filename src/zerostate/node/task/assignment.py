@@ -58,6 +58,10 @@ crowd out those ranked after them.
 MIN_WORTH_WAITING_S: Final = 10.0
 """Run time below which the task of a disconnected executor is reassigned immediately."""
 
+MAX_RELEASED_WALL_S: Final = 600
+"""Maximum ``wall_s`` that executors of earlier releases can parse. They accept a longer
+task, and fail it after the transfer."""
+
 _DUPLICATE_CODES: Final = (ExecutorBusyError.code, TaskEndedError.code)
 
 LateResultHandler = Callable[[pb.TaskResult, PeerId], Awaitable[bool]]
@@ -273,8 +277,8 @@ class Assignments:
                 raise
             # The executor may already be running it, so let `wait_for_result` decide.
             await assignment.responded.wait()
-        if assignment.persist_error is not None:
-            raise assignment.persist_error
+        if assignment.accept_error is not None:
+            raise assignment.accept_error
         if not assignment.is_accepted and assignment.result is not None:
             raise failure_of(assignment.result)
         return assignment
@@ -291,6 +295,14 @@ class Assignments:
     async def _on_accept(self, message: Message) -> bytes:
         accept = parse(pb.TaskAccept, message.body)
         assignment = self._assignment_for(accept.task_id, message.author)
+        wall_s = assignment.files.manifest.limits.wall_s
+        if not accept.workers and wall_s > MAX_RELEASED_WALL_S:
+            assignment.accept_error = ManifestError(
+                f"limits.wall_s: {wall_s:,}; this executor runs an earlier release, whose"
+                f" limit is {MAX_RELEASED_WALL_S}"
+            )
+            assignment.responded.set()
+            raise assignment.accept_error
         # Stop accepting the lost executor's result, or the two would race for payment.
         self._lost_assignments.pop(assignment.expected.task_id, None)
         assignment.is_being_accepted = True
@@ -303,7 +315,7 @@ class Assignments:
                     replace(pending, expected=assignment.expected),
                 )
             except StoreUnavailableError as exc:
-                assignment.persist_error = exc
+                assignment.accept_error = exc
                 assignment.responded.set()
                 raise
         assignment.is_accepted, assignment.workers = True, accept.workers

@@ -6,6 +6,7 @@ from typing import final
 import trio
 
 from zerostate.errors import (
+    ManifestError,
     NotAMemberError,
     StoreUnavailableError,
 )
@@ -32,8 +33,8 @@ class Assignment:
     is_accepted: bool = False
     is_being_accepted: bool = False
     """Whether an acceptance has arrived, even if it is not persisted yet."""
-    persist_error: StoreUnavailableError | None = None
-    """The error from persisting the acceptance, in which case no input was sent."""
+    accept_error: ManifestError | StoreUnavailableError | None = None
+    """The reason for rejecting the acceptance, in which case no input was sent."""
 
     responded: trio.Event = field(default_factory=trio.Event)
     """Set when the executor accepts or declines."""
