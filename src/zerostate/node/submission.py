@@ -12,7 +12,7 @@ from typing import Final, Self
 import trio
 
 from zerostate.errors import InputFileError, ManifestError
-from zerostate.execution.bundle import pack
+from zerostate.execution.bundle import pack, unpack
 from zerostate.execution.contents import (
     HashedBytes,
     find_module,
@@ -22,6 +22,7 @@ from zerostate.execution.contents import (
 from zerostate.execution.frames import MAX_MODULE_BYTES
 from zerostate.execution.manifest import Manifest, load_manifest
 from zerostate.node.outputs import check_empty
+from zerostate.node.storage.disk import FILES_NAME, INPUT_NAME, MODULE_NAME
 
 MAX_TASK_BYTES: Final = 64 << 20
 """Maximum combined size of a task's module, input and files."""
@@ -89,6 +90,16 @@ class TaskFiles:
     @property
     def input_sha256(self) -> bytes:
         return sha256_of(self.input)
+
+    def split(self, stdin_name: str) -> dict[str, bytes]:
+        """Return the contents to store, by file name.
+
+        Named files are separated from standard input, so that tasks can share them.
+        """
+        if self.manifest.files and (bundle := unpack(self.input)).files:
+            stdin, files = bytes(bundle.stream), pack(b"", bundle.files)
+            return {MODULE_NAME: self.module, stdin_name: stdin, FILES_NAME: files}
+        return {MODULE_NAME: self.module, INPUT_NAME: self.input}
 
     async def load(self) -> Self:
         return self

@@ -14,6 +14,7 @@ from zerostate.cli.failures import (
     require_linux,
 )
 from zerostate.errors import (
+    BundleError,
     ConfigError,
     EnvelopeError,
     EvidenceError,
@@ -54,6 +55,10 @@ MAX_FILE_BYTES: Final = 80 << 20
 
 RECEIPT_NAME: Final = "receipt"
 
+STDIN_NAME: Final = "stdin"
+FILES_NAME: Final = "files"
+"""A node archives an input with named files as these two, so that tasks share the second."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProofFiles:
@@ -85,6 +90,8 @@ class ProofFiles:
             for name, path in self._others().items()
             if path is None
         }
+        if "input" in siblings and not siblings["input"].is_file():
+            siblings["input"] = self.receipt.parent / STDIN_NAME
         return replace(
             self, **{name: path for name, path in siblings.items() if path.is_file()}
         )
@@ -224,10 +231,22 @@ def read_proof(files: ProofFiles) -> ProofBytes:
         receipt=receipt,
         manifest=_read("manifest", files.manifest),
         module=_read_optional("module", files.module),
-        input=_read_optional("input", files.input),
+        input=None if files.input is None else _read_input(files.input),
         output=_read_optional("output", files.output),
         witness=_read_optional("witness", files.witness),
     )
+
+
+def _read_input(path: Path) -> bytes:
+    from zerostate.execution.bundle import pack, unpack
+
+    data = _read("input", path)
+    if path.name != STDIN_NAME or not path.with_name(FILES_NAME).is_file():
+        return data
+    try:
+        return pack(data, unpack(_read("input", path.with_name(FILES_NAME))).files)
+    except BundleError as exc:
+        raise InputFileError(f"input {path.with_name(FILES_NAME)}: {exc}") from exc
 
 
 def _verify_proof(proof: ProofBytes, *, rerun: bool | None) -> ReceiptVerdict:

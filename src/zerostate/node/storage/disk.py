@@ -17,9 +17,12 @@ MODULE_NAME: Final = "module"
 INPUT_NAME: Final = "input"
 
 FILES_NAME: Final = "files"
-"""Bundle of a queued task's named files, if they are stored apart from its input."""
+"""Bundle of a task's named files, if they are stored apart from its standard input."""
 
-SPARE_NAMES: Final = (MODULE_NAME, INPUT_NAME, FILES_NAME)
+STDIN_NAME: Final = "stdin"
+"""Standard input of an archived task that has `FILES_NAME` instead of `INPUT_NAME`."""
+
+SPARE_NAMES: Final = (MODULE_NAME, INPUT_NAME, STDIN_NAME, FILES_NAME)
 """Files that are needed to replay a task, but not to verify its evidence."""
 
 MIN_FREE_BYTES: Final = 64 << 20

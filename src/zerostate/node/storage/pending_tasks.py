@@ -327,7 +327,7 @@ class Submissions:
             needed_bytes = MIN_FREE_BYTES + files.size_bytes
             require_free_space(self._directory, min_free_bytes=needed_bytes)
             draft.mkdir(mode=DIRECTORY_MODE)
-            parts = _split(files)
+            parts = files.split(INPUT_NAME)
             version = 2 if FILES_NAME in parts else 1
             document = _submission_document(submission, files, version)
             write_new(draft / _SUBMISSION_NAME, document)
@@ -373,15 +373,6 @@ class Submissions:
         if task_dir.exists():
             self._shared.release(task_dir)
             shutil.rmtree(task_dir, ignore_errors=True)
-
-
-def _split(files: TaskFiles) -> dict[str, bytes]:
-    """Separate the named files from standard input, so that tasks can share them."""
-    parts = {MODULE_NAME: files.module, INPUT_NAME: files.input}
-    if files.manifest.files and (bundle := unpack(files.input)).files:
-        parts[INPUT_NAME] = bytes(bundle.stream)
-        parts[FILES_NAME] = pack(b"", bundle.files)
-    return parts
 
 
 def _submission_document(

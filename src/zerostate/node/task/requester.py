@@ -23,7 +23,7 @@ from zerostate.ids import TaskId, new_task_id
 from zerostate.node.outputs import save_output
 from zerostate.node.progress import Progress
 from zerostate.node.storage.archive import WITNESS_NAME
-from zerostate.node.storage.disk import INPUT_NAME, MODULE_NAME
+from zerostate.node.storage.disk import STDIN_NAME
 from zerostate.node.storage.pending_tasks import PendingTask
 from zerostate.node.submission import StoredFiles, TaskFiles, TaskSubmission, read_files
 from zerostate.node.task.assignment import Assignments
@@ -323,8 +323,7 @@ class Requester:
                 report.is_outstanding = False
                 if self._checker is not None:
                     await self._checker.check(assignment, result, task)
-                files = assignment.files
-                again = {MODULE_NAME: files.module, INPUT_NAME: files.input}
+                again = assignment.files.split(STDIN_NAME)
                 try:
                     await self._proofs.take(
                         result, assignment.expected, report, within=within, again=again
