@@ -1,6 +1,7 @@
 """The addresses that a peer announces: its network interfaces and configured ones."""
 
 import ipaddress
+import logging
 import time
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
@@ -17,10 +18,24 @@ Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 _WILDCARDS: Final = {"0.0.0.0": 4, "::": 6}  # noqa: S104  # recognised, not bound
 
+_last_interfaces: Final[list[Interface]] = []
+
+_logger: Final = logging.getLogger("zerostate.p2p")
+
 
 def local_interfaces() -> tuple[Interface, ...]:
-    """Return this host's addresses with their subnets, except link-local ones."""
-    return _read_interfaces(int(time.monotonic()) // INTERFACE_CACHE_S)
+    """Return this host's addresses with their subnets, except link-local ones.
+
+    Listing them needs a socket. If that fails, as at the limit of open files, the last
+    list is returned.
+    """
+    try:
+        _last_interfaces[:] = _read_interfaces(
+            int(time.monotonic()) // INTERFACE_CACHE_S
+        )
+    except OSError as exc:
+        _logger.debug("cannot list the network interfaces: %s", exc)
+    return tuple(_last_interfaces)
 
 
 @lru_cache(maxsize=1)

@@ -24,7 +24,11 @@ from zerostate.p2p.address import PeerAddress, parse_peer_address
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.interfaces import Interface, local_interfaces
 from zerostate.p2p.limits import BoundedDict
-from zerostate.p2p.redial import MAX_CONCURRENT_REDIALS, redial_backoff
+from zerostate.p2p.redial import (
+    MAX_CONCURRENT_REDIALS,
+    STABLE_SESSION_S,
+    redial_backoff,
+)
 
 SERVICE_TYPE: Final = "_zerostate._tcp.local."
 
@@ -72,7 +76,9 @@ class _Listener(ServiceListener):
     @override
     def add_service(self, zc: Zeroconf, type_: str, name: str) -> None:
         try:
-            self._on_change(name, zc.get_service_info(type_, name))
+            # None is a timeout, not a removal; a later record triggers an update.
+            if (info := zc.get_service_info(type_, name)) is not None:
+                self._on_change(name, info)
         except ZeroconfError as exc:
             _logger.debug("cannot resolve %r: %r", name, exc)
 
@@ -90,6 +96,16 @@ class _Neighbour:
     addresses: tuple[PeerAddress, ...]
     backoff: Backoff
     due_s: float = field(default_factory=trio.current_time)
+    direct_since_s: float | None = None
+
+    def track(self, *, is_direct: bool) -> None:
+        """Reset the backoff once a direct connection has been stable."""
+        if not is_direct:
+            self.direct_since_s = None
+        elif self.direct_since_s is None:
+            self.direct_since_s = trio.current_time()
+        elif trio.current_time() - self.direct_since_s >= STABLE_SESSION_S:
+            self.backoff.reset()
 
 
 @final
@@ -113,6 +129,11 @@ class LanDiscovery:
             try:
                 if own:
                     responder = await trio.to_thread.run_sync(self._open, own)
+                else:
+                    _logger.warning(
+                        "mDNS is idle: this peer listens on no IPv4 address of a local"
+                        ' network; set listen = ["/ip4/0.0.0.0/tcp/0"]'
+                    )
                 async with trio.open_nursery() as nursery:
                     while own == self._own_addresses():
                         self._dial_due(nursery)
@@ -125,6 +146,8 @@ class LanDiscovery:
                 if responder is not None:
                     with trio.CancelScope(shield=True):
                         await trio.to_thread.run_sync(responder.close)
+            # They belong to the previous network, and no responder reports their removal.
+            self._neighbours.clear()
 
     def _own_addresses(self) -> list[PeerAddress]:
         ips = {
@@ -175,6 +198,7 @@ class LanDiscovery:
         for neighbour in self._neighbours.values():
             peer_id = neighbour.addresses[0].peer_id
             is_direct = peer_id in context.presence and not context.relay_to(peer_id)
+            neighbour.track(is_direct=is_direct)
             is_due = neighbour.due_s <= trio.current_time()
             if is_due and not is_direct and context.access.refusal(peer_id) is None:
                 neighbour.due_s = float("inf")

@@ -1,8 +1,12 @@
 """Wildcard expansion, dial order, mDNS records and relay limits; nothing is sent."""
 
+import errno
+from collections import Counter
 from ipaddress import ip_interface
+from unittest.mock import Mock
 
 import pytest
+import trio
 from zeroconf import ServiceInfo
 
 from zerostate.errors import ConfigError
@@ -10,8 +14,12 @@ from zerostate.evidence.identity import Identity
 from zerostate.p2p import P2PConfig
 from zerostate.p2p.address import parse_peer_address
 from zerostate.p2p.host import CircuitUsage
-from zerostate.p2p.interfaces import announced_endpoints, in_dial_order
-from zerostate.p2p.mdns import SERVICE_TYPE, dialable_addresses
+from zerostate.p2p.interfaces import (
+    announced_endpoints,
+    in_dial_order,
+    local_interfaces,
+)
+from zerostate.p2p.mdns import SERVICE_TYPE, LanDiscovery, dialable_addresses
 
 PEER, RELAY = (Identity(bytes([n]) * 32).peer_id for n in (1, 2))
 LOOPBACK = [ip_interface("127.0.0.1/8"), ip_interface("::1/128")]
@@ -82,3 +90,41 @@ def test_circuit_usage_names_exhausted_limit(used_s, used_bytes, setting):
 
     assert note is None if setting is None else f"(p2p.{setting})" in note
     assert CircuitUsage(RELAY, 0, 0, used_s, used_bytes).exhausted_limit() is None
+
+
+def test_interfaces_survive_the_limit_of_open_files(monkeypatch):
+    def fail(_period):
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    before = local_interfaces()
+    monkeypatch.setattr("zerostate.p2p.interfaces._read_interfaces", fail)
+
+    assert local_interfaces() == before
+
+
+async def test_mdns_forgets_the_peers_of_a_network_that_the_host_has_left(
+    autojump_clock, monkeypatch
+):
+    async def run_inline(function, *arguments):
+        return function(*arguments)
+
+    async def connect(address):
+        dialled.append(address)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)
+    context = Mock(presence=(), config=P2PConfig(), counts=Counter())
+    context.access.refusal.return_value = None
+    dialled, discovery = [], LanDiscovery(context, connect)
+    discovery._open, discovery._own_addresses = Mock(), lambda: ["home"]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(discovery.run)
+        discovery._update("a", (parse_peer_address(f"/ip4/10.0.0.2/tcp/1/p2p/{PEER}"),))
+        await trio.sleep(5)
+        assert dialled
+        discovery._own_addresses = lambda: ["office"]
+        await trio.sleep(5)
+        dialled.clear()
+        await trio.sleep(600)
+        nursery.cancel_scope.cancel()
+
+    assert not dialled
