@@ -2,17 +2,17 @@
 
 import os
 import stat
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from zerostate.cli.options import data_home
+from zerostate.cli.options import data_home, expand_home
 from zerostate.cli.output import Lines, print_response
 from zerostate.errors import ConfigError, NodeNotRunningError
-from zerostate.node.storage.data_dir import SOCKET_NAME
+from zerostate.node.storage.data_dir import IDENTITY_NAME, SOCKET_NAME
 
 if TYPE_CHECKING:
     from zerostate.cli.node.control import Progress
@@ -36,6 +36,7 @@ NodeOption = Annotated[
         metavar="PATH",
         # Errors are reported when the path is opened.
         readable=False,
+        callback=expand_home,
         help="The node's data directory, control socket or settings file."
         " Default: $ZEROSTATE_NODE, or the node that 'node init' or 'node join' created.",
     ),
@@ -104,25 +105,38 @@ def control_socket(node: Path | None, environ: Mapping[str, str] = os.environ) -
     selected, mode = _selected_path(node, environ)
     if stat.S_ISSOCK(mode):
         return selected
-    directory = selected if stat.S_ISDIR(mode) else _from_settings(selected).data_dir
-    path = directory / SOCKET_NAME
-    if not path.is_socket():
+    if stat.S_ISDIR(mode) and _is_type(selected / SOCKET_NAME, stat.S_ISSOCK):
+        return selected / SOCKET_NAME
+    directory = node_paths(selected).data_dir
+    if not _is_type(directory / SOCKET_NAME, stat.S_ISSOCK):
         raise NodeNotRunningError(f"no node is running in {directory}")
-    return path
+    return directory / SOCKET_NAME
 
 
 def node_paths(node: Path | None, environ: Mapping[str, str] = os.environ) -> NodePaths:
     """Return the locations of a node, running or not; `node` is as for `control_socket`."""
     path, mode = _selected_path(node, environ)
-    if stat.S_ISDIR(mode):
+    if stat.S_ISSOCK(mode):
+        path = path.parent
+    elif not stat.S_ISDIR(mode):
+        return _from_settings(path)
+    if not _is_type(path / CONFIG_NAME, stat.S_ISREG):
         return NodePaths(path)
-    return NodePaths(path.parent) if stat.S_ISSOCK(mode) else _from_settings(path)
+    paths = _from_settings(path / CONFIG_NAME)
+    is_elsewhere = paths.data_dir.resolve() != path.resolve()
+    if is_elsewhere and _is_type(path / IDENTITY_NAME, stat.S_ISREG):
+        # Following the setting would create a new identity, or use the original's.
+        raise ConfigError(
+            f"{path / CONFIG_NAME}: data_dir is {paths.data_dir}, but the node's identity is"
+            f' in {path}; if the directory was moved or copied, set data_dir = "{path.resolve()}"'
+        )
+    return paths
 
 
 def default_node(environ: Mapping[str, str] = os.environ) -> Path | None:
     """Return `NODE_VARIABLE` or ``$XDG_DATA_HOME/zerostate-node``; None without a home."""
     if environ.get(NODE_VARIABLE):
-        return Path(environ[NODE_VARIABLE])
+        return expand_home(Path(environ[NODE_VARIABLE]))
     home = data_home(environ)
     return None if home is None else home / "zerostate-node"
 
@@ -130,14 +144,26 @@ def default_node(environ: Mapping[str, str] = os.environ) -> Path | None:
 def config_file(node: Path | None) -> Path:
     """Return the configuration file of the selected node, or raise `ConfigError`."""
     path = node or default_node()
-    if path is not None and path.is_dir():
+    if path is not None and _is_type(path, stat.S_ISDIR):
+        node_paths(path)  # rejects a directory that was moved
         path /= CONFIG_NAME
-    if path is None or not path.is_file():
+    if path is None or not _is_type(path, stat.S_ISREG):
         raise ConfigError(
             f"no configuration{f' at {path}' if path else ''}; pass --config FILE, or"
             " create one with 'zerostate node init' or 'zerostate node join'"
         )
     return path
+
+
+def _is_type(path: Path, has_type: Callable[[int], bool]) -> bool:
+    try:
+        return has_type(path.stat().st_mode)
+    except PermissionError as exc:
+        raise ConfigError(
+            f"--node: {path}: {exc.strerror}; run the command as the user who owns the node"
+        ) from exc
+    except (OSError, ValueError):
+        return False
 
 
 def _selected_path(node: Path | None, environ: Mapping[str, str]) -> tuple[Path, int]:
@@ -163,6 +189,8 @@ def _from_settings(settings: Path) -> NodePaths:
     try:
         document = read_settings(settings, max_bytes=MAX_SETTINGS_BYTES)
     except ConfigError as exc:
+        if settings.name == CONFIG_NAME:
+            raise
         raise ConfigError(
             f"--node: expected a data directory, control socket or settings file: {exc}"
         ) from exc

@@ -89,9 +89,10 @@ def join_group(options: PeerOptions, source: str | TextIO) -> dict[str, str]:
         P2PError: The owner is unreachable, or did not accept the invite.
         OutputError: A file cannot be written.
     """
-    invite = Invite.decode(
-        source if isinstance(source, str) else source.read(MAX_INVITE_CHARS)
-    )
+    if not isinstance(source, str):
+        # A paste into a terminal ends with Enter, not with the end of the input.
+        source = (source.readline if source.isatty() else source.read)(MAX_INVITE_CHARS)
+    invite = Invite.decode(source)
     with _new_node(options) as (identity, path):
         # Validate first, so that a mistake does not use up the invite.
         address = f"{invite.endpoints[0]}/p2p/{invite.owner}"

@@ -1,9 +1,11 @@
 """The configuration that ``node init`` writes, and the default node; no node is started."""
 
+import io
+
 import pytest
 
 from zerostate.cli.main import main
-from zerostate.cli.node.client import config_file, node_paths
+from zerostate.cli.node.client import config_file, default_node, node_paths
 from zerostate.errors import ConfigError
 from zerostate.node.config import NodeConfig
 from zerostate.node.storage.identity import load_or_create
@@ -50,3 +52,35 @@ def test_invalid_option_leaves_no_configuration(arguments):
 
     with pytest.raises(ConfigError, match="zerostate node init"):
         config_file(None)
+
+
+def test_directory_selects_the_passphrase_file_of_its_configuration(directory):
+    main(["node", "init"])
+    path = directory / "node.toml"
+    path.write_text('payment_passphrase_file = "/secret"\n' + path.read_text())
+
+    assert str(node_paths(directory).passphrase_file) == "/secret"
+
+
+def test_moved_directory_does_not_start_with_a_new_identity(directory):
+    main(["node", "init"])
+    moved = directory.rename(directory.with_name("moved"))
+
+    with pytest.raises(ConfigError, match="moved or copied"):
+        config_file(moved)
+
+
+def test_home_is_expanded_in_the_node_variable(directory, monkeypatch):
+    monkeypatch.setenv("HOME", str(directory.parent))
+    monkeypatch.setenv("ZEROSTATE_NODE", "~/node")
+
+    assert default_node() == directory.parent / "node"
+
+
+def test_invite_from_a_terminal_ends_at_the_newline(monkeypatch):
+    terminal = io.StringIO("invalid\nnot typed yet")
+    terminal.isatty = lambda: True
+    monkeypatch.setattr("sys.stdin", terminal)
+
+    assert main(["node", "join", "-"]) == 2
+    assert terminal.read() == "not typed yet"
