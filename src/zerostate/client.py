@@ -17,10 +17,10 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Final, Self, TypedDict, TypeVar, Unpack, final
+from typing import Final, Literal, Self, TypedDict, TypeVar, Unpack, final
 
 from typing_extensions import override
 
@@ -29,12 +29,12 @@ from zerostate.cli.task.files import OUTPUT_NAME, TaskOptions
 from zerostate.cli.task.job import (
     Attempt,
     JobRunner,
-    JobSpan,
     Part,
     connect,
     new_job_id,
 )
 from zerostate.cli.task.job_program import Program
+from zerostate.cli.task.job_span import JobSpan
 from zerostate.errors import OutputError, TaskFailedError
 from zerostate.execution.bundle import unpack
 from zerostate.telemetry import TraceCarrier
@@ -61,7 +61,9 @@ class Options(TypedDict, total=False):
     queue_s: float
     """How long to wait for an executor; the default is that of ``task submit``."""
     spot_check: float
-    """Probability, from 0 to 1, that a result is re-executed locally before payment."""
+    """Probability, from 0 to 1, that a result is re-executed before payment."""
+    spot_check_by: Literal["local", "executor"]
+    """Where it is re-executed; the default is the node's setting."""
 
 
 @final
@@ -78,7 +80,11 @@ class TaskResult:
     executor: str
     """The executor's peer id."""
     price: int
-    """The amount paid, in minor units."""
+    """The amount paid in minor units, including `spot_check_cost`."""
+    spot_check: str | None = None
+    """``confirmed`` or ``undecided``; None if the result was not checked."""
+    spot_check_cost: int = 0
+    """The amount paid to other executors for checking the result."""
 
 
 @final
@@ -148,10 +154,11 @@ class Client:
         )
         self._thread.start()
         try:
-            self._call(self._node.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
+            info = self._call(self._node.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
         except BaseException:
             self.shutdown()
             raise
+        self._runner.spot_check_by = info.get("spot_check_by")
 
     def __enter__(self) -> Self:
         return self
@@ -310,6 +317,8 @@ def _load(module: _Path, options: Options) -> Program:
         raise TypeError("args must be a sequence of strings, not a string")
     if not 0 <= (ratio := options.get("spot_check", 0.0)) <= 1:
         raise ValueError(f"spot_check must be between 0 and 1, got {ratio}")
+    if (by := options.get("spot_check_by")) not in (None, "local", "executor"):
+        raise ValueError(f"spot_check_by must be 'local' or 'executor', got {by!r}")
     task = TaskOptions(
         module=Path(module),
         args=options.get("args", ()),
@@ -323,6 +332,7 @@ def _load(module: _Path, options: Options) -> Program:
         deadline_s=options.get("deadline_s"),
         queue_s=options.get("queue_s"),
         spot_check_ratio=ratio,
+        spot_check_by=by,
     )
     return Program.load(task, options.get("manifest"))
 
@@ -371,7 +381,12 @@ def _result_of(attempt: Attempt) -> TaskResult:
         output = bytes(bundle.stream)
         files = {name: bytes(data) for name, data in bundle.files.items()}
     trace_id, executor = str(attempt.report["trace_id"]), str(task["executor"])
-    return TaskResult(output, files, attempt.task_id, trace_id, executor, attempt.price)
+    result = TaskResult(
+        output, files, attempt.task_id, trace_id, executor, attempt.price
+    )
+    if check := attempt.spot_check:
+        return replace(result, spot_check=check.verdict, spot_check_cost=check.cost)
+    return result
 
 
 def _results(futures: deque[TaskFuture], until_s: float | None) -> Iterator[TaskResult]:

@@ -9,6 +9,12 @@ class SpotCheckError(ZeroStateError):
     code = "spot_check"
 
 
+class SpotCheckDisputeError(ZeroStateError):
+    """The results of two executors differ, and no third executor confirmed either."""
+
+    code = "spot_check_dispute"
+
+
 class TaskDeadlineError(ZeroStateError):
     """No result arrived before the requester's deadline."""
 

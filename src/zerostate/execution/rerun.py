@@ -1,7 +1,7 @@
 """Verification of a receipt by re-executing its task."""
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, Literal
 
@@ -99,7 +99,7 @@ async def _rerun(
 ) -> RerunVerdict:
     if check.problems or check.manifest is None:
         return RerunVerdict("contradicted", check.problems, None)
-    if reason := _why_undecidable(check.receipt.outcome, check.receipt.trap):
+    if reason := why_undecidable(check.receipt.outcome, check.receipt.trap):
         return RerunVerdict("undecided", (reason,), None)
     manifest = check.manifest
     if is_strict:
@@ -113,7 +113,7 @@ async def _rerun(
 def _compare(
     receipt: Receipt, manifest: Manifest, run: TaskRun, *, is_strict: bool
 ) -> RerunVerdict:
-    if reason := _why_undecidable(run.outcome, run.trap):
+    if reason := why_undecidable(run.outcome, run.trap):
         return RerunVerdict("undecided", (f"in the rerun, {reason}",), run)
     is_same_engine = _is_same_engine(receipt, manifest)
     differences = tuple(_differences(receipt, run, is_same_engine=is_same_engine))
@@ -128,7 +128,24 @@ def _compare(
     return RerunVerdict("undecided", (engine, *differences), run)
 
 
-def _why_undecidable(outcome: str, trap: str) -> str:
+def receipt_differences(receipt: Receipt, rerun: Receipt) -> tuple[str, ...]:
+    """Compare two executors' receipts for the same work, like a strict `verify_by_rerun`.
+
+    Neither is trusted, so the fuel tolerance for different engines applies both ways.
+    """
+    names = ["outcome", "exit_code", "trap", "output_sha256"]
+    least, most = sorted((receipt.fuel_used, rerun.fuel_used))
+    engines = {(r.engine_version, r.engine_config_sha256) for r in (receipt, rerun)}
+    if len(engines) == 1:
+        names += ("memory_peak_bytes", "fuel_used")
+    elif most > least * (1 + FUEL_TOLERANCE_RATIO):
+        names.append("fuel_used")
+    pairs = ((name, getattr(receipt, name), getattr(rerun, name)) for name in names)
+    return tuple(_describe(pairs))
+
+
+def why_undecidable(outcome: str, trap: str) -> str:
+    """Return why a result need not be reproducible, or an empty string if it must be."""
     if outcome not in DETERMINISTIC:
         return f"outcome: {outcome} depends on the machine"
     if trap in ENGINE_DEPENDENT_TRAPS:
@@ -156,6 +173,10 @@ def _differences(
         # Comparable even if usage is unknown, because both runs then bill the full
         # budget.
         pairs.append(("fuel_used", receipt.fuel_used, run.usage.fuel_used))
+    return _describe(pairs)
+
+
+def _describe(pairs: Iterable[tuple[str, object, object]]) -> Iterator[str]:
     for name, signed, local in pairs:
         if signed != local:
             yield f"{name}: {signed} in the receipt, {local} in the rerun"

@@ -361,7 +361,14 @@ def _spot_checker(
     sandbox = partial(
         open_runner, execution, parts.identity, tracer=tracer, clock=parts.clock
     )
-    return SpotChecker(parts, sandbox, nursery, workers=config.workers)
+    return SpotChecker(
+        parts,
+        sandbox,
+        nursery,
+        workers=config.workers,
+        min_ratio=config.spot_check_ratio,
+        default_by=config.spot_check_by,
+    )
 
 
 def _executor_terms(config: NodeConfig, execution: ExecutionConfig) -> ExecutorTerms:

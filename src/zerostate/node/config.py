@@ -26,16 +26,15 @@ from zerostate.execution.manifest import (
 from zerostate.guild import GuildConfig
 from zerostate.guild.config import MAX_HEARTBEAT_INTERVAL_S
 from zerostate.ids import PeerId
+from zerostate.node.config_checks import check_capabilities, check_chain, check_trust
 from zerostate.node.ops.address import ListenAddress
 from zerostate.node.storage.data_dir import SOCKET_NAME
 from zerostate.node.storage.earnings import MAX_EARNINGS
 from zerostate.p2p import P2PConfig
 from zerostate.p2p.address import check_listen_address, parse_peer_address
 from zerostate.p2p.config import p2p_problems
-from zerostate.p2p.dht import capability_key
-from zerostate.p2p.dht.discovery import MAX_CAPABILITIES
 from zerostate.payment import PaymentConfig
-from zerostate.payment.chain.config import chain_config, chain_id, chain_problems
+from zerostate.payment.chain.config import chain_config, chain_id
 from zerostate.payment.config import (
     MAX_TTL_S,
     MAX_WINDOW_S,
@@ -167,6 +166,14 @@ class NodeConfig(BaseModel):
     requester pays. Peer ids are free to create, so this limits only honest peers; use
     `allow` against malicious ones."""
 
+    spot_check_ratio: Annotated[float, Field(ge=0, le=1)] = 0.0
+    """Minimum share of this peer's tasks whose results are re-executed before payment.
+    A task's ``--spot-check`` can raise it."""
+
+    spot_check_by: Literal["local", "executor"] = "local"
+    """Where spot checks run, unless a task specifies it: in this peer's sandbox, or on a
+    second executor, which is paid for them."""
+
     observes: bool = False
     """Join guilds as an observer, which offers no capabilities and only receives
     broadcasts."""
@@ -278,15 +285,6 @@ class NodeConfig(BaseModel):
     def _check_peer_ids(cls, peer_ids: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(parse_peer_id(text) for text in peer_ids)
 
-    @field_validator("capabilities")
-    @classmethod
-    def _check_capabilities(cls, capabilities: tuple[str, ...]) -> tuple[str, ...]:
-        if len(capabilities) > MAX_CAPABILITIES:
-            raise ValueError(f"more than {MAX_CAPABILITIES} capabilities")
-        for capability in capabilities:
-            capability_key(capability)
-        return capabilities
-
     @field_validator("listen")
     @classmethod
     def _check_listen(cls, addresses: tuple[str, ...]) -> tuple[str, ...]:
@@ -319,22 +317,9 @@ class NodeConfig(BaseModel):
             raise ValueError("; ".join(problems))
         return settings
 
-    @field_validator("chain")
-    @classmethod
-    def _check_chain(cls, chain: dict[str, object] | None) -> dict[str, object] | None:
-        problems = () if chain is None else tuple(chain_problems(chain))
-        if problems:
-            raise ValueError("; ".join(problems))
-        return chain
-
-    @field_validator("trust")
-    @classmethod
-    def _check_trust(cls, trust: dict[str, object]) -> dict[str, object]:
-        try:
-            TrustPolicy.from_mapping(trust)
-        except ConfigError as exc:
-            raise ValueError(str(exc)) from exc
-        return trust
+    _check_capabilities = field_validator("capabilities")(check_capabilities)
+    _check_chain = field_validator("chain")(check_chain)
+    _check_trust = field_validator("trust")(check_trust)
 
     @property
     def trust_policy(self) -> TrustPolicy:

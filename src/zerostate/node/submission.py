@@ -7,12 +7,12 @@ import stat
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Self
+from typing import Final, Literal, Self
 
 import trio
 
 from zerostate.errors import InputFileError, ManifestError
-from zerostate.execution.bundle import pack, unpack
+from zerostate.execution.bundle import pack
 from zerostate.execution.contents import (
     HashedBytes,
     find_module,
@@ -22,7 +22,6 @@ from zerostate.execution.contents import (
 from zerostate.execution.frames import MAX_MODULE_BYTES
 from zerostate.execution.manifest import Manifest, load_manifest
 from zerostate.node.outputs import check_empty
-from zerostate.node.storage.disk import FILES_NAME, INPUT_NAME, MODULE_NAME
 
 MAX_TASK_BYTES: Final = 64 << 20
 """Maximum combined size of a task's module, input and files."""
@@ -36,6 +35,9 @@ _INVALID_NAME_CHARS: Final = re.compile(r"[^a-z0-9._-]+")
 
 DEFAULT_PRICE: Final = {"base": 1_000, "per_gigafuel": 1_000_000, "max_total": 10**8}
 """Default price terms of a submission, in minor units."""
+
+
+SpotCheckBy = Literal["local", "executor"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +76,9 @@ class TaskSubmission:
     waits_for_absent: bool = False
     """Whether to wait `queue_s` for an absent executor even if the node has never used one."""
     spot_check_ratio: float = 0.0
-    """Probability that the result is re-executed locally before payment."""
+    """Probability that the result is re-executed before payment."""
+    spot_check_by: SpotCheckBy | None = None
+    """Where it is re-executed; None selects the node's setting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,16 +94,6 @@ class TaskFiles:
     @property
     def input_sha256(self) -> bytes:
         return sha256_of(self.input)
-
-    def split(self, stdin_name: str) -> dict[str, bytes]:
-        """Return the contents to store, by file name.
-
-        Named files are separated from standard input, so that tasks can share them.
-        """
-        if self.manifest.files and (bundle := unpack(self.input)).files:
-            stdin, files = bytes(bundle.stream), pack(b"", bundle.files)
-            return {MODULE_NAME: self.module, stdin_name: stdin, FILES_NAME: files}
-        return {MODULE_NAME: self.module, INPUT_NAME: self.input}
 
     async def load(self) -> Self:
         return self

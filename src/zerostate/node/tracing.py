@@ -62,6 +62,9 @@ JOB_COUNTS: Final = {
 }
 """Integer attributes of ``job.run``, by their names in the control API."""
 
+RerunSpan = Span
+"""A ``task.rerun`` span, for modules that only pass it through."""
+
 _MAX_INT: Final = 2**63 - 1
 
 
@@ -102,6 +105,10 @@ class NodeTracer(LayerTracer):
             spans.TASK_RESULT, {attr.TASK_ID: task_id, attr.PEER_ID: executor}
         )
 
+    def trace_rerun(self, task_id: TaskId) -> AbstractContextManager[Span]:
+        """Start the span in which the requester waits for other executors' results."""
+        return self.span(spans.TASK_RERUN, {attr.TASK_ID: task_id})
+
     @contextmanager
     def trace_queue(self, task_id: TaskId, ahead: int, reason: str) -> Iterator[None]:
         """Trace a task's time in the queue, without making the span current.
@@ -133,6 +140,14 @@ class NodeTracer(LayerTracer):
             spans.TASK_TRANSFER_OUTPUT,
             {attr.TASK_ID: result.task_id, attr.TRANSFER_SIZE: result.ByteSize()},
         )
+
+
+def link_check(rerun: RerunSpan, checked: TaskId) -> None:
+    """Link the current span, the root of a check's trace, with the checked task's span."""
+    root = get_current_span()
+    root.set_attribute(attr.RERUN_OF, checked)
+    root.add_link(rerun.get_span_context())
+    rerun.add_link(root.get_span_context())
 
 
 def record_cached(
@@ -201,6 +216,10 @@ class TaskSpanRecorder:
             self._span.set_attribute(attr.TASK_EXECUTOR, executor)
         if price is not None:
             self._span.set_attribute(attr.TASK_PRICE, price)
+
+    def check_cost(self, prices: Sequence[int]) -> None:
+        if prices:
+            self._span.set_attribute(attr.RERUN_COST, min(sum(prices), _MAX_INT))
 
     def untraced_guild(self, guild_id: str) -> None:
         """Record the task's guild, which has no ``guild.create`` span."""

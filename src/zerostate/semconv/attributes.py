@@ -83,6 +83,12 @@ TASK_EXECUTOR: Final = "task.executor"
 TASK_PRICE: Final = "task.price"
 """The amount due for the task's verified receipt, in minor units."""
 
+RERUN_COST: Final = "task.rerun.cost"
+"""The amount due to other executors for spot checks of the task, in minor units."""
+
+RERUN_OF: Final = "task.rerun.of"
+"""The id of the task whose result this task checks."""
+
 TASK_LABEL: Final = "task.label"
 """The name of the task's input in its job. All attempts have the same label."""
 

@@ -110,6 +110,8 @@ SENSITIVITY: Final[Mapping[str, Sensitivity]] = {
     "task.price": "guild",
     "task.queue.ahead": "guild",
     "task.queue.reason": "guild",
+    "task.rerun.cost": "guild",
+    "task.rerun.of": "guild",
     "task.rerun.verdict": "guild",
     "task.transfer.cached": "guild",
     "task.transfer.size": "guild",

@@ -11,18 +11,23 @@ from zerostate.semconv import spans
 from zerostate.verification.span_selection import without_subtrees
 from zerostate.verification.traces import Trace, TraceSpan
 
-Rerun = Literal["confirmed", "contradicted", "replaced", "undecided", "none"]
+Rerun = Literal[
+    "confirmed", "contradicted", "disputed", "replaced", "undecided", "none"
+]
 """Whether a re-execution matched the receipt, differed, was inconclusive or did not happen.
 
 ``replaced`` means that an earlier result differed, and that the task was reassigned.
+``disputed`` means that executors' results differed without a majority.
 """
 
 RERUN_TEXT: Final[Mapping[Rerun, str]] = {
-    "contradicted": "The requester's re-execution produced a different result.",
+    "contradicted": "A re-execution produced a different result.",
+    "disputed": "Another executor returned a different result, and no third one decided."
+    " Neither was paid.",
     "replaced": "An earlier result failed a spot check and was not paid. The task was"
     " reassigned to another executor.",
-    "confirmed": "The requester's re-execution produced the same result.",
-    "undecided": "The requester's re-execution was inconclusive.",
+    "confirmed": "A re-execution produced the same result.",
+    "undecided": "The re-execution was inconclusive.",
     "none": "The result was not re-executed, so its correctness is unchecked.",
 }
 """Description of each outcome, in order of precedence."""

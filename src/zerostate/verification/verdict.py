@@ -83,7 +83,7 @@ def judge(
         *_receipt_mismatches(receipt, evidence),
         *(contradictions(settlement, payment) if settlement else ()),
     ]
-    if rerun == "contradicted":
+    if rerun in {"contradicted", "disputed"}:
         differs.append("the result of a re-execution differs from the receipt")
     missing = [] if receipt else ["the trace contains no signed receipt"]
     verdict, reasons = _most_severe(

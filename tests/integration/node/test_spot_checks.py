@@ -15,6 +15,7 @@ from integration.node.test_lost_executors import FIRST, SECOND, paid_by
 from kit.node.dishonest import falsifying
 from kit.node.task_world import open_world
 from kit.stack.recorded_task import recording_of
+from zerostate.cli.task.receipt import ProofFiles, verify
 from zerostate.execution.examples import sha256_module
 from zerostate.execution.runner import TaskRunner
 from zerostate.node.submission import JobPart
@@ -61,6 +62,9 @@ async def test_false_result_is_not_paid_and_is_rerun_elsewhere(
         assert (mismatch.executor, mismatch.reason.split(":")[0]) == (FIRST, field)
         assert (report.kept_in / "rejected-receipt").exists()
         assert not (report.kept_in / "debt").exists()
+        # The rejected receipt is consistent with its own manifest and output.
+        rejected = ProofFiles(receipt=report.kept_in / "rejected-receipt")
+        assert verify(rejected, rerun=False).reasons == ()
         recording = recording_of(world, report)
         root = world.recorders["requester"].named("task.run")
         reruns = [s for s in world.spans(report.trace_id) if s.name == "task.rerun"]
@@ -75,6 +79,24 @@ async def test_false_result_is_not_paid_and_is_rerun_elsewhere(
     verdict = recording.verify().result
     assert (verdict.verdict, verdict.reasons) == ("verified", ())
     assert verdict.rerun == "replaced"
+
+
+@pytest.mark.slow
+async def test_archived_tasks_share_their_files_and_remain_verifiable(tmp_path):
+    (tmp_path / "table").write_bytes(bytes(100_000))
+    async with open_world(tmp_path) as world:
+        files = {"table": tmp_path / "table"}
+        reports = [
+            await world.run(sha256_module(), task_input=text, files=files)
+            for text in (b"a", b"b")
+        ]
+
+    paths = (path for report in reports for path in report.kept_in.iterdir())
+    sizes = {path.stat().st_ino: path.stat().st_size for path in paths}
+    assert sum(100_000 < size < 101_000 for size in sizes.values()) == 1
+    for report in reports:
+        verdict = verify(ProofFiles(receipt=report.kept_in), rerun=False)
+        assert (verdict.verdict, "input" in verdict.beside) == ("confirmed", True)
 
 
 async def test_suspect_executor_is_checked_after_its_quarantine(tmp_path, monkeypatch):

@@ -3,7 +3,7 @@
 from kit.node.task_world import TASKS, open_world
 from zerostate.node.ops.status_snapshot import snapshot_status
 from zerostate.node.storage.earnings import UnpaidSummary
-from zerostate.node.task.requester import DEFERRED_PAYMENT_PREFIX
+from zerostate.node.task.completion import DEFERRED_PAYMENT_PREFIX
 
 WORD_COUNT = (TASKS / "word_count.wasm").read_bytes()
 MANIFEST = {"price": {"base": 10, "per_gigafuel": 0, "max_total": 10}}

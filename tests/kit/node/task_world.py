@@ -18,6 +18,8 @@ from zerostate.testing.network import MemoryNetwork
 
 ROLES = {"requester": (), "executor": ("wasm",), "member": ("witness",)}
 IDENTITIES = {name: Identity.generate() for name in ROLES}
+EXTRA = Identity.generate()
+"""A fourth peer, the executor "extra", which runs only if it has settings."""
 KNOWN = tuple(identity.peer_id for identity in IDENTITIES.values())
 TASKS = Path(__file__).parents[3] / "examples" / "tasks"
 
@@ -29,7 +31,7 @@ class World:
         self.directory = directory
         self.settings = settings
         self.network = MemoryNetwork()
-        self.recorders = {name: SpanRecorder() for name in ROLES}
+        self.recorders = {name: SpanRecorder() for name in ROLES | settings}
         self.layers: dict[str, Layers] = {}
         self.stages: list[str] = []
 
@@ -40,8 +42,8 @@ class World:
             **{
                 "service_name": name,
                 "data_dir": data_dir,
-                "known": KNOWN,
-                "capabilities": ROLES[name],
+                "known": (*KNOWN, EXTRA.peer_id) if "extra" in self.settings else KNOWN,
+                "capabilities": ROLES.get(name, ("wasm",)),
                 **self.settings.get(name, {}),
             }
         )
@@ -100,7 +102,8 @@ async def open_world(
     """
     world = World(directory, settings)
     async with AsyncExitStack() as stack:
-        for name, identity in IDENTITIES.items():
+        extra = {"extra": EXTRA} if "extra" in settings else {}
+        for name, identity in (IDENTITIES | extra).items():
             world.layers[name] = await stack.enter_async_context(
                 open_layers(
                     world.config(name),
@@ -113,4 +116,6 @@ async def open_world(
         await peers["requester"].connect(peers["executor"].addresses[0])
         await peers["requester"].connect(peers["member"].addresses[0])
         await peers["executor"].connect(peers["member"].addresses[0])
+        for name in extra:
+            await peers["requester"].connect(peers[name].addresses[0])
         yield world

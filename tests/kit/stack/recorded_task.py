@@ -10,7 +10,7 @@ import httpx
 from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans
 from starlette.applications import Starlette
 
-from kit.node.task_world import IDENTITIES, World, open_world
+from kit.node.task_world import World, open_world
 from kit.stack.cli_client import stack_client
 from kit.stack.client import AppClient
 from kit.stack.temp_store import temporary_store
@@ -233,7 +233,7 @@ def recording_of(world: World, report: TaskReport) -> TaskRecording:
         encoded = encode_spans(spans).SerializeToString()
         peer = (
             ("service.name", name),
-            (attr.PEER_ID, IDENTITIES[name].peer_id),
+            (attr.PEER_ID, world.layers[name].peers.peer_id),
         )
         groups += [
             replace(group, resource=Resource(peer))

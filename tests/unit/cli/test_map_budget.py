@@ -117,3 +117,11 @@ def test_task_of_a_killed_run_counts_against_the_budget(
         summary = run(names, 2 * PRICE)
         assert node.paid == summary["cost"] == 2 * PRICE
         assert summary["completed"] == completed
+
+
+def test_budget_covers_checks_that_the_node_runs_on_other_executors(node, run):
+    node.info, node.check_prices = {"spot_check_by": "executor"}, [PRICE, PRICE]
+    summary = run("abc", 8 * PRICE)
+
+    assert node.paid == summary["cost"] == 6 * PRICE
+    assert (summary["completed"], summary["spot_check_cost"]) == (2, 4 * PRICE)

@@ -26,6 +26,7 @@ from zerostate.cli.task.options import (
     OutputFile,
     QueueTimeout,
     SpotCheck,
+    SpotCheckBy,
     TaskId,
     Variables,
 )
@@ -64,6 +65,7 @@ def submit(
     deadline_s: Deadline = None,
     queue_s: QueueTimeout = QUEUE_S,
     spot_check: SpotCheck = None,
+    spot_check_by: SpotCheckBy = None,
     output: OutputFile = None,
     output_dir: OutputDir = None,
     detach: Annotated[
@@ -93,6 +95,7 @@ def submit(
         deadline_s=deadline_s,
         queue_s=_explicit_queue_s(context, queue_s),
         spot_check_ratio=spot_check or 0.0,
+        spot_check_by=spot_check_by,
     )
     with json_errors(as_json=as_json):
         options = resolve_script(options)
@@ -159,6 +162,7 @@ def map_(
     deadline_s: Deadline = None,
     queue_s: QueueTimeout = QUEUE_S,
     spot_check: SpotCheck = None,
+    spot_check_by: SpotCheckBy = None,
     node: NodeOption = None,
     as_json: Json = False,
     _verbose: Verbose = False,
@@ -180,6 +184,7 @@ def map_(
         deadline_s=deadline_s,
         queue_s=_explicit_queue_s(context, queue_s),
         spot_check_ratio=spot_check or 0.0,
+        spot_check_by=spot_check_by,
     )
     return run_map(
         options,

@@ -54,6 +54,7 @@ class TaskOptions:
     queue_s: float | None = None
     """Maximum wait for an executor; None selects the node's default."""
     spot_check_ratio: float = 0.0
+    spot_check_by: str | None = None
     defaults: Mapping[str, object] = field(default_factory=dict)
     """Manifest fields that the manifest file overrides; tables are merged key by key."""
 
@@ -62,6 +63,7 @@ class TaskOptions:
         params = {
             "queue_s": self.queue_s,
             "spot_check_ratio": self.spot_check_ratio or None,
+            "spot_check_by": self.spot_check_by,
         }
         return {name: value for name, value in params.items() if value is not None}
 

@@ -1,4 +1,4 @@
-"""Client side of a job: submission, retries, the budget and the job's span.
+"""Client side of a job: submission, retries and the budget.
 
 A task's id is derived from its input and attempt number, and the node ignores a repeated
 submission. Any step can therefore be repeated after a crash without paying twice.
@@ -10,7 +10,7 @@ import secrets
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,9 +20,9 @@ from zerostate.cli.failures import Failure
 from zerostate.cli.node.client import control_socket
 from zerostate.cli.node.control import ControlClient, ControlError, Progress
 from zerostate.cli.output import Response, object_field
-from zerostate.cli.responses import parse_optional
-from zerostate.cli.task.job_budget import Budget, fuel_within
-from zerostate.cli.task.text import SpotCheck
+from zerostate.cli.task.job_budget import CROSS_CHECKED_EXECUTIONS, Budget, fuel_within
+from zerostate.cli.task.job_span import MAX_JOB_S, REQUEST_TIMEOUT_S, JobSpan
+from zerostate.cli.task.text import SpotCheck, spot_check_of
 from zerostate.errors import NodeNotRunningError, RemoteError, ZeroStateError
 from zerostate.execution.manifest import Manifest
 
@@ -37,14 +37,8 @@ RESTART_TIMEOUT_S: Final = 120.0
 
 RECONNECT_INTERVAL_S: Final = 0.5
 
-REQUEST_TIMEOUT_S: Final = 120.0
-"""Timeout of a control request, which may wait behind large writes to the node's disk."""
-
 CANCEL_TIMEOUT_S: Final = 10.0
 """How long a cancellation waits for a submission that is in flight."""
-
-MAX_JOB_S: Final = 365 * 86_400.0
-"""Timeout of the request that holds a job's span open, or waits for a task."""
 
 _NOT_LISTENING: Final = (ConnectionRefusedError, FileNotFoundError)
 
@@ -55,6 +49,14 @@ _FINAL_CODES: Final = frozenset(
     }
 )
 """Failures that would recur on any executor, because execution is deterministic."""
+
+_FINAL_IF_NEW: Final = frozenset({"cancelled", "spot_check_dispute"})
+"""Failures that only a later run of the job retries."""
+
+_HOPELESS_CODES: Final = frozenset(
+    {"invalid_module", "invalid_query", "spot_check_dispute"}
+)
+"""Failures that stop a job. Each further dispute would leave an honest executor unpaid."""
 
 _Result = TypeVar("_Result")
 
@@ -67,70 +69,6 @@ def connect(node: Path | None) -> ControlClient:
     """Return a client for the selected node; see `control_socket`."""
     path = control_socket(node).absolute()
     return ControlClient(f"the node at {path}", path, unreachable=NodeNotRunningError)
-
-
-@final
-class JobSpan:
-    """A ``job.run`` span on the node. It starts on first use, and again after a restart.
-
-    Args:
-        params: Parameters of ``job_run``.
-        on_start: Called with the data of each ``job.started`` stage.
-    """
-
-    def __init__(
-        self,
-        node: ControlClient,
-        params: Response,
-        on_start: Callable[[Response], None] = lambda _started: None,
-    ) -> None:
-        self._node: Final = node
-        self._params: Final = dict(params)
-        self._on_start: Final = on_start
-        self._lock: Final = asyncio.Lock()
-        self._request: asyncio.Task[Response] | None = None
-        self._headers: Response | None = None
-
-    async def headers(self) -> Response:
-        """Return the trace context for the job's tasks."""
-        async with self._lock:
-            if self._request is None or self._request.done():
-                await self._start()
-            return self._headers or {}
-
-    async def _start(self) -> None:
-        started: asyncio.Future[Response] = asyncio.Future()
-        call = self._node.call(
-            "job_run",
-            dict(self._params),
-            timeout_s=MAX_JOB_S,
-            on_progress=lambda _stage, _text, data: started.set_result(data),
-        )
-        request = asyncio.create_task(call)
-        # A lost connection is handled by the next call of `headers`.
-        request.add_done_callback(lambda _: request.cancelled() or request.exception())
-        try:
-            await asyncio.wait([started, request], return_when=asyncio.FIRST_COMPLETED)
-        except asyncio.CancelledError:
-            request.cancel()
-            raise
-        if not started.done():
-            await request
-        headers = object_field(started.result(), "trace_headers")
-        if self._headers is None:
-            self._params["trace_headers"] = headers
-        self._request, self._headers = request, headers
-        self._on_start(started.result())
-
-    async def end(self, totals: Mapping[str, int]) -> None:
-        """End the span, if it is open. Errors are ignored."""
-        if self._request is None:
-            return
-        with suppress(ZeroStateError):
-            params = {"job_id": self._params["job_id"], **totals}
-            await self._node.call("job_end", params, timeout_s=REQUEST_TIMEOUT_S)
-            await self._request
-        self._request.cancel()
 
 
 @final
@@ -156,11 +94,17 @@ class Attempt:
         return bool(self.task.get("executor")) and not self.report.get("receipt")
 
     @property
+    def spot_check(self) -> SpotCheck | None:
+        return spot_check_of(self.report)
+
+    @property
     def price(self) -> int:
+        """The amount due for the task, including its checks by other executors."""
+        check_cost = check.cost if (check := self.spot_check) else 0
         match self.report:
             case {"receipt": {"verified": True, "price": int(price)}}:
-                return price
-        return 0
+                return price + check_cost
+        return check_cost
 
 
 @final
@@ -192,6 +136,10 @@ class Part:
     """Whether the failure is likely to affect all other inputs too."""
 
     @property
+    def is_cross_checked(self) -> bool:
+        return self.params.get("spot_check_by") == "executor"
+
+    @property
     def task_id(self) -> str:
         digest = hashlib.sha256(f"{self.number} {self.key}".encode(errors="replace"))
         return f"task-{digest.hexdigest()[:32]}"
@@ -203,6 +151,9 @@ class JobRunner:
 
     Attributes:
         spot_checks: Number of attempts by the verdict of their last spot check.
+        spot_check_by: Where tasks are checked unless they specify it: the node's setting.
+        check_cost: The part of the attempts' price that paid for checks.
+        undecided_reason: The reason of the last undecided check.
         mismatches: Number of results that failed a spot check, by executor.
         running: Number of tasks that an executor has accepted and not finished.
         retried: Number of attempts that were followed by another.
@@ -224,6 +175,9 @@ class JobRunner:
         self._accepted = 0
         self.spot_checks: Final = Counter[str]()
         self.mismatches: Final = Counter[str]()
+        self.spot_check_by: object = None
+        self.check_cost = 0
+        self.undecided_reason = ""
         self.running = 0
         self.retried = 0
 
@@ -244,22 +198,22 @@ class JobRunner:
         """
         retries, accepted_before = self._retries, self._accepted
         insufficient = 0
+        # Pinned, so that the reservation holds if the node restarts with another setting.
+        part.params = {"spot_check_by": self.spot_check_by, **part.params}
+        executions = CROSS_CHECKED_EXECUTIONS if part.is_cross_checked else 1
         while True:
             async with self._budget.reserve(
                 part.manifest,
                 attempt=part.number,
                 insufficient=insufficient,
                 committed=part.committed,
+                executions=executions,
             ) as amount:
                 part.on_reserve(part.task_id, amount)
-                part.fuel = fuel_within(part.manifest, amount)
+                part.fuel = fuel_within(part.manifest, amount // executions)
                 accepted = self._accepted
                 attempt = await self._attempt(part)
-                if attempt.task_id not in part.counted:
-                    self._budget.cost += attempt.price
-            if check := parse_optional(SpotCheck, attempt.report.get("spot_check")):
-                self.spot_checks[check.verdict] += 1
-                self.mismatches.update(executor for executor, _ in check.mismatches)
+                self._count(part, attempt)
             if attempt.failure is None or part.is_stopping:
                 return attempt
             code = attempt.failure.code
@@ -271,8 +225,8 @@ class JobRunner:
             is_starved = code == "out_of_fuel" and is_limited
             if is_starved:
                 insufficient = amount if attempt.is_new else insufficient
-            elif code in _FINAL_CODES or (code == "cancelled" and attempt.is_new):
-                part.is_hopeless = code in {"invalid_module", "invalid_query"}
+            elif code in _FINAL_CODES or (code in _FINAL_IF_NEW and attempt.is_new):
+                part.is_hopeless = code in _HOPELESS_CODES
                 return attempt
             # Waiting behind the job's other tasks is not a failure of this one.
             is_queue_timeout = code == "executor_busy" and self._accepted > accepted
@@ -284,6 +238,16 @@ class JobRunner:
             part.on_retry(attempt)
             part.number, part.committed = part.number + 1, 0
             self.retried += 1
+
+    def _count(self, part: Part, attempt: Attempt) -> None:
+        if attempt.task_id not in part.counted:
+            self._budget.cost += attempt.price
+        if check := attempt.spot_check:
+            self.spot_checks[check.verdict] += 1
+            self.mismatches.update(executor for executor, _ in check.mismatches)
+            self.check_cost += check.cost
+            if check.verdict == "undecided" and check.reason:
+                self.undecided_reason = check.reason
 
     async def settle(self, task_id: str) -> int:
         """Stop a task that is no longer needed; add its final price to the cost and return it."""
@@ -333,6 +297,11 @@ class JobRunner:
                 with suppress(TimeoutError):
                     await asyncio.wait_for(submitted.wait(), CANCEL_TIMEOUT_S)
                 if not await self._is_too_late_to_cancel(part):
+                    if part.is_cross_checked:  # its checks may have been paid
+                        with suppress(TimeoutError, ZeroStateError):
+                            self._count(
+                                part, await asyncio.wait_for(work, CANCEL_TIMEOUT_S)
+                            )
                     raise
             part.is_stopping = True
             return await work

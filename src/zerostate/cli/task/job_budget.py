@@ -16,6 +16,9 @@ from zerostate.execution.manifest import GIGAFUEL, Manifest
 MAX_SHARES: Final = 64
 """Maximum number of shares: the number of tasks that a node assigns concurrently."""
 
+CROSS_CHECKED_EXECUTIONS: Final = 3
+"""Maximum number of paid executions of a task that other executors check."""
+
 GROWTH_FACTOR: Final = 4
 """Growth of the reservation per attempt."""
 
@@ -46,25 +49,33 @@ class Budget:
 
     @asynccontextmanager
     async def reserve(
-        self, manifest: Manifest, *, attempt: int, insufficient: int, committed: int
+        self,
+        manifest: Manifest,
+        *,
+        attempt: int,
+        insufficient: int,
+        committed: int,
+        executions: int,
     ) -> AsyncIterator[int]:
         """Yield the amount reserved for an attempt, waiting for running tasks if necessary.
 
         `insufficient` is the largest amount with which the input ran out of fuel.
         `committed` is what an earlier run reserved for this attempt, which may still be
-        running.
+        running. The amounts cover `executions` equal prices.
 
         Raises:
             PriceError: The remainder is too small, even with no task running.
         """
         price = manifest.price
-        most = price.price(manifest.limits.fuel)
+        most = executions * price.price(manifest.limits.fuel)
         if self._limit is None:
             yield max(most, committed)
             return
         least: int = most
         if price.on_failure.out_of_fuel == "none":
-            least = min(most, max(price.price(1), insufficient + 1))
+            least = min(
+                most, max(executions * price.price(1), insufficient + executions)
+            )
         wanted = self._limit // self._shares * GROWTH_FACTOR ** (attempt - 1)
         wanted = min(most, max(wanted, least, GROWTH_FACTOR * insufficient))
         wanted = max(wanted, committed)

@@ -113,12 +113,7 @@ class JobDirectory:
             with suppress(TypeError, ValueError):  # a crash may truncate a line
                 match json.loads(line):
                     case {"version": 1, "job_id": str(job_id), "program": program}:
-                        if program != fingerprint:
-                            raise ConfigError(
-                                f"--output-dir: {directory} has the outputs of a different"
-                                " module, arguments, environment or files; specify a new"
-                                " directory"
-                            )
+                        _check_program(directory, program, fingerprint)
                         self.job_id = job_id
                     case {"version": version}:
                         raise ConfigError(
@@ -256,6 +251,14 @@ class JobDirectory:
     def _append(self, document: Mapping[str, object]) -> None:
         self._journal.write(json.dumps(document).encode() + b"\n")
         self._journal.flush()
+
+
+def _check_program(directory: Path, program: object, fingerprint: str) -> None:
+    if program != fingerprint:
+        raise ConfigError(
+            f"--output-dir: {directory} has the outputs of a different module, arguments,"
+            " environment or files; specify a new directory"
+        )
 
 
 def _prefix(directory: Path, root: Path) -> Path | None:

@@ -23,13 +23,14 @@ from zerostate.cli.output import (
     print_text,
 )
 from zerostate.cli.task.files import TaskOptions
-from zerostate.cli.task.job import JobRunner, JobSpan, Part, connect
+from zerostate.cli.task.job import JobRunner, Part, connect
 from zerostate.cli.task.job_directory import (
     JobDirectory,
     label_inputs,
     open_job_directory,
 )
 from zerostate.cli.task.job_program import Program
+from zerostate.cli.task.job_span import JobSpan
 from zerostate.errors import InputFileError, PriceError, ZeroStateError
 
 MAX_ACTIVE: Final = 96
@@ -60,7 +61,7 @@ def run_map(
     with json_errors(as_json=as_json):
         inputs, program = label_inputs(paths, output_dir), Program.load(options)
         client = connect(node)
-        asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
+        info = asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
         with (
             program.snapshot() as program,
             open_job_directory(output_dir, program.fingerprint) as directory,
@@ -73,6 +74,7 @@ def run_map(
                 cost=sum(directory.prices.values()),
                 inputs=len(inputs),
             )
+            runner.spot_check_by = info.get("spot_check_by")
             limits = {"inputs": len(inputs), "budget": budget}
             span_params = {"name": options.module.name, **limits}
             job = _Job(client, runner, program, directory, span_params)
@@ -196,7 +198,7 @@ class _Job:
                 self.completed += 1
                 executor = str(attempt.task.get("executor"))
                 self._executors[executor] += 1
-                if "spot_check" not in attempt.report:
+                if not (check := attempt.spot_check) or check.verdict != "confirmed":
                     self._unchecked.setdefault(executor, []).append(label)
             elif part.is_hopeless or self.error is not None:
                 self._stop(attempt.failure)
@@ -272,6 +274,7 @@ class _Job:
             "cost": self._runner.cost,
             "executors": dict(self._executors),
             "spot_checks": dict(self._runner.spot_checks),
+            "spot_check_cost": self._runner.check_cost,
             "mismatches": dict(self._runner.mismatches),
             "suspect_outputs": self._suspect_outputs(),
             **({} if self.error is None else {"error": self.error.as_json()}),
@@ -293,9 +296,15 @@ class _Job:
             yield f"{tasks:>6}  {executor}"
         if checks := self._runner.spot_checks:
             verdicts = ", ".join(f"{n} {name}" for name, n in checks.most_common())
-            yield f"spot checks: {verdicts}"
+            cost = self._runner.check_cost
+            yield f"spot checks: {verdicts}{f'; {cost:,} of the cost' if cost else ''}"
+        if reason := self._runner.undecided_reason:
+            yield one_line(
+                f"warning: results with an undecided check were paid: {reason}"
+            )
         for executor, results in self._runner.mismatches.most_common():
-            yield f"warning: rejected and did not pay {results} results of {executor}"
+            noun = "result" if results == 1 else "results"
+            yield f"warning: rejected and did not pay {results} {noun} of {executor}"
         if suspect := self._suspect_outputs():
             yield (
                 f"warning: {len(suspect)} outputs of such executors were not checked;"

@@ -2,7 +2,7 @@
 
 import math
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -121,8 +121,16 @@ SpotCheck = Annotated[
         "--spot-check",
         metavar="SHARE",
         parser=_parse_ratio,
-        help="Share of tasks to re-execute locally before payment, such as 0.1 or 10%;"
+        help="Share of tasks to re-execute before payment, such as 0.1 or 10%;"
         " 1 checks every task.",
+    ),
+]
+SpotCheckBy = Annotated[
+    Literal["local", "executor"] | None,
+    typer.Option(
+        "--spot-check-by",
+        help="Where to re-execute them: on this node, or on a second executor, which is"
+        " paid. Default: the node's spot_check_by, normally local.",
     ),
 ]
 Details = Annotated[

@@ -55,6 +55,12 @@ MAX_FILE_BYTES: Final = 80 << 20
 
 RECEIPT_NAME: Final = "receipt"
 
+REJECTED_PREFIX: Final = "rejected-"
+"""Prefix of the evidence of a result that failed a spot check."""
+
+_SHARED_NAMES: Final = ("module", "input")
+"""Files that are the same for a task's rejected and accepted results."""
+
 STDIN_NAME: Final = "stdin"
 FILES_NAME: Final = "files"
 """A node archives an input with named files as these two, so that tasks share the second."""
@@ -85,8 +91,11 @@ class ProofFiles:
 
         A node's archive names its files after these fields.
         """
+        is_rejected = self.receipt.name == REJECTED_PREFIX + RECEIPT_NAME
+        prefix = REJECTED_PREFIX if is_rejected else ""
         siblings = {
-            name: self.receipt.parent / name
+            name: self.receipt.parent
+            / (name if name in _SHARED_NAMES else prefix + name)
             for name, path in self._others().items()
             if path is None
         }

@@ -65,11 +65,32 @@ class _Mismatch(NamedTuple):
     reason: str
 
 
+class _Check(NamedTuple):
+    task_id: str
+    executor: str
+    price: int
+
+
 class SpotCheck(NamedTuple):
     """The ``spot_check`` field of a task's report."""
 
     verdict: str
     mismatches: tuple[_Mismatch, ...]
+    reason: str | None
+    checks: tuple[_Check, ...]
+    """The re-executions by other executors that the node pays for."""
+    checked_task: str | None
+
+    @property
+    def cost(self) -> int:
+        return sum(check.price for check in self.checks)
+
+
+def spot_check_of(report: Response) -> SpotCheck | None:
+    # Records of earlier versions lack the fields of checks by other executors.
+    defaults = {"reason": None, "checks": [], "checked_task": None}
+    fields = object_field(report, "spot_check") or {}
+    return parse_optional(SpotCheck, {**defaults, **fields})
 
 
 def all_lines(response: Response) -> Iterator[Line]:
@@ -109,11 +130,23 @@ def short_lines(response: Response) -> Iterator[Line]:
 
 
 def _spot_check_lines(response: Response) -> Iterator[Line]:
-    check = parse_optional(SpotCheck, response.get("spot_check"))
+    check = spot_check_of(response)
     if check is not None:
         for executor, reason in check.mismatches:
             yield one_line(f"rejected {executor}, not paid: {reason}"), True
-        yield one_line(f"check    {check.verdict} by local re-execution"), False
+        reason = (
+            f" ({check.reason})"
+            if check.verdict == "undecided" and check.reason
+            else ""
+        )
+        yield one_line(f"check    {check.verdict} by re-execution{reason}"), False
+        for task_id, executor, price in check.checks:
+            yield (
+                one_line(f"         {price:,} more to {executor} for {task_id}"),
+                False,
+            )
+        if check.checked_task is not None:
+            yield one_line(f"         this task checks {check.checked_task}"), False
 
 
 def status_lines(response: Response) -> Iterator[Line]:

@@ -74,12 +74,13 @@ class Commands:
         }
 
     async def info(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Return the node's peer id, addresses, service name and process id."""
+        """Return the node's peer id, addresses, service name, process id and check mode."""
         return {
             "peer_id": self._peers.peer_id,
             "addresses": list(self._peers.addresses),
             "service_name": self._config.service_name,
             "pid": os.getpid(),
+            "spot_check_by": self._config.spot_check_by,
         }
 
     async def connect(

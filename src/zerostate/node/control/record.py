@@ -212,3 +212,8 @@ def _stage(document: object) -> Stage:
         }:
             return Stage(stage, text, data, at_unix_ns)
     raise StoreCorruptError("corrupt task record: invalid stage")
+
+
+def report_field(result: Mapping[str, object], part: str, name: str) -> object:
+    section = result.get(part)
+    return section.get(name) if isinstance(section, dict) else None

@@ -1,6 +1,7 @@
 """Recovery of tasks that were pending when the node stopped."""
 
 import logging
+from contextlib import suppress
 from functools import partial
 from typing import Final, final
 
@@ -12,6 +13,7 @@ from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.layers import Layers
 from zerostate.node.storage.earnings import MAX_AGE_S
 from zerostate.node.storage.pending_tasks import ExpectedTask, PendingTask
+from zerostate.node.task.check_records import load_checks
 from zerostate.node.task.proof import manifest_of
 from zerostate.node.task.report import TaskReport
 from zerostate.node.task.requester import RESULT_WAIT_S
@@ -96,4 +98,6 @@ class TaskRecovery:
                 " has arrived since; a late result will still be stored and paid"
             )
         )
+        with suppress(StoreError):
+            await load_checks(self._layers.archive, report)
         await self._tasks.save(report)

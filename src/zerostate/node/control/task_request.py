@@ -6,7 +6,11 @@ from typing import Final
 from zerostate.errors import InvalidQueryError
 from zerostate.execution.manifest import MAX_WALL_S
 from zerostate.node.control.server import Params, integer, number, text
-from zerostate.node.submission import DEFAULT_QUEUE_TIMEOUT_S, TaskSubmission
+from zerostate.node.submission import (
+    DEFAULT_QUEUE_TIMEOUT_S,
+    SpotCheckBy,
+    TaskSubmission,
+)
 
 MAX_DEADLINE_S: Final = 2.0 * MAX_WALL_S
 """Maximum deadline of a task; it also covers compilation and transfers."""
@@ -43,7 +47,15 @@ def submission_of(params: Params) -> TaskSubmission:
         trace_headers=trace_headers(params),
         waits_for_absent=params.get("queue_s") is not None,
         spot_check_ratio=_ratio(params, "spot_check_ratio"),
+        spot_check_by=_spot_check_by(params.get("spot_check_by")),
     )
+
+
+def _spot_check_by(value: object) -> SpotCheckBy | None:
+    match value:
+        case None | "local" | "executor":
+            return value
+    raise InvalidQueryError("spot_check_by: must be local or executor")
 
 
 def _ratio(params: Params, name: str) -> float:

@@ -27,6 +27,7 @@ from zerostate.node.control.record import (
     Stage,
     TaskRecord,
     TaskRecords,
+    report_field,
 )
 from zerostate.node.control.server import (
     CommandError,
@@ -59,6 +60,7 @@ STATUS_INTERVAL_S: Final = 1.0
 _ROUTINE_STAGES: Final = {
     "task.started",
     "task.queued",
+    "task.checking",
     "task.checked",
     "receipt.verified",
 }
@@ -220,9 +222,9 @@ class TaskCommands:
         running = self._running.get(task_id)
         result = task.result or {}
         known = {
-            "program": _report_field(result, "task", "program"),
-            "executor": _report_field(result, "task", "executor"),
-            "price": _report_field(result, "receipt", "price"),
+            "program": report_field(result, "task", "program"),
+            "executor": report_field(result, "task", "executor"),
+            "price": report_field(result, "receipt", "price"),
         }
         is_queued = self._requester.queue.queue_position(task_id) is not None
         return {
@@ -383,6 +385,9 @@ class TaskCommands:
         if report.error_code is not None:
             error = (report.error_code, report.error_message)
         task = task or TaskRecord()
+        if report.checked_task is not None and not task.stages:
+            text = f"spot check of {report.checked_task}"
+            task.add_stage(Stage("task.started", text, None, self._clock.wall_ns()))
         task.hint = report.error_hint
         is_persisted = await self._records.end(report.task_id, task, result, error)
         if is_persisted and report.is_in_job:
@@ -440,8 +445,3 @@ def result_or_raise(task: TaskRecord) -> Mapping[str, object]:
     if task.error is not None:
         raise CommandError(*task.error, result, task.hint)
     return result
-
-
-def _report_field(result: Mapping[str, object], part: str, name: str) -> object:
-    section = result.get(part)
-    return section.get(name) if isinstance(section, dict) else None

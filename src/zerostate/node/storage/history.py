@@ -109,6 +109,9 @@ class ExecutorHistory:
         """Return whether an executor has recently failed a spot check."""
         return self.of(executor).contradicted > 0
 
+    def suspects(self) -> frozenset[PeerId]:
+        return frozenset(filter(self.is_suspect, self._records))
+
     def quarantined(self) -> frozenset[PeerId]:
         """Return the executors that must not receive tasks."""
         self._quarantine_until_s = {

@@ -9,7 +9,7 @@ from collections.abc import Container, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Final, Self, final
+from typing import Final, Self, final, get_args
 
 import trio
 
@@ -36,7 +36,7 @@ from zerostate.node.storage.disk import (
     load_json,
     require_free_space,
 )
-from zerostate.node.submission import JobPart, TaskFiles, TaskSubmission
+from zerostate.node.submission import JobPart, SpotCheckBy, TaskFiles, TaskSubmission
 
 MAX_PENDING: Final = 1_000
 """Maximum number of pending tasks, a few KB each; the oldest is evicted first."""
@@ -47,6 +47,7 @@ SUBMISSIONS_NAME: Final = "orders"
 _VERSION: Final = 1
 _SUBMISSION_NAME: Final = "order"
 _SHARED_NAME: Final = "shared"
+_SPOT_CHECK_BY: Final = {name: name for name in get_args(SpotCheckBy)}
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -327,7 +328,7 @@ class Submissions:
             needed_bytes = MIN_FREE_BYTES + files.size_bytes
             require_free_space(self._directory, min_free_bytes=needed_bytes)
             draft.mkdir(mode=DIRECTORY_MODE)
-            parts = files.split(INPUT_NAME)
+            parts = split_files(files, INPUT_NAME)
             version = 2 if FILES_NAME in parts else 1
             document = _submission_document(submission, files, version)
             write_new(draft / _SUBMISSION_NAME, document)
@@ -375,6 +376,14 @@ class Submissions:
             shutil.rmtree(task_dir, ignore_errors=True)
 
 
+def split_files(files: TaskFiles, stdin_name: str) -> dict[str, bytes]:
+    """Return the contents to store by file name; tasks can then share their named files."""
+    if files.manifest.files and (bundle := unpack(files.input)).files:
+        stdin, named = bytes(bundle.stream), pack(b"", bundle.files)
+        return {MODULE_NAME: files.module, stdin_name: stdin, FILES_NAME: named}
+    return {MODULE_NAME: files.module, INPUT_NAME: files.input}
+
+
 def _submission_document(
     submission: TaskSubmission, files: TaskFiles, version: int
 ) -> bytes:
@@ -389,6 +398,7 @@ def _submission_document(
         "output_path": output_path,
         "output_dir": output_dir,
         "job": None if submission.job is None else asdict(submission.job),
+        "spot_check_by": submission.spot_check_by,
     }
     return json.dumps(document).encode()
 
@@ -417,6 +427,7 @@ def _parse_submission(
                 output_path=None if output_path is None else Path(output_path),
                 output_dir=None if output_dir is None else Path(output_dir),
                 job=_parse_job(optional.get("job")),
+                spot_check_by=_SPOT_CHECK_BY.get(str(optional.get("spot_check_by"))),
             )
             parsed = load_manifest(json.dumps(manifest).encode())
             return submission, TaskFiles(module, task_input, parsed)

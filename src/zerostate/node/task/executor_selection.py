@@ -1,6 +1,6 @@
 """Executor selection, which moves on to other executors when one declines."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -22,12 +22,13 @@ from zerostate.errors import (
 )
 from zerostate.guild import EXECUTES, Member, Membership
 from zerostate.ids import GuildId, PeerId, TaskId
-from zerostate.node.progress import Progress
+from zerostate.node.progress import BufferedProgress, Progress
 from zerostate.node.submission import StoredFiles, TaskFiles, TaskSubmission
 from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.assignment_state import Assignment
 from zerostate.node.task.bidding import Auction
 from zerostate.node.task.bids import BidRanking
+from zerostate.node.task.check_records import Ballot
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_pool import ExecutorPool
 from zerostate.node.task.proof import WITNESSES
@@ -78,6 +79,8 @@ class Task:
     notes: TaskSpanRecorder
     grace_s: float = 0.0
     """Grace period during which the task also waits for disconnected executors."""
+    ballot: Ballot | None = None
+    """Set if the task checks the result of another."""
 
 
 @final
@@ -92,6 +95,9 @@ class AcceptedTask:
 @dataclass(slots=True)
 class _Search:
     """The rejections that one task has received so far."""
+
+    excluded: frozenset[PeerId] = frozenset()
+    """Executors that may not run the task, because it checks their result."""
 
     refused: dict[PeerId, tuple[Member, ZeroStateError]] = field(default_factory=dict)
     seen: set[PeerId] = field(default_factory=set)
@@ -119,7 +125,9 @@ class _Search:
 
     def can_retry(self, connected: Iterable[PeerId]) -> bool:
         """Return whether the retry limit allows another guild and an untried peer is connected."""
-        return self.guilds < MAX_REFUSALS and not self.seen.issuperset(connected)
+        return self.guilds < MAX_REFUSALS and not (
+            self.seen | self.excluded
+        ).issuperset(connected)
 
     def candidates(self, guild: Membership, task: Task) -> tuple[Member, ...]:
         """Return the members that offer all required capabilities and have not declined."""
@@ -129,28 +137,12 @@ class _Search:
             for member in guild.members
             if needed <= set(member.capabilities)
             and member.peer_id not in self.refused
+            and member.peer_id not in self.excluded
             and self._includes(member)
         )
 
     def _includes(self, member: Member) -> bool:
         return self.leased in (None, member.peer_id)
-
-
-@final
-class BufferedProgress:
-    """Progress callback that buffers stages, to be reported only if the attempt succeeds."""
-
-    def __init__(self) -> None:
-        self._stages: list[tuple[str, str, Mapping[str, object] | None]] = []
-
-    async def __call__(
-        self, stage: str, text: str, data: Mapping[str, object] | None = None, /
-    ) -> None:
-        self._stages.append((stage, text, data))
-
-    async def report(self, progress: Progress) -> None:
-        for stage in self._stages:
-            await progress(*stage)
 
 
 @final
@@ -190,7 +182,7 @@ class ExecutorSelector:
             task.files.manifest.capabilities,
             timeout_s=task.submission.queue_s,
             progress=task.progress,
-            is_first=is_first,
+            is_first=is_first or task.ballot is not None,
             is_pooled=self._pool(task) is not None,
             # A node that has never used an executor is more likely to be misconfigured.
             waits_for_absent=task.submission.waits_for_absent
@@ -237,7 +229,8 @@ class ExecutorSelector:
         return self._pools[needs]
 
     async def _find_from(self, entry: QueueEntry, task: Task) -> AcceptedTask:
-        search, executor = _Search(), task.report.executor
+        excluded = frozenset(task.ballot.excluded if task.ballot else ())
+        search, executor = _Search(excluded), task.report.executor
         while True:
             await entry.turn()
             # Of the retries, report only the one that succeeds.
@@ -256,7 +249,9 @@ class ExecutorSelector:
                     # The pool backs off from that executor; another one may be free.
                     task.report.executor = executor
                     continue
-                if entry.is_retryable(exc):
+                # A check holds up a result, so it does not wait for absent executors.
+                is_absent = task.ballot and isinstance(exc, GuildNotFormedError)
+                if entry.is_retryable(exc) and not is_absent:
                     task.report.executor = executor
                     search.waits += 1
                     await entry.decline(exc)
@@ -296,7 +291,7 @@ class ExecutorSelector:
                 guild, search.leased = await pool.acquire(
                     task.report.task_id,
                     task.files.manifest,
-                    passed_over=search.refused,
+                    passed_over=search.excluded.union(search.refused),
                     timeout_s=timeout_s,
                     deadline_s=entry.deadline_s,
                     on_wait=partial(entry.report_queued, ExecutorBusyError.code),
@@ -307,10 +302,12 @@ class ExecutorSelector:
                 members=task.submission.members,
                 needs=needs,
                 ttl_s=None if deadline_s <= LONG_TASK_S else 2 * deadline_s,
-                passed_over=quarantined.union(search.refused),
+                passed_over=quarantined.union(search.refused, search.excluded),
                 timeout_s=timeout_s,
             )
         except GuildNotFormedError as exc:
+            if task.ballot is not None:
+                exc.args = (f"no other executor joined within {timeout_s:.0f} s",)
             if quarantined:
                 names = ", ".join(sorted(quarantined))
                 exc.args = (f"{exc}; excluded after a failed spot check: {names}",)

@@ -31,6 +31,7 @@ from zerostate.node.storage.archive import (
     TaskArchive,
 )
 from zerostate.node.storage.pending_tasks import PendingTask, PendingTaskStore
+from zerostate.node.task.check_records import load_checks
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.proof import TaskProofs, verify_result
 from zerostate.node.task.report import TaskReport
@@ -177,6 +178,7 @@ class LateResults:
         report.kept_in = self._archive.directory_of(task_id)
         verdict = await self._read_archived(task_id, SPOT_CHECK_NAME)
         report.spot_check = verdict.decode(errors="replace") or None
+        await load_checks(self._archive, report)
         result = pb.TaskResult(
             task_id=task_id,
             outcome=open_receipt(receipt).outcome,

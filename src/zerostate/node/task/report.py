@@ -103,6 +103,20 @@ class Mismatch:
     reason: str
 
 
+@final
+@dataclass(frozen=True, slots=True)
+class AcceptedCheck:
+    """A re-execution by another executor, for which the requester pays."""
+
+    receipt: Receipt
+    is_confirmed: bool
+    """Whether a second executor's result agreed with it."""
+
+    def as_json(self) -> dict[str, object]:
+        names = ("task_id", "trace_id", "executor", "price")
+        return {name: getattr(self.receipt, name) for name in names}
+
+
 @dataclass(slots=True)
 class TaskReport:
     """The state of a task, filled in as it progresses. Unknown fields are None."""
@@ -134,7 +148,12 @@ class TaskReport:
     is_in_job: bool = False
     spot_check: str | None = None
     """The verdict of the last spot check."""
+    spot_check_reason: str = ""
+    """Why that verdict is not ``confirmed``."""
     mismatches: list[Mismatch] = field(default_factory=list)
+    checks: list[AcceptedCheck] = field(default_factory=list)
+    checked_task: TaskId | None = None
+    """If this task is a check, the task whose result it checks."""
     error_code: str | None = None
     error_message: str = ""
     error_hint: str | None = None
@@ -158,10 +177,15 @@ class TaskReport:
                 bundle = unpack(output)
                 stream = bytes(bundle.stream[:PREVIEW_BYTES])
                 files = {name: len(data) for name, data in bundle.files.items()}
-        mismatches = [asdict(mismatch) for mismatch in self.mismatches]
-        check = {"verdict": self.spot_check, "mismatches": mismatches}
+        check = {
+            "verdict": self.spot_check or "undecided",
+            "reason": self.spot_check_reason,
+            "mismatches": [asdict(mismatch) for mismatch in self.mismatches],
+            "checks": [accepted.as_json() for accepted in self.checks],
+            "checked_task": self.checked_task,
+        }
         return {
-            **({} if self.spot_check is None else {"spot_check": check}),
+            **({"spot_check": check} if self.spot_check or self.checks else {}),
             "trace_id": self.trace_id,
             "task": {
                 "id": self.task_id,

@@ -3,8 +3,8 @@
 Start reading at `Requester.run`. The other side is `zerostate.node.task.executor`.
 """
 
-import logging
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import Final, final
@@ -14,43 +14,33 @@ import trio
 from zerostate.errors import (
     ExecutionError,
     PeerLostError,
+    SpotCheckDisputeError,
     TaskDeadlineError,
     TaskInterruptedError,
     ZeroStateError,
 )
-from zerostate.guild import Membership
 from zerostate.ids import TaskId, new_task_id
-from zerostate.node.outputs import save_output
-from zerostate.node.progress import Progress
-from zerostate.node.storage.archive import WITNESS_NAME
+from zerostate.node.progress import BufferedProgress, Progress
 from zerostate.node.storage.disk import STDIN_NAME
-from zerostate.node.storage.pending_tasks import PendingTask
+from zerostate.node.storage.pending_tasks import PendingTask, split_files
 from zerostate.node.submission import StoredFiles, TaskFiles, TaskSubmission, read_files
 from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.assignment_state import Assignment
+from zerostate.node.task.check_records import Ballot, load_checks
+from zerostate.node.task.completion import TaskCompletion
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_selection import AcceptedTask, ExecutorSelector, Task
 from zerostate.node.task.failover import find_another
 from zerostate.node.task.late_results import LateResults
-from zerostate.node.task.proof import TaskProofs, request_witness
+from zerostate.node.task.proof import TaskProofs
 from zerostate.node.task.report import (
-    PaymentReport,
     TaskReport,
     classify_outcome,
     is_disconnect,
 )
-from zerostate.node.task.spot_checks import SpotChecker, is_sampled
-from zerostate.node.tracing import TaskSpanRecorder
+from zerostate.node.task.spot_checks import SpotChecker
+from zerostate.node.tracing import RerunSpan, TaskSpanRecorder, link_check
 from zerostate.telemetry import TraceCarrier
-
-DEFERRED_PAYMENT_PREFIX: Final = (
-    "completed but not paid yet; the node will retry (see /health, payments.debts)"
-)
-
-_UNPAID_HINT: Final = (
-    "nothing is lost: receipt and output are in tasks/ of the node's data directory,"
-    " and zerostate task result ID shows when it is paid"
-)
 
 MAX_EXECUTORS: Final = 3
 """Maximum number of executors tried in turn, so that a module cannot crash them all."""
@@ -77,10 +67,10 @@ MAX_UNSAVED_BYTES: Final = 1 << 20
 After a restart, the job's client submits it again. All tasks share the module in memory.
 """
 
+_Load = Callable[[], Awaitable[tuple[TaskSubmission, TaskFiles | StoredFiles]]]
+
 SaveReport = Callable[[TaskReport], Awaitable[bool]]
 """Persists a task's final report; returns whether it succeeded."""
-
-_logger: Final = logging.getLogger("zerostate.node")
 
 
 async def _ignore_report(_report: TaskReport) -> bool:
@@ -101,6 +91,7 @@ class Requester:
     ) -> None:
         self._checker: Final = checker
         self._parts: Final = parts
+        self._completion: Final = TaskCompletion(parts)
         self._proofs = TaskProofs(parts.archive, parts.debts)
         self.late: Final = LateResults(
             parts.pending,
@@ -148,7 +139,8 @@ class Requester:
                 self._parts.clock.wall_ns(),
                 report.trace_id,
                 carrier.traceparent,
-                is_checked=is_sampled(submission.spot_check_ratio),
+                is_checked=self._checker is not None
+                and self._checker.sample(submission),
             )
             # A result can be checked after a restart only if its input is stored.
             is_small = len(files.input) <= MAX_UNSAVED_BYTES
@@ -175,6 +167,7 @@ class Requester:
         pending = self._parts.pending.get(report.task_id)
 
         async def resume() -> tuple[TaskSubmission, TaskFiles]:
+            await load_checks(self._parts.archive, report)
             submitted = await self._parts.pending.submission(report.task_id)
             if submitted is None:
                 raise TaskInterruptedError(
@@ -189,15 +182,42 @@ class Requester:
             resume, progress, report, keep, within=within, grace_s=RECONNECT_GRACE_S
         )
 
+    async def _run_check(
+        self,
+        accepted: AcceptedTask,
+        task: Task,
+        report: TaskReport,
+        ballot: Ballot,
+        rerun: RerunSpan,
+    ) -> None:
+        """Run a task again as a check, in a new trace; see `RunCheck`."""
+        # The executor's worker may be the only one that another task's check can use.
+        self._selector.free_worker(accepted, task)
+
+        async def load() -> tuple[TaskSubmission, TaskFiles | StoredFiles]:
+            link_check(rerun, ballot.checked.task_id)
+            now_ns, parent = (
+                self._parts.clock.wall_ns(),
+                TraceCarrier.inject().traceparent,
+            )
+            pending = PendingTask(now_ns, report.trace_id, parent, is_checked=True)
+            self._parts.pending.add_unsaved(report.task_id, pending)
+            return task.submission, task.files
+
+        # Like a late result, a check has no client that records its outcome.
+        keep = self.late.on_late_result
+        await self._run_traced(load, BufferedProgress(), report, keep, ballot=ballot)
+
     async def _run_traced(
         self,
-        load: Callable[[], Awaitable[tuple[TaskSubmission, TaskFiles]]],
+        load: _Load,
         progress: Progress,
         report: TaskReport,
         keep: SaveReport,
         *,
         within: TraceCarrier | None = None,
         grace_s: float = 0.0,
+        ballot: Ballot | None = None,
     ) -> None:
         try:
             with self._parts.tracer.trace_task(report.task_id, within=within) as span:
@@ -211,13 +231,16 @@ class Requester:
                 submission, files = await self._load(report.task_id, load)
                 report.program = files.manifest.name
                 notes.program(report.program)
-                notes.job(submission.job)
-                task = Task(submission, files, progress, report, notes, grace_s)
+                notes.job(None if ballot else submission.job)
+                task = Task(submission, files, progress, report, notes, grace_s, ballot)
+                checker = self._checker
                 try:
                     with self.queue.holding(_held_bytes(task)):
-                        await self._run(task)
+                        async with checker.prepare(task) if checker else nullcontext():
+                            await self._run(task)
                 finally:
                     notes.outcome(report.executor, report.owed and report.owed.due)
+                    notes.check_cost([check.receipt.price for check in report.checks])
         except ZeroStateError as exc:
             limit = report.executor and self._parts.peers.relay_limit(report.executor)
             if limit and not isinstance(exc, ExecutionError):
@@ -230,9 +253,7 @@ class Requester:
             await self._parts.pending.end(report.task_id)
 
     async def _load(
-        self,
-        task_id: TaskId,
-        load: Callable[[], Awaitable[tuple[TaskSubmission, TaskFiles]]],
+        self, task_id: TaskId, load: _Load
     ) -> tuple[TaskSubmission, TaskFiles | StoredFiles]:
         """Call `load`, and replace the files by a reference to their stored copy, if any."""
         async with self._loading:
@@ -265,8 +286,6 @@ class Requester:
     async def _run(self, task: Task) -> None:
         """Execute and pay for a task, reassigning it if its executor fails."""
         pending = self._parts.pending.get(task.report.task_id)
-        if pending is not None and pending.is_checked and self._checker is not None:
-            await self._checker.start()
         reassign = partial(find_another, self._selector, self._assignments, task)
         if pending is None or pending.expected is None:
             accepted = await self._selector.find(task)
@@ -279,6 +298,8 @@ class Requester:
                 AcceptedTask(None, earlier), cause, delay_s=RESULT_WAIT_S
             )
         executors_left = MAX_EXECUTORS_IN_JOB if task.submission.job else MAX_EXECUTORS
+        if task.ballot is not None:
+            executors_left = 1  # the ballot starts another check if necessary
         for attempts_left in reversed(range(MAX_ATTEMPTS)):
             executors_left -= not accepted.assignment.returned.is_set()
             try:
@@ -293,25 +314,25 @@ class Requester:
                 return
 
     async def _run_by(self, accepted: AcceptedTask, task: Task) -> None:
-        progress, assignment = task.progress, accepted.assignment
         try:
-            await self._receive_result(assignment, task)
+            await self._receive_result(accepted, task)
         except ExecutionError:
-            await self._pay_for_failure(task)
-            await self._obtain_witness(accepted.guild, task)
+            await self._completion.pay_for_failure(task)
+            await self._completion.obtain_witness(accepted.guild, task)
             raise
         finally:
             self._selector.free_worker(accepted, task)
-        await progress("receipt.verified", "receipt verified")
+        await task.progress("receipt.verified", "receipt verified")
         try:
-            await self._pay(task)
+            await self._completion.pay(task)
         finally:
             # The work is done, so save the output even if the payment failed.
-            await self._save_output(task.submission, task.report)
-        await self._obtain_witness(accepted.guild, task)
+            await self._completion.save_output(task.submission, task.report)
+        await self._completion.obtain_witness(accepted.guild, task)
 
-    async def _receive_result(self, assignment: Assignment, task: Task) -> None:
+    async def _receive_result(self, accepted: AcceptedTask, task: Task) -> None:
         """Wait for the result, verify it, and update the executor's history."""
+        assignment = accepted.assignment
         report, executor = task.report, assignment.executor
         within = TraceCarrier.inject()
         try:
@@ -322,8 +343,9 @@ class Requester:
                 )
                 report.is_outstanding = False
                 if self._checker is not None:
-                    await self._checker.check(assignment, result, task)
-                again = assignment.files.split(STDIN_NAME)
+                    run = partial(self._run_check, accepted)
+                    await self._checker.check(assignment, result, task, run)
+                again = split_files(assignment.files, STDIN_NAME)
                 try:
                     await self._proofs.take(
                         result, assignment.expected, report, within=within, again=again
@@ -333,6 +355,8 @@ class Requester:
                     assignment.is_persisted = is_persisted
                     report.is_outstanding = not is_persisted
                     assignment.taken.set()
+        except SpotCheckDisputeError:
+            raise  # either executor may be honest, so their histories do not change
         except ZeroStateError as exc:
             # The client of a job retries a timeout itself.
             is_late = isinstance(exc, TaskDeadlineError) and not task.submission.job
@@ -344,71 +368,6 @@ class Requester:
             self._parts.history.record(executor, ending)
             raise
         self._parts.history.record(executor, classify_outcome(None, is_proved=True))
-
-    async def _save_output(
-        self, submission: TaskSubmission, report: TaskReport
-    ) -> None:
-        path, directory = submission.output_path, submission.output_dir
-        if path is None and directory is None:
-            return
-        save = partial(
-            save_output, has_files=report.has_files, path=path, directory=directory
-        )
-        await trio.to_thread.run_sync(save, report.output or b"")
-
-    async def _pay_for_failure(self, task: Task) -> None:
-        """Pay for a failed task. A payment error is only logged, so as not to mask the failure."""
-        if task.report.owed is None:
-            return
-        await task.progress("receipt.verified", "the receipt proves how it failed")
-        try:
-            await self._pay(task)
-        except ZeroStateError as exc:
-            _logger.warning(
-                "could not pay for failed task %s: %s", task.report.task_id, exc
-            )
-
-    async def _pay(self, task: Task) -> None:
-        owed = task.report.owed
-        if owed is None or not owed.due:
-            return
-
-        def report_payment(payment: PaymentReport) -> None:
-            task.report.payment = payment
-
-        try:
-            await self._parts.debts.pay(owed, report_payment)
-        except ZeroStateError as exc:
-            will_retry = self._parts.debts.is_retrying(owed.task_id)
-            text = "not paid yet, will retry" if will_retry else "not paid"
-            await task.progress("payment.failed", f"{text}: {exc}")
-            if task.report.outcome == "ok":
-                # Change only the message; the type, code and data still identify the
-                # cause.
-                exc.args = (
-                    f"{DEFERRED_PAYMENT_PREFIX if will_retry else 'completed but not paid'}: {exc}",
-                )
-                if will_retry:
-                    exc.hint = _UNPAID_HINT
-            raise
-        await task.progress("payment.done", f"paid {owed.due}")
-
-    async def _obtain_witness(self, guild: Membership | None, task: Task) -> None:
-        """Obtain and archive a witness's signature on the receipt, if one is available."""
-        report = task.report
-        if report.owed is None or guild is None:
-            return
-        witnessed = await request_witness(
-            self._parts.peers, guild, report.owed.receipt, report.owed.parsed_receipt
-        )
-        if witnessed is None:
-            return
-        statement, parsed = witnessed
-        report.witness = parsed.witness
-        await self._parts.archive.add(report.task_id, WITNESS_NAME, statement)
-        await task.progress(
-            "receipt.witnessed", f"{parsed.witness} witnessed the receipt"
-        )
 
 
 def _held_bytes(task: Task) -> int:

@@ -1,9 +1,9 @@
-"""Spot checks: local re-execution of a result before it is stored and paid."""
+"""Spot checks: re-execution of a result before it is stored and paid."""
 
 import logging
 import secrets
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Final, final
 
@@ -12,6 +12,7 @@ import trio
 from zerostate.errors import (
     EvidenceError,
     ExecutionError,
+    SpotCheckDisputeError,
     SpotCheckError,
     StoreUnavailableError,
     WireError,
@@ -25,8 +26,15 @@ from zerostate.node.storage.archive import (
     OUTPUT_NAME,
     RECEIPT_NAME,
 )
+from zerostate.node.submission import SpotCheckBy, TaskSubmission
 from zerostate.node.task.assignment_state import Assignment
 from zerostate.node.task.context import RequesterContext
+from zerostate.node.task.cross_checks import (
+    MAX_CHECKED_TASKS,
+    CrossChecker,
+    Finding,
+    RunCheck,
+)
 from zerostate.node.task.executor_selection import Task
 from zerostate.node.task.proof import check_receipt
 from zerostate.node.task.report import Mismatch
@@ -41,18 +49,15 @@ OpenRunner = Callable[[], AbstractAsyncContextManager[TaskRunner]]
 _logger: Final = logging.getLogger("zerostate.node")
 
 
-def is_sampled(ratio: float) -> bool:
-    """Return True with probability `ratio`, unpredictably for executors."""
-    return ratio > 0 and secrets.SystemRandom().random() < ratio
-
-
 @final
 class SpotChecker:
-    """Re-executes tasks in a sandbox that is started on first use.
+    """Re-executes tasks on other executors, or in a sandbox that is started on first use.
 
     Args:
         open_runner: Opens the sandbox, which then runs until `nursery` is cancelled.
-        workers: Maximum number of concurrent checks.
+        workers: Maximum number of concurrent local checks.
+        min_ratio: Minimum share of the tasks that are checked.
+        default_by: Where tasks are checked, unless they specify it.
     """
 
     def __init__(
@@ -62,7 +67,13 @@ class SpotChecker:
         nursery: trio.Nursery,
         *,
         workers: int,
+        min_ratio: float = 0.0,
+        default_by: SpotCheckBy = "local",
     ) -> None:
+        self._min_ratio: Final = min_ratio
+        self._default_by: Final = default_by
+        self._cross: Final = CrossChecker(parts)
+        self._cross_slots: Final = trio.Semaphore(MAX_CHECKED_TASKS)
         self._open_runner: Final = open_runner
         self._nursery: Final = nursery
         self._parts: Final = parts
@@ -70,6 +81,31 @@ class SpotChecker:
         self._runner: TaskRunner | None = None
         self._starting: trio.Event | None = None
         self._start_error = ""
+
+    def sample(self, submission: TaskSubmission) -> bool:
+        """Decide whether to check a new task, unpredictably for executors."""
+        ratio = max(self._min_ratio, submission.spot_check_ratio)
+        return ratio > 0 and secrets.SystemRandom().random() < ratio
+
+    @asynccontextmanager
+    async def prepare(self, task: Task) -> AsyncIterator[None]:
+        """Ensure that a sampled task can be checked, before it is offered to an executor.
+
+        Raises:
+            SpotCheckError: The sandbox cannot be started.
+        """
+        pending = self._parts.pending.get(task.report.task_id)
+        if pending is None or not pending.is_checked or task.ballot is not None:
+            yield
+        elif self._is_local(task):
+            await self.start()
+            yield
+        else:
+            async with self._cross_slots:
+                yield
+
+    def _is_local(self, task: Task) -> bool:
+        return (task.submission.spot_check_by or self._default_by) == "local"
 
     async def start(self) -> TaskRunner:
         """Start the sandbox if necessary, or raise `SpotCheckError`."""
@@ -96,7 +132,7 @@ class SpotChecker:
             started.set()
 
     async def check(
-        self, assignment: Assignment, result: pb.TaskResult, task: Task
+        self, assignment: Assignment, result: pb.TaskResult, task: Task, run: RunCheck
     ) -> None:
         """Re-execute a task if it was sampled or its executor is suspect.
 
@@ -105,6 +141,7 @@ class SpotChecker:
 
         Raises:
             SpotCheckError: The result differs. Its evidence is archived without a debt.
+            SpotCheckDisputeError: The same, but it is unknown which result is wrong.
         """
         report, executor = task.report, assignment.executor
         pending = self._parts.pending.get(report.task_id)
@@ -115,15 +152,26 @@ class SpotChecker:
             return
         assignment.is_persisted = False
         with task.notes.as_parent():
-            rerun = await self._rerun(assignment, result)
+            rerun = await self._rerun(assignment, result, task, run)
         report.spot_check, reason = rerun.verdict, "; ".join(rerun.reasons)
-        if rerun.verdict != "contradicted":
+        report.spot_check_reason = reason
+        if rerun.verdict in {"confirmed", "undecided"}:
             details = f" ({reason})" if reason else ""
             await task.progress("task.checked", f"spot check {rerun.verdict}{details}")
             return
         assignment.is_rejected = True
-        report.mismatches.append(Mismatch(executor, reason))
-        _logger.warning("%s failed a spot check: %s", executor, reason)
+        error: ZeroStateError
+        if rerun.verdict == "disputed":
+            error = SpotCheckDisputeError(
+                f"the result of {executor} differs from another executor's, and neither"
+                f" is paid ({reason})"
+            )
+        else:
+            report.mismatches.append(Mismatch(executor, reason))
+            error = SpotCheckError(
+                f"{executor} failed a spot check and is not paid ({reason})"
+            )
+        _logger.warning("%s", error)
         record_received_receipt(result.receipt)
         if pending is not None:
             unassigned = replace(pending, expected=None, is_checked=True)
@@ -136,15 +184,13 @@ class SpotChecker:
             (OUTPUT_NAME, result.output),
         ):
             await self._parts.archive.add(report.task_id, REJECTED_PREFIX + name, data)
-        raise SpotCheckError(
-            f"{executor} failed a spot check and is not paid ({reason})"
-        )
+        raise error
 
     async def _rerun(
-        self, assignment: Assignment, result: pb.TaskResult
-    ) -> RerunVerdict:
+        self, assignment: Assignment, result: pb.TaskResult, task: Task, run: RunCheck
+    ) -> RerunVerdict | Finding:
         try:
-            check_receipt(
+            receipt = check_receipt(
                 result.receipt,
                 assignment.expected,
                 outcome=result.outcome,
@@ -152,6 +198,8 @@ class SpotChecker:
             )
         except (EvidenceError, WireError) as exc:
             return RerunVerdict("contradicted", (str(exc),), None)
+        if not self._is_local(task):
+            return await self._cross.check(receipt, task, run)
         try:
             async with self._slots:
                 return await verify_by_rerun(

@@ -159,6 +159,7 @@ attributes:
         - {id: confirmed, value: confirmed, brief: The result matches the receipt., stability: development}
         - {id: contradicted, value: contradicted, brief: The result differs from the receipt., stability: development}
         - {id: undecided, value: undecided, brief: The result depends on the machine or the engine., stability: development}
+        - {id: disputed, value: disputed, brief: The results of executors differ without a majority., stability: development}
     brief: The outcome of comparing a re-execution with the receipt.
     stability: development
     annotations: {sensitivity: guild, constant: RERUN_VERDICT}
@@ -328,7 +329,8 @@ spans:
     brief: Re-execute a task and compare the result with its receipt
     note: >-
       If the requester records it in the task's trace, the trace's verdict reports the
-      outcome. Its descendants are not compared with the task's receipt.
+      outcome. Its descendants are not compared with the task's receipt. A check by another
+      executor is a task with its own trace, to which this span links.
     stability: development
     annotations: {constant: TASK_RERUN}
     entity_associations: [zerostate.peer]

@@ -59,6 +59,18 @@ attributes:
     stability: development
     examples: [1575]
     annotations: {sensitivity: guild, constant: TASK_PRICE}
+  - key: task.rerun.cost
+    type: int
+    brief: The amount due to other executors for spot checks of the task, in minor units.
+    stability: development
+    examples: [1575]
+    annotations: {sensitivity: guild, constant: RERUN_COST}
+  - key: task.rerun.of
+    type: string
+    brief: The id of the task whose result this task checks.
+    stability: development
+    examples: ["task-5b8aa5a2d2c872e8321cf37308d69df2"]
+    annotations: {sensitivity: guild, constant: RERUN_OF}
   - key: task.label
     type: string
     brief: The name of the task's input in its job. All attempts have the same label.
@@ -149,6 +161,10 @@ spans:
         requirement_level: {conditionally_required: The task was offered to a bidder.}
       - ref: task.price
         requirement_level: {conditionally_required: A receipt was verified.}
+      - ref: task.rerun.cost
+        requirement_level: {conditionally_required: Another executor checked the result.}
+      - ref: task.rerun.of
+        requirement_level: {conditionally_required: The task is a spot check.}
       - ref: job.id
         requirement_level: {conditionally_required: The task is part of a job.}
       - ref: task.attempt

@@ -160,7 +160,8 @@ def job_details(
     start_ns, end_ns = own[0].start_ns, max(span.end_ns for span in own)
     summary = _summary(runs) if runs else _without_runs(own, end_ns, now_ns)
     states = Counter(task.state for task in tasks if not task.is_retried)
-    cost = str(sum(task.price for task in tasks))
+    checks_cost = sum(task.run.count(attr.RERUN_COST) or 0 for task in tasks)
+    cost = str(sum(task.price for task in tasks) + checks_cost)
     if summary["completed"] is None:
         completed = states["completed"] + states["unpaid"]
         summary |= {"completed": completed, "failed": states["failed"]}
@@ -173,6 +174,7 @@ def job_details(
         **summary,
         "cost": summary["cost"] or cost,
         "tasksCost": cost,
+        "checksCost": str(checks_cost),
         "running": states["running"],
         "queued": states["queued"],
         "retried": sum(task.state == "retried" for task in tasks),

@@ -65,9 +65,18 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> dict[str, ob
         "price": None if receipt is None else str(receipt.price),
         "judgement": judgement_of(verdict),
         "rerun": verdict.rerun,
-        "rerunText": RERUN_TEXT[verdict.rerun],
+        "rerunText": RERUN_TEXT[verdict.rerun] + _checks_text(trace),
         "why": verdict.reasons[0] if verdict.reasons else "",
     }
+
+
+def _checks_text(trace: Trace) -> str:
+    if checked := attribute(trace, [spans.TASK_RUN], attr.RERUN_OF):
+        return f" This task is a spot check of {checked}."
+    cost = attribute(trace, [spans.TASK_RUN], attr.RERUN_COST)
+    return (
+        "" if cost is None else f" Checks by other executors cost {cost} in addition."
+    )
 
 
 def first(trace: Trace, spec: SpanSpec) -> TraceSpan | None:

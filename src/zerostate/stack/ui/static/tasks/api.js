@@ -30,7 +30,7 @@ import { getJson } from "../base/api.js";
  * @property {Peer | null} executor
  * @property {string | null} price null without a signed receipt.
  * @property {Judgement} judgement
- * @property {"confirmed" | "contradicted" | "replaced" | "undecided" | "none"} rerun
+ * @property {"confirmed" | "contradicted" | "disputed" | "replaced" | "undecided" | "none"} rerun
  * @property {string} rerunText
  * @property {string} why
  *
@@ -123,6 +123,7 @@ import { getJson } from "../base/api.js";
  *
  * @typedef {object} JobDetails
  * @property {string} tasksCost
+ * @property {string} checksCost
  * @property {number} running
  * @property {number} queued
  * @property {number} retried

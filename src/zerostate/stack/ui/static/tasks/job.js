@@ -93,6 +93,7 @@ function head(job) {
       budget,
     ),
     job.partial && h("p", {}, "The search reached its limit: the earliest tasks are missing from the figures below."),
+    job.checksCost !== "0" && h("p", {}, `Spot checks by other executors cost ${groupDigits(job.checksCost)}, which the figures below do not include.`),
     job.tasksCost !== job.cost && h("p", {}, `The tasks in this trace account for a cost of ${groupDigits(job.tasksCost)}.`),
   );
 }
