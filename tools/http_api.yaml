@@ -5,6 +5,7 @@ conventions: |
 
   On loopback, no token is needed by default. With `--host`, send `Authorization: Bearer TOKEN`; see
   [Access](../guides/operations.md#access). `/v1/*` and `/api/zs/import` require the write permission,
+  `/api/zs/delete` and the paths below it the delete permission,
   and the other routes of the UI port the read permission. The UI port rejects cross-origin requests.
 
   ## Errors
@@ -46,6 +47,7 @@ parameters:
   trace_id: trace ID in hex, or a unique prefix
   span_id: span ID in hex
   message_id: gossip message ID
+  deletion_id: the `id` of a deletion
   tag: attribute name
   preview: "`true` accepts a quicker, partial result"
   start: start of the time range
@@ -157,6 +159,21 @@ sections:
     /api/zs/import:
       summary: Stores a trace file of up to 64 MiB after decompression. Returns `format`, `spanCount`, `leftOut`, `traceCount` and up to 100 `traceIds`.
       body: [application/octet-stream]
+    /api/zs/delete/preview/traces:
+      summary: The ids of up to 100,000 traces that match the TraceQL `query` in the body, in all time or within `start`, `end` and `since`. Deletes nothing.
+      body: [application/json]
+      returns: DeletionPreview
+    /api/zs/delete/preview/logs:
+      summary: The keys of up to 100,000 log records that match `words`, `service`, `severity`, `attributes`, `traceId`, `start`, `end` and `since` in the body. Deletes nothing.
+      body: [application/json]
+      returns: DeletionPreview
+    /api/zs/delete:
+      summary: Permanently deletes the `traces` or `logs` in the body, given as the keys of a preview. Waits up to 10 s for completion.
+      body: [application/json]
+      returns: DeletionStatus
+    /api/zs/delete/{deletion_id}:
+      summary: The state of a deletion of the last 24 hours. Waits up to 10 s for completion.
+      returns: DeletionStatus
     /api/zs/spans:
       summary: Matching spans as OTLP JSON, paginated. With `query.namespaces=true`, `services` has the service of each span, as `namespace/name` where names collide.
       query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken query.namespaces

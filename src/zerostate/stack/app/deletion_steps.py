@@ -12,7 +12,7 @@ from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.deletion import Deleter, Intent, Step, Tombstones
 from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
-from zerostate.stack.pipelines.span_totals import SpanMetricsConnector
+from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.running import Maintenance, RunningSpans
 from zerostate.stack.store import Store
 
@@ -26,7 +26,7 @@ def deletion_service(  # one argument for each place
     upkeep: Maintenance,
     alerting: Alerting | None,
     prometheus: PrometheusApi,
-    span_totals: SpanMetricsConnector | None,
+    pipelines: Pipelines,
 ) -> tuple[Deleter | None, list[BaseRoute]]:
     """Restore the pending deletions, and return their runner and the API routes.
 
@@ -41,9 +41,10 @@ def deletion_service(  # one argument for each place
         store.reader.invalidate()
         if intent.deletion.traces and not intent.passes:
             # Label values may come from deleted spans, and counters cannot decrease.
-            if span_totals:
-                span_totals.reset()
+            if pipelines.span_totals:
+                pipelines.span_totals.reset()
             await prometheus.reset()
+            pipelines.dropped_spans.clear()
 
     async def erase_running(_intent: Intent) -> None:
         await upkeep.erase_deleted()

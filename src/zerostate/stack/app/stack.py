@@ -229,7 +229,7 @@ class _Stack:
             upkeep=upkeep,
             alerting=alerting,
             prometheus=prometheus,
-            span_totals=pipelines.span_totals,
+            pipelines=pipelines,
         )
         stack_routes = [
             status_route(self._config, urls, problem),
