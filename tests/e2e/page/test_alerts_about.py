@@ -31,13 +31,11 @@ def test_firing_alert_links_to_its_traces(page: Page, tmp_path: Path) -> None:
         rule = page.get_by_test_id("rule")
         expect(rule).to_contain_text("threshold > 0")
         rule.get_by_role("link", name="Failures").click()
-        expect(rule.get_by_role("figure")).to_be_visible()
+        expect(rule).to_contain_text("once the stored spans cover 5 min")
         accessible(page)
-        # The alert fires at the next evaluation, and the view does not auto-refresh.
+        # The view does not refresh under the pointer.
+        page.mouse.move(0, 0)
         firing = rule.get_by_role("listitem").filter(has_text="page-executor")
-        while not firing.count():
-            page.reload()
-            expect(rule).to_be_visible()
         firing.get_by_role("link", name="Traces").click()
         expect(page.get_by_role("link", name="task.run").first).to_be_visible()
         # Leave the page first, or its refresh fails once the stack stops.

@@ -41,7 +41,7 @@ export function history(page, rule) {
  * @param {[number, number | null][]} points Pairs of timestamp (ns) and value.
  */
 function chart(page, rule, points) {
-  if (!points.length) return h("p", { class: "hint" }, "Too little history for a chart.");
+  if (!points.length) return h("p", { class: "hint" }, `The chart appears once the stored spans cover ${duration(rule.rangeSeconds * 1e9)}.`);
   return timeChart({
     title: "Last 24 hours",
     timesS: points.map(([ns]) => ns / 1e9),
