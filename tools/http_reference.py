@@ -14,6 +14,7 @@ from generate_semconv import table
 from starlette.routing import Mount
 
 from zerostate.stack.api.native import schemas
+from zerostate.stack.api.native.deletions import DeletionsApi
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
 from zerostate.stack.api.native.status import status_route
 from zerostate.stack.api.native.trace_import import ImportApi
@@ -57,6 +58,7 @@ def endpoints() -> dict[str, Json]:
     stack_routes = [
         status_route(stub, stub, stub),
         ImportApi(stub).route(),
+        *DeletionsApi(stub, stub, stub, stub).routes(),
         *pipeline_stats_routes(stub, stub, stub),
         *PrometheusApi(stub).routes(),
     ]

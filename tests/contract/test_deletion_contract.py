@@ -84,7 +84,7 @@ def on(*backends, slow=()):
     return pytest.mark.parametrize("with_stores", [*backends, *slow], indirect=True)
 
 
-@on("durable", slow=["clickhouse", "shards"])
+@on("durable", slow=["shards"])
 def test_store_after_deletion_equals_one_without_the_traces(with_stores, tmp_path):
     async def scenario(store, expected):
         await fill(store, {1: "ann", 2: MARKER, 3: "bob", 4: MARKER})
