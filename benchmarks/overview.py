@@ -11,6 +11,7 @@ and the spans that `--shops` shops export in that time are written to a copy of 
 
 import argparse
 import asyncio
+import gc
 import itertools
 import os
 import shutil
@@ -28,6 +29,7 @@ import pyarrow as pa
 from starlette.applications import Starlette
 
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.app.stack import _GC_THRESHOLDS
 from zerostate.stack.server.cpu_limiter import reduce_switch_interval
 from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.segments.format.parquet import to_parquet
@@ -243,7 +245,9 @@ if __name__ == "__main__":
     directory = arguments.directory
     if not directory.exists():
         fill(directory, arguments.millions)
+    # As in the server.
     reduce_switch_interval()
+    gc.set_threshold(*_GC_THRESHOLDS)
     for each in itertools.product(arguments.views, arguments.ranges):
         with TemporaryDirectory(dir=directory.parent) as temporary:
             copy = Path(temporary, "store")

@@ -98,6 +98,11 @@ class TasksApi:
             *await self._unfinished(known_ids, start_ns, end_ns),
         ]
 
+        if not tasks:
+            # Most stacks have none, and the import below would delay their first overview.
+            fields = page_fields(after, is_partial=page.is_partial)
+            return json_response({"tasks": [], "omittedTasks": 0, **fields})
+
         def build() -> Response:
             from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # lazy: see its package
                 task_summaries,

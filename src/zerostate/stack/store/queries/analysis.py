@@ -22,10 +22,12 @@ from zerostate.stack.store.queries.backend import (
     SPANS,
     BackendSelection,
     BackendSnapshot,
+    TooManySpansError,
 )
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.failed_spans import failed_traces_query
 from zerostate.stack.store.queries.planner import plan_selections
+from zerostate.stack.store.queries.search import newest_in
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S, Trace, TraceQuery
 from zerostate.stack.store.span_metrics import BUCKETS_PER_OCTAVE, nearest_rank
 from zerostate.stack.traceql.syntax import Expression, Field, Intrinsic, Type
@@ -37,12 +39,6 @@ MAX_FAILED_TRACES: Final = 500_000
 _Result = TypeVar("_Result")
 
 
-_NEWEST: Final = (
-    select("trace_id", "min(start_ns) AS earliest")
-    .from_(SPANS)
-    .group_by("trace_id")
-    .order_by("earliest DESC", "trace_id")
-)
 _SIZES: Final = (
     select("trace_id", "count(*)", "sum(duration_ns)").from_(SPANS).group_by("trace_id")
 )
@@ -78,6 +74,8 @@ class SqlAnalysis:
         )
 
     async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
+        if not trace_ids:
+            return {}
         return await self._run(lambda snapshot: snapshot.traces(trace_ids))
 
     async def failed_traces(
@@ -104,7 +102,7 @@ def _newest_traces(query: TraceQuery, snapshot: BackendSnapshot) -> list[bytes]:
                 and min(newest.values()) > selection.last_start_ns
             ):
                 break
-            newest |= selection.rows(_NEWEST.limit(query.limit))
+            newest |= newest_in(selection, query.limit)
             ordered = sorted(newest.items(), key=lambda item: (-item[1], item[0]))
             newest = dict(ordered[: query.limit])
     return list(newest)
@@ -120,13 +118,16 @@ def _sizes(
 def _failed_traces(
     spans: SpanRange, limit: int, timeout_s: float, snapshot: BackendSnapshot
 ) -> FailedTraces:
-    statement, columns = failed_traces_query(snapshot.dialect, MAX_FAILED_TRACES + 1)
+    def shapes(part: BackendSelection) -> pa.Table:
+        query = partial(failed_traces_query, snapshot.dialect, MAX_FAILED_TRACES + 1)
+        with suppress(TooManySpansError):
+            return part.table(*query(grouped=True), SCHEMA)
+        return part.table(*query(grouped=False), SCHEMA)
+
     snapshot = snapshot.with_deadline(monotonic() + timeout_s)
     parts, count, is_truncated = [], 0, False
     try:
-        for part in snapshot.partial_results(
-            spans, "failed", lambda part: part.table(statement, columns, SCHEMA)
-        ):
+        for part in snapshot.partial_results(spans, "failed", shapes):
             starts_ns = part["last_ns"].to_numpy()
             is_inside = (starts_ns >= spans.first_ns) & (starts_ns <= spans.last_ns)
             parts.append(part if is_inside.all() else part.filter(is_inside))
@@ -135,7 +136,7 @@ def _failed_traces(
             is_cut = len(part) > MAX_FAILED_TRACES
             if is_truncated := count > limit or is_cut:
                 break
-    except QueryDeadlineError:
+    except (QueryDeadlineError, TooManySpansError):
         is_truncated = True
     return merge_failed_traces(parts)[:limit], is_truncated
 

@@ -1,9 +1,11 @@
 """The SQL equivalent of `failure_shapes.failed_traces_of`, for DuckDB and ClickHouse."""
 
+import re
+from collections.abc import Callable
 from functools import cache
 from typing import Final
 
-from sqlglot import exp, parse_one
+from sqlglot import exp, select
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.failure_shapes import (
@@ -15,8 +17,9 @@ from zerostate.stack.store.failure_shapes import (
     URL_ORIGIN,
     VERSION_KEY,
 )
-from zerostate.stack.store.queries.backend import SPANS, Columns, Dialect
+from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Dialect
 from zerostate.stack.store.queries.expressions import Column
+from zerostate.stack.store.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.service_identity import NAMESPACE_KEY
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis.error_fingerprint import (
@@ -25,109 +28,144 @@ from zerostate.trace_analysis.error_fingerprint import (
     VARIABLE,
 )
 
-_EXCEPTION_FIELDS: Final = ("type", "message", "stacktrace")
-
-
-def _name(key: str) -> str:
-    return "of_" + key.replace(".", "_")
-
-
-def _texts(scope: Scope, *keys: str) -> dict[str, Column]:
-    return {_name(key): Column(Attribute(scope, key), Type.STRING) for key in keys}
-
-
-_COLUMNS: Final = {
-    "of_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
-    "of_status": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
-    **_texts(Scope.RESOURCE, NAMESPACE_KEY, VERSION_KEY),
-    **_texts(Scope.SPAN, "error.type", *CALLEE_KEYS, *URL_KEYS),
-    **{
-        _name(key): Column(Attribute(Scope.SPAN, key), Type.NUMBER)
-        for key in STATUS_KEYS
-    },
+_SHARED: Final = {
+    "namespace": (Scope.RESOURCE, NAMESPACE_KEY),
+    "version": (Scope.RESOURCE, VERSION_KEY),
+    "thrown_type": (Scope.EVENT, "exception.type"),
+    "thrown_message": (Scope.EVENT, "exception.message"),
+    "stacktrace": (Scope.EVENT, "exception.stacktrace"),
 }
+"""The columns whose long sources many spans have in common."""
 
-
-def _of_call(keys: tuple[str, ...]) -> str:
-    first = f"coalesce({', '.join(map(_name, keys))}, '')"
-    return f"CASE WHEN kind = {int(SpanKind.CLIENT)} THEN {first} ELSE '' END"
-
-
-_FIELDS: Final = f"""
-    service, coalesce({_name(NAMESPACE_KEY)}, '') AS namespace, operation, kind,
-    parent_id IS NULL AS is_root, {_of_call(CALLEE_KEYS)} AS callee,
-    {_of_call(URL_KEYS)} AS url, coalesce({", ".join(map(_name, STATUS_KEYS))}, 0) AS code,
-    coalesce(of_error_type, '') AS error_type, coalesce(of_status, '') AS status_text,
-    coalesce({_name(VERSION_KEY)}, '') AS version"""
+_STORED: Final = (
+    *("trace_id", "parent_id", "start_ns", "service", "operation", "kind"),
+    *("status_message", "resource", "trace_state", "events", "attributes"),
+    *(
+        f"{key}:{suffix}"
+        for key in (*CALLEE_KEYS, *URL_KEYS, *STATUS_KEYS, "error.type")
+        for suffix in "si"
+    ),
+)
+"""The segment columns that `_duckdb_spans` uses."""
 
 
 @cache
-def failed_traces_query(dialect: Dialect, limit: int) -> tuple[exp.Query, Columns]:
-    """Return a statement that yields the newest `limit` rows of `failure_shapes.SCHEMA`."""
-    is_duckdb = dialect == "duckdb"
+def failed_traces_query(
+    dialect: Dialect, limit: int, *, grouped: bool
+) -> tuple[exp.Query, Columns]:
+    """Return a statement that yields the newest `limit` rows of `failure_shapes.SCHEMA`.
 
+    With `grouped`, DuckDB processes equal resources and exceptions once. That is many times
+    faster, but holds 2,048 distinct ones in memory, however long they are.
+    """
+    spans, columns = (
+        _duckdb_spans(grouped=grouped) if dialect == "duckdb" else _clickhouse_spans()
+    )
+    sums = (
+        f"CAST(sum(DISTINCT hash{number} % {HASH_RANGE}) AS BIGINT) AS {name}"
+        for number, name in enumerate(LEVELS)
+    )
+    totals = "trace_id", "max(start_ns) AS last_ns", "max(span_weight) AS weight", *sums
+    # Verbatim, because parsing it and generating it again takes longer than running it.
+    statement = select(*totals).from_(exp.Var(this=f"({spans})"))
+    statement = statement.group_by("trace_id").order_by("last_ns DESC").limit(limit)
+    if dialect == "duckdb":
+        # The engine reads the columns that the tree names. Unlike the selection's condition
+        # on the status, this one is pushed into the scan.
+        stored = [exp.column(name, quoted=True) for name in _STORED]
+        failed = select(*stored).from_(SPANS).where(f"status = {int(StatusCode.ERROR)}")
+        statement = statement.with_("failed", as_=failed)
+    return statement, columns
+
+
+def _clickhouse_spans() -> tuple[str, Columns]:
+    columns = {
+        "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
+        "status_text": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
+    }
+
+    def first(scope: Scope, *keys: str) -> str:
+        names = [f"of_{key.replace('.', '_')}" for key in keys]
+        for name, key in zip(names, keys, strict=True):
+            columns[name] = Column(Attribute(scope, key), Type.STRING, is_label=True)
+        return f"coalesce({', '.join(names)}, '')"
+
+    own = _own_fields(lambda *keys: first(Scope.SPAN, *keys))
+    shared = ", ".join(f"{first(*field)} AS {name}" for name, field in _SHARED.items())
+    fields = f"trace_id, start_ns, span_weight, status_text, {own}, {shared}"
+    hashes = _hashes("clickhouse", "cityHash64", "extractAll", "replaceRegexpAll({})")
+    return f"SELECT *, {hashes} FROM (SELECT {fields} FROM {SPANS})", columns  # noqa: S608  # our own names
+
+
+def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
+    """Select from the stored columns, because compiled ones take longer to plan than to run.
+
+    Values are extracted from JSON with patterns, because DuckDB's parser retains 13 times
+    the size of its documents.
+    """
+
+    def member(source: str, key: str) -> str:
+        pattern = rf'"{re.escape(key)}":(?:"(?:[^"\\]|\\.)*"|[0-9]+)'
+        return f"nullif(trim(regexp_extract({source}, '{pattern}')[{len(key) + 4}:], '\"'), '')"
+
+    def first(*keys: str) -> str:
+        values = (
+            f'"{key}:s", CAST("{key}:i" AS TEXT), {member("attributes", key)}'
+            for key in keys
+        )
+        return f"coalesce({', '.join(values)}, '')"
+
+    def shared(name: str, scope: Scope, key: str) -> str:
+        text = member("resource" if scope is Scope.RESOURCE else "thrown", key)
+        for escape, char in (('\\"', '"'), ("\\n", "\n"), ("\\t", "\t")):
+            text = f"replace({text}, '{escape}', '{char}')"
+        return f"coalesce({text}, '') AS {name}"
+
+    members = ", ".join(shared(name, *field) for name, field in _SHARED.items())
+    hashes = _hashes("duckdb", "hash", "regexp_extract_all", "regexp_replace({}, 'g')")
+    listed, grouping = ("list", "GROUP BY ALL") if grouped else ("list_value", "")
+    # The comprehension copies the events, so it runs only where it must.
+    text = f"""
+        SELECT unnest(ids) AS trace_id, unnest(starts) AS start_ns,
+            unnest(weights) AS span_weight, hash0, hash1, hash2
+        FROM (SELECT ids, starts, weights, {hashes} FROM (SELECT *, {members} FROM (
+            SELECT {_own_fields(first)}, coalesce(status_message, '') AS status_text, resource,
+                CASE WHEN events[-1]['name'] = 'exception' THEN events[-1]['attributes']
+                    WHEN len(events) > 1 THEN list_last(
+                        [one['attributes'] FOR one IN events IF one['name'] = 'exception'])
+                END AS thrown,
+                {listed}(trace_id) AS ids, {listed}(start_ns) AS starts,
+                {listed}({DUCKDB_WEIGHT}) AS weights
+            FROM failed {grouping})))"""  # noqa: S608  # our own names
+    return text, NO_COLUMNS
+
+
+def _own_fields(first: Callable[..., str]) -> str:
+    """Return the fields of a span; `first` yields the first of some attributes as text."""
+    callee, url = (
+        f"CASE WHEN kind = {int(SpanKind.CLIENT)} THEN {first(*keys)} ELSE '' END"
+        for keys in (CALLEE_KEYS, URL_KEYS)
+    )
+    return f"""
+        service, operation, kind, parent_id IS NULL AS is_root, {callee} AS callee,
+        {url} AS url, {first(*STATUS_KEYS)} AS code, {first("error.type")} AS error_type"""
+
+
+def _hashes(dialect: Dialect, hash_of: str, matches: str, replaced: str) -> str:
     def literal(pattern: str) -> str:
         # The flag turns off ClickHouse's prefilter, which misreads some patterns.
         return exp.convert(f"(?-i){pattern}").sql(dialect)
 
-    def matches(text: str, pattern: str) -> str:
-        function = "regexp_extract_all" if is_duckdb else "extractAll"
-        return f"{function}({text}, {literal(pattern)})"
-
     def normalised(text: str, end: str = r"\n") -> str:
+        pattern = f"{end}(?s:.*)|{VARIABLE}".replace("[^ /]", f"[^ /{end}]")
         start = f"substring({text}, 1, {MAX_LINE_CHARS})"
-        pattern = literal(f"{end}(?s:.*)|{VARIABLE}".replace("[^ /]", f"[^ /{end}]"))
-        if is_duckdb:
-            return f"regexp_replace({start}, {pattern}, '*', 'g')"
-        return f"replaceRegexpAll({start}, {pattern}, '*')"
+        return replaced.format(f"{start}, {literal(pattern)}, '*'")
 
-    def hashed(*values: str) -> str:
-        return f"{'hash' if is_duckdb else 'cityHash64'}({', '.join(values)})"
-
-    by_operation = hashed(
-        f"service, namespace, {normalised('operation')}, kind, is_root, callee, code",
-        matches("url", URL_ORIGIN),
-        "coalesce(nullif(of_exception_type, ''), error_type)",
-    )
-    stacktrace = "coalesce(of_exception_stacktrace, '')"
-    by_frames = hashed("hash0, version", matches(stacktrace, FRAME_LINE))
-    by_message = hashed(
-        "hash1",
-        normalised("coalesce(nullif(of_exception_message, ''), status_text)"),
-        normalised("url", r"\?"),
-    )
-    hashes = f"{by_operation} AS hash0, {by_frames} AS hash1, {by_message} AS hash2"
-    keys = [f"exception.{field}" for field in _EXCEPTION_FIELDS]
-    if is_duckdb:
-        failed, columns = _duckdb_spans(hashes, keys), _COLUMNS
-    else:
-        columns = _COLUMNS | _texts(Scope.EVENT, *keys)
-        fields = ", ".join(["trace_id, start_ns, of_weight", *map(_name, keys)])
-        failed = f"SELECT *, {hashes} FROM (SELECT {fields}, {_FIELDS} FROM {SPANS})"  # noqa: S608  # our own names
-    sums = ", ".join(
-        f"CAST(sum(DISTINCT hash{number} % {HASH_RANGE}) AS BIGINT) AS {name}"
-        for number, name in enumerate(LEVELS)
-    )
-    text = f"""
-        SELECT trace_id, max(start_ns) AS last_ns, max(of_weight) AS weight, {sums}
-        FROM ({failed}) GROUP BY trace_id ORDER BY last_ns DESC LIMIT {limit}"""  # noqa: S608  # our own names
-    return parse_one(text, dialect=dialect, into=exp.Select), columns
-
-
-def _duckdb_spans(hashes: str, keys: list[str]) -> str:
-    """Return the hashes of each span. Equal exceptions, which are JSON, are parsed once.
-
-    Unlike the selection's condition on the status, this one can be pushed into the scan.
-    """
-    members = ", ".join(
-        f"json_extract_string(thrown, '/{key}') AS {_name(key)}" for key in keys
-    )
+    url = normalised("url", r"\?")
+    message = normalised("coalesce(nullif(thrown_message, ''), status_text)")
     return f"""
-        SELECT unnest(ids) AS trace_id, unnest(starts) AS start_ns,
-            unnest(weights) AS of_weight, hash0, hash1, hash2
-        FROM (SELECT ids, starts, weights, {hashes} FROM (SELECT *, {members} FROM (
-            SELECT {_FIELDS},
-                list_last([one['attributes'] FOR one IN events IF one['name'] = 'exception'])
-                    AS thrown,
-                list(trace_id) AS ids, list(start_ns) AS starts, list(of_weight) AS weights
-            FROM {SPANS} WHERE status = {int(StatusCode.ERROR)} GROUP BY ALL)))"""  # noqa: S608  # our own names
+        {hash_of}(service, namespace, {normalised("operation")}, kind, is_root, callee, code,
+            {matches}(url, {literal(URL_ORIGIN)}),
+            coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
+        {hash_of}(hash0, version, {matches}(stacktrace, {literal(FRAME_LINE)})) AS hash1,
+        {hash_of}(hash1, {message}, {url}) AS hash2"""

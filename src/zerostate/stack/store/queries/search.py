@@ -115,12 +115,7 @@ class Search:
     def _expand(self, candidate: _Candidate) -> None:
         # The extra row bounds the start times of the remaining traces.
         limit = max(self._query.limit + 1, candidate.last_limit * _GROWTH)
-        spans = candidate.spans
-        rows = (
-            spans.newest_traces(limit) if isinstance(spans, IndexedSelection) else None
-        )
-        if rows is None:
-            rows = spans.rows(_NEWEST.limit(limit))
+        rows = newest_in(candidate.spans, limit)
         if len(rows) == limit:
             last_id, last_ns = rows[-1]
             heapq.heappush(
@@ -156,6 +151,12 @@ class Search:
     def _comes_after(self, key: tuple[int, bytes]) -> bool:
         after = self._query.after
         return after is None or key > (-after[0], after[1])
+
+
+def newest_in(spans: Selection, limit: int) -> list[tuple[bytes, int]]:
+    """Return the result of `IndexedSelection.newest_traces` for any selection."""
+    rows = spans.newest_traces(limit) if isinstance(spans, IndexedSelection) else None
+    return spans.rows(_NEWEST.limit(limit)) if rows is None else rows
 
 
 def _by_start(match: tuple[int, bytes, Trace]) -> tuple[int, bytes]:

@@ -124,7 +124,7 @@ class Engine:
         Args:
             segments: The segments to scan; at least one.
             condition: The filter that defines the table `SPANS`; None for all rows.
-            query: A query of `SPANS`, which has the fixed and `computed` columns.
+            query: A query of `SPANS`, which has the stored and `computed` columns.
             deadline_s: The deadline, on the monotonic clock.
             computed: Additional columns of `SPANS`, by name.
             others: Additional segments to scan for the table `CLIENTS`.
@@ -165,7 +165,8 @@ class Engine:
         others: Sequence[Segment],
     ) -> Iterator[tuple[duckdb.DuckDBPyConnection, str]]:
         # A stored column of another signal must not shadow a computed one.
-        columns = (_columns_of(query) & self._fixed) - computed.keys()
+        columns = {c for c in _columns_of(query) if c in self._fixed or ":" in c}
+        columns -= computed.keys()
         where = ""
         if condition is not None:
             columns |= _columns_of(condition)

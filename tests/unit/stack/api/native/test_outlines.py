@@ -4,6 +4,7 @@ import pytest
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import query_client
+from zerostate.stack.api.native import outlines
 from zerostate.stack.otlp import SpanKind
 
 _HEX1 = trace_id(1).hex()
@@ -16,6 +17,18 @@ def _get(path, *groups):
 
 def _ids(text):
     return [int(text[offset : offset + 16], 16) for offset in range(0, len(text), 16)]
+
+
+@pytest.mark.parametrize(
+    ("limit", "field"), [(2, "summaries"), (1, "summariesOmitted")]
+)
+def test_outline_marks_omitted_summaries(monkeypatch, limit, field):
+    monkeypatch.setattr(outlines, "MAX_SUMMARISED_SPANS", limit)
+    spans = (span(1, n, attributes=(("db.statement", "SELECT 1"),)) for n in (1, 2))
+
+    body = _get("1/outline", of_service("web", *spans)).json()
+
+    assert body.keys() & {"summaries", "summariesOmitted"} == {field}
 
 
 def test_outline_columns():

@@ -1,4 +1,4 @@
-"""The most common search, by service, operation and time, on decoded segments.
+"""The most common search, by service, operation and time, or without client spans, on decoded segments.
 
 Arrow evaluates it in a fraction of the time that DuckDB needs to plan it.
 """
@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.matching import SERVICE_NAME
 from zerostate.stack.store.records import TraceQuery
 from zerostate.stack.traceql.syntax import (
@@ -35,21 +36,27 @@ class SimpleFilter:
     equal: tuple[tuple[str, str], ...]
     """Dictionary columns and their required values."""
 
+    excludes_clients: bool
+
     @classmethod
     def of(
         cls, query: TraceQuery, condition: Expression | None
     ) -> "SimpleFilter | None":
         """Return the equivalent of `condition` and the time range, if there is one."""
-        equal = []
+        equal, excludes_clients = [], False
         for term in operands(condition, "&&") if condition else ():
             match term:
                 case Binary("=", field, Literal(value=str(text))) if field in _COLUMNS:
                     equal.append((_COLUMNS[field], text))
+                case Binary("!=", Field(Intrinsic.KIND), Literal(SpanKind.CLIENT)):
+                    excludes_clients = True
                 case _:
                     return None
         if query.end_min_ns:
             return None
-        return cls(query.start_min_ns, query.start_max_ns, tuple(equal))
+        return cls(
+            query.start_min_ns, query.start_max_ns, tuple(equal), excludes_clients
+        )
 
     def newest(self, tables: Iterable[pa.Table], limit: int) -> list[tuple[bytes, int]]:
         """Implement `IndexedSelection.newest_traces`."""
@@ -74,6 +81,8 @@ class SimpleFilter:
         mask = (starts >= self.first_ns) & (starts <= self.last_ns)
         for name, text in self.equal:
             mask &= np.concatenate([_equals(part, text) for part in table[name].chunks])
+        if self.excludes_clients:
+            mask &= table["kind"].to_numpy() != SpanKind.CLIENT
         rows = mask.nonzero()[0]
         return pa.table(
             {"trace_id": table["trace_id"].take(rows), "start_ns": starts[rows]}

@@ -135,7 +135,8 @@ class PartialCache:
             for key, own in containing.items()
             if (entry := self.get(key)) and entry[0] == own
         }
-        new = compute([key for key in containing if key not in values])
+        missing = [key for key, own in containing.items() if own and key not in values]
+        new = compute(missing) if missing else {}
         for key, value in new.items():
             self.put(key, containing[key], value, 0)
         return values | new

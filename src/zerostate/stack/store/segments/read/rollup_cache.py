@@ -28,10 +28,13 @@ from zerostate.stack.store.segments.write.catalog import Catalog, Resolution
 from zerostate.stack.store.service_identity import plain_names
 from zerostate.stack.store.span_metrics import MetricsQuery
 
-_DECODED_BYTES: Final = 24 * 10**6
+_DECODED_BYTES: Final = 32 * 10**6
 """Memory for decoded rollups: those of about 20 million spans."""
 
 _SERIES_BYTES: Final = 400
+
+_MIN_MERGED_SEGMENTS: Final = 8
+"""Fewer rollups are merged so quickly that the result is not worth caching."""
 
 _Aggregate = TypeVar("_Aggregate")
 
@@ -53,16 +56,31 @@ class RollupCache:
         """Aggregates that are not in the catalog, and are computed on demand."""
         self._backfill_lock = Lock()
         self._decoded = PartialCache(_DECODED_BYTES)
-        self._decode_locks: dict[Resolution, Lock] = {
-            "whole": Lock(),
-            "minutes": Lock(),
-        }
+        self._merge_lock = Lock()
         self._memtable_spans: WeakKeyDictionary[Segment, Rollup] = WeakKeyDictionary()
         self._memtable_calls: WeakKeyDictionary[Segment, ServiceGraph] = (
             WeakKeyDictionary()
         )
 
     def spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
+        on_disk = [segment for segment in segments if segment.table is None]
+        if query.service is not None or len(on_disk) < _MIN_MERGED_SEGMENTS:
+            return self._spans(segments, query)
+        # The requests of a live view arrive together, and repeat a query for a minute.
+        minutes = query.first_minute, query.last_minute
+        key = query.step_minutes, query.environment, minutes[1] - minutes[0]
+        with self._merge_lock:
+            entry = self._decoded.get(key)
+            if entry and entry[0] == on_disk and entry[1][0] == minutes:
+                merged = entry[1][1]
+            else:
+                parts = [part.selected(query) for part in self._spans(on_disk, query)]
+                merged = Rollup.union(parts)
+                self._decoded.put(key, on_disk, (minutes, merged), _size_bytes(merged))
+        in_memory = [segment for segment in segments if segment.table is not None]
+        return [merged, *self._spans(in_memory, query)]
+
+    def _spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
         names = None if query.service is None else set(plain_names(query.service))
         relevant = [
             segment
@@ -102,20 +120,22 @@ class RollupCache:
         self, column: Resolution, segments: Sequence[Segment]
     ) -> list[tuple[int, Rollup]]:
         rollups, missing, parts = [], {}, defaultdict(list)
-        # The requests of one view arrive together and need the same rollups.
-        with self._decode_locks[column]:
-            for segment in segments:
-                if entry := self._decoded.get((column, ref(segment))):
-                    rollups.append((segment.number, entry[1]))
-                else:
-                    missing[segment.number] = segment
-            for number, data in self._catalog.rollups(column, list(missing), None):
-                parts[number].append(decode_rollup(data))
-            while parts:
-                number, services = parts.popitem()
-                segment, (rollup, size_bytes) = missing[number], _joined(services)
-                self._decoded.put((column, ref(segment)), [segment], rollup, size_bytes)
-                rollups.append((number, rollup))
+        for segment in segments:
+            if entry := self._decoded.get((column, ref(segment))):
+                rollups.append((segment.number, entry[1]))
+            else:
+                missing[segment.number] = segment
+        for number, data in (
+            self._catalog.rollups(column, missing, None) if missing else ()
+        ):
+            parts[number].append(decode_rollup(data))
+        while parts:
+            number, services = parts.popitem()
+            segment, rollup = missing[number], _joined(services)
+            self._decoded.put(
+                (column, ref(segment)), [segment], rollup, _size_bytes(rollup)
+            )
+            rollups.append((number, rollup))
         # In a fixed order, which decides ties for the slowest span.
         return sorted(rollups, key=lambda pair: pair[0])
 
@@ -194,8 +214,8 @@ def _columns(
     yield from numbers.items()
 
 
-def _joined(parts: Sequence[Rollup]) -> tuple[Rollup, int]:
-    """Concatenate the rollups of different services; also return the size in bytes."""
+def _joined(parts: Sequence[Rollup]) -> Rollup:
+    """Concatenate the rollups of different services."""
     series = tuple(key for part in parts for key in part.series)
     offsets = accumulate((len(part.series) for part in parts), initial=0)
     indices = [p.series_index + at for p, at in zip(parts, offsets, strict=False)]
@@ -203,8 +223,14 @@ def _joined(parts: Sequence[Rollup]) -> tuple[Rollup, int]:
         np.concatenate([getattr(part, field.name) for part in parts])
         for field in fields(Rollup)[2:]
     ]
-    size_bytes = sum(column.nbytes for column in columns) + len(series) * _SERIES_BYTES
-    return Rollup(series, *columns), size_bytes
+    return Rollup(series, *columns)
+
+
+def _size_bytes(rollup: Rollup) -> int:
+    columns = (getattr(rollup, field.name) for field in fields(Rollup)[1:])
+    return len(rollup.series) * _SERIES_BYTES + sum(
+        int(each.nbytes) for each in columns
+    )
 
 
 def _services(segment: Segment) -> set[str]:

@@ -12,6 +12,7 @@ from collections.abc import (
 )
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
+from itertools import takewhile
 from typing import Any, Final, Self
 
 import numpy as np
@@ -54,6 +55,7 @@ from zerostate.stack.store.segments.read.span_lookup import (
     trace_id_in,
 )
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
+from zerostate.stack.store.segments.read.trace_sizes import trace_sizes
 from zerostate.stack.store.segments.rollups.rollup import metrics_of
 from zerostate.stack.store.segments.rollups.service_graph import edge_parts_of
 from zerostate.stack.store.span_metrics import MINUTE_NS, MetricsQuery, OperationMetrics
@@ -297,6 +299,7 @@ class Snapshot:
     def sizes(
         self, trace_ids: Sequence[bytes], measure: Measure
     ) -> dict[bytes, TraceSize]:
+        measure = partial(trace_sizes, self._segments_containing, self.decoded, measure)
         return self.rollups.partials.of_traces(trace_ids, self.segments, measure)
 
     def partial_results(
@@ -341,12 +344,17 @@ class Snapshot:
             key=lambda segment: -segment.last_start_ns,
         )
         size, simple = 1, SimpleFilter.of(query, condition)
+        # The parts of a memtable add up to one segment, and each batch costs a query.
+        count = sum(1 for _ in takewhile(lambda s: s.table is not None, candidates))
         while candidates:
-            group, candidates = tuple(candidates[:size]), candidates[size:]
+            end = count or size
+            group, candidates = tuple(candidates[:end]), candidates[end:]
             yield SegmentSpans(
                 self, group, partial(conditions.over, group, self.engine.files), simple
             )
-            if not in_memory or size * _GROWTH <= _MAX_IN_MEMORY_SEGMENTS:
+            if count:
+                count = 0
+            elif not in_memory or size * _GROWTH <= _MAX_IN_MEMORY_SEGMENTS:
                 size *= _GROWTH
 
     def select_range(
