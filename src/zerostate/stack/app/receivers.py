@@ -73,7 +73,7 @@ class Receivers:
         """
         bounds = BodyLimits(port.max_bytes, port.max_bytes) if port.max_bytes else None
         http = port.http or HttpSettings()
-        app = otlp_http_app(
+        app: ASGIApp = otlp_http_app(
             self._ingest_for(port),
             cors_origins=port.cors.allowed_origins,
             cors_headers=port.cors.allowed_headers,
