@@ -3,6 +3,7 @@
 
 /** @import { Key } from "./base/keyboard.js" */
 /** @import { Page } from "./base/page.js" */
+import { listenForPartial } from "./base/api.js";
 import { notice } from "./base/dom.js";
 import { parseTraceId } from "./base/format.js";
 import { listenForKeys } from "./base/keyboard.js";
@@ -40,10 +41,14 @@ const view = /** @type {HTMLElement} */ (document.getElementById("view"));
 let navigation = new AbortController();
 /** @type {Key[]} */
 let viewKeys = [];
+/** The warnings about damaged files, and that of the view's latest partial response. */
+const reported = { damage: /** @type {string[]} */ ([]), partial: "" };
+listenForPartial((partial) => showWarnings({ partial }));
 
 async function render() {
   navigation.abort();
   navigation = new AbortController();
+  showWarnings({ partial: "" });
   const url = new URL(location.href);
   const page = { view, url, signal: navigation.signal, navigate };
   const path = routePath(url).replace(/(.)\/$/, "$1");
@@ -78,10 +83,15 @@ async function render() {
 async function showDamage(signal) {
   // Not getJson: a 503 response carries the warnings too.
   const health = await fetch(withPrefix("/healthz"), { signal }).then((response) => response.json()).catch(() => null);
-  if (!health) return;
+  if (health) showWarnings({ damage: health.warnings ?? [] });
+}
+
+/** @param {Partial<typeof reported>} changes */
+function showWarnings(changes) {
+  const { damage, partial } = Object.assign(reported, changes);
   const banner = /** @type {HTMLElement} */ (document.getElementById("damage"));
-  /** @type {string[]} */
-  const warnings = health.warnings ?? [];
+  // A response repeats the damage warning of its signal.
+  const warnings = partial ? [partial, ...damage.filter((text) => !partial.includes(text))] : damage;
   banner.textContent = warnings.map((text) => `${text[0].toUpperCase()}${text.slice(1)}.`).join(" ");
   banner.hidden = !warnings.length;
 }

@@ -32,6 +32,14 @@ const TIMEOUT_MS = 30_000;
 
 /** @typedef {{items: string[], isTruncated: boolean}} Listing Stored names or values. */
 
+/** @type {(warning: string) => void} */
+let onPartial = () => {};
+
+/** @param {(warning: string) => void} listener Called with the warning of each partial response. */
+export function listenForPartial(listener) {
+  onPartial = listener;
+}
+
 /** An error response or a network failure. */
 export class ApiError extends Error {
   /**
@@ -71,6 +79,8 @@ export async function getJson(path, signal, onHeaders) {
   if (response.status === 401) location.reload();
   else if (response.redirected || response.status === 403) void reloadIfSignedOut();
   if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status), errorFields(text, response));
+  const omission = response.headers.get("ZeroState-Partial");
+  if (omission) onPartial(omission);
   onHeaders?.(response.headers);
   try {
     return JSON.parse(text);
