@@ -4,6 +4,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Final
 
 from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
@@ -70,14 +71,16 @@ def critical_path(spans: Sequence[TimedSpan]) -> tuple[PathSegment, ...]:
             are no gaps if the root span covers the entire trace.
     """
     parents = parents_first(spans)
-    offsets = clock_offsets(spans, parents)
+    offsets = [0] * len(spans)
+    for index, offset_ns in clock_offsets(spans, parents).items():
+        offsets[index] = offset_ns
     starts, ends = _times(spans, parents, offsets)
-    walk = _Walk(parents, starts, ends, _awaited(parents, starts, ends))
+    walk = _Walk(parents, starts, ends, offsets, _awaited(parents, starts, ends))
     walk.run(max(map(ends.__getitem__, parents), default=0))
-    return tuple(
-        PathSegment(span, start_ns, end_ns, offsets[span])
-        for start_ns, end_ns, span in sorted(walk.segments)
-    )
+    segments = walk.segments
+    del walk, parents, starts, ends  # Sorting a long path needs their memory.
+    segments.sort(key=attrgetter("start_ns"))
+    return tuple(segments)
 
 
 def time_on_path(path: Iterable[PathSegment]) -> Counter[int]:
@@ -110,18 +113,19 @@ def summarise_path(
 def _times(
     spans: Sequence[TimedSpan],
     parents: Mapping[int, int | None],
-    offsets: Mapping[int, int],
+    offsets: Sequence[int],
 ) -> tuple[list[int], list[int]]:
     """Return skew-corrected start and end times, clamped to the parent's if synchronous."""
     starts, ends = [0] * len(spans), [0] * len(spans)
     waits = _result_waits(spans, parents, offsets)
     for index, parent in parents.items():
-        start_ns = spans[index].start_ns + offsets[index]
-        ends[index] = start_ns + spans[index].duration_ns
+        span = spans[index]
+        start_ns = span.start_ns + offsets[index]
+        ends[index] = start_ns + span.duration_ns
         if parent is not None:
             start_ns = max(start_ns, starts[parent])
             shift_ns = offsets[index] - offsets[parent]
-            if _is_synchronous(spans[index], spans[parent], shift_ns):
+            if _is_synchronous(span, spans[parent], shift_ns):
                 ends[index] = min(ends[index], ends[parent])
             elif task_waits := waits.get(parent):
                 following = bisect_left(task_waits, (start_ns,))
@@ -135,7 +139,7 @@ def _times(
 def _result_waits(
     spans: Sequence[TimedSpan],
     parents: Mapping[int, int | None],
-    offsets: Mapping[int, int],
+    offsets: Sequence[int],
 ) -> dict[int, list[tuple[int, int]]]:
     """Map each span of a task to the sorted intervals of the task's `_RESULT_WAIT` spans.
 
@@ -204,9 +208,9 @@ class _Walk:
     parents: Mapping[int, int | None]
     starts: Sequence[int]
     ends: Sequence[int]
+    offsets: Sequence[int]
     awaited: Mapping[int | None, list[int]]
-    segments: list[tuple[int, int, int]] = field(default_factory=list)
-    """Start, end and span of each segment."""
+    segments: list[PathSegment] = field(default_factory=list)
     idle: list[tuple[int, int]] = field(default_factory=list)
     """Intervals not yet attributed to a span, with the earliest last."""
 
@@ -248,6 +252,8 @@ class _Walk:
         ended_ns = self.ends[index]
         while self.idle and self.idle[-1][0] < ended_ns:
             start_ns, end_ns = self.idle.pop()
-            self.segments.append((start_ns, min(end_ns, ended_ns), index))
+            self.segments.append(
+                PathSegment(index, start_ns, min(end_ns, ended_ns), self.offsets[index])
+            )
             if ended_ns < end_ns:
                 self.idle.append((ended_ns, end_ns))

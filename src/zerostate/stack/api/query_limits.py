@@ -1,6 +1,8 @@
 """ASGI middleware that gives each query a deadline and a memory budget."""
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final, final
 
 from starlette.responses import PlainTextResponse
@@ -8,7 +10,11 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from zerostate.stack.api.responses import UNAVAILABLE
 from zerostate.stack.server.cancel_on_disconnect import is_query
-from zerostate.stack.server.memory_use import trim_allocators, used_bytes
+from zerostate.stack.server.memory_use import (
+    set_eager_release,
+    trim_allocators,
+    used_bytes,
+)
 from zerostate.stack.store.cancellation import MAX_QUEUED_S
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.result_memory import ResultMemory
@@ -17,8 +23,11 @@ DEADLINE_S: Final = MAX_QUEUED_S + DEFAULT_TIMEOUT_S + 5
 """Time until the response starts: the queue, the search, and loading its results."""
 
 _TRIM_AFTER_BYTES: Final = 32 * 10**6
-"""Growth of the process after which its free memory is released, before and after a query.
+"""Growth of the process after which its free memory is released, around and during queries.
 Each thread has its own heap, so a query may be unable to reuse that memory."""
+
+_WATCH_INTERVAL_S: Final = 0.1
+"""Time after which queries count as heavy, and between checks of the process's growth."""
 
 
 @final
@@ -39,13 +48,15 @@ class QueryLimits:
         self._memory = memory or ResultMemory()
         self._deadline_s = deadline_s
         self._lowest_bytes = used_bytes()
+        self._in_flight = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_eager = False
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if not is_query(scope):
             await self._app(scope, receive, send)
             return
         loop, has_started = asyncio.get_running_loop(), False
-        self._trim_if_grown()
         deadline = asyncio.timeout(self._deadline_s)
 
         async def extending_send(message: Message) -> None:
@@ -56,7 +67,7 @@ class QueryLimits:
             await send(message)
 
         try:
-            with self._memory.request():
+            with self._watched(), self._memory.request():
                 async with deadline:
                     await self._app(scope, receive, extending_send)
         except TimeoutError:
@@ -68,8 +79,37 @@ class QueryLimits:
                     "the time range, or try again later.\n"
                 )
                 await PlainTextResponse(text, UNAVAILABLE)(scope, receive, send)
+
+    @contextmanager
+    def _watched(self) -> Iterator[None]:
+        """Release memory eagerly during heavy queries; it would slow down everything else."""
+        self._trim_if_grown()
+        self._in_flight += 1
+        if self._timer is None:
+            self._schedule()
+        try:
+            yield
         finally:
+            self._in_flight -= 1
             self._trim_if_grown()
+            if not self._in_flight and self._timer:
+                self._timer.cancel()
+                self._timer = None
+                self._set_eager(enabled=False)
+
+    def _schedule(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(_WATCH_INTERVAL_S, self._watch)
+
+    def _watch(self) -> None:
+        self._set_eager(enabled=True)
+        self._trim_if_grown()
+        self._schedule()
+
+    def _set_eager(self, *, enabled: bool) -> None:
+        if enabled != self._is_eager:
+            self._is_eager = enabled
+            set_eager_release(enabled=enabled)
 
     def _trim_if_grown(self) -> None:
         now_bytes = used_bytes()

@@ -11,21 +11,27 @@ import pyarrow as pa
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 _CGROUP_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
 
-_MALLOC_OPTIONS: Final = {
-    -1: 8 * 1024 * 1024,  # M_TRIM_THRESHOLD
-    -3: 4 * 1024 * 1024,  # M_MMAP_THRESHOLD
-}
-"""By default, glibc raises these to 64 and 32 MiB once large blocks have been freed, and
-the heap of every thread then retains that much."""
+_LIBC: Final = ctypes.CDLL(None)
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+
+_EAGER_MMAP_BYTES: Final = 256 * 1024
+_LAZY_MMAP_BYTES: Final = 32 * 1024 * 1024
+"""The threshold that glibc reaches by itself once large blocks have been freed."""
+
+_DEFAULT_POOL: Final = pa.default_memory_pool()
 
 
-def limit_retained_memory() -> None:
-    """Make the native allocators of this process release large blocks when they are freed."""
-    # Arrow's default allocator would keep a second set of free blocks.
-    pa.set_memory_pool(pa.system_memory_pool())
-    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
-        for option, value in _MALLOC_OPTIONS.items():
-            mallopt(option, value)
+def set_eager_release(*, enabled: bool) -> None:
+    """Choose whether large blocks that are allocated from now on are unmapped when freed.
+
+    That costs page faults. Otherwise Arrow's allocator and the heap of every thread each
+    retain freed blocks, which adds up to 200 MB to the peak of a heavy query.
+    """
+    pa.set_memory_pool(pa.system_memory_pool() if enabled else _DEFAULT_POOL)
+    if mallopt := getattr(_LIBC, "mallopt", None):
+        threshold_bytes = _EAGER_MMAP_BYTES if enabled else _LAZY_MMAP_BYTES
+        mallopt(_M_MMAP_THRESHOLD, threshold_bytes)
+        mallopt(_M_TRIM_THRESHOLD, 2 * threshold_bytes)
 
 
 def used_bytes() -> int:
@@ -55,7 +61,7 @@ def release_unused() -> None:
 
 def trim_allocators() -> None:
     """Return the free pages of the native allocators to the operating system."""
-    pa.default_memory_pool().release_unused()
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    _DEFAULT_POOL.release_unused()
+    trim = getattr(_LIBC, "malloc_trim", None)
     if trim:  # Not every C library has it.
         trim(0)

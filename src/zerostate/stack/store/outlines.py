@@ -86,8 +86,6 @@ OUTLINE_COLUMNS: Final = pa.schema(
 )
 """The fields of `SpanOutline`, except `value`."""
 
-_BATCH_SPANS: Final = 4_096
-
 _REPEATED: Final = ("parent_id", "service", "name", "host", "resource", "namespace")
 """Columns whose equal values share one Python object."""
 
@@ -109,15 +107,6 @@ def outlines_in(table: pa.Table) -> list[SpanOutline]:
         if name in _REPEATED:
             columns[name] = list(map({value: value for value in values}.get, values))
     return list(map(SpanOutline, *(columns[name] for name in SpanOutline._fields)))
-
-
-def timed_spans_in(table: pa.Table) -> list[TimedSpan]:
-    """Return `SpanOutline.timed` for each row, without holding all outlines at once."""
-    return [
-        outline.timed
-        for offset in range(0, len(table), _BATCH_SPANS)
-        for outline in outlines_in(table.slice(offset, _BATCH_SPANS))
-    ]
 
 
 def outline_of(row: StoredSpan, value: Label) -> SpanOutline:

@@ -9,8 +9,8 @@ from typing import Final, final
 
 from zerostate.errors import StoreUnavailableError
 
-MAX_RESULT_BYTES: Final = 160 * 10**6
-"""Limit per request: about 80,000 spans with 25 attributes, or 180,000 with none."""
+MAX_RESULT_BYTES: Final = 128 * 10**6
+"""Limit per request: about 64,000 spans with 25 attributes, or 145,000 with none."""
 
 _HEADROOM_BYTES: Final = 32 * 10**6
 """Additional budget of all requests, so that a large query does not lock out small ones."""
@@ -59,6 +59,7 @@ class ResultMemory:
 class _Reservation:
     def __init__(self, memory: ResultMemory) -> None:
         self.memory = memory
+        self.limit_bytes = memory.request_bytes
         self.held_bytes = 0
         self.is_admitted = False
         self._is_closed = False
@@ -69,7 +70,7 @@ class _Reservation:
             # A worker thread may outlive its cancelled request.
             if self._is_closed:
                 raise StoreUnavailableError("the query was cancelled")
-            if self.held_bytes + delta_bytes > memory.request_bytes:
+            if self.held_bytes + delta_bytes > self.limit_bytes:
                 raise ResultTooLargeError(
                     f"the result exceeds the memory limit of {memory.request_bytes // 10**6} "
                     "MB; lower the limit of the search, or page through /api/zs/spans"
@@ -153,7 +154,19 @@ def max_reservations(size_bytes: int) -> int | None:
     reservation = _current.get()
     if reservation is None:
         return None
-    return max(1, reservation.memory.request_bytes // size_bytes)
+    return max(1, reservation.limit_bytes // size_bytes)
+
+
+@contextmanager
+def limited(limit_bytes: int) -> Iterator[None]:
+    """Lower the limit of the request in the block, for a result that has a fallback."""
+    reservation = _current.get() or _Reservation(ResultMemory())
+    before_bytes = reservation.limit_bytes
+    reservation.limit_bytes = min(limit_bytes, before_bytes)
+    try:
+        yield
+    finally:
+        reservation.limit_bytes = before_bytes
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """Traces that exceed the memory for results, loaded and sent one page at a time."""
 
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, cast, final
@@ -21,10 +22,14 @@ from zerostate.stack.store.result_memory import (
     ResultTooLargeError,
     admit,
     attempt,
+    limited,
     reserve,
 )
 from zerostate.stack.store.timed_columns import timed_spans_in
 from zerostate.units import NS_PER_US
+
+_MAX_WHOLE_BYTES: Final = 64 * 10**6
+"""Size up to which traces are loaded at once: about 70,000 spans with few attributes."""
 
 _PAGE_BYTES: Final = 32 * 10**6
 """Memory for the spans of a page. A page of one span may exceed it."""
@@ -37,11 +42,10 @@ _KEY: Final = ("stored_id", "kind", "start_ns")
 
 async def load_trace(reader: Reader, trace_id: bytes) -> "Trace | LargeTrace | None":
     """Return `Reader.trace`, or a `LargeTrace` if that does not fit in memory."""
-    try:
+    if not hasattr(reader, "trace_part"):
         return await reader.trace(trace_id)
-    except ResultTooLargeError:
-        if not hasattr(reader, "trace_part"):
-            raise
+    with suppress(ResultTooLargeError), limited(_MAX_WHOLE_BYTES):
+        return await reader.trace(trace_id)
     return LargeTrace(cast("PagedReader", reader), trace_id)
 
 

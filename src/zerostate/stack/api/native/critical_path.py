@@ -1,9 +1,12 @@
 """Critical path endpoint."""
 
-from collections.abc import Sequence
+from array import array
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, cast, final
 
+import numpy as np
+import pyarrow as pa
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
@@ -17,7 +20,7 @@ from zerostate.stack.api.responses import (
 )
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader
-from zerostate.stack.store.outlines import timed_spans_in
+from zerostate.stack.store.timed_columns import timed_spans_in
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.critical_path import (
     PathSegment,
@@ -41,7 +44,7 @@ class CriticalPathApi:
         )
         outlines = await self._reader.outline_table(trace_id)
         spans = await build_in_thread(partial(timed_spans_in, outlines))
-        services = outlines.select(["service", "namespace"])
+        services = await build_in_thread(partial(_service_codes, outlines))
         del outlines  # Free the table before the path is computed.
         if not spans:
             raise TraceNotFoundError("No traces found")
@@ -52,12 +55,11 @@ class CriticalPathApi:
         def build() -> Response:
             respond, serialise = _FORMS[form]
             path = critical_path(spans)
-            body = {"traceId": trace_id.hex(), **serialise(spans, path)}
+            body: dict[str, object] = {"traceId": trace_id.hex()}
             if form == "columns":
-                columns = (column.to_pylist() for column in services.columns)
-                body["summary"] = _summary(
-                    spans, path, list(zip(*columns, strict=True))
-                )
+                body["summary"] = _summary(spans, path, services)
+            body |= serialise(spans, path)
+            del path  # Before the columns are encoded.
             return respond(body)
 
         return await build_in_thread(build)
@@ -84,20 +86,44 @@ def _columns(
 ) -> dict[str, object]:
     """Encode the critical path as columns, which is ten times smaller for large traces."""
     start_ns = min(span.start_ns for span in spans)
-    index_of: dict[int, int] = {}
+    positions, ids, count = array("i", [-1]) * len(spans), bytearray(), 0
+    for segment in path:
+        if positions[segment.span] < 0:
+            positions[segment.span] = count
+            ids += _id_of(spans[segment.span])
+            count += 1
     return {
         "startTimeUnixNano": str(start_ns),
-        "span": [index_of.setdefault(segment.span, len(index_of)) for segment in path],
-        "start": [segment.start_ns - start_ns for segment in path],
-        "duration": [segment.end_ns - segment.start_ns for segment in path],
-        "spanIds": b"".join(_id_of(spans[index]) for index in index_of).hex(),
+        "span": _column(path, lambda segment: positions[segment.span]),
+        "start": _column(path, lambda segment: segment.start_ns - start_ns),
+        "duration": _column(path, lambda segment: segment.end_ns - segment.start_ns),
+        "spanIds": ids.hex(),
     }
+
+
+def _column(
+    path: Sequence[PathSegment], value_of: Callable[[PathSegment], int]
+) -> pa.Array | list[int]:
+    try:
+        return pa.array(np.fromiter(map(value_of, path), np.int64, len(path)))
+    except OverflowError:
+        # A client's clock was wrong by centuries.
+        return list(map(value_of, path))
+
+
+def _service_codes(outlines: pa.Table) -> Sequence[int]:
+    """Return a number for each span that identifies its service and namespace."""
+    names, namespaces = (
+        np.array(outlines[name].combine_chunks().dictionary_encode().indices, np.int64)
+        for name in ("service", "namespace")
+    )
+    return memoryview(names * len(outlines) + namespaces)
 
 
 def _summary(
     spans: Sequence[TimedSpan],
     path: Sequence[PathSegment],
-    services: Sequence[tuple[str, str]],
+    services: Sequence[int],
 ) -> dict[str, object] | None:
     top = summarise_path(path, lambda index: (services[index], spans[index].name))
     if top is None:

@@ -35,6 +35,7 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, Trace
 from zerostate.stack.store.analysis import TraceSize, analysis_of
+from zerostate.stack.store.result_memory import ResultTooLargeError
 from zerostate.stack.store.service_identity import Service
 from zerostate.trace_analysis.findings import SLOW_QUERY_NS, FindingKind
 
@@ -95,7 +96,10 @@ class FindingsApi:
         }
         if len(await self._live.outline_table(trace_id)) > MAX_READ_SPANS:
             return json_response(body)
-        trace = await self._live.trace(trace_id)
+        try:
+            trace = await self._live.trace(trace_id)
+        except ResultTooLargeError:
+            return json_response(body)
         if trace is None:
             raise TraceNotFoundError("No traces found")
 
