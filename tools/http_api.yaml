@@ -48,6 +48,7 @@ parameters:
   span_id: span ID in hex
   message_id: gossip message ID
   deletion_id: the `id` of a deletion
+  query.namespaces: "`true` qualifies service names that collide with their namespace"
   tag: attribute name
   preview: "`true` accepts a quicker, partial result"
   start: start of the time range

@@ -83,6 +83,14 @@ def test_native_responses_match_their_schemas(tmp_path):
         check(
             client.post("/api/zs/alerts/check", content=RULES, headers=yaml), backtest
         )
+        for path, body in (
+            ("/api/zs/delete/preview/traces", {"query": "{}"}),
+            ("/api/zs/delete/preview/logs", {"words": "a"}),
+            ("/api/zs/delete", {"traces": ["ef" * 16]}),
+        ):
+            response = client.post(path, json=body, timeout=30).raise_for_status()
+            check(response, SPEC["paths"][path]["post"]["responses"]["200"])
+        ids = {"message_id": "m", "deletion_id": response.json()["id"]}
         statuses = set()
         for path, item in SPEC["paths"].items():
             if not path.startswith("/api/zs/") or "get" not in item:
@@ -91,13 +99,13 @@ def test_native_responses_match_their_schemas(tmp_path):
             params = {
                 name: VALUES[name] for name in names & {"service", "step", "selection"}
             }
-            response = client.get(path.format(message_id="m", **VALUES), params=params)
+            response = client.get(path.format(**ids, **VALUES), params=params)
             responses = item["get"]["responses"]
             check(response, responses["200" if response.is_success else "default"])
             statuses.add(response.status_code)
             if "schema" in responses["200"]["content"]["application/json"]:
                 assert response.is_success, path
                 empty = {key for key, value in response.json().items() if value == []}
-                assert empty <= {"attributes", "logs", "spans"}, path
+                assert empty <= {"attributes", "logs", "spans", "unsearched"}, path
 
     assert statuses == {200, 400, 404}
