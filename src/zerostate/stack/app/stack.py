@@ -130,7 +130,7 @@ class _Stack:
         self._on_ready = on_ready
         self._stopping = asyncio.Event()
         self._notifier = SystemdNotifier()
-        self._audit = config.audit_log and AuditLog(config.audit_log)
+        self._audit = AuditLog(config.audit_log) if config.audit_log else None
 
     async def run(self) -> None:
         config = self._config
