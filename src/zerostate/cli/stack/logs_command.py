@@ -14,44 +14,38 @@ from zerostate.errors import ConfigError
 
 
 def logs(
+    context: typer.Context,
     words: Annotated[
         list[str] | None,
         typer.Argument(metavar="WORDS", help="Words to search for (case-insensitive)."),
     ] = None,
     *,
     since: Annotated[
-        str | None,
+        str,
         typer.Option(
             metavar="TIME",
             help="Lookback period, such as 15m. Default: 1h, or unlimited with --trace"
             " or --delete.",
         ),
-    ] = None,
+    ] = "",
     service: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Filter by service.")
-    ] = None,
+        str, typer.Option(metavar="NAME", help="Filter by service.")
+    ] = "",
     severity: Annotated[
-        str | None,
+        str,
         typer.Option(
             metavar="LEVEL", help="Minimum severity: debug, info, warn or error."
         ),
-    ] = None,
-    trace: Annotated[
-        str | None, typer.Option(metavar="ID", help="Filter by trace id.")
-    ] = None,
+    ] = "",
+    trace: Annotated[str, typer.Option(metavar="ID", help="Filter by trace id.")] = "",
     tag: Annotated[
         list[str] | None,
         typer.Option(metavar="KEY=VALUE", help="Filter by attribute; repeatable."),
     ] = None,
     limit: Annotated[
-        int | None,
-        typer.Option(
-            metavar="N",
-            min=1,
-            max=1000,
-            help="Maximum number of records. Default: 100.",
-        ),
-    ] = None,
+        int,
+        typer.Option(metavar="N", min=1, max=1000, help="Maximum number of records."),
+    ] = 100,
     follow: Annotated[
         bool,
         typer.Option(
@@ -78,39 +72,46 @@ def logs(
     from zerostate.cli.trace.deletion import delete
     from zerostate.cli.trace.search import tag_map
 
+    def is_given(name: str) -> bool:
+        source = context.get_parameter_source(name)
+        return source is not None and source.name == "COMMANDLINE"
+
     with json_errors(as_json=as_json):
         tags = tag_map(tuple(tag or ()))
-        if is_deletion and (follow or limit):
+        if is_deletion and (follow or is_given("limit")):
             raise ConfigError("--delete cannot be combined with --follow or --limit")
         if is_deletion and len(tags) < len(tag or ()):
             raise ConfigError("--delete accepts only one --tag for each key")
         if is_deletion and not all(word.strip('" ') for word in words or ()):
             raise ConfigError("WORDS: an empty word would match every record")
+        for name in ("since", "service", "severity", "trace"):
+            if is_deletion and is_given(name) and not context.params[name]:
+                raise ConfigError(f"--{name}: an empty value would match every record")
         if not is_deletion and (yes or dry_run):
             raise ConfigError("--yes and --dry-run require --delete")
     phrases = (f'"{word.replace(chr(34), chr(32))}"' for word in words or ())
     filters = {
-        "words": " ".join(phrases) or None,
+        "words": " ".join(phrases),
         "since": since,
         "service": service,
         "severity": severity,
         "traceId": trace,
-        "attributes": json.dumps(tags) if tags else None,
+        "attributes": json.dumps(tags) if tags else "",
     }
+    params = {name: text for name, text in filters.items() if text}
     if is_deletion:
         return delete(
             "logs",
-            filters,
+            params,
             url=url,
             is_confirmed=yes,
             is_dry_run=dry_run,
             sample_lines=lambda sample: (line for line, _ in lines_of(sample)),
             as_json=as_json,
         )
-    params = {name: text for name, text in filters.items() if text}
     return run_async(
         (follow_logs if follow else show_logs)(
-            params | {"limit": str(limit or 100)}, url=url, as_json=as_json
+            params | {"limit": str(limit)}, url=url, as_json=as_json
         ),
         as_json=as_json,
     )

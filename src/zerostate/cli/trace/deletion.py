@@ -58,7 +58,7 @@ def delete(  # the command's options
     with json_errors(as_json=as_json):
         if not (is_confirmed or is_dry_run or sys.stdin.isatty()):
             raise ConfigError(
-                "cannot ask for confirmation, because standard input is not a "
+                "cannot prompt for confirmation, because standard input is not a "
                 "terminal; check the matches with --dry-run, then pass --yes"
             )
         while True:

@@ -17,8 +17,8 @@ from zerostate.stack.store.erasure import Deletion, Eraser, KeySet
 from zerostate.units import NS_PER_S
 
 PASSES_S: Final = (0, 600, 24 * 3600)
-"""The times after the request at which a deletion runs. The repeats remove what was in
-transit, and what other writers have stored in ClickHouse. Tombstones last until the end."""
+"""The times after the request at which a deletion runs. The repeats remove data in
+transit, and the inserts of other ClickHouse writers. Tombstones last until the end."""
 
 _RETRY_S: Final = 2
 _MAX_RETRY_S: Final = 300

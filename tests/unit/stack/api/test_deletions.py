@@ -13,6 +13,7 @@ from kit.stack.deletion import MARKER, QUERY, call
 from kit.stack.spans import trace_id
 from kit.stack.temp_store import open_store
 from kit.stack.tokens import tokens_of
+from zerostate.cli.main import main
 from zerostate.cli.query import QueryClient
 from zerostate.cli.trace import deletion as command
 from zerostate.errors import ConfigError
@@ -151,3 +152,18 @@ def test_command_deletes_only_confirmed_rounds(run_command, options, expected):
 def test_command_without_a_terminal_requires_yes(run_command):
     with pytest.raises(ConfigError, match="--yes"):
         run_command()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--delete", "a", "--service", ""], "--service: an empty value"),
+        (["--delete", "", "--service", "a"], "an empty word"),
+        (["--delete", "a", "--limit", "100"], "cannot be combined"),
+        (["--delete", "--tag", "a=1", "--tag", "a=2"], "only one --tag"),
+        (["a"], "require --delete"),
+    ],
+)
+def test_logs_command_rejects_filters_that_it_would_ignore(capsys, arguments, message):
+    assert main(["logs", *arguments, "--yes", "--url", "http://127.0.0.1:1"]) == 2
+    assert message in capsys.readouterr().err
