@@ -194,13 +194,14 @@ def _token(entry: object, path: Path) -> Token:
             "permissions": [*permissions],
             "digest": str(digest),
             "created": str(created),
+            **optional,
         } if all(permission in PERMISSIONS for permission in permissions):
             return Token(
                 name=name,
                 permissions=frozenset(permissions),
                 digest=digest,
                 created=created,
-                expires=_expiry(entry.get("expires"), path),
+                expires=_expiry(optional.get("expires"), path),
             )
         case _:
             # The entry is not quoted, because it might contain a secret.

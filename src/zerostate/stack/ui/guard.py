@@ -31,7 +31,7 @@ COOKIE_NAME: Final = "zerostate_access"
 
 WRITING_PATHS: Final = frozenset({"/api/zs/import"})
 
-DELETION_PREFIXES: Final = ("/api/zs/delete", "/api/zs/deletions")
+DELETION_PREFIX: Final = "/api/zs/delete"
 
 _AUDITED_PREFIXES: Final = ("/api/", "/tempo/api/")
 
@@ -210,7 +210,7 @@ class AccessGuard:
         path = request.scope["path"]
         if self._permission:
             return self._permission
-        if path.startswith(DELETION_PREFIXES):
+        if path.startswith(DELETION_PREFIX):
             return "delete"
         return "write" if path in WRITING_PATHS else "read"
 

@@ -19,7 +19,7 @@ HTML = {"accept": "text/html"}
 
 
 async def app(scope, receive, send):
-    if scope["path"] == "/api/zs/deletions":
+    if scope["path"] == "/api/zs/delete":
         record_deletion(scope, traces=3)
     await PlainTextResponse("data")(scope, receive, send)
 
@@ -49,7 +49,7 @@ async def test_audit_log_records_events_without_secrets(log, tmp_path):
         await http.get("/search", params={"token": SECRET})
         await http.get("/tempo/api/search", params={"q": text, "token": SECRET})
         await http.get("/static/page.js")
-        await http.post("/api/zs/deletions")
+        await http.post("/api/zs/delete")
     actor = {"token": "anna", "peer": "192.0.2.1"}
     assert [row["reason"] for row in entries(tmp_path, "failures")] == ["invalid token"]
     [sign_in], [deletion] = (
@@ -66,7 +66,7 @@ async def test_audit_log_records_events_without_secrets(log, tmp_path):
 
 async def test_deletion_requires_delete_permission(log, tmp_path):
     async with client(log, "read", "write") as http:
-        assert (await http.post("/api/zs/deletions", headers=BEARER)).status_code == 403
+        assert (await http.post("/api/zs/delete", headers=BEARER)).status_code == 403
     [failure] = entries(tmp_path, "failures")
     assert (failure["token"], failure["reason"]) == ("anna", "no delete permission")
     assert entries(tmp_path, "deletions") == []

@@ -117,7 +117,7 @@ async def test_proxy_session_cannot_be_used_by_other_sites(
     assert (await call(USER | headers, method=method)).status_code == status
 
 
-@pytest.mark.parametrize("path", ["/api/zs/import", "/api/zs/deletions"])
+@pytest.mark.parametrize("path", ["/api/zs/import", "/api/zs/delete"])
 async def test_signed_in_user_needs_token_to_import_or_delete(call, path):
     assert (await call(USER, path, method="POST")).status_code == 403
     assert (await call(USER | BEARER, path, method="POST")).status_code == 200
