@@ -115,7 +115,11 @@ def test_headers_injected_by_opentelemetry_are_extracted(context):
     headers: dict[str, str] = {}
     SDK.inject(headers, context)
 
-    # OpenTelemetry encodes a space as "+", which W3C Baggage decodes as a plus sign.
+    # OpenTelemetry encodes a space as "+". At either end of a value, as in "+4930" or
+    # "C++", that is taken for the plus sign that W3C Baggage specifies.
     wanted, got = content(context), content(PROPAGATOR.extract(headers, Context()))
     assert got[:4] == wanted[:4]
-    assert got[4] == {key: value.replace(" ", "+") for key, value in wanted[4].items()}
+    assert got[4] == {
+        key: value if value == value.strip(" ") else value.replace(" ", "+")
+        for key, value in wanted[4].items()
+    }
