@@ -51,14 +51,17 @@ SEGMENT_NS = 265 * 10**9
 HOUR_NS = 3_600 * 10**9
 
 REFRESH_NS = 5 * 10**9
+RARE_REFRESHES = 6
+"""The overview looks for rare root operations in the last minute at every sixth refresh."""
 
 ERRORS, FINDINGS = "zs/errors?{times}", "zs/findings?{times}"
+SEARCH = "v3/trace-summaries?{search}&query.searchDepth=100&query.traceql="
 VIEWS = {
     "overview": (
         "zs/services?{times}&step={step}",
         "zs/operations?{times}",
         "zs/tasks?{times}&limit=6",
-        "v3/trace-summaries?{search}&query.searchDepth=100&query.traceql={{kind!=client}}",
+        SEARCH + "{{kind!=client}}",
         ERRORS,
         FINDINGS,
     ),
@@ -154,8 +157,13 @@ def exports(now_ns: int, shops: int) -> Iterator[list[bytes]]:
         yield bodies
 
 
-async def load(client: httpx.AsyncClient, paths: Sequence[str]) -> list[float]:
-    """Return the milliseconds until the first and the complete results, and of CPU time."""
+async def load(
+    client: httpx.AsyncClient, paths: Sequence[str], rare_range: str
+) -> list[float]:
+    """Return the milliseconds until the first and the complete results, and of CPU time.
+
+    Rare root operations are searched for in `rare_range`, unless it is empty.
+    """
 
     async def fetch(path: str) -> Any:  # JSON
         return (await client.get(f"/api/{path}")).raise_for_status().json()
@@ -166,6 +174,13 @@ async def load(client: httpx.AsyncClient, paths: Sequence[str]) -> list[float]:
         first_s = time.perf_counter()
         if body.get("preview"):
             await fetch(path)
+        query = 'span:parentID = "" %26%26 kind != client'
+        for _ in range(2 if rare_range else 0):
+            if len(summaries := body.get("summaries", ())) < 100:  # the depth of `SEARCH`
+                break
+            for name in {each.get("rootOperationName") for each in summaries} - {None}:
+                query += f' %26%26 name != "{name}"'
+            body = await fetch(f"{SEARCH.format(search=rare_range)}{{{query}}}")
         return first_s
 
     start_s, cpu_s = time.perf_counter(), time.process_time()
@@ -181,24 +196,26 @@ async def measure(path: Path, view: str, length: str, live: int, shops: int) -> 
         first_ns, last_ns = await store.reader.start_range()
         clock = SimulatedClock(last_ns)
         length_ns, step = RANGES[length]
+        length_ns = length_ns or last_ns - first_ns
+
+        def search(lookback_ns: int) -> str:
+            return "&".join(
+                f"query.startTime{name}={np.datetime64(clock.now_ns - ago_ns, 'ns')}Z"
+                for name, ago_ns in (("Min", lookback_ns), ("Max", 0))
+            )
 
         def paths() -> list[str]:
-            end_ns = clock.now_ns
-            start_ns = end_ns - (length_ns or last_ns - first_ns)
-            search = "&".join(
-                f"query.startTime{name}={np.datetime64(at_ns, 'ns')}Z"
-                for name, at_ns in (("Min", start_ns), ("Max", end_ns))
-            )
-            times = f"start={start_ns}&end={end_ns}"
+            times = f"start={clock.now_ns - length_ns}&end={clock.now_ns}"
             return [
-                t.format(times=times, search=search, step=step) for t in VIEWS[view]
+                each.format(times=times, search=search(length_ns), step=step)
+                for each in VIEWS[view]
             ]
 
         app = Starlette(routes=query_routes(store.reader, clock, logs=store.logs))
         async with httpx.AsyncClient(
             transport=httpx.ASGITransport(app), base_url="http://stack"
         ) as client:
-            first, complete, cpu = await load(client, paths())
+            first, complete, cpu = await load(client, paths(), search(length_ns))
             print(
                 f"{view}, {length}, cold: first results {first:,.0f} ms,"
                 f" complete {complete:,.0f} ms, CPU {cpu:,.0f} ms",
@@ -213,7 +230,9 @@ async def measure(path: Path, view: str, length: str, live: int, shops: int) -> 
                     spans += accepted.span_count
                 ingest_s += time.process_time() - cpu_s
                 clock.now_ns += REFRESH_NS
-                samples.append(await load(client, paths()))
+                is_due = (len(samples) + 1) % RARE_REFRESHES == 0
+                rare_range = search(2 * RARE_REFRESHES * REFRESH_NS) if is_due else ""
+                samples.append(await load(client, paths(), rare_range))
         if samples:
             _, complete_ms, cpu_ms = np.array(samples).T
             median, p90, most = np.percentile(complete_ms, (50, 90, 100))

@@ -1,7 +1,7 @@
 """Shapes of failed traces: hashes that are equal for traces that failed in the same way.
 
 A trace's shape is the sum of the distinct hashes of its failed spans, so the shapes of the
-parts of a trace add up to a shape of the whole. Each level refines the one before it:
+parts of a trace can be summed to a shape of the whole. Each level refines the one before it:
 
 - ``by_operation``: service, operation, kind, callee, status code and exception type.
 - ``by_frames``: also the service's version and the frames of the stack trace.

@@ -62,8 +62,8 @@ class Failures(NamedTuple):
     """The failed traces of a window. Each array has one element per attributed trace.
 
     Attributes:
-        owners: The index of the diagnosed trace that stands for the trace.
-        undercounted: The indices of diagnosed traces that may stand for more traces.
+        owners: The index of the diagnosed trace that represents the trace.
+        undercounted: The indices of diagnosed traces that may represent more traces.
         is_complete: Whether every failed trace in the window was attributed.
     """
 
@@ -187,8 +187,8 @@ def _representatives(
 ) -> np.ndarray:
     """Return the rows to diagnose: the newest of each shape, then further samples.
 
-    Shapes take turns with their siblings, so that one with countless variants leaves
-    room for the others.
+    Shapes take turns with their siblings, so that one with countless variants does
+    not displace the others.
     """
     by_operation, by_frames, by_message = (table[name].to_numpy() for name in LEVELS)
     ranks = _ranks(by_message)
