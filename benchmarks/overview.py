@@ -176,7 +176,7 @@ async def load(
             await fetch(path)
         query = 'span:parentID = "" %26%26 kind != client'
         for _ in range(2 if rare_range else 0):
-            if len(summaries := body.get("summaries", ())) < 100:  # the depth of `SEARCH`
+            if len(summaries := body.get("summaries", ())) < 100:
                 break
             for name in {each.get("rootOperationName") for each in summaries} - {None}:
                 query += f' %26%26 name != "{name}"'
