@@ -106,7 +106,7 @@ class _Row:
 
 def _numbers(column: pa.Array | pa.ChunkedArray) -> memoryview:
     """Return a copy of `column`; a memoryview is indexed much faster than an array."""
-    return memoryview(np.array(column))
+    return np.array(column).data
 
 
 def _packed(column: pa.ChunkedArray) -> tuple[bytes, memoryview]:
@@ -114,6 +114,4 @@ def _packed(column: pa.ChunkedArray) -> tuple[bytes, memoryview]:
     values = column.combine_chunks()
     as_list = pa.ListArray.from_arrays([0, len(values)], values)
     lengths = np.concatenate([[0], pc.binary_length(values)]).astype(np.int32)
-    return pc.binary_join(as_list, b"")[0].as_py(), memoryview(
-        lengths.cumsum(dtype=np.int32)
-    )
+    return pc.binary_join(as_list, b"")[0].as_py(), lengths.cumsum(dtype=np.int32).data

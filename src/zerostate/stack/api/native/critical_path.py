@@ -117,7 +117,7 @@ def _service_codes(outlines: pa.Table) -> Sequence[int]:
         np.array(outlines[name].combine_chunks().dictionary_encode().indices, np.int64)
         for name in ("service", "namespace")
     )
-    return memoryview(names * len(outlines) + namespaces)
+    return np.asarray(names * len(outlines) + namespaces).data
 
 
 def _summary(

@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from sqlglot import exp, parse_one
 
 from zerostate.semconv.attributes import REPORTED_CLOCK_OFFSET_NS
@@ -60,7 +61,7 @@ _OUTLINE: Final = parse_one(
     SELECT span_id AS stored_id, span_id, coalesce(parent_id, '') AS parent_id, kind, start_ns,
         greatest(duration_ns, 0) AS duration_ns, status, service, operation AS name,
         coalesce(nullif(host_id, ''), nullif(host_ip, ''), host_name, '') AS host,
-        md5(resource) AS resource,
+        substring(md5(resource), 1, 16) AS resource,
         coalesce(service_namespace, '') AS namespace,
         CAST(CASE WHEN abs(clock_offset) < {MAX_CORRECTION_NS} THEN clock_offset ELSE 0 END AS BIGINT)
             AS correction_ns
@@ -83,9 +84,12 @@ def find_outline_table(snapshot: BackendSnapshot, trace_id: bytes) -> pa.Table:
     )
     _check_size(table)
     # Sorting in DuckDB would take three times the memory.
-    table = table.sort_by(
-        [("start_ns", "ascending"), ("stored_id", "ascending"), ("kind", "descending")]
+    order = pc.sort_indices(
+        table,
+        [("start_ns", "ascending"), ("stored_id", "ascending"), ("kind", "descending")],
     )
+    for index, field in enumerate(OUTLINE_COLUMNS):
+        table = table.set_column(index, field, table[index].take(order))
     if np.diff(np.sort(span_ids(table["span_id"]))).all():
         return table
     with CPU_LIMITER:
