@@ -178,7 +178,7 @@ class Connection(HttpToolsProtocol):
     @override
     def on_message_complete(self) -> None:
         super().on_message_complete()
-        self.scope[IS_RECEIVED] = True  # type: ignore[literal-required]  # an extension
+        self.scope[IS_RECEIVED] = True  # type: ignore[typeddict-unknown-key]  # an extension
 
     @override
     def eof_received(self) -> bool:  # type: ignore[override]  # as asyncio's

@@ -74,6 +74,7 @@ class SpanWindow:
         with self._changed:
             self._changed.wait_for(lambda: not self._is_in_flight(keys))
             is_new = self._is_new(hashes)
+            is_known = np.zeros(0, np.bool_)
             if len(rows):
                 is_known = self._contains(anywhere)
                 is_new[rows[is_known & ~self._contains(here)]] = False
