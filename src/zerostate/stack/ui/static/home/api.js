@@ -15,6 +15,11 @@ const NEWEST_TRACES = 100;
 /** Maximum requests; each one excludes the frequent operations found so far. */
 const ROUNDS = 3;
 
+/** Interval between a live view's further rounds, and their overlap, which covers late spans. */
+const RARE_INTERVAL_MS = 30_000;
+
+/** @typedef {{kinds: TraceGroup[], searchedMs?: number}} Recent The groups that a view has found, and the end of its last full search. */
+
 /**
  * Fetch service metrics, omitting the time before the oldest stored span.
  *
@@ -44,20 +49,22 @@ export async function getOperationMetrics(range, signal) {
 /**
  * Fetch recent traces grouped by root operation. If a few operations fill a response, the next
  * request excludes them. Traces of only client spans, such as a worker's polling, are omitted unless
- * there are no others.
+ * there are no others. Further rounds may scan their entire range, so a refresh keeps the groups that
+ * it knows and searches only the time since.
  *
  * @param {TimeRange} range
  * @param {number} minGroups Stop once this many groups are found.
  * @param {AbortSignal} signal
+ * @param {Recent} recent Modified in place.
  * @returns {(preview: boolean) => Promise<{kinds: TraceGroup[], preview: boolean}>} The loader for `refinedSection`.
  */
-export function newestLoader(range, minGroups, signal) {
+export function newestLoader(range, minGroups, signal, recent) {
   const inEnvironment = ofEnvironment(range.environment);
   /** @type {Map<string, Summary>} */
   const known = new Map();
   /** @param {string} query */
-  const round = async (query) => {
-    const summaries = await getSummaries(searchParams(range, query, NEWEST_TRACES), signal);
+  const round = async (query, startMs = range.startMs) => {
+    const summaries = await getSummaries(searchParams({ ...range, startMs }, query, NEWEST_TRACES), signal);
     for (const summary of summaries) known.set(summary.traceId, summary);
     const kinds = groupByRoot([...known.values()]);
     return { kinds, preview: summaries.length === NEWEST_TRACES && kinds.length < minGroups };
@@ -68,8 +75,19 @@ export function newestLoader(range, minGroups, signal) {
       return first.kinds.length ? first : { ...(await round(spanFilter(inEnvironment))), preview: false };
     }
     let result = { kinds: groupByRoot([...known.values()]), preview: true };
-    for (let count = 1; count < ROUNDS && result.preview; count += 1) result = await round(excludeFrequentQuery(result.kinds, inEnvironment));
-    return { ...result, preview: false };
+    const { searchedMs = -Infinity } = recent;
+    if (range.endMs - searchedMs >= RARE_INTERVAL_MS) {
+      const startMs = Math.max(range.startMs, searchedMs - RARE_INTERVAL_MS);
+      for (let count = 1; count < ROUNDS && result.preview; count += 1) result = await round(excludeFrequentQuery(result.kinds, inEnvironment), startMs);
+      recent.searchedMs = range.endMs;
+    }
+    const found = new Set(result.kinds.map(({ operation }) => operation));
+    const earlier = recent.kinds
+      .filter(({ operation }) => !found.has(operation))
+      .flatMap(({ traces }) => traces.filter(({ traceId, maxEndTimeUnixNano }) => !known.has(traceId) && Number(maxEndTimeUnixNano) / 1e6 >= range.startMs));
+    const summaries = [...known.values(), ...earlier].sort((a, b) => Number(b.minStartTimeUnixNano) - Number(a.minStartTimeUnixNano));
+    recent.kinds = groupByRoot(summaries).slice(0, minGroups);
+    return { kinds: recent.kinds, preview: false };
   };
 }
 

@@ -2,6 +2,7 @@
 // Overview: findings, errors, services, recent traces, slow operations and tasks in a time range.
 
 /** @import { Page } from "../base/page.js" */
+/** @import { Recent } from "./api.js" */
 import { firingAlerts } from "../alerts/alerts.js";
 import { getJson, getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
@@ -38,11 +39,13 @@ export async function show(page) {
   }
   const range = readView(page.url.searchParams);
   const filters = rangePicker(page, range);
-  const [left, right] = columns(page, services, (environments) => filters.prepend(...environmentPicker(page, environments)));
+  /** @type {Recent} */
+  const recent = { kinds: [] };
+  const [left, right] = columns(page, services, recent, (environments) => filters.prepend(...environmentPicker(page, environments)));
   const cards = [...left, ...right];
   /** @param {Page} refreshing */
   const reload = async (refreshing) => {
-    const next = columns(refreshing, await getServices(page.signal)).flat();
+    const next = columns(refreshing, await getServices(page.signal), recent).flat();
     await Promise.all(refreshing.pending ?? []);
     return cardUpdate(cards, next);
   };
@@ -55,10 +58,11 @@ export async function show(page) {
 /**
  * @param {Page} page
  * @param {string[]} services
+ * @param {Recent} recent
  * @param {(environments: string[]) => void} [onEnvironments]
  * @returns {HTMLElement[][]} The cards of each column.
  */
-function columns(page, services, onEnvironments) {
+function columns(page, services, recent, onEnvironments) {
   const range = readView(page.url.searchParams);
   const inEnvironment = ofEnvironment(range.environment);
   const context = { range, colour: serviceColours(services), nowMs: Date.now() };
@@ -90,7 +94,7 @@ function columns(page, services, onEnvironments) {
       card(
         "Recent traces",
         allLink(inEnvironment ? tracesWith(range, inEnvironment) : buildUrl("/search", rangeParams(range))),
-        refinedSection(page, newestLoader(range, MAX_TRACE_GROUPS, signal), ({ kinds }) => drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context)),
+        refinedSection(page, newestLoader(range, MAX_TRACE_GROUPS, signal, recent), ({ kinds }) => drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context)),
       ),
       card(
         "Slowest operations",
