@@ -96,7 +96,8 @@ class QueryClient:
             raise InvalidQueryError(message)
         if status == _NOT_FOUND and (problem := _api_error(body)) is not None:
             raise TraceNotFoundError(problem)
-        return self._document(status, body)
+        is_deletion = path.startswith("/api/zs/delete")
+        return self._document(status, body, "delete" if is_deletion else "read")
 
     async def trace(self, trace_id: str, *, with_running: bool = False) -> Trace:
         """Fetch a trace by its id or a unique id prefix.
@@ -202,7 +203,7 @@ class QueryClient:
             print_notes([f"warning: {warning}"])
         return response.status_code, body
 
-    def _document(self, status: int, body: bytes) -> object:
+    def _document(self, status: int, body: bytes, permission: str = "read") -> object:
         if status == _NOT_FOUND:
             raise QueryError(
                 f"{self.base_url} does not serve the query API; use the web UI URL that "
@@ -210,8 +211,9 @@ class QueryClient:
             )
         if status == _UNAUTHORIZED and b" expired at " not in body:
             raise InvalidQueryError(
-                f"{self.base_url} requires a token; set {TOKEN_VARIABLE} to a read token, "
-                "created on the stack's machine with `zerostate token add NAME --read`"
+                f"{self.base_url} requires a token; set {TOKEN_VARIABLE} to a "
+                f"{permission} token, created on the stack's machine with "
+                f"`zerostate token add NAME --{permission}`"
             )
         detail = one_line(body[:200].decode("utf-8", "replace").strip())
         if status in {_UNAUTHORIZED, _FORBIDDEN}:

@@ -115,6 +115,8 @@ def add(
         print_notes([f"To send spans, set {header}."])
     if read:
         print_notes(["To query, enter it in the web UI or set ZEROSTATE_TOKEN."])
+    if delete:
+        print_notes(["To delete data with the CLI, set ZEROSTATE_TOKEN."])
     return EXIT_OK
 
 

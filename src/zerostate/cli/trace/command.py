@@ -332,7 +332,9 @@ def trace_delete(
     until: Annotated[
         str | None,
         typer.Option(
-            metavar="DATE", help="Latest span start, such as 2026-01-31T00:00:00Z."
+            metavar="DATE",
+            help="Latest span start, such as 2026-01-31 (00:00 UTC) or"
+            " 2026-01-31T12:00:00Z.",
         ),
     ] = None,
     yes: Yes = False,
@@ -345,11 +347,11 @@ def trace_delete(
 
     Shows what matches and asks for confirmation. Exit code: 1 cancelled, 3 incomplete.
     """
-    from zerostate.cli.trace.deletion import delete, traceql_of
+    from zerostate.cli.trace.deletion import delete, time_of, traceql_of
 
     return delete(
         "traces",
-        {"query": traceql_of(query), "since": since, "end": until},
+        {"query": traceql_of(query), "since": since, "end": time_of(until)},
         url=url,
         is_confirmed=yes,
         is_dry_run=dry_run,

@@ -27,6 +27,7 @@ _PROBLEM_WAIT_S: Final = 120.0
 """How long the command waits for a deletion whose attempts fail."""
 
 _TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{32}")
+_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 def traceql_of(text: str) -> str:
@@ -34,6 +35,11 @@ def traceql_of(text: str) -> str:
     if _TRACE_ID.fullmatch(text.strip()):
         return f'{{ trace:id = "{text.strip().lower()}" }}'
     return text
+
+
+def time_of(text: str | None) -> str | None:
+    """Return `text`, or 00:00 UTC of that day if it is a date."""
+    return f"{text}T00:00:00Z" if text and _DATE.fullmatch(text) else text
 
 
 def trace_lines(sample: list[dict[str, object]]) -> Iterable[str]:

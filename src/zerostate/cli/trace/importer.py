@@ -34,6 +34,7 @@ from zerostate.cli.trace.record_import import DATA_POINTS, LOG_RECORDS, RecordIm
 from zerostate.errors import (
     ConfigError,
     InputFileError,
+    InvalidQueryError,
     QueryError,
     TraceFileError,
     TraceNotFoundError,
@@ -247,6 +248,11 @@ def discover_receiver(url: str) -> str:
                 about = parse_optional(About, await query.request("/api/zs/about"))
             except TraceNotFoundError:
                 about = None
+            except InvalidQueryError as error:
+                raise InvalidQueryError(
+                    f"cannot look up the OTLP receiver: {str(error).rstrip('.')}. "
+                    "Alternatively, specify the receiver with --endpoint"
+                ) from error
             return receiver_from_about(about, query.base_url)
 
     return asyncio.run(look_up())

@@ -137,6 +137,13 @@ class AccessGuard:
             return self._authorize_token(request, token)
         secret = await _submitted_secret(request)
         if secret and (token := tokens.find(secret)):
+            needed = self._needed(request)
+            if needed not in token.permissions and accepts_html(request):
+                # Its cookie would replace the form with a 403 until the browser exits.
+                self._record_failure(
+                    request, f"no {needed} permission", token=token.name
+                )
+                return sign_in_page(lacks=needed)
             if self._audit:
                 self._audit.sign_in(_actor(request, token=token.name))
             return _start_session(request, cookie, secret)

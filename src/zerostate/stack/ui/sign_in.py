@@ -50,15 +50,22 @@ def _headers() -> dict[str, str]:
 
 
 def sign_in_page(
-    *, invalid_token: bool = False, is_expired: bool = False, note: str = ""
+    *,
+    invalid_token: bool = False,
+    is_expired: bool = False,
+    lacks: str = "",
+    note: str = "",
 ) -> HTMLResponse:
     """Return the sign-in form, which posts back to the current URL.
 
-    `note` is the reason why single sign-on failed, if it did.
+    `lacks` is the permission that the submitted token is missing, and `note` the reason
+    why single sign-on failed.
     """
     label = "Invalid token." if invalid_token else "Token"
     if is_expired:
         label = "The token has expired. Enter a new one."
+    elif lacks:
+        label = f"The token lacks the {lacks} permission. Enter another one."
     note = note and f"<p>Single sign-on failed: {html.escape(note)}.</p>"
     page = _PAGE.format(style=_STYLE, label=label, note=note)
     return HTMLResponse(page, 401, headers=_headers())
