@@ -2,6 +2,7 @@
 
 import errno
 from collections import Counter
+from contextlib import asynccontextmanager
 from ipaddress import ip_interface
 from unittest.mock import Mock
 
@@ -19,7 +20,8 @@ from zerostate.p2p.interfaces import (
     in_dial_order,
     local_interfaces,
 )
-from zerostate.p2p.mdns import SERVICE_TYPE, LanDiscovery, dialable_addresses
+from zerostate.p2p.mdns import SERVICE_TYPE, LanDiscovery, _Listener, dialable_addresses
+from zerostate.p2p.redial import STABLE_SESSION_S
 
 PEER, RELAY = (Identity(bytes([n]) * 32).peer_id for n in (1, 2))
 LOOPBACK = [ip_interface("127.0.0.1/8"), ip_interface("::1/128")]
@@ -102,29 +104,74 @@ def test_interfaces_survive_the_limit_of_open_files(monkeypatch):
     assert local_interfaces() == before
 
 
-async def test_mdns_forgets_the_peers_of_a_network_that_the_host_has_left(
-    autojump_clock, monkeypatch
-):
+@asynccontextmanager
+async def discovering(monkeypatch):
+    """Run discovery without sockets, with one neighbour; yield it and the dial times."""
+
     async def run_inline(function, *arguments):
         return function(*arguments)
 
-    async def connect(address):
-        dialled.append(address)
+    async def connect(_address):
+        dialled_s.append(trio.current_time())
 
     monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)
     context = Mock(presence=(), config=P2PConfig(), counts=Counter())
-    context.access.refusal.return_value = None
-    dialled, discovery = [], LanDiscovery(context, connect)
+    context.access.refusal.return_value = context.relay_to.return_value = None
+    dialled_s, discovery = [], LanDiscovery(context, connect)
     discovery._open, discovery._own_addresses = Mock(), lambda: ["home"]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(discovery.run)
         discovery._update("a", (parse_peer_address(f"/ip4/10.0.0.2/tcp/1/p2p/{PEER}"),))
-        await trio.sleep(5)
-        assert dialled
-        discovery._own_addresses = lambda: ["office"]
-        await trio.sleep(5)
-        dialled.clear()
-        await trio.sleep(600)
+        yield discovery, dialled_s
         nursery.cancel_scope.cancel()
 
-    assert not dialled
+
+async def test_mdns_forgets_the_peers_of_a_network_that_the_host_has_left(
+    autojump_clock, monkeypatch
+):
+    async with discovering(monkeypatch) as (discovery, dialled_s):
+        await trio.sleep(5)
+        assert dialled_s
+        discovery._own_addresses = lambda: ["office"]
+        await trio.sleep(5)
+        dialled_s.clear()
+        await trio.sleep(600)
+
+    assert not dialled_s
+
+
+@pytest.mark.parametrize(
+    ("session_s", "relay", "is_reset"),
+    [
+        (STABLE_SESSION_S + 5, None, True),
+        (STABLE_SESSION_S - 5, None, False),
+        (STABLE_SESSION_S + 5, RELAY, False),
+    ],
+    ids=["stable", "short", "relayed"],
+)
+async def test_mdns_backoff_is_reset_only_by_a_stable_direct_connection(
+    autojump_clock, monkeypatch, session_s, relay, is_reset
+):
+    async with discovering(monkeypatch) as (discovery, dialled_s):
+        context = discovery._context
+        await trio.sleep(120)  # reaches the maximum backoff
+        context.presence, context.relay_to.return_value = (PEER,), relay
+        await trio.sleep(session_s)
+        context.presence = ()
+        dialled_s.clear()
+        await trio.sleep(90)
+
+    is_fast = dialled_s[1] - dialled_s[0] < context.config.redial_cap_s / 2
+    assert is_fast == is_reset
+
+
+def test_mdns_resolution_timeout_does_not_remove_a_peer():
+    changes, responder, info = [], Mock(), object()
+    responder.get_service_info.side_effect = [info, None]
+    listener = _Listener(lambda _name, change: changes.append(change))
+
+    listener.add_service(responder, SERVICE_TYPE, "a")
+    listener.update_service(responder, SERVICE_TYPE, "a")
+    assert changes == [info]
+    listener.remove_service(responder, SERVICE_TYPE, "a")
+    assert changes == [info, None]
