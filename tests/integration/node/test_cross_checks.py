@@ -16,6 +16,9 @@ from kit.node.dishonest import falsifying
 from kit.node.task_world import open_world
 from kit.stack.recorded_task import recording_of
 from zerostate.execution.examples import sha256_module
+from zerostate.ids import new_task_id
+from zerostate.node.control.server import CommandError
+from zerostate.node.storage.pending_tasks import ExpectedTask, PendingTask
 from zerostate.node.submission import JobPart, TaskSubmission
 from zerostate.node.task import cross_checks
 from zerostate.node.task.check_records import CHECKS_NAME, record_check
@@ -177,3 +180,61 @@ async def test_check_is_paid_once_and_reported_after_a_crash(tmp_path, monkeypat
         assert result["spot_check"]["verdict"] == "confirmed"
         paid = sum((await paid_by(world)).values())
         assert paid == result["receipt"]["price"] + check["price"]
+
+
+async def test_check_of_a_cancelled_task_is_paid_once_and_has_a_record(tmp_path):
+    async with open_world(tmp_path, **TWO) as world:
+        layers = world.layers["requester"]
+        stall = layers.debts.pay = CrashAfter(layers.debts, "pay")
+        async with recovered_commands(layers) as tasks:
+            params = {**submission(tmp_path), "manifest": {}}
+            ids = await tasks.submit(params, ignore_progress)
+            await stall.dead.wait()
+            await tasks.cancel(ids, ignore_progress)
+
+            cancelled = await tasks.find(ids["task_id"])
+            (check,) = cancelled.result["spot_check"]["checks"]
+            result = await tasks.result(check, ignore_progress)
+
+        assert result["spot_check"]["checked_task"] == ids["task_id"]
+        assert await paid_by(world) == {SECOND: result["receipt"]["price"]}
+        assert len(layers.pending) == 0
+
+
+@pytest.mark.slow
+async def test_check_is_counted_after_the_archive_has_evicted_its_task(tmp_path):
+    async with open_world(tmp_path, **TWO) as world:
+        archive = world.layers["requester"].archive
+
+        async def progress(stage, _text, _data=None):
+            if stage == "task.checking":  # as after 1,000 shorter tasks
+                archive._evict_one()
+
+        world.progress = progress
+        report = await world.run(sha256_module())
+
+        assert sum((await paid_by(world)).values()) == cost_of(report) == 30
+        assert await archive.read(report.task_id, CHECKS_NAME)
+
+
+@pytest.mark.slow
+async def test_check_interrupted_by_a_crash_promises_no_payment(tmp_path, monkeypatch):
+    monkeypatch.setattr("zerostate.node.control.recovery.RESULT_WAIT_S", 0)
+    async with open_world(tmp_path, **TWO) as world:
+        layers = world.layers["requester"]
+        report = await world.run(sha256_module())
+        expected = ExpectedTask(
+            new_task_id(),
+            report.trace_id,
+            report.receipt.guild_id,
+            report.receipt.requester,
+            SECOND,
+            await layers.archive.read(report.task_id, "manifest"),
+            report.receipt.input_sha256,
+        )
+        now_ns = layers.clock.wall_ns()
+        pending = PendingTask(now_ns, report.trace_id, "", expected, is_checked=True)
+        await layers.pending.save(expected.task_id, pending)
+        async with recovered_commands(layers) as tasks:
+            with pytest.raises(CommandError, match="will not be paid"):
+                await tasks.result({"task_id": expected.task_id}, ignore_progress)

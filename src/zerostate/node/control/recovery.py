@@ -92,10 +92,13 @@ class TaskRecovery:
             program=manifest_of(expected).name,
             is_outstanding=True,
         )
+        late = "a late result will still be stored and paid"
+        if pending.is_checked:
+            late = "a late result cannot be spot-checked, and will not be paid"
         report.fail(
             TaskInterruptedError(
                 f"the node stopped while {expected.executor} was running the task, and no result"
-                " has arrived since; a late result will still be stored and paid"
+                f" has arrived since; {late}"
             )
         )
         with suppress(StoreError):

@@ -32,24 +32,24 @@ class Ballot:
 
 
 async def record_check(archive: TaskArchive, task_id: TaskId, check_id: TaskId) -> None:
-    """Archive the id of a check before it starts, so that its cost survives a restart."""
+    """Archive the id of a check, so that its cost survives a restart. Idempotent."""
     earlier = await archive.read(task_id, CHECKS_NAME) or b""
-    await archive.add(task_id, CHECKS_NAME, earlier + f"{check_id}\n".encode())
+    if check_id.encode() not in earlier.split():
+        await archive.add(task_id, CHECKS_NAME, earlier + f"{check_id}\n".encode())
 
 
 async def load_checks(archive: TaskArchive, report: TaskReport) -> None:
-    """Fill in the checks of a report. A check is owed if, and only if, it has a receipt.
+    """Add the archived checks to a report. A check is owed if, and only if, it has a receipt.
 
     Raises:
         StoreError: The archive is unreadable.
     """
-    checks = []
+    checks = {check.receipt.task_id: check for check in report.checks}
     for line in (await archive.read(report.task_id, CHECKS_NAME) or b"").split():
         with suppress(ValueError, EvidenceError, WireError):
             check_id = parse_task_id(line.decode())
             if sealed := await archive.read(check_id, RECEIPT_NAME):
                 verdict = await archive.read(check_id, SPOT_CHECK_NAME)
-                checks.append(
-                    AcceptedCheck(open_receipt(sealed), verdict == b"confirmed")
-                )
-    report.checks = checks
+                is_confirmed = verdict == b"confirmed"
+                checks[check_id] = AcceptedCheck(open_receipt(sealed), is_confirmed)
+    report.checks = list(checks.values())

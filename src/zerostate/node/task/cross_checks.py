@@ -119,6 +119,8 @@ class CrossChecker:
                 await parts.pending.end(check.task_id)
                 if not parts.debts.is_retrying(check.task_id):
                     await parts.debts.schedule_payment(check.task_id)
+                # Shorter tasks may have evicted the first record from the archive.
+                await record_check(parts.archive, checked.task_id, check.task_id)
                 await load_checks(parts.archive, checked)
                 checked.mismatches += check.mismatches
         was_assigned = check.is_outstanding or check.outcome or check.spot_check

@@ -170,8 +170,9 @@ class Requester:
             await load_checks(self._parts.archive, report)
             submitted = await self._parts.pending.submission(report.task_id)
             if submitted is None:
+                charged = "only its checks were" if report.checks else "nothing was"
                 raise TaskInterruptedError(
-                    "the node stopped before the task was assigned; nothing was charged,"
+                    f"the node stopped before the task was assigned; {charged} charged,"
                     " and the task can be submitted again"
                 )
             await progress("task.resumed", "node restarted; task resumed")
@@ -206,7 +207,14 @@ class Requester:
 
         # Like a late result, a check has no client that records its outcome.
         keep = self.late.on_late_result
-        await self._run_traced(load, BufferedProgress(), report, keep, ballot=ballot)
+        progress = BufferedProgress()
+        try:
+            await self._run_traced(load, progress, report, keep, ballot=ballot)
+        except BaseException:  # a cancellation, possibly in an exception group
+            if report.kept_in is not None:  # too late to cancel: the result is paid
+                with trio.CancelScope(shield=True):
+                    await keep(report)
+            raise
 
     async def _run_traced(
         self,
