@@ -9,7 +9,7 @@ from typing_extensions import override
 
 from zerostate.cli.node.client import NodeOption
 from zerostate.cli.options import Json, Verbose, parse_seconds
-from zerostate.cli.output import json_errors, print_json, print_lines
+from zerostate.cli.output import json_errors, print_json, print_lines, print_notes
 from zerostate.cli.task.files import (
     OutputTargets,
     TaskOptions,
@@ -97,6 +97,7 @@ def submit(
         spot_check_ratio=spot_check or 0.0,
         spot_check_by=spot_check_by,
     )
+    _note_missing_share(options)
     with json_errors(as_json=as_json):
         options = resolve_script(options)
     outputs = OutputTargets(output, output_dir)
@@ -108,6 +109,15 @@ def _explicit_queue_s(context: typer.Context, queue_s: float) -> float | None:
     """Return None unless ``--queue`` was given; see `TaskSubmission.waits_for_absent`."""
     source = context.get_parameter_source("queue_s")
     return None if source is None or source.name == "DEFAULT" else queue_s
+
+
+def _note_missing_share(options: TaskOptions) -> None:
+    if options.spot_check_by and not options.spot_check_ratio:
+        note = (
+            "note: --spot-check-by does not enable spot checks; add --spot-check SHARE"
+            " unless the node sets spot_check_ratio"
+        )
+        print_notes([note])
 
 
 class _MapCommand(TyperCommand):
@@ -186,6 +196,7 @@ def map_(
         spot_check_ratio=spot_check or 0.0,
         spot_check_by=spot_check_by,
     )
+    _note_missing_share(options)
     return run_map(
         options,
         inputs,
