@@ -11,6 +11,7 @@ from kit.node.task_world import TASKS
 from zerostate.cli.node.control import ControlError
 from zerostate.cli.task import map_run
 from zerostate.cli.task.files import TaskOptions
+from zerostate.cli.task.job_directory import JOURNAL_NAME
 from zerostate.errors import ProcessError
 
 PRICE = 100
@@ -125,3 +126,15 @@ def test_budget_covers_checks_that_the_node_runs_on_other_executors(node, run):
 
     assert node.paid == summary["cost"] == 6 * PRICE
     assert (summary["completed"], summary["spot_check_cost"]) == (2, 4 * PRICE)
+
+
+def test_journal_without_reservations_is_resumed(node, run):
+    run("ab", 3 * PRICE)
+    journal = Path("out", JOURNAL_NAME)
+    lines = journal.read_text().splitlines(keepends=True)
+    journal.write_text("".join(line for line in lines if '"reserved"' not in line))
+
+    summary = run("abc", 3 * PRICE)
+
+    assert node.paid == summary["cost"] == 3 * PRICE
+    assert summary["completed"] == 3
