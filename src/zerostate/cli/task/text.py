@@ -88,7 +88,7 @@ class SpotCheck(NamedTuple):
 
 def spot_check_of(report: Response) -> SpotCheck | None:
     # Records of earlier versions lack the fields of checks by other executors.
-    defaults = {"reason": None, "checks": [], "checked_task": None}
+    defaults: Response = {"reason": None, "checks": [], "checked_task": None}
     fields = object_field(report, "spot_check") or {}
     return parse_optional(SpotCheck, {**defaults, **fields})
 
