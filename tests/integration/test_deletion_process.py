@@ -1,6 +1,7 @@
 """Deletion through the CLI, in a real stack process."""
 
 import json
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import httpx
 import pytest
@@ -69,3 +70,44 @@ def test_deleted_data_is_in_no_file_or_response_and_stays_deleted(tmp_path, caps
         ("started", 0, 1),
         ("completed", 0, 1),
     ]
+
+
+class Destination(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(200)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+
+def test_queue_in_a_file_storage_directory_is_erased(tmp_path):
+    queues, config = tmp_path / "queues", tmp_path / "config.yaml"
+    queues.mkdir()
+    # The directory may be shared with other programs.
+    (queues / "other.db").write_text("not a queue")
+    with HTTPServer(("127.0.0.1", 0), Destination) as destination:
+        destination.timeout = 60
+        config.write_text(f"""
+            extensions: {{file_storage: {{directory: "{queues}"}}}}
+            receivers: {{otlp: }}
+            exporters:
+              zerostate:
+              otlp_http:
+                endpoint: http://127.0.0.1:{destination.server_port}
+                sending_queue: {{storage: file_storage}}
+            service:
+              extensions: [file_storage]
+              pipelines:
+                traces: {{receivers: [otlp], exporters: [zerostate, otlp_http]}}
+        """)
+        env = {"ZEROSTATE_CONFIG": str(config)}
+        with StackProcess(tmp_path / "data", env=env) as stack:
+            export(stack, "traces", call(2, MARKER)[0].payload)
+            assert files_with(queues)
+            destination.handle_request()
+
+            url = stack.ready["ui"]
+            assert main(["trace", "delete", "{}", "--yes", "--url", url]) == 0
+
+            assert files_with(tmp_path) == []
+            stack.end()

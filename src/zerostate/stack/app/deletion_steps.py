@@ -55,7 +55,10 @@ def deletion_service(  # one argument for each place
 
     async def erase_queues(intent: Intent) -> None:
         await asyncio.to_thread(
-            erase_pipeline_files, directory / "pipelines", intent.deletion
+            erase_pipeline_files,
+            directory / "pipelines",
+            intent.deletion,
+            pipelines.queue_files,
         )
 
     def unsearched_files() -> list[str]:

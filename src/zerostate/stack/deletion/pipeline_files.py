@@ -1,6 +1,7 @@
 """Erasure of processed requests from tail sampling spools and exporter queues."""
 
 import sqlite3
+from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 from typing import Final, get_args
@@ -22,15 +23,18 @@ _TIME_BYTES: Final = 8
 _NEXT_REQUEST: Final = "select id, body from request where id > ? order by id limit 1"
 
 
-def erase_pipeline_files(directory: Path, deletion: Deletion) -> None:
+def erase_pipeline_files(
+    directory: Path, deletion: Deletion, others: Iterable[Path] = ()
+) -> None:
     """Rebuild each file in `directory`, so that it holds only unprocessed requests.
 
-    Those requests are not edited, because the pipelines account for their spans.
+    Those requests are not edited, because the pipelines account for their spans. `others`
+    are further files, in directories that may be shared with other programs.
 
     Raises:
         StoreUnavailableError: One of them has deleted data, or a file is inaccessible.
     """
-    for path in sorted(directory.glob("*.db")):
+    for path in sorted({*directory.glob("*.db"), *filter(Path.exists, others)}):
         try:
             with opening(f"file:{quote(bytes(path.absolute()))}?mode=rw") as db:
                 pass

@@ -95,6 +95,8 @@ class Pipelines:
         self.dropped_spans: Final = DroppedSpans(redact=self.redact_name)
         self.on_logs_stored: Callable[[int], None] = lambda _count: None
         self.span_totals: SpanMetricsConnector | None = None
+        self.queue_files: Final[set[Path]] = set()
+        """The exporter queues, including those in ``file_storage`` directories."""
         self._store = store
         self._log_store = log_store
         self._metric_store = metric_store
@@ -250,7 +252,9 @@ class Pipelines:
                 "service.extensions"
             )
         directory = self._storages[storage].prepare() if storage else self._directory
-        return directory / _queue_name(exporter.id, exporter.signal)
+        path = directory / _queue_name(exporter.id, exporter.signal)
+        self.queue_files.add(path)
+        return path
 
 
 def _queue_name(exporter: str, signal: str) -> str:
