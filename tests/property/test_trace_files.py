@@ -3,7 +3,7 @@
 import io
 import json
 
-from hypothesis import example, given
+from hypothesis import assume, example, given
 from hypothesis import strategies as st
 
 from kit.stack.otlp_strategies import requests
@@ -79,7 +79,18 @@ def _root_with(*links):
 @given(requests)
 @example(_root_with((1, 2), (1, 2)))
 @example(_root_with((2, 2), (1, 3), (2, 2), (1, 4)))
+@example(
+    batch(
+        of_service("a", span(1, 1, attributes=(("error", "timeout"),)))
+    ).resource_spans
+)
 def test_jaeger_json_round_trips(sent):
+    # In Jaeger's format, such an attribute is the span's status.
+    flags = [("error", value) for value in (True, False, "true", "false")]
+    spans = [row[-1] for row in _spans([encode_protobuf(sent)])]
+    assume(
+        not any(flag in sent_span.attributes for sent_span in spans for flag in flags)
+    )
     stored = traces_of(decode_protobuf(encode_protobuf(sent)).batch)
     written = [trace_to_jaeger(trace) for trace in stored]
     again = [

@@ -158,10 +158,7 @@ def collected_as_in_a_node():
 
 
 @pytest.mark.usefixtures("collected_as_in_a_node")
-@pytest.mark.parametrize(
-    "runs",
-    [100, pytest.param(1000, marks=[pytest.mark.slow, pytest.mark.timeout(600)])],
-)
+@pytest.mark.parametrize("runs", [100, pytest.param(1000, marks=pytest.mark.slow)])
 async def test_repeated_hostile_runs_leak_no_resources(bench, worker_pids, runs):
     async with bench.open() as runner:
         (pid,) = worker_pids(runner)

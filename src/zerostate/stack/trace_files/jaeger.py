@@ -55,7 +55,6 @@ _CODES: Final = {code.name: int(code) for code in StatusCode}
 _REF_TYPE_KEY: Final = "opentracing.ref_type"
 _FIELD_KEYS: Final = {
     "span.kind",
-    "error",
     "otel.status_code",
     "otel.status_description",
     "w3c.tracestate",
@@ -129,11 +128,17 @@ def _span(owner: JsonObject, tags: Attributes) -> Span:
         start_ns=start_us * NS_PER_US,
         end_ns=min(start_us + as_int(owner, "duration", 0, _MAX_US), _MAX_US)
         * NS_PER_US,
-        attributes=tuple(pair for pair in tags if pair[0] not in _FIELD_KEYS),
+        attributes=tuple(tag for tag in tags if not _is_field(*tag)),
         events=tuple(_event(as_object(log, "logs")) for log in as_list(owner, "logs")),
         links=links,
         status=_status(tag_values),
     )
+
+
+def _is_field(key: str, value: AnyValue) -> bool:
+    # An ``error`` tag that is not a flag, such as a message, is an ordinary attribute.
+    is_flag = key == "error" and value in (True, False, "true", "false")
+    return is_flag or key in _FIELD_KEYS
 
 
 def _status(tags: Mapping[str, AnyValue]) -> Status:
