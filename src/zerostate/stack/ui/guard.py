@@ -35,11 +35,17 @@ DELETION_PREFIX: Final = "/api/zs/delete"
 
 _AUDITED_PREFIXES: Final = ("/api/", "/tempo/api/")
 
+_PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip")
+
 _FORBIDDEN_HOST: Final = (
     "Invalid Host header. Use localhost, 127.0.0.1 or [::1], or start the server with "
     "--host to allow remote access (with a token).\n"
 )
 _FORBIDDEN_ORIGIN: Final = "Cross-origin requests are not allowed.\n"
+_FORBIDDEN_DELETION: Final = (
+    "Deleting through a proxy requires a token. Run the command on the stack's host, or "
+    "start the stack with --require-tokens and run `zerostate token add NAME --delete`.\n"
+)
 _UNAUTHORIZED: Final = (
     "A token is required in the header `Authorization: Bearer TOKEN`; the CLI reads it "
     "from ZEROSTATE_TOKEN. To create one, run `zerostate token add NAME "
@@ -118,6 +124,10 @@ class AccessGuard:
         if origin is not None and not any(_same_host(origin, own) for own in own_hosts):
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         if self._tokens is None:
+            is_proxied = any(name.startswith(_PROXY_HEADERS) for name in headers)
+            if is_proxied and self._needed(request) == "delete":
+                self._record_failure(request, "no delete permission")
+                return PlainTextResponse(_FORBIDDEN_DELETION, 403)
             self._admit(request, {})
             return None
         return await self._authenticate(self._tokens, request, host)
