@@ -1,7 +1,7 @@
 """The places outside the store from which a deletion removes data."""
 
 import asyncio
-from pathlib import Path
+from collections.abc import Iterator
 
 from starlette.routing import BaseRoute
 
@@ -15,6 +15,7 @@ from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
 from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.running import Maintenance, RunningSpans
 from zerostate.stack.store import Store
+from zerostate.stack.store.segments.write.catalog_file import CATALOG
 
 
 def deletion_service(  # one argument for each place
@@ -62,7 +63,7 @@ def deletion_service(  # one argument for each place
         )
 
     def unsearched_files() -> list[str]:
-        return [*store.eraser.unsearched_files(), *_unused_alerts(directory, alerting)]
+        return [*store.eraser.unsearched_files(), *unused_files(config, alerting)]
 
     steps: list[Step] = [clear_memory, erase_running, erase_alerts, erase_queues]
     deleter = Deleter(directory, store.eraser, tombstones, steps, running.clock)
@@ -70,8 +71,11 @@ def deletion_service(  # one argument for each place
     return writable, DeletionsApi(store, running, writable, unsearched_files).routes()
 
 
-def _unused_alerts(directory: Path, alerting: Alerting | None) -> list[str]:
-    path = directory / STATE_FILE_NAME
-    if alerting or not path.exists():
-        return []
-    return [f"{path} holds alerts, but the stack runs without --alerts; remove it"]
+def unused_files(config: StackConfig, alerting: Alerting | None) -> Iterator[str]:
+    if not alerting and (path := config.data_dir / STATE_FILE_NAME).exists():
+        yield f"{path} holds alerts, but the stack runs without --alerts; remove it"
+    if config.store and (config.data_dir / CATALOG).exists():
+        yield (
+            f"{config.data_dir} holds data from before --store; repeat the deletion in "
+            "a stack without that option, or use a new directory"
+        )

@@ -19,6 +19,9 @@ from zerostate.cli.trace import deletion as command
 from zerostate.errors import ConfigError
 from zerostate.stack.api.native import deletions
 from zerostate.stack.api.native.deletions import DeletionsApi
+from zerostate.stack.app.deletion_steps import unused_files
+from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.running.table import Entry
 from zerostate.stack.ui import AccessGuard
@@ -167,3 +170,15 @@ def test_command_without_a_terminal_requires_yes(run_command):
 def test_logs_command_rejects_filters_that_it_would_ignore(capsys, arguments, message):
     assert main(["logs", *arguments, "--yes", "--url", "http://127.0.0.1:1"]) == 2
     assert message in capsys.readouterr().err
+
+
+def test_files_that_the_stack_does_not_open_are_reported(tmp_path):
+    (tmp_path / "catalog.db").touch()
+    assert not list(unused_files(StackConfig(data_dir=tmp_path), None))
+
+    (tmp_path / "alerts.db").touch()
+    store = StoreAddress.parse("clickhouse://127.0.0.1/otel")
+    alerts, spans = unused_files(StackConfig(data_dir=tmp_path, store=store), None)
+
+    assert "without --alerts" in alerts
+    assert "before --store" in spans
