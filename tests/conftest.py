@@ -39,6 +39,9 @@ THOROUGH_TIMEOUT_S = 900.0
 as many examples as fit in the usual 120 s.
 """
 
+SLOW_TIMEOUT_S = 600.0
+"""Default timeout of a slow test, which shares its core with other slow tests."""
+
 _PROPERTIES = Path(__file__).parent / "property"
 _RETRIED_DIRECTORIES = {
     Path(__file__).parent / name for name in ("integration", "contract")
@@ -80,6 +83,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.property)
             if is_thorough and item.get_closest_marker("timeout") is None:
                 item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
+        if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S))
     if "CI" not in os.environ:
         return
     for item in items:

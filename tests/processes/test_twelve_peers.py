@@ -21,7 +21,13 @@ from processes.network_of_processes import ProcessNetwork, TaskResult, network_o
 from processes.peer_process import PeerPlan
 from processes.stored_traces import StoredTrace, StoredTraces, links_of
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.e2e,
+    pytest.mark.slow,
+    # The peers saturate the cores, and their watchdogs disconnect a starved peer.
+    pytest.mark.alone,
+    pytest.mark.timeout(1800),
+]
 
 TASKS = 200
 WARM_UP_TASKS = 50

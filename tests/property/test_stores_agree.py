@@ -240,8 +240,9 @@ def test_services_and_operations_match_reference(stored, segments):
         for row in trace.spans
     }
 
-    # The name of a superseded copy is listed only if it is in another segment.
-    assert merged <= stored(segments).operations() <= operations
+    # Copies are merged only within a segment. Otherwise each is listed under its own name,
+    # even if it is superseded, or is unnamed and takes the name of another copy.
+    assert merged & operations <= stored(segments).operations() <= merged | operations
 
 
 @pytest.mark.slow

@@ -179,7 +179,7 @@ def test_concurrent_identical_requests_share_one_write(error):
     class SlowStore(_FullDisk):
         async def write_protobuf(self, body):
             bodies.append(body)
-            while not ledger.repeated_requests:  # noqa: ASYNC110
+            while not ledger.repeated_requests:  # noqa: ASYNC110 - no event
                 await asyncio.sleep(0)
             if error:
                 raise error
