@@ -44,6 +44,8 @@ NOT_SEEN = {
 ENDLESS = {"limits": {"fuel": 10**14, "wall_s": 1.5}}
 """Limits under which only the wall time limit ends a task."""
 
+CROSS_CHECKING = {"requester": {"spot_check_ratio": 1, "spot_check_by": "executor"}}
+
 
 async def task_outcomes_scenario(world):
     outcomes = [
@@ -94,6 +96,11 @@ async def polling_scenario(world):
 
 async def rerun_scenario(world):
     await rerun(world, await world.run(sha256_module()))
+
+
+async def cross_check_scenario(world):
+    report = await world.run(sha256_module())
+    assert (report.spot_check, len(report.checks)) == ("confirmed", 1)
 
 
 async def member_trust_scenario(world):
@@ -186,6 +193,7 @@ async def run_scenarios(directory):
             ),
         ),
         ("bidding", BIDDERS, (bids_scenario,)),
+        ("checked", BIDDERS | CROSS_CHECKING, (cross_check_scenario,)),
         ("jobs", {}, (polling_scenario, job_scenario)),
         # Cancellation comes last, because the task keeps running on the executor.
         (

@@ -146,8 +146,8 @@ def link_check(rerun: RerunSpan, checked: TaskId) -> None:
     """Link the current span, the root of a check's trace, with the checked task's span."""
     root = get_current_span()
     root.set_attribute(attr.RERUN_OF, checked)
-    root.add_link(rerun.get_span_context())
-    rerun.add_link(root.get_span_context())
+    root.add_link(rerun.get_span_context(), {attr.LINK_TRUST: "own"})
+    rerun.add_link(root.get_span_context(), {attr.LINK_TRUST: "own"})
 
 
 def record_cached(

@@ -103,7 +103,7 @@ attribute_groups:
         requirement_level: {conditionally_required: Spans were omitted.}
   - id: zerostate.link
     visibility: public
-    brief: Attributes of a link to the span that sent a message or paid for a task.
+    brief: Attributes of a link to the span that sent a message, or paid for or checked a task.
     stability: development
     attributes:
       - ref: task.id
