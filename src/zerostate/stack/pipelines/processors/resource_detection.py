@@ -3,7 +3,6 @@
 import asyncio
 import os
 import platform
-import re
 import socket
 import sys
 from collections.abc import Callable, Mapping
@@ -192,8 +191,8 @@ def _os_description() -> str:
 
 def _cpu_info(name: str) -> str:
     """Return a field of the first CPU, or an empty string outside Linux."""
-    match = re.search(rf"^{name}\s*: (.*)", _read("/proc/cpuinfo"), re.MULTILINE)
-    return match[1] if match else ""
+    fields = (line.partition(":") for line in _read("/proc/cpuinfo").splitlines())
+    return next((value.strip() for key, _, value in fields if key.strip() == name), "")
 
 
 _SYSTEM_ATTRIBUTES: Final[Mapping[str, Callable[[], str]]] = {
