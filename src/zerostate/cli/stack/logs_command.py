@@ -66,7 +66,7 @@ def logs(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Search log records and print the most recent ones, or delete all that match."""
+    """Search, follow or delete log records."""
     from zerostate.cli.stack.log_follow import follow_logs
     from zerostate.cli.stack.logs import lines_of, show_logs
     from zerostate.cli.trace.deletion import delete

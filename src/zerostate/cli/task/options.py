@@ -129,8 +129,9 @@ SpotCheckBy = Annotated[
     Literal["local", "executor"] | None,
     typer.Option(
         "--spot-check-by",
-        help="Where to re-execute them: on this node, or on a second executor, which is"
-        " paid. Default: the node's spot_check_by, normally local.",
+        metavar="WHERE",
+        help="Where to re-execute them: local (on this node), or executor (a second"
+        " one, which is paid). Default: the node's spot_check_by, normally local.",
     ),
 ]
 Details = Annotated[

@@ -343,7 +343,7 @@ def trace_delete(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Permanently delete all matching traces, with their logs and exemplars.
+    """Permanently delete matching traces and their logs.
 
     Shows what matches and asks for confirmation. Exit code: 1 cancelled, 3 incomplete.
     """
