@@ -16,7 +16,8 @@ from kit.stack.virtual_time import run_jumping
 from zerostate.stack.access.certificates import Certificates
 from zerostate.stack.access.tls_files import TlsFiles
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger
-from zerostate.stack.server.http_server import HANDSHAKE_TIMEOUT_S, WebServer
+from zerostate.stack.server.acceptor import HANDSHAKE_TIMEOUT_S
+from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.sockets import listen, port_of
 from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock

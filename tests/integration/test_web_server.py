@@ -5,9 +5,12 @@ Server and clients share an event loop with a virtual clock.
 
 import asyncio
 import os
-from contextlib import asynccontextmanager
+import resource
+import socket
+from contextlib import ExitStack, asynccontextmanager
 
 import pytest
+import uvloop
 from starlette.responses import PlainTextResponse
 
 from kit.stack.virtual_time import run_jumping
@@ -142,6 +145,57 @@ def test_many_idle_connections_do_not_block_new_client():
             return response
 
     assert run_jumping(run()) == (200, b"0")
+
+
+def test_uvloop_accepts_waiting_clients_in_few_iterations():
+    """An iteration of a busy loop takes up to 100 ms."""
+    clients = 100
+
+    async def run():
+        listening = listen("127.0.0.1", 0, "--ui")
+        server = WebServer(_reject, listening, _DRAIN_S)
+        with ExitStack() as waiting:
+            for _ in range(clients):
+                waiting.enter_context(socket.create_connection(listening.getsockname()))
+            running = asyncio.create_task(server.run_until_stopped())
+            iterations = 0
+            while len(server.server_state.connections) < clients:
+                await asyncio.sleep(0)
+                iterations += 1
+        server.stop()
+        await running
+        return iterations
+
+    assert uvloop.run(run()) < clients / 4
+
+
+def test_uvloop_keeps_clients_waiting_while_descriptors_are_exhausted():
+    async def run():
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        asyncio.get_running_loop().set_exception_handler(lambda *_: None)
+        listening = listen("127.0.0.1", 0, "--ui")
+        server = WebServer(_reject, listening, _DRAIN_S, DescriptorBudget(limits[0]))
+        running = asyncio.create_task(server.run_until_stopped())
+        await server.ready.wait()
+        client = socket.create_connection(listening.getsockname())
+        client.sendall(_GET)
+        lowest_free = os.open(os.devnull, os.O_RDONLY)
+        os.close(lowest_free)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free, limits[1]))
+        try:
+            for _ in range(3):
+                await asyncio.sleep(0)
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        reader, writer = await asyncio.open_connection(sock=client)
+        try:
+            return await _read_response(reader)
+        finally:
+            writer.close()
+            server.stop()
+            await running
+
+    assert uvloop.run(run()) == (413, b"no")
 
 
 def test_longest_idle_connection_is_evicted_when_descriptors_run_low(caplog):

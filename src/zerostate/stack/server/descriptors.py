@@ -74,8 +74,7 @@ class DescriptorBudget:
     ) -> None:
         """Handle an event loop error; for use with `loop.set_exception_handler`.
 
-        Descriptor exhaustion is logged only once. asyncio reports each failed accept,
-        hundreds at a time, and retries after a second.
+        Descriptor exhaustion is logged only once, since accepts are retried every second.
         """
         error = context.get("exception")
         if isinstance(error, OSError) and error.errno in _OUT_OF_DESCRIPTORS:

@@ -11,16 +11,10 @@ from starlette.types import ASGIApp
 from typing_extensions import override
 
 from zerostate.stack.access.certificates import Certificates
+from zerostate.stack.server.acceptor import Acceptor
 from zerostate.stack.server.connections import Connection, ConnectionTracker
 from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.drain_body import DrainRequestBody
-from zerostate.stack.server.sockets import BACKLOG
-
-ACCEPT_BATCH: Final = 64
-"""Maximum number of connections accepted per event loop iteration."""
-
-HANDSHAKE_TIMEOUT_S: Final = 10.0
-"""TLS handshake timeout. A connection cannot be evicted during its handshake."""
 
 KEEP_ALIVE_S: Final = 75
 """Keep-alive timeout. It exceeds exporters' batch intervals, so that they do not write to a
@@ -58,7 +52,6 @@ class WebServer(uvicorn.Server):
                 # Handled by `BehindProxy`.
                 proxy_headers=False,
                 server_header=False,
-                backlog=ACCEPT_BATCH,
                 timeout_keep_alive=KEEP_ALIVE_S,
                 # Only reached by handlers that outlive their client, which merits an
                 # error.
@@ -70,11 +63,15 @@ class WebServer(uvicorn.Server):
         self._tracker = ConnectionTracker(descriptors or DescriptorBudget.of_process())
         self.server_state = self._tracker
         self._sockets = [listening, ipv6] if ipv6 else [listening]
+        self._acceptors: list[Acceptor] = []
         self._drain_s = drain_s
         self.ready: Final = asyncio.Event()
 
     async def run_until_stopped(self) -> None:
-        await self.serve(sockets=self._sockets)
+        try:
+            await self.serve(sockets=self._sockets)
+        finally:
+            self._stop_accepting()
 
     def stop(self) -> None:
         """Stop accepting connections, and abort those still open after the grace period."""
@@ -89,34 +86,27 @@ class WebServer(uvicorn.Server):
 
     @override
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        if self.config.is_ssl:
-            await self._listen_tls()
-        else:
-            await super().startup(sockets=sockets)
-        # asyncio uses one value for both the accept batch and the listen backlog.
-        for listening in self._sockets:
-            listening.listen(BACKLOG)
-        self.ready.set()
-
-    async def _listen_tls(self) -> None:
-        """Start a TLS listener with a shorter handshake timeout than uvicorn's 60 s."""
-
         def connection() -> Connection:
             return Connection(
                 config=self.config, server_state=self.server_state, app_state={}
             )
 
-        self.servers = [
-            await asyncio.get_running_loop().create_server(
-                connection,
-                sock=listening,
-                ssl=self.config.ssl,
-                ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S,
-                backlog=ACCEPT_BATCH,
-            )
+        self._acceptors = [
+            Acceptor(listening, connection, self.config.ssl)
             for listening in self._sockets
         ]
+        self.servers = []
         self.started = True
+        self.ready.set()
+
+    @override
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        self._stop_accepting()
+        await super().shutdown(sockets)
+
+    def _stop_accepting(self) -> None:
+        for acceptor in self._acceptors:
+            acceptor.close()
 
     @override
     async def on_tick(self, counter: int) -> bool:

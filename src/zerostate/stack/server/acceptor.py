@@ -1,0 +1,81 @@
+"""Batched accepting of connections."""
+
+import asyncio
+import errno
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, final
+
+ACCEPT_BATCH: Final = 64
+"""Maximum number of connections accepted per event loop iteration."""
+
+HANDSHAKE_TIMEOUT_S: Final = 10.0
+"""TLS handshake timeout. A connection cannot be evicted during its handshake."""
+
+_RETRY_S: Final = 1.0
+
+_OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+
+
+@final
+class Acceptor:
+    """A replacement for `loop.create_server` on a non-blocking, listening socket.
+
+    uvloop's server accepts one connection per loop iteration, which starves new clients
+    under load, and drops the whole backlog when file descriptors run out.
+    """
+
+    def __init__(
+        self,
+        listening: socket.socket,
+        protocol: Callable[[], asyncio.Protocol],
+        tls: ssl.SSLContext | None,
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._listening = listening
+        self._protocol = protocol
+        self._tls = tls
+        self._connecting: set[asyncio.Task[None]] = set()
+        self._is_closed = False
+        self._watch()
+
+    def close(self) -> None:
+        """Stop accepting; call this before closing the socket. Idempotent."""
+        if not self._is_closed:
+            self._is_closed = True
+            self._loop.remove_reader(self._listening)
+
+    def _watch(self) -> None:
+        if not self._is_closed:
+            self._loop.add_reader(self._listening, self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(ACCEPT_BATCH):
+            try:
+                client, _ = self._listening.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                if error.errno in _OUT_OF_RESOURCES:
+                    # The socket stays readable, and its clients wait in the backlog.
+                    self._loop.remove_reader(self._listening)
+                    self._loop.call_later(_RETRY_S, self._watch)
+                self._loop.call_exception_handler(
+                    {"message": "cannot accept a connection", "exception": error}
+                )
+                return
+            task = self._loop.create_task(self._connect(client))
+            self._connecting.add(task)
+            task.add_done_callback(self._connecting.discard)
+
+    async def _connect(self, client: socket.socket) -> None:
+        # A failed handshake closes the socket.
+        with suppress(OSError):
+            await self._loop.connect_accepted_socket(
+                self._protocol,
+                client,
+                ssl=self._tls,
+                ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if self._tls else None,
+            )
