@@ -283,9 +283,11 @@ class _Repair:
         path = self._directory / CATALOG
         if count := len(lost - set(ids)) + len(bodies) - len(valid):
             bound = "" if old.is_complete else " or more"
+            # The count is of WAL entries; see `SegmentStore._log_entries`.
+            note = "; concurrent small requests count as one" * self._signal.has_copies
             self._report.losses.append(
                 f"{path}: lost {count:,}{bound} acknowledged request(s) with "
-                f"{self._signal.unit} that were not in a segment yet"
+                f"{self._signal.unit} that were not in a segment yet{note}"
             )
         elif not old.is_complete:
             self._report.losses.append(

@@ -1,5 +1,6 @@
 """Rolled-back catalogs, unlisted and damaged segments, and interrupted repairs."""
 
+import asyncio
 import shutil
 import sqlite3
 import sys
@@ -55,6 +56,19 @@ def test_start_with_an_older_catalog_adopts_segments_and_logs_the_loss(data, cap
     assert with_store(data, state) == (ALL[:12], 0)
     assert "adopted 2 segments" in caplog.text
     assert "lost 1 acknowledged request" in caplog.text
+
+
+def test_loss_of_a_shared_wal_entry_is_not_reported_as_a_single_request(data, caplog):
+    async def write_group(store):
+        await asyncio.gather(*(store.write(one(n)) for n in (20, 21, 22)))
+
+    shutil.copy(data / "catalog.db", data.parent)
+    with_store(data, write_group)
+    shutil.copy(data.parent / "catalog.db", data)
+
+    assert with_store(data, state) == (ALL, 0)
+    assert "lost 1 acknowledged request" in caplog.text
+    assert "concurrent small requests count as one" in caplog.text
 
 
 def test_losses_found_at_startup_are_reported_by_the_next_repair_only(data):
