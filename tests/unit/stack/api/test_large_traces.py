@@ -1,5 +1,6 @@
 """A trace that exceeds the memory for results is sent in pages, with the same content."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -11,14 +12,19 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
-from kit.stack.spans import batch, of_service, span, trace_id
+from kit.stack.spans import batch, of_service, span, span_id, trace_id
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, with_store
 from kit.stack.temp_store import open_store
+from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.jaeger import large_traces
 from zerostate.stack.api.query_limits import QueryLimits
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.running import RunningSpans, live_reader
+from zerostate.stack.running.table import Entry
 from zerostate.stack.store.result_memory import ResultMemory
+from zerostate.testing import FakeClock
 
 TRACE = trace_id(1).hex()
 
@@ -139,3 +145,39 @@ def test_tempo_protobuf_pages_merge_into_whole_trace(get_both):
     whole, paged = map(spans, responses)
     assert len(paged) == 38
     assert paged == whole
+
+
+def test_spans_that_expire_between_pages_abort_the_response(tmp_path, monkeypatch):
+    monkeypatch.setattr(large_traces, "_MAX_PAGE_SPANS", 2)
+    clock = FakeClock()
+
+    async def work(store):
+        await store.write(batch(of_service("web", *(span(1, n) for n in range(1, 5)))))
+        await store.write(batch(of_service("web", span(2, 1))))
+        await store.tidy()
+        trace = large_traces.LargeTrace(store.reader, trace_id(1))
+        pages = trace.pages(unique_ids=True)
+        assert len((await anext(pages)).spans) == 2
+        clock.advance(FOUR_SPAN_SEGMENTS.keep_s + 1)
+        await store.tidy()
+        with pytest.raises(StoreUnavailableError, match="while it was being sent"):
+            await anext(pages)
+
+    with_store(tmp_path, work, FOUR_SPAN_SEGMENTS, clock)
+
+
+def test_running_span_that_ends_between_pages_may_be_missing(store, monkeypatch):
+    monkeypatch.setattr(large_traces, "_MAX_PAGE_SPANS", 1)
+    running = RunningSpans()
+    key = trace_id(2), span_id(2)
+    payload = batch(of_service("web", span(2, 2, parent=1, start_ms=5000))).payload
+    running.report(Entry(key, payload, "web", 1, 0, running.clock.wall_ns()))
+
+    async def work():
+        trace = large_traces.LargeTrace(live_reader(store.reader, running), trace_id(2))
+        pages = trace.pages(unique_ids=True)
+        first = await anext(pages)
+        running.finish([key])
+        return [len(first.spans), *[len(page.spans) async for page in pages]]
+
+    assert asyncio.run(work()) == [1, 0]

@@ -1,6 +1,6 @@
 """Traces that exceed the memory for results, loaded and sent one page at a time."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -10,8 +10,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.jaeger.adjusters import span_warnings, with_warnings
 from zerostate.stack.api.responses import build_in_thread
+from zerostate.stack.running import LiveReader
 from zerostate.stack.store import Reader, StoredSpan, Trace
 from zerostate.stack.store.contract import PagedReader
 from zerostate.stack.store.queries.span_ids import span_ids
@@ -64,10 +66,11 @@ class LargeTrace:
             warnings: Also add the warnings of `adjusted`.
 
         Raises:
-            StoreUnavailableError: A query failed, or the trace exceeds `MAX_OUTLINES`.
+            StoreUnavailableError: A query failed, the trace exceeds `MAX_OUTLINES`, or
+                some of its spans are no longer readable.
         """
         with attempt(keep=False):
-            table = await self.reader.outline_table(self.trace_id)
+            table, states = await self._outline_with_states()
             reserve(_PAGE_BYTES, clamp=True)
             outline = await build_in_thread(partial(_Outline, table, warnings=warnings))
             del table
@@ -81,12 +84,19 @@ class LargeTrace:
                         raise
                     size = max(1, min(size, len(rows)) // 4)
                     continue
+                _require_stored(rows, spans, states)
                 if unique_ids:
                     spans = await build_in_thread(partial(outline.adjust, rows, spans))
                 yield Trace(self.trace_id, spans)
                 del spans  # Before the next page is loaded.
                 first += size
                 size = min(_MAX_PAGE_SPANS, size + size // 8 + 1)
+
+    async def _outline_with_states(self) -> tuple[pa.Table, Mapping[int, str]]:
+        reader: object = self.reader
+        if isinstance(reader, LiveReader):
+            return await reader.outline_with_states(self.trace_id)
+        return await self.reader.outline_table(self.trace_id), {}
 
     async def _load(
         self, outline: "_Outline", rows: pa.Table, *, is_smallest: bool
@@ -99,6 +109,21 @@ class LargeTrace:
             return await self.reader.trace_part(
                 self.trace_id, rows["stored_id"].to_pylist(), outline.starts_ns(rows)
             )
+
+
+def _require_stored(
+    rows: pa.Table, spans: tuple[StoredSpan, ...], states: Mapping[int, str]
+) -> None:
+    """Raise if a page lacks a stored span. An unfinished one may vanish when it ends."""
+    loaded = {stored.span.span_id for stored in spans}
+    expected = zip(
+        rows["stored_id"].to_pylist(), rows["index"].to_pylist(), strict=True
+    )
+    if any(key not in loaded and index not in states for key, index in expected):
+        raise StoreUnavailableError(
+            "spans of the trace expired, were deleted or became unreadable while it "
+            "was being sent; try again"
+        )
 
 
 @final
