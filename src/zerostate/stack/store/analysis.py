@@ -11,6 +11,7 @@ import pyarrow as pa
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.failure_shapes import failed_traces_of
 from zerostate.stack.store.matching import all_of
+from zerostate.stack.store.omissions import report_omission
 from zerostate.stack.store.records import SeriesQuery, Trace, TraceQuery
 from zerostate.stack.traceql.syntax import (
     Expression,
@@ -23,6 +24,9 @@ from zerostate.stack.traceql.syntax import (
     Unary,
 )
 from zerostate.units import NS_PER_S
+
+TIMEOUT: Final = "analysis timeout"
+"""The cause of the omission that `newest_traces` and `split` report when they time out."""
 
 _MAX_FAILED_SPANS: Final = 10_000
 """Maximum number of failed spans that `PlainAnalysis` loads."""
@@ -97,6 +101,10 @@ class Analysis(Protocol):
         """Return the spans that match `by` and those that do not; both empty on timeout."""
 
 
+def report_timeout() -> None:
+    report_omission(TIMEOUT, "a query timed out; narrow the time range")
+
+
 def analysis_of(reader: Reader) -> Analysis:
     """Return the incremental implementation of a built-in store, or a `PlainAnalysis`."""
     return cast("Analysis", getattr(reader, "_analysis", None) or PlainAnalysis(reader))
@@ -165,6 +173,8 @@ class PlainAnalysis:
                     extrapolate=True,
                 )
             )
+            if page.is_partial:
+                report_timeout()
             if page.is_partial or not page.series:
                 return Population()
             results.append([value or 0 for value in page.series[0].values])

@@ -29,12 +29,13 @@ LEVELS: Final = ("by_operation", "by_frames", "by_message")
 SCHEMA: Final = pa.schema(
     {
         "trace_id": pa.binary(),
+        "first_ns": pa.uint64(),
         "last_ns": pa.uint64(),
         "weight": pa.float64(),
         **dict.fromkeys(LEVELS, pa.int64()),
     }
 )
-"""One row per trace, with the latest start and the largest weight of its failed spans."""
+"""One row per trace, with the range of starts and the largest weight of its failed spans."""
 
 HASH_RANGE: Final = 2**40
 """Small enough that the sum over millions of spans does not overflow."""
@@ -52,7 +53,8 @@ VERSION_KEY: Final = "service.version"
 
 def merge_failed_traces(parts: Sequence[pa.Table]) -> pa.Table:
     """Combine tables that may hold parts of the same traces, and sort them newest first."""
-    totals = [("last_ns", "max"), ("weight", "max"), *((n, "sum") for n in LEVELS)]
+    totals = [("first_ns", "min"), ("last_ns", "max"), ("weight", "max")]
+    totals += ((name, "sum") for name in LEVELS)
     table = pa.concat_tables([SCHEMA.empty_table(), *parts])
     table = table.group_by("trace_id", use_threads=False).aggregate(totals)
     table = table.select(["trace_id", *map("_".join, totals)])
@@ -67,6 +69,7 @@ def failed_traces_of(failed: Iterable[StoredSpan]) -> pa.Table:
     records = [
         (
             trace_id,
+            min(row.span.start_ns for row in rows),
             max(row.span.start_ns for row in rows),
             max(weight_of(row.span.trace_state) for row in rows),
             *(sum(set(level)) for level in zip(*map(_hashes, rows), strict=True)),

@@ -90,7 +90,11 @@ def _group_json(indices: list[int], failures: Failures, window: Window) -> Error
     precision = "exact"
     if not failures.undercounted.isdisjoint(indices):
         precision = "lower_bound"
-    elif len(rows) > len(indices) or (weights != 1).any():
+    elif (
+        len(rows) > len(indices)
+        or not failures.sampled.isdisjoint(indices)
+        or (weights != 1).any()
+    ):
         precision = "estimated"
     counts = np.bincount(owners, weights)
     shares = {failures.diagnosed[i].trace_id: float(counts[i]) for i in indices}

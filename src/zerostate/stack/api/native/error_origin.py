@@ -56,6 +56,9 @@ HANDLED_NOTE: Final = " (root span succeeded)"
 _PEER_LOOKBACK_NS: Final = 3600 * NS_PER_S
 """Lookback period for resolving a failed call's address to a service from earlier calls."""
 
+_PEER_REUSE_NS: Final = 30 * NS_PER_S
+"""A call that starts this long after a resolved one is resolved again: services start and move."""
+
 _PEER_TIMEOUT_S: Final = 2.0
 """Timeout for resolving an address to a service. On timeout, the address is reported."""
 
@@ -113,12 +116,13 @@ class ErrorOriginApi:
 
 @final
 class ErrorDiagnoser:
-    """Diagnoses traces for one request, during which it caches resolved addresses."""
+    """Diagnoses traces, and caches resolved addresses for its lifetime."""
 
     def __init__(self, logs: LogReader | None, reader: Reader) -> None:
         self._logs = logs
         self._reader = reader
-        self._peers: dict[str, str] = {}
+        self._peers: dict[str, tuple[str, int]] = {}
+        """The service at each address, and the latest call start to which that applies."""
 
     async def diagnose(self, trace_id: bytes) -> Cause | None:
         """Return the error origin of a trace, or None if no span failed.
@@ -263,8 +267,9 @@ class ErrorDiagnoser:
         if address is None:
             return min(orphaned) if len(orphaned) == 1 else None
         text, same_address = address
-        if text in self._peers:
-            return self._peers[text]
+        name, until_ns = self._peers.get(text, ("", -1))
+        if call.start_ns <= until_ns:
+            return name
         is_server = _condition(
             Field(Intrinsic.KIND), "=", Literal(SpanKind.SERVER, Type.KIND)
         )
@@ -283,8 +288,9 @@ class ErrorDiagnoser:
                 timeout_s=_PEER_TIMEOUT_S,
             )
         )
-        self._peers[text] = page.spans[0].origin.service_name if page.spans else text
-        return self._peers[text]
+        name = page.spans[0].origin.service_name if page.spans else text
+        self._peers[text] = name, call.start_ns + _PEER_REUSE_NS
+        return name
 
 
 def _address(attributes: Mapping[str, AnyValue]) -> tuple[str, Expression] | None:

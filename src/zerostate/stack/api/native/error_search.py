@@ -63,6 +63,7 @@ class Failures(NamedTuple):
 
     Attributes:
         owners: The index of the diagnosed trace that represents the trace.
+        sampled: The indices of diagnosed traces whose shape has undiagnosed traces.
         undercounted: The indices of diagnosed traces that may represent more traces.
         is_complete: Whether every failed trace in the window was attributed.
     """
@@ -71,6 +72,7 @@ class Failures(NamedTuple):
     owners: np.ndarray
     starts_ns: np.ndarray
     weights: np.ndarray
+    sampled: set[int]
     undercounted: set[int]
     is_complete: bool
 
@@ -82,7 +84,10 @@ class FailureSearch:
         self._clock = clock
         self._cache = TraceCache[Failure | None](self._analysis, clock)
         self._new_diagnoser = partial(ErrorDiagnoser, logs, reader)
-        self._diagnoser = (0, 0), self._new_diagnoser()
+        self._diagnoser: tuple[tuple[int, ...], ErrorDiagnoser] = (
+            (),
+            self._new_diagnoser(),
+        )
 
     async def search(self, window: Window) -> Failures:
         if all(row.status != StatusCode.ERROR for row in window.rows):
@@ -136,7 +141,8 @@ class FailureSearch:
         )
         chosen |= {key: sizes[key] for key in large[:_MAX_LARGE_TRACES]}
         # It remembers the service at each address, whose lookup is a structural query.
-        epoch = self._analysis.generation, window.end_ns // _REUSE_NS
+        times_ns = window.end_ns, self._clock.wall_ns()
+        epoch = self._analysis.generation, *(each // _REUSE_NS for each in times_ns)
         if self._diagnoser[0] != epoch:
             self._diagnoser = epoch, self._new_diagnoser()
         return await self._cache.results(
@@ -233,6 +239,7 @@ def _attribute(
     owners[rows] = np.arange(len(rows))
     is_open = np.ones(len(table), bool)
     is_open[list(by_row)] = False
+    sampled = np.flatnonzero(np.isin(by_message[rows], by_message[is_open]))
     any_message = np.flatnonzero([each.ignores_message for each in diagnosed])
     for shapes, eligible in (
         (by_message, np.arange(len(rows))),
@@ -255,6 +262,7 @@ def _attribute(
         np.append(owners[known], np.arange(len(diagnosed), count)),
         np.append(starts_ns[known], np.array([f.start_ns for f in extra], np.uint64)),
         np.append(table["weight"].to_numpy()[known], [f.weight for f in extra]),
+        set(sampled.tolist()),
         set(range(count) if is_truncated else undercounted.tolist()),
         not (is_truncated or is_open.any()),
     )

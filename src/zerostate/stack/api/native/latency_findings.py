@@ -30,8 +30,9 @@ from zerostate.stack.store import (
     Durations,
     OperationMetrics,
 )
-from zerostate.stack.store.analysis import Analysis
+from zerostate.stack.store.analysis import TIMEOUT, Analysis
 from zerostate.stack.store.failure_shapes import VERSION_KEY
+from zerostate.stack.store.omissions import has_omission
 from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.trace_analysis.findings import MAX_SUBJECT_CHARS
 from zerostate.units import NS_PER_MS, format_duration
@@ -52,7 +53,7 @@ _RESAMPLE_NS: Final = 5 * MINUTE_NS
 """Age from which a request samples an operation again. At twice this age, all must be."""
 
 _MAX_DRIFT_RATIO: Final = 0.25
-"""Change of an operation's `_Modes` at which it is sampled again."""
+"""Change of an operation's `_Modes`, or shift of the range, at which it is sampled again."""
 
 _MAX_INVESTIGATIONS: Final = 256
 
@@ -78,6 +79,7 @@ class _Explanation(NamedTuple):
 
 class _Investigation(NamedTuple):
     at_ns: int
+    start_ns: int
     end_ns: int
     modes: _Modes
     explanation: _Explanation | None
@@ -105,19 +107,23 @@ class LatencyAnalyser:
             key, finding, explanation = (*scope, operation), None, None
             earlier = self._investigations.get(key)
             is_valid = False
-            if earlier and _is_steady(earlier.modes, modes):
+            if earlier and _is_steady(earlier, window, modes):
                 ages_ns = now_ns - earlier.at_ns, window.end_ns - earlier.end_ns
                 is_valid = max(map(abs, ages_ns)) < max_age_ns
                 if is_valid and (explanation := earlier.explanation):
                     finding = await self._reconfirm(window, explanation)
                     is_valid = finding is not None
             if not is_valid:
+                if has_omission(TIMEOUT):
+                    continue
                 max_age_ns = 2 * _RESAMPLE_NS
                 result = await self._investigate(window, rows, operation, modes)
+                if result is None and has_omission(TIMEOUT):
+                    continue
                 explanation, finding = result or (None, None)
                 self._investigations.pop(key, None)
                 self._investigations[key] = _Investigation(
-                    now_ns, window.end_ns, modes, explanation
+                    now_ns, window.start_ns, window.end_ns, modes, explanation
                 )
                 if len(self._investigations) > _MAX_INVESTIGATIONS:
                     del self._investigations[next(iter(self._investigations))]
@@ -160,9 +166,10 @@ class LatencyAnalyser:
         return None
 
 
-def _is_steady(old: _Modes, new: _Modes) -> bool:
-    return all(
-        abs(a - b) <= a * _MAX_DRIFT_RATIO for a, b in zip(old, new, strict=True)
+def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:
+    shift_ns = max(abs(window.start_ns - old.start_ns), abs(window.end_ns - old.end_ns))
+    return shift_ns <= (old.end_ns - old.start_ns) * _MAX_DRIFT_RATIO and all(
+        abs(a - b) <= a * _MAX_DRIFT_RATIO for a, b in zip(old.modes, new, strict=True)
     )
 
 

@@ -19,6 +19,7 @@ from zerostate.stack.store import (
 )
 from zerostate.stack.store.analysis import Analysis, SpanRange, TraceSize
 from zerostate.stack.store.matching import all_of
+from zerostate.stack.store.omissions import collect_omissions, repeat_omissions
 from zerostate.stack.store.service_identity import (
     ENVIRONMENT_KEYS,
     NAMESPACE_KEY,
@@ -158,6 +159,7 @@ class _Entry(NamedTuple, Generic[_Result]):
     at_ns: int
     reuse_ns: int
     result: _Result
+    omissions: dict[str, str]
 
 
 @final
@@ -178,20 +180,23 @@ class AnalysisCache(Generic[_Result]):
             if (
                 0 <= now_ns - entry.at_ns < max_age_ns
                 and entry.key == key
-                and _is_similar(entry.window, window)
+                and _is_similar(entry.window, window, now_ns - entry.at_ns)
             ):
+                repeat_omissions(entry.omissions)
                 return entry.result
         started_ns = self._clock.monotonic_ns()
-        result = await analyse()
+        with collect_omissions() as omissions:
+            result = await analyse()
+        repeat_omissions(omissions)
         if not window.is_preview and _weight(window.rows) >= LARGE_SPANS:
             cost_ns = self._clock.monotonic_ns() - started_ns
             reuse_ns = min(CACHE_NS, cost_ns * _REUSE_FACTOR)
-            entry = _Entry(key, window, now_ns, reuse_ns, result)
+            entry = _Entry(key, window, now_ns, reuse_ns, result, omissions)
             self._entries = [entry, *self._entries][:_CACHE_ENTRIES]
         return result
 
 
-def _is_similar(cached: Window, window: Window) -> bool:
+def _is_similar(cached: Window, window: Window, age_ns: int) -> bool:
     def counts(of: Window) -> tuple[float, float]:
         return _weight(of.rows), _weight(
             row for row in of.rows if row.status == StatusCode.ERROR
@@ -204,10 +209,11 @@ def _is_similar(cached: Window, window: Window) -> bool:
             if row.status == StatusCode.ERROR
         }
 
-    if (
-        cached.environment != window.environment
-        or abs(cached.start_ns - window.start_ns) >= CACHE_NS
-        or abs(cached.end_ns - window.end_ns) >= CACHE_NS
+    # Each end is fixed or follows the clock. Rollups cannot tell ranges of a minute apart.
+    slack_ns = min(CACHE_NS, (window.end_ns - window.start_ns) * _MAX_DRIFT_RATIO)
+    shifts_ns = window.start_ns - cached.start_ns, window.end_ns - cached.end_ns
+    if cached.environment != window.environment or any(
+        min(abs(shift_ns), abs(shift_ns - age_ns)) > slack_ns for shift_ns in shifts_ns
     ):
         return False
     # A stale result is a better preview than a fresh sample.

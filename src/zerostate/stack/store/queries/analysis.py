@@ -16,6 +16,7 @@ from zerostate.stack.store.analysis import (
     Population,
     SpanRange,
     TraceSize,
+    report_timeout,
 )
 from zerostate.stack.store.failure_shapes import SCHEMA, merge_failed_traces
 from zerostate.stack.store.queries.backend import (
@@ -34,7 +35,7 @@ from zerostate.stack.traceql.syntax import Expression, Field, Intrinsic, Type
 from zerostate.units import NS_PER_US
 
 MAX_FAILED_TRACES: Final = 500_000
-"""Maximum number of failed traces per query: 30 MB, and 0.2 s to merge."""
+"""Maximum number of failed traces per query: 34 MB, and 0.2 s to merge."""
 
 _Result = TypeVar("_Result")
 
@@ -89,13 +90,14 @@ class SqlAnalysis:
     ) -> tuple[Population, Population]:
         with suppress(QueryDeadlineError):
             return await self._run(partial(_split, spans, by))
+        report_timeout()
         return Population(), Population()
 
 
 def _newest_traces(query: TraceQuery, snapshot: BackendSnapshot) -> list[bytes]:
     snapshot = snapshot.with_deadline(monotonic() + query.timeout_s)
     newest: dict[bytes, int] = {}
-    with suppress(QueryDeadlineError):
+    try:
         for selection in plan_selections(snapshot, snapshot.adapt_query(query)):
             if (
                 len(newest) == query.limit
@@ -105,6 +107,8 @@ def _newest_traces(query: TraceQuery, snapshot: BackendSnapshot) -> list[bytes]:
             newest |= newest_in(selection, query.limit)
             ordered = sorted(newest.items(), key=lambda item: (-item[1], item[0]))
             newest = dict(ordered[: query.limit])
+    except QueryDeadlineError:
+        report_timeout()
     return list(newest)
 
 
@@ -128,9 +132,14 @@ def _failed_traces(
     parts, count, is_truncated = [], 0, False
     try:
         for part in snapshot.partial_results(spans, "failed", shapes):
-            starts_ns = part["last_ns"].to_numpy()
-            is_inside = (starts_ns >= spans.first_ns) & (starts_ns <= spans.last_ns)
-            parts.append(part if is_inside.all() else part.filter(is_inside))
+            if (inside := _inside(part, spans)) is None:
+                exact = snapshot.select_range(
+                    spans.first_ns, spans.last_ns, spans.condition
+                )
+                parts = [shapes(exact)]
+                is_truncated = len(parts[0]) > limit
+                break
+            parts.append(inside)
             count += len(parts[-1])
             # The statement's own limit may have cut off traces in the range.
             is_cut = len(part) > MAX_FAILED_TRACES
@@ -139,6 +148,19 @@ def _failed_traces(
     except (QueryDeadlineError, TooManySpansError):
         is_truncated = True
     return merge_failed_traces(parts)[:limit], is_truncated
+
+
+def _inside(part: pa.Table, spans: SpanRange) -> pa.Table | None:
+    """Return the traces with a failed span in the range, or None if `part` cannot tell."""
+    first_ns, last_ns = part["first_ns"].to_numpy(), part["last_ns"].to_numpy()
+    is_later = last_ns > spans.last_ns
+    if (is_later & (first_ns < spans.first_ns)).any():
+        return None
+    if is_later.any():
+        last_ns = np.where(is_later, first_ns, last_ns)
+        part = part.set_column(SCHEMA.names.index("last_ns"), "last_ns", [last_ns])
+    is_inside = (last_ns >= spans.first_ns) & (last_ns <= spans.last_ns)
+    return part if is_inside.all() else part.filter(is_inside)
 
 
 def _split(

@@ -65,7 +65,8 @@ def failed_traces_query(
         f"CAST(sum(DISTINCT hash{number} % {HASH_RANGE}) AS BIGINT) AS {name}"
         for number, name in enumerate(LEVELS)
     )
-    totals = "trace_id", "max(start_ns) AS last_ns", "max(span_weight) AS weight", *sums
+    starts = "min(start_ns) AS first_ns", "max(start_ns) AS last_ns"
+    totals = "trace_id", *starts, "max(span_weight) AS weight", *sums
     # Verbatim, because parsing it and generating it again takes longer than running it.
     statement = select(*totals).from_(exp.Var(this=f"({spans})"))
     statement = statement.group_by("trace_id").order_by("last_ns DESC").limit(limit)

@@ -1,17 +1,25 @@
 """Repeated requests for errors and findings reuse earlier work, and are never stale."""
 
 import asyncio
+import itertools
+import shutil
 from contextlib import asynccontextmanager
 from unittest.mock import ANY
 
 import httpx
 from starlette.applications import Starlette
 
-from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
+from kit.stack.logs import log_request, text_record
+from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
+from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.api.native import error_search, trace_sample
+from zerostate.stack.api.native.error_origin import ErrorDiagnoser
+from zerostate.stack.api.partial_results import PartialResults
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.otlp import SpanKind, TraceBatch
+from zerostate.stack.store import DurableStore, LogQuery, StoreBounds
+from zerostate.stack.store.erasure import Deletion, KeySet
+from zerostate.stack.store.queries import analysis
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.segments.read import rollup_cache
 from zerostate.testing.clocks import FakeClock
@@ -36,6 +44,11 @@ async def _stack(path, clock, **bounds):
         yield store, _app(store, clock)
     finally:
         await store.aclose()
+
+
+async def _erase(store, deletion):
+    await store.eraser.locate(deletion)
+    await store.eraser.erase(deletion)
 
 
 def _counts(body):
@@ -173,5 +186,205 @@ def test_reused_regression_has_current_counts(tmp_path):
             assert await counts() == (20, 40)
             await store.write(batch(requests("2", [41], 200)))
             assert await counts(start_ms=2_500) == (21, 39)
+
+    asyncio.run(run())
+
+
+def _requests(numbers, duration_ms, **attributes):
+    fields = {"kind": SpanKind.SERVER, "attributes": tuple(attributes.items())}
+    spans = (
+        span(n, 1, "GET /", start_ms=n * 500, duration_ms=duration_ms, **fields)
+        for n in numbers
+    )
+    return batch(of_service("web", *spans))
+
+
+def _responses(path, *steps):
+    """Seal each batch of `steps` and request each (start, end), in seconds, in order."""
+
+    async def run():
+        bodies = []
+        async with async_temporary_store() as store:
+            app = _app(store, FakeClock())
+            for step in steps:
+                if isinstance(step, TraceBatch):
+                    await store.write(step)
+                    await store._spans.flush()
+                else:
+                    end_ns = T0_NS + step[1] * 1000 * MS_NS
+                    bodies.append(await _get(app, path, step[0] * 1000, end=end_ns))
+        return bodies
+
+    return asyncio.run(run())
+
+
+def test_trace_counts_in_each_range_that_has_one_of_its_failed_spans():
+    attempts = (span(1, n, "pay", start_ms=n * 10_000, error=True) for n in (1, 2, 4))
+    ranges = (5, 15), (15, 25), (25, 35), (35, 45)
+
+    bodies = _responses("errors", batch(of_service("web", *attempts)), *ranges)
+
+    assert list(map(_counts, bodies)) == [[("web", 1)], [("web", 1)], [], [("web", 1)]]
+
+
+def test_complete_result_is_not_reused_for_another_range_of_its_minute(monkeypatch):
+    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
+    # Each analysis takes a second, and is reused for ten.
+    ticks = itertools.count(step=1000 * MS_NS)
+    monkeypatch.setattr(FakeClock, "monotonic_ns", lambda _: next(ticks))
+
+    bodies = _responses("errors", _callers([1, 2, 3]), (5, 15), (15, 35))
+
+    assert list(map(_counts, bodies)) == [[("web", 1)], [("web", 2)]]
+
+
+def test_complete_result_is_reused_while_its_range_slides(tmp_path, monkeypatch):
+    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
+
+    async def run():
+        clock = FakeClock()
+        async with _stack(tmp_path, clock) as (store, app):
+            await store.write(_callers([1, 2, 3]))
+            body = await _get(app, "errors", 12_000, end=T0_NS + 40_000 * MS_NS)
+            clock.advance(5)
+            end_ns = T0_NS + 45_000 * MS_NS
+            preview = await _get(app, "errors", 17_000, end=end_ns, preview="true")
+            assert preview == body | {"preview": True}
+
+    asyncio.run(run())
+
+
+def test_range_without_slow_requests_does_not_hide_those_of_the_next():
+    _, body = _responses(
+        "findings",
+        _requests([*range(1, 40), *range(41, 80, 2)], 10, tenant="a"),
+        _requests(range(40, 80, 2), 200, tenant="b"),
+        (0, 20),
+        (20, 40),
+    )
+
+    assert [finding["subject"] for finding in body["findings"]] == ["tenant = b"]
+
+
+def test_requests_without_the_attribute_are_the_others():
+    fast, slow = _requests(range(1, 21), 10), _requests(range(21, 31), 200, tenant="b")
+
+    [body] = _responses("findings", fast, slow, (0, 60))
+
+    assert [(f["affected"], f["analysed"]) for f in body["findings"]] == [(10, 30)]
+
+
+def test_timeout_is_reported_and_not_cached_as_no_finding(tmp_path, monkeypatch):
+    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
+
+    async def run():
+        async with _stack(tmp_path, FakeClock()) as (store, app):
+            await store.write(_requests(range(1, 21), 10, tenant="a"))
+            await store.write(_requests(range(21, 41), 200, tenant="b"))
+            with monkeypatch.context() as patch:
+                patch.setattr(analysis, "DEFAULT_TIMEOUT_S", -1)
+                body = await _get(PartialResults(app, dict), "findings")
+            cached = await _get(PartialResults(app, dict), "findings", preview="true")
+            assert len((await _get(app, "findings"))["findings"]) == 1
+            assert (body["findings"], body["partial"]) == ([], True)
+            assert cached["partial"]
+
+    asyncio.run(run())
+
+
+def test_address_that_was_unknown_at_startup_is_resolved_later():
+    def call(number, **fields):
+        url = (("url.full", "http://10.0.0.1:80/pay"),)
+        fields |= {"kind": SpanKind.CLIENT, "attributes": url}
+        return of_service(
+            "web", span(number, 1, "GET", start_ms=number * 1000, **fields)
+        )
+
+    served = span(50, 2, "GET /pay", parent=1, start_ms=50_000, kind=SpanKind.SERVER)
+    recovery_and_crash = call(50), of_service("bank", served), call(99, error=True)
+
+    _, body = _responses(
+        "errors",
+        batch(call(1, error=True)),
+        (0, 100),
+        batch(*recovery_and_crash),
+        (0, 100),
+    )
+
+    assert ("bank", ANY) in _counts(body)
+
+
+def test_diagnosis_that_races_with_a_deletion_is_not_reused(tmp_path, monkeypatch):
+    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
+    diagnose = ErrorDiagnoser.diagnose_loaded
+    exception = [{"key": "exception.message", "value": {"string_value": "alice"}}]
+    ids = {"trace_id": trace_id(1), "span_id": span_id(1)}
+    record = text_record("failed", T0_NS, attributes=exception, **ids)
+
+    async def run():
+        async with _stack(tmp_path, FakeClock()) as (store, app):
+
+            async def diagnose_then_delete(diagnoser, trace):
+                cause = await diagnose(diagnoser, trace)
+                keys = (await store.eraser.find_logs(LogQuery(), 9)).counts
+                await _erase(store, Deletion(logs=KeySet(keys)))
+                store.reader.invalidate()
+                return cause
+
+            await store.write(_callers([1]))
+            await store.logs.write_protobuf(log_request(record, service="web"))
+            with monkeypatch.context() as patch:
+                patch.setattr(ErrorDiagnoser, "diagnose_loaded", diagnose_then_delete)
+                assert "alice" in str(await _get(app, "errors"))
+            assert "alice" not in str(await _get(app, "errors", preview="true"))
+
+    asyncio.run(run())
+
+
+def test_count_is_not_exact_if_its_shape_has_undiagnosed_traces(monkeypatch):
+    monkeypatch.setattr(error_search, "MAX_EXACT_TRACES", 0)
+    # The failed spans are alike, but the calls reached different services.
+    fields = {"kind": SpanKind.CLIENT, "attributes": (("http.status_code", 404),)}
+    calls = [span(n, 1, "GET", start_ms=n, error=True, **fields) for n in range(1, 7)]
+    served = [span(n, 2, "GET /", parent=1, start_ms=n) for n in range(1, 7)]
+    spans = batch(
+        of_service("web", *calls),
+        of_service("bank", *served[:2]),
+        of_service("shop", *served[2:]),
+    )
+
+    [body] = _responses("errors", spans, (0, 60))
+
+    assert {(g["service"], g["precision"]) for g in body["groups"]} == {
+        ("bank", "estimated"),
+        ("shop", "estimated"),
+    }
+
+
+def test_warm_store_agrees_with_a_newly_opened_copy(tmp_path):
+    async def run():
+        clock = FakeClock()
+        async with _stack(tmp_path / "warm", clock) as (store, app):
+
+            async def compare(name):
+                copy = shutil.copytree(tmp_path / "warm", tmp_path / name)
+                async with _stack(copy, clock) as (_, cold):
+                    for path in ("errors", "findings"):
+                        assert await _get(app, path) == await _get(cold, path)
+
+            for spans in (
+                _callers(range(41, 51)),
+                _requests(range(1, 21), 10, tenant="a"),
+                _requests(range(21, 41), 200, tenant="b"),
+            ):
+                await store.write(spans)
+                await store._spans.flush()
+            await _get(app, "errors")
+            await _get(app, "findings")
+            await store.write(_callees(range(45, 51)))
+            await compare("late")
+            await store.tidy()
+            await _erase(store, Deletion(KeySet(map(trace_id, (40, 50)))))
+            await compare("erased")
 
     asyncio.run(run())
