@@ -5,6 +5,8 @@ import pytest
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store import SeriesQuery, TraceQuery
+from zerostate.stack.store.evaluation.structure import TraceTree
+from zerostate.stack.store.evaluation.values import span_matches
 from zerostate.stack.store.matching import MAX_OVERLAP_NS, overlapping
 from zerostate.stack.traceql import parse
 
@@ -258,3 +260,39 @@ def test_conditions_and_labels_apply_to_one_event_or_link(query_store):
         return results
 
     assert query_store([batch(of_service("a", *spans))], count) == expected
+
+
+def test_conditions_match_the_elements_of_arrays(query_store):
+    values = [("globex",), ("acme", 'a"é'), "globex", (1, 2.5), (True,), "[globex"]
+    spans = [
+        span(
+            *(number, 1, "get"),
+            start_ms=-number,
+            attributes=(("k", value),),
+            events=(Event(T0_NS, "event", (("k", value),)),),
+        )
+        for number, value in enumerate(values, 1)
+    ]
+    expected = {
+        "span.k = `globex`": [1, 3],
+        ".k != `globex` && .k =~ `.*(globex|acme).*`": [2, 6],
+        'span.k =~ `a".`': [2],
+        "span.k > 2 || span.k = true": [4, 5],
+        "event.k = `globex`": [1, 3],
+        "event.k = `acme` && event:name = `event`": [2],
+        "span.k = `globex` || rootName = `other`": [1, 3],
+    }
+
+    async def search(reader):
+        results = {}
+        for text in expected:
+            query = TraceQuery(traceql=parse(f"{{ {text} }}").root)
+            traces = await reader.find_traces(query)
+            results[text] = [trace.trace_id[-1] for trace in traces]
+            for trace in traces:
+                # The API evaluates the condition again to list the matching spans.
+                [row] = trace.spans
+                assert span_matches(query.traceql.condition, row, TraceTree(trace))
+        return results
+
+    assert query_store([batch(of_service("a", *spans))], search) == expected

@@ -37,13 +37,17 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True)
 class SpanOrigin:
-    """The resource and instrumentation scope shared by a group of spans."""
+    """The resource and instrumentation scope shared by a group of spans.
+
+    If `is_stringified`, the store keeps attribute values as strings, and arrays as JSON.
+    """
 
     resource: Resource
     scope: Scope
     resource_schema_url: str
     scope_schema_url: str
     service_name: str
+    is_stringified: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

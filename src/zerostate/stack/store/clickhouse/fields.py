@@ -1,6 +1,7 @@
 """Mapping of TraceQL fields to ClickHouse columns; see `queries.expressions.Fields`.
 
-The exporter's schema stores all attribute values as strings.
+The exporter's schema stores all attribute values as strings, and arrays as JSON. The
+values of such an attribute are its text, followed by its elements.
 """
 
 import re
@@ -13,6 +14,7 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.patterns import anchored
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
+from zerostate.stack.store.evaluation.values import ARRAY_START
 from zerostate.stack.store.matching import SERVICE_NAME
 from zerostate.stack.store.queries.backend import CLIENTS
 from zerostate.stack.store.queries.expressions import (
@@ -84,6 +86,15 @@ _SEARCHABLE_STRINGS: Final = (
 )
 """An array of all strings that `TextSearch` searches."""
 
+_JSON: Final = exp.column("json_text")
+_ELEMENTS: Final = parse_one(
+    "arrayMap(raw -> if(startsWith(raw, '\"'), JSONExtractString(raw), raw), "
+    "arrayFilter(raw -> left(raw, 1) NOT IN ('[', '{', 'n'), "
+    "JSONExtractArrayRaw(json_text)))",
+    dialect="clickhouse",
+)
+"""The stringified scalars of the array `_JSON`."""
+
 _SIMPLE_PATTERN: Final = re.compile(r"(?:[\w /:,=@.*+-]|\\\.)*", re.ASCII)
 r"""Patterns that may use ClickHouse's substring prefilter, which is many times faster.
 
@@ -116,12 +127,18 @@ class ClickHouseFields:
             return exp.false()
         if (direct := _column_test(field, test)) is not None:
             return direct
+        may_be_array = isinstance(field, Attribute) and test is not not_null
         if (values := self._list(field)) is not None:
-            predicate = exp.Lambda(
-                this=_null_as_false(test(_ITEM)), expressions=[_ITEM.this.copy()]
-            )
-            return _call("arrayExists", predicate, values)
-        return _null_as_false(test(self.first_value(field, kind)))
+            if may_be_array:
+                nested = _array_function("arrayMap", _elements(_ITEM), values)
+                values = _call("arrayConcat", values, _call("arrayFlatten", nested))
+            return _any_of(values, test)
+        value = self.first_value(field, kind)
+        matches = _null_as_false(test(value.copy()))
+        if not may_be_array or value == exp.null():
+            return matches
+        text = exp.func("coalesce", value, exp.convert(""))
+        return exp.paren(exp.or_(matches, _any_of(_elements(text), test)))
 
     def has(self, field: Attribute | Field) -> exp.Expr:
         return self.any(field, _kind(field), not_null)
@@ -229,6 +246,16 @@ def _in_map(attributes: exp.Expr, name: str) -> exp.Expr:
     key = exp.convert(name)
     value = exp.Bracket(this=attributes, expressions=[key])
     return exp.case().when(_call("mapContains", attributes, key), value)
+
+
+def _elements(text: exp.Expr) -> exp.Expr:
+    is_array = _call("match", text, exp.convert(ARRAY_START.pattern))
+    array = exp.case().when(is_array, text).else_(exp.convert(""))
+    return substitute(_ELEMENTS.copy(), {_JSON: array})
+
+
+def _any_of(values: exp.Expr, test: Test) -> exp.Expr:
+    return _array_function("arrayExists", _null_as_false(test(_ITEM)), values)
 
 
 def _array_function(function: str, value: exp.Expr, array: exp.Expr) -> exp.Expr:

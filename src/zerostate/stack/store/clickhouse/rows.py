@@ -95,6 +95,7 @@ def stored_span(row: dict[str, Any]) -> StoredSpan:
         row.get("ScopeVersion", ""),
         _attributes(row.get("ScopeAttributes", {})),
     )
+    service = row["ServiceName"] or UNKNOWN_SERVICE
     return StoredSpan(
         Span(
             trace_id=bytes.fromhex(row["TraceId"]),
@@ -125,7 +126,7 @@ def stored_span(row: dict[str, Any]) -> StoredSpan:
             ),
             status=Status(row["StatusMessage"], STATUSES.get(row["StatusCode"], 0)),
         ),
-        SpanOrigin(resource, scope, "", "", row["ServiceName"] or UNKNOWN_SERVICE),
+        SpanOrigin(resource, scope, "", "", service, is_stringified=True),
     )
 
 

@@ -7,6 +7,7 @@ nil``.
 """
 
 import itertools
+import json
 import math
 import operator
 import re
@@ -18,6 +19,7 @@ import numpy as np
 
 from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
 from zerostate.stack.patterns import full_match
+from zerostate.stack.store.attribute_text import attribute_text
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.store.sampling_weight import weight_of
@@ -61,6 +63,9 @@ NUMBER: Final = re.compile(r"-?[0-9]{1,200}(\.[0-9]+)?([eE][-+]?[0-9]{1,2})?")
 
 Some clients send numbers as strings, and some stores convert all attributes to strings.
 """
+
+ARRAY_START: Final = re.compile(r"^\[[^\[{]")
+"""The start of a stringified array of scalars. Larger JSON documents are not parsed."""
 
 _BOOLEAN_STRINGS: Final = ("true", "false")
 _KINDS: Final[tuple[type, ...]] = (float, bool, SpanKind, StatusCode, str)
@@ -233,7 +238,21 @@ def _attribute(scope: Scope, name: str, row: StoredSpan) -> Iterator[Value]:
         yield row.origin.service_name
         return
     for attributes in _attribute_lists(scope, row):
-        yield from scalars(next((v for key, v in attributes if key == name), None))
+        value = next((v for key, v in attributes if key == name), None)
+        yield from scalars(value)
+        if row.origin.is_stringified and isinstance(value, str):
+            yield from _elements(value)
+
+
+def _elements(text: str) -> list[str]:
+    """Return the stringified scalars of `text` if it is a JSON array."""
+    try:
+        items = json.loads(text) if ARRAY_START.match(text) else ()
+    except (ValueError, RecursionError):
+        return []
+    return [
+        attribute_text(item) for item in items if isinstance(item, str | int | float)
+    ]
 
 
 def _attribute_lists(scope: Scope, row: StoredSpan) -> Iterable[Attributes]:
