@@ -20,6 +20,7 @@ from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.layout import Layout
 from zerostate.stack.store.clickhouse.schema import engine_of, span_statements
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
+from zerostate.stack.store.erasure import Deletion, KeySet
 from zerostate.stack.store.logs import LogQuery
 from zerostate.stack.store.omissions import collect_omissions
 from zerostate.stack.store.span_metrics import MINUTE_NS
@@ -218,6 +219,16 @@ def test_read_only_user_can_query(connect, run, create_views):
     assert len(run(store.reader.outlines(trace_id(1)))) == 2
     with pytest.raises(StoreUnavailableError, match="readonly"):
         run(write(store, call(9)))
+
+
+def test_errors_of_read_only_user_name_the_remedy(connect, run):
+    with pytest.raises(StoreUnavailableError, match="first start a stack with write"):
+        connect("reader")
+    run(write(connect(create_views=False), call(1)))
+    eraser = connect("reader", create_views=False).eraser
+
+    with pytest.raises(StoreUnavailableError, match="requires a user with the ALTER"):
+        run(eraser.erase(Deletion(KeySet([trace_id(1)]))))
 
 
 def test_structural_searches_of_read_only_user_are_independent(address, connect, run):

@@ -146,7 +146,7 @@ class TraceTools:
             list(lines_of(traces, has_header=True)) if traces else ["no traces found"]
         )
         if is_partial:
-            timed_out = "The search timed out; newer traces may be missing."
+            timed_out = "The search timed out; matching traces may be missing."
             lines.append(query.warning or timed_out)
         if token:
             lines.append(f"For older traces, repeat with page_token={token}")

@@ -196,7 +196,7 @@ async def find(
         print_notes(["no traces found"])
     note_if_truncated(limit, count=len(matches))
     if is_partial and not query.warning:
-        print_notes(["the search timed out; newer traces may be missing"])
+        print_notes(["the search timed out; matching traces may be missing"])
     return EXIT_OK
 
 

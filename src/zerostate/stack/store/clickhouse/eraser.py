@@ -16,7 +16,11 @@ from sqlglot import exp
 
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.clickhouse import metric_schema
-from zerostate.stack.store.clickhouse.client import STATEMENT_TIMEOUT_S, Client
+from zerostate.stack.store.clickhouse.client import (
+    STATEMENT_TIMEOUT_S,
+    AccessDeniedError,
+    Client,
+)
 from zerostate.stack.store.clickhouse.intervals import around, started_in
 from zerostate.stack.store.clickhouse.layout import Layout, quoted
 from zerostate.stack.store.clickhouse.logs import LogsTable
@@ -91,7 +95,13 @@ class ClickHouseEraser:
         return await asyncio.to_thread(self._minutes_of, deletion)
 
     async def erase(self, deletion: Deletion) -> None:
-        await asyncio.to_thread(self._erase, deletion)
+        try:
+            await asyncio.to_thread(self._erase, deletion)
+        except AccessDeniedError as error:
+            raise AccessDeniedError(
+                "deleting requires a user with the ALTER DELETE and INSERT privileges "
+                f"and readonly = 0: {error}"
+            ) from error
 
     def unsearched_files(self) -> list[str]:
         return []

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, final
 from sqlglot import exp, select
 
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.store.clickhouse.client import Client
+from zerostate.stack.store.clickhouse.client import AccessDeniedError, Client
 from zerostate.stack.store.clickhouse.layout import Layout, Table, quoted
 from zerostate.stack.store.clickhouse.rows import span_columns
 
@@ -139,8 +139,14 @@ def prepare(client: Client, database: str, keep_s: float) -> Schema:
     """
     columns = _columns(client, database)
     if not columns[TRACES]:
-        for statement in span_statements(Layout(database), keep_s):
-            client.run(statement)
+        try:
+            for statement in span_statements(Layout(database), keep_s):
+                client.run(statement)
+        except AccessDeniedError as error:
+            raise AccessDeniedError(
+                f"{error}; table {TRACES} does not exist and this user cannot create it: "
+                "check the database name, or first start a stack with write access"
+            ) from error
         columns = _columns(client, database)
     if missing := span_columns(frozenset()).keys() - columns[TRACES].keys():
         raise StoreUnavailableError(
