@@ -7,7 +7,7 @@ import { listenForPartial } from "./base/api.js";
 import { notice } from "./base/dom.js";
 import { parseTraceId } from "./base/format.js";
 import { listenForKeys } from "./base/keyboard.js";
-import { updateNavigation } from "./base/navigation.js";
+import { revealCurrentLink, updateNavigation } from "./base/navigation.js";
 import { errorNotice } from "./base/page.js";
 import { routePath, withPrefix } from "./base/prefix.js";
 
@@ -56,9 +56,8 @@ async function render() {
     const isHere = link.getAttribute("href") === withPrefix(path);
     if (isHere) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
-    // The navigation scrolls on narrow screens.
-    if (isHere) link.parentElement?.scrollBy(link.getBoundingClientRect().left - innerWidth / 2, 0);
   }
+  revealCurrentLink();
   // The previous view stays until the next one has loaded. Its controls would act on the new URL.
   for (const child of view.children) child.toggleAttribute("inert", true);
   const load = VIEWS.find(([pattern]) => pattern.test(path))?.[1];

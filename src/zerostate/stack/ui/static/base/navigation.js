@@ -31,10 +31,17 @@ export function updateNavigation(signal) {
   if (!document.body.classList.contains("has-peers")) detectPeers(signal).catch(() => {});
 }
 
+/** Scroll the navigation, which overflows on narrow screens, to the current view's link. */
+export function revealCurrentLink() {
+  const link = document.querySelector(".top nav a[aria-current]");
+  link?.parentElement?.scrollBy(link.getBoundingClientRect().left - innerWidth / 2, 0);
+}
+
 /** @param {AbortSignal} signal */
 async function detectPeers(signal) {
   const { scopes, metrics } = await getJson("/tempo/api/v2/search/tags?scope=span", signal);
   const isTruncated = metrics.completedJobs < metrics.totalJobs;
   const hasPeers = scopes.some((/** @type {{tags: string[]}} */ { tags }) => PEER_ATTRIBUTES.some((key) => tags.includes(key)));
   document.body.classList.toggle("has-peers", hasPeers || isTruncated);
+  if (hasPeers || isTruncated) revealCurrentLink();
 }
