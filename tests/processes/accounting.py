@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from processes.network_of_processes import TaskResult
 from processes.stored_traces import StoredSpan, StoredTrace, StoredTraces
+from zerostate.node.task.executor_selection import MAX_TRACED_WAITS
 
 ANNOUNCE_TOPIC = "zerostate/guilds/1"
 """Every peer subscribes to this topic, so each publication should reach all others."""
@@ -99,15 +100,21 @@ def assert_report_agrees(
     assert len(trace.named("payment.flow")) == (result.report["payment"] is not None)
     accepted = [span.kind for span in trace.named("p2p.message.task_accept")]
     assert sorted(accepted) == ["client", "server"], tree
-    joined = members_of(guilds_of(trace)[-1], trace)
+    guilds = guilds_of(trace)
+    joined = members_of(guilds[-1], trace)
     assert len(joined) == members, tree
-    assert executor in joined, tree
+    request = max(trace.named("guild.send_message"), key=lambda span: span.start_us)
+    if request.tags["guild.id"] in guilds:
+        assert executor in joined, tree
+    else:
+        assert len(guilds) >= MAX_TRACED_WAITS, tree
 
 
 def guilds_of(trace: StoredTrace) -> list[str]:
-    """Return the ids of the guilds formed for a task; the last one executed it.
+    """Return the ids of the guilds whose formation a task's trace records, in order.
 
     While all executors are busy, the requester keeps dissolving and re-forming its guild.
+    After `MAX_TRACED_WAITS` attempts, it does so without spans.
     """
     created = sorted(trace.named("guild.create"), key=lambda span: span.start_us)
     return [span.tags["guild.id"] for span in created]
