@@ -103,7 +103,7 @@ parameters:
   query.order: "`newest` (default), or `longest`, which returns a single page"
   query.pageToken: "`nextPageToken` of the previous response"
 
-# Fields of the types in zerostate.stack.api.native.schemas.
+# Fields of the types in zerostate.stack.api.native.schemas and stack.diagnosis.schemas.
 fields:
   p50: median duration in µs, estimated from a histogram
   p95: 95th percentile in µs, estimated

@@ -21,6 +21,7 @@ from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.stack import _ui_app
 from zerostate.stack.collector.otlp_http import otlp_http_app
+from zerostate.stack.diagnosis import schemas as diagnosis_schemas
 from zerostate.stack.ui import ui_routes
 
 Json = dict[str, Any]
@@ -28,7 +29,12 @@ Json = dict[str, Any]
 SOURCE = yaml.safe_load(Path(__file__).with_name("http_api.yaml").read_text())
 SERVERS = {"UI": "http://127.0.0.1:16686", "OTLP/HTTP": "http://127.0.0.1:4318"}
 SCALARS = {bool: "boolean", str: "string", int: "integer", float: "number"}
-TYPES = {name: kind for name, kind in vars(schemas).items() if is_typeddict(kind)}
+TYPES = {
+    name: kind
+    for module in (schemas, diagnosis_schemas)
+    for name, kind in vars(module).items()
+    if is_typeddict(kind)
+}
 ERROR = {
     "type": "object",
     "required": ["httpCode", "message"],

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span
-from zerostate.stack.api.native.trace_sample import condition_of
+from zerostate.stack.diagnosis.trace_sample import condition_of
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store.analysis import SpanRange, analysis_of
 from zerostate.stack.store.failure_shapes import LEVELS

@@ -5,8 +5,8 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.shop import shop_batches, shop_end_ns
-from zerostate.stack.api.native import error_search
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.diagnosis import error_search
 from zerostate.stack.otlp import decode_protobuf
 
 pytestmark = pytest.mark.slow

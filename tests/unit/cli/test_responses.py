@@ -2,7 +2,8 @@ import pytest
 
 from zerostate.cli.responses import check_response, parse_optional, parse_response
 from zerostate.errors import QueryError
-from zerostate.stack.api.native.schemas import Diagnosis, Labelled, Links
+from zerostate.stack.api.native.schemas import Labelled, Links
+from zerostate.stack.diagnosis.schemas import Diagnosis
 
 LINK = {
     "traceId": "ab",

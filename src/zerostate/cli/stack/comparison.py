@@ -11,7 +11,7 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import columns, display_name, format_count, number
 from zerostate.errors import ConfigError
-from zerostate.stack.api.native.schemas import (
+from zerostate.stack.diagnosis.schemas import (
     AttributeDifference,
     CallMetrics,
     Comparison,

@@ -10,10 +10,7 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import format_age, format_count
 from zerostate.cli.trace.findings import finding_text
-from zerostate.stack.api.native.schemas import (
-    ErrorGroups,
-    RankedFindings,
-)
+from zerostate.stack.diagnosis.schemas import ErrorGroups, RankedFindings
 from zerostate.units import NS_PER_S
 
 _PRECISION = {"estimated": "about ", "lower_bound": "at least "}

@@ -4,7 +4,7 @@ from zerostate.cli.failures import one_line
 from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
-from zerostate.stack.api.native.schemas import Diagnosis, ErrorOrigin
+from zerostate.stack.diagnosis.schemas import Diagnosis, ErrorOrigin
 from zerostate.verification.traces import Trace
 
 

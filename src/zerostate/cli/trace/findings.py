@@ -6,10 +6,7 @@ from zerostate.cli.responses import check_response
 from zerostate.cli.text import display_name
 from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS, path_of
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
-from zerostate.stack.api.native.schemas import (
-    Finding,
-    TraceFindings,
-)
+from zerostate.stack.diagnosis.schemas import Finding, TraceFindings
 from zerostate.trace_analysis.critical_path import summarise_path
 from zerostate.trace_analysis.findings import finding_line
 from zerostate.trace_analysis.span_summary import summary_of

@@ -45,6 +45,14 @@ class SpanKind(IntEnum):
     CONSUMER = 5
 
 
+def kind_name(kind: int) -> str:
+    try:
+        known = SpanKind(kind)
+    except ValueError:
+        return SpanKind.INTERNAL.name.lower()
+    return (known or SpanKind.INTERNAL).name.lower()
+
+
 class StatusCode(IntEnum):
     """OTLP's ``Status.StatusCode``."""
 

@@ -41,7 +41,7 @@ from zerostate.stack.api.responses import (
     v1_response,
 )
 from zerostate.stack.api.trace_ids import find_trace_id
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.store.result_memory import reserved_bytes
 from zerostate.units import NS_PER_MS, NS_PER_US
@@ -58,14 +58,6 @@ _MAX_INLINE_BYTES: Final = 64_000
 _NOT_FOUND: Final = "trace not found"
 _PARTIAL: Final = {"msg": "search timed out; newer matching traces may be missing"}
 _DAY_MS: Final = 24 * 3_600 * 1_000
-
-
-def kind_name(kind: int) -> str:
-    try:
-        known = SpanKind(kind)
-    except ValueError:
-        return SpanKind.INTERNAL.name.lower()
-    return (known or SpanKind.INTERNAL).name.lower()
 
 
 def search_limit(param: tuple[str, str] | None) -> int:

@@ -17,7 +17,7 @@ from zerostate.stack.api.jaeger.large_traces import LargeTrace, load_trace
 from zerostate.stack.api.jaeger.operation_listing import mark_truncated
 from zerostate.stack.api.jaeger.otlp_json import pages_to_otlp, traces_to_otlp
 from zerostate.stack.api.jaeger.summaries import qualify_services, summarise
-from zerostate.stack.api.jaeger.v1 import kind_name, search_limit
+from zerostate.stack.api.jaeger.v1 import search_limit
 from zerostate.stack.api.paged_responses import paged_response
 from zerostate.stack.api.paging import page_fields, parse_page_token
 from zerostate.stack.api.params import (
@@ -36,6 +36,7 @@ from zerostate.stack.api.responses import (
     v3_errors,
 )
 from zerostate.stack.api.trace_ids import find_trace_id
+from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.store.matching import overlapping
 from zerostate.stack.traceql import parse

@@ -1,10 +1,7 @@
-"""Attribute comparison between selected spans and a baseline."""
+"""Comparison and self time endpoints."""
 
-import asyncio
 import statistics
-from collections.abc import Sequence
-from functools import reduce
-from typing import Final, final
+from typing import final
 
 from starlette.datastructures import QueryParams
 from starlette.requests import Request
@@ -12,79 +9,20 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
-from zerostate.errors import InvalidQueryError, QueryDeadlineError
-from zerostate.stack.analysis.attribute_comparison import (
-    MIN_SPANS,
-    Counts,
-    Difference,
-    Value,
-    differences,
-)
-from zerostate.stack.analysis.redundancy import (
-    field_names,
-    redundancy_test,
-    scopes,
-    selects_only_services,
-)
-from zerostate.stack.api.native.changes import compare_operations, restricted
-from zerostate.stack.api.native.failure_summary import summarise_failures
-from zerostate.stack.api.native.schemas import (
-    AttributeDifference,
-    Baseline,
-    Comparison,
-    OperationChanges,
-    Share,
-)
-from zerostate.stack.api.native.self_time import sample_self_times_ns
+from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import get_param
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
-from zerostate.stack.otlp import StatusCode
-from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import LogReader, Reader, SeriesPage, SeriesQuery
-from zerostate.stack.store.evaluation.series import BASELINE, SELECTION, TOTAL
+from zerostate.stack.diagnosis.compare import ALL_SPANS, Comparer
+from zerostate.stack.diagnosis.self_time import sample_self_times_ns
+from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
-    Binary,
-    Compare,
-    Expression,
-    Field,
     Filter,
-    Intrinsic,
-    Literal,
-    MetricsFunction,
-    Series,
     SpansetExpression,
-    SpansetOr,
-    Type,
-    Unary,
     is_span_level,
 )
 from zerostate.units import NS_PER_US
-
-MAX_VALUES: Final = 500
-"""Maximum values compared per attribute: the most frequent in each set."""
-
-_ALL_SPANS: Final = Filter(None)
-
-_FAILED: Final = Binary(
-    "=", Field(Intrinsic.STATUS), Literal(StatusCode.ERROR, Type.STATUS), Type.BOOLEAN
-)
-_COUNT: Final = MetricsFunction("count_over_time", None, (), ())
-
-_STRONG_SCORE: Final = 0.8
-"""From this score, an attribute explains the failures without their error origins."""
-
-_WHOLE_SERVICE: Final = (
-    "Services differ in most attributes; to find a cause, add a condition such as "
-    "status = error or duration > 1s."
-)
-
-_WEAK_SCORE: Final = 0.2
-"""Below this score, the best attribute probably only tells the operations apart."""
-
-_MIN_NAME_SHARE: Final = 0.02
-"""Minimum share of the selection for a span name to count as one of its operations."""
 
 
 @final
@@ -94,7 +32,7 @@ class CompareApi:
     def __init__(
         self, reader: Reader, clock: Clock, logs: LogReader | None = None
     ) -> None:
-        self._logs = logs
+        self._comparer = Comparer(reader, clock, logs)
         self._reader = reader
         self._clock = clock
 
@@ -107,12 +45,9 @@ class CompareApi:
     async def _compare(self, request: Request) -> Response:
         params = request.query_params
         now_ns = self._clock.wall_ns()
-        base_query = _spans(params, "q") or _ALL_SPANS
+        base_query = _spans(params, "q") or ALL_SPANS
         selection = _selection(params)
         times = range_ns(params, now_ns)
-        operations: OperationChanges = {}
-        within = None
-        scope = None
         if get_param(params, "baselineStart") or get_param(params, "baselineEnd"):
             if selection is not None:
                 raise InvalidQueryError(
@@ -120,180 +55,28 @@ class CompareApi:
                     "its condition to 'q'"
                 )
             before = range_ns(params, now_ns, "baselineStart", "baselineEnd")
-            selected, _ = await self._count(base_query, _ALL_SPANS, times)
-            others, _ = await self._count(base_query, _ALL_SPANS, before)
-            operations = await compare_operations(
-                self._reader, (base_query, times), (base_query, before), now_ns
+            return json_response(
+                await self._comparer.compare(base_query, before, times)
             )
-        elif selection is None:
+        if selection is None:
             raise InvalidQueryError(
                 "parameter 'selection', or 'baselineStart' and 'baselineEnd', is required"
             )
-        else:
-            if get_param(params, "selectionStart") or get_param(params, "selectionEnd"):
-                within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
-            scope, rest, (selected, others) = await self._count_in_scope(
-                base_query, selection, times, within
-            )
-            if within is None:
-                operations = await self._versions(scope or base_query, rest, times)
-        is_whole_service = bool(
-            selection
-            and base_query is _ALL_SPANS
-            and within is None
-            and selects_only_services(selection.condition)
-        )
-        ranked = await asyncio.to_thread(
-            _rank, selection, selected, others, is_whole_service=is_whole_service
-        )
-        baseline: Baseline = {"spans": 0}
-        baseline |= {"sameScope": True} if scope else {}
-        if (
-            selection is not None
-            and base_query is _ALL_SPANS
-            and not operations
-            and (best := _best_score(ranked))
-            and (scope is not None or best < _WEAK_SCORE)
-            and (peers := _same_operations(selected, others))
-        ):
-            # The selection stays complete; only the baseline is narrowed.
-            in_scope = scope and scope.condition and restricted(peers, scope.condition)
-            both = SpansetOr(in_scope or peers, selection)
-            matched = await self._count(both, selection, times, within)
-            reranked = await asyncio.to_thread(_rank, selection, *matched)
-            if _best_score(reranked):
-                (selected, others), ranked = matched, reranked
-                baseline |= {"sameOperations": True}
-        baseline["spans"] = round(others.spans * others.weight)
-        body: Comparison = {
-            "selection": {"spans": round(selected.spans * selected.weight)},
-            "baseline": baseline,
-            "attributes": [
-                _difference_json(difference, selected, others) for difference in ranked
-            ],
-            **operations,
-        }
-        body |= {"estimated": True} if max(selected.weight, others.weight) > 1 else {}
-        has_failed = selected.values.get("status", {}).keys() == {"error"}
-        if selection and not operations and (has_failed or is_whole_service):
-            start_ns, end_ns = within or times
-            period = max(start_ns, times[0]), min(end_ns, times[1])
-            text = await self._origins(base_query, selection, period, ranked)
-            text = f"{text} {_WHOLE_SERVICE * is_whole_service}".strip()
-            body |= {"summary": text} if text else {}
+        within = None
+        if get_param(params, "selectionStart") or get_param(params, "selectionEnd"):
+            within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
+        body = await self._comparer.compare(base_query, selection, times, within)
         return json_response(body)
-
-    async def _origins(
-        self,
-        base_query: SpansetExpression,
-        selection: Filter,
-        times: tuple[int, int],
-        ranked: Sequence[Difference],
-    ) -> str:
-        """Summarise the selection's error origins, unless an attribute explains more."""
-        score = _best_score(ranked)
-        spans = restricted(base_query, selection.condition or _FAILED)
-        failed = spans and restricted(spans, _FAILED)
-        if failed is None or score >= _STRONG_SCORE:
-            return ""
-        summary = await summarise_failures(self._reader, self._logs, failed, times)
-        return summary.text if summary and summary.share > score else ""
-
-    async def _count_in_scope(
-        self,
-        base_query: SpansetExpression,
-        selection: Filter,
-        times: tuple[int, int],
-        within: tuple[int, int] | None,
-    ) -> tuple[Filter | None, Filter, tuple[Counts, Counts]]:
-        """Return the narrowest scope with a baseline, the rest of `selection` and the counts."""
-        splits = list(scopes(selection.condition)) if base_query is _ALL_SPANS else []
-        for split in splits:
-            scope, rest = map(Filter, split)
-            counts = await self._count(scope, rest, times, within)
-            # A wider baseline than the last scope would only describe that scope.
-            if counts[1].spans or split is splits[-1]:
-                return scope, rest, counts
-        return None, selection, await self._count(base_query, selection, times, within)
-
-    async def _versions(
-        self, base_query: SpansetExpression, selection: Filter, times: tuple[int, int]
-    ) -> OperationChanges:
-        """Compare the operations if `selection` picks a version and nothing but a service."""
-        condition = selection.condition
-        fields = set(field_names(condition)) - {"service.name", "service.namespace"}
-        if condition is None or fields != {"service.version"}:
-            return {}
-        newer = restricted(base_query, condition)
-        older = restricted(base_query, Unary("!", condition, Type.BOOLEAN))
-        if newer is None or older is None:
-            return {}
-        return await compare_operations(
-            self._reader, (newer, times), (older, times), self._clock.wall_ns()
-        )
 
     async def _self_time(self, request: Request) -> Response:
         params = request.query_params
         sample = await sample_self_times_ns(
             self._reader,
-            _spans(params, "q") or _ALL_SPANS,
+            _spans(params, "q") or ALL_SPANS,
             range_ns(params, self._clock.wall_ns()),
         )
         mean_us = statistics.fmean(sample) / NS_PER_US if sample else None
         return json_response({"sampledSpans": len(sample), "mean": mean_us})
-
-    async def _count(
-        self,
-        base_query: SpansetExpression,
-        selection: Filter,
-        times: tuple[int, int],
-        within: tuple[int, int] | None = None,
-    ) -> tuple[Counts, Counts]:
-        start_ns, end_ns = times
-
-        async def fetch(
-            measure: Compare | MetricsFunction, *, extrapolate: bool
-        ) -> SeriesPage:
-            page = await self._reader.series(
-                SeriesQuery(
-                    metrics=Series(base_query, measure),
-                    start_ns=start_ns,
-                    end_ns=end_ns,
-                    step_ns=end_ns - start_ns,
-                    extrapolate=extrapolate,
-                )
-            )
-            if page.is_partial:
-                raise QueryDeadlineError("query timed out; narrow the time range")
-            return page
-
-        selected = Compare(selection, MAX_VALUES, *(within or (None, None)))
-        page = await fetch(selected, extrapolate=False)
-        stored = _counts(page, SELECTION), _counts(page, BASELINE)
-        if not (await fetch(_COUNT, extrapolate=True)).estimated:
-            return stored
-        page = await fetch(selected, extrapolate=True)
-        return (
-            _weighted(_counts(page, SELECTION), *stored),
-            _weighted(_counts(page, BASELINE), *stored[::-1]),
-        )
-
-
-def _weighted(weighted: Counts, stored: Counts, opposite: Counts) -> Counts:
-    """Scale `weighted` to the size of `stored`, without values that few stored spans have."""
-    if not stored.spans or not weighted.spans:
-        return stored
-    weight = weighted.spans / stored.spans
-    values = {
-        name: {
-            value: count / weight
-            for value, count in counts.items()
-            if max(stored.count(name, value), opposite.count(name, value)) >= MIN_SPANS
-        }
-        for name, counts in weighted.values.items()
-    }
-    cut = {name: count / weight for name, count in weighted.cut.items()}
-    return Counts(stored.spans, values, cut, weight)
 
 
 def _spans(params: QueryParams, name: str) -> SpansetExpression | None:
@@ -322,88 +105,3 @@ def _selection(params: QueryParams) -> Filter | None:
             "or trace-level intrinsics"
         )
     return selection
-
-
-def _counts(page: SeriesPage, group: str) -> Counts:
-    """Return the value counts of one group from the series of ``compare()``."""
-    values: dict[str, dict[Value, int]] = {}
-    spans = 0
-    for series in page.series:
-        (_, kind), (name, value) = series.labels
-        count = round(series.values[0] or 0)
-        if kind == group + TOTAL:
-            # Every span has a name.
-            spans = max(spans, count)
-        elif kind == group and value is not None:
-            values.setdefault(name, {})[value] = count
-    cut = {
-        name: min(value_counts.values())
-        for name, value_counts in values.items()
-        if len(value_counts) >= MAX_VALUES
-    }
-    return Counts(spans, values, cut)
-
-
-def _rank(
-    selection: Filter | None,
-    selected: Counts,
-    others: Counts,
-    *,
-    is_whole_service: bool = False,
-) -> tuple[Difference, ...]:
-    condition = selection.condition if selection else None
-    is_redundant = redundancy_test(condition, selected, others)
-    with CPU_LIMITER:
-        ranked = differences(
-            selected, others, lambda name: is_whole_service or is_redundant(name)
-        )
-
-    def is_weak_absence(difference: Difference) -> bool:
-        # Usually an attribute of other spans, which says nothing about the selection.
-        return difference.score < _WEAK_SCORE and not difference.values[0].selected
-
-    return tuple(
-        sorted(ranked, key=lambda item: (item.restates, is_weak_absence(item)))
-    )
-
-
-def _best_score(ranked: Sequence[Difference]) -> float:
-    return ranked[0].score if ranked and not ranked[0].restates else 0.0
-
-
-def _same_operations(selected: Counts, others: Counts) -> Filter | None:
-    """Return a filter for the span names common in `selected`, unless `others` has no more."""
-    names = selected.values.get("name", {})
-    conditions: list[Expression] = [
-        Binary("=", Field(Intrinsic.NAME), Literal(name, Type.STRING), Type.BOOLEAN)
-        for name, count in names.items()
-        if count >= _MIN_NAME_SHARE * selected.spans
-    ]
-    if not conditions or others.values.get("name", {}).keys() <= names.keys():
-        return None
-    return Filter(reduce(lambda a, b: Binary("||", a, b, Type.BOOLEAN), conditions))
-
-
-def _difference_json(
-    difference: Difference, selected: Counts, others: Counts
-) -> AttributeDifference:
-    return {
-        "attribute": difference.attribute,
-        "score": round(difference.score, 4),
-        "restatesSelection": difference.restates,
-        "values": [
-            {
-                "value": counts.value,
-                "selection": _share(counts.selected, selected),
-                "baseline": _share(counts.others, others),
-            }
-            for counts in difference.values
-        ],
-    }
-
-
-def _share(count: float, total: Counts) -> Share:
-    return {
-        "spans": round(count * total.weight),
-        "share": round(count / total.spans, 4),
-    }

@@ -13,7 +13,6 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.api.jaeger.v1 import kind_name
 from zerostate.stack.api.native.schemas import (
     OperationRow,
     Operations,
@@ -27,6 +26,7 @@ from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.coverage import Coverage
 from zerostate.stack.store.service_identity import display_names

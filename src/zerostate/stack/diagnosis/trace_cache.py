@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Final, Generic, NamedTuple, TypeVar, final
 
 from zerostate.clock import Clock
-from zerostate.stack.api.native.trace_sample import MAX_READ_SPANS
+from zerostate.stack.diagnosis.trace_sample import MAX_READ_SPANS
 from zerostate.stack.store.analysis import Analysis, TraceSize
 from zerostate.stack.store.result_memory import attempt
 

@@ -16,16 +16,16 @@ from zerostate.clock import Clock
 from zerostate.stack.analysis.attribute_comparison import (
     MIN_SPANS,
 )
-from zerostate.stack.api.jaeger.v1 import kind_name
-from zerostate.stack.api.native.latency_comparison import Comparison, Operation, Suspect
-from zerostate.stack.api.native.schemas import RankedFinding
-from zerostate.stack.api.native.trace_sample import (
+from zerostate.stack.diagnosis.latency_comparison import Comparison, Operation, Suspect
+from zerostate.stack.diagnosis.schemas import RankedFinding
+from zerostate.stack.diagnosis.trace_sample import (
     Window,
     condition_of,
     quoted,
     sample_traces,
 )
 from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import (
     Durations,
     OperationMetrics,

@@ -4,15 +4,15 @@ import re
 from collections.abc import Hashable
 from typing import NamedTuple, Self
 
-from zerostate.stack.api.jaeger.v1 import kind_name
-from zerostate.stack.api.native.error_origin import (
+from zerostate.stack.diagnosis.error_origin import (
     HANDLED_NOTE,
     MAX_MESSAGE_CHARS,
     Cause,
 )
-from zerostate.stack.api.native.schemas import ErrorOrigin
-from zerostate.stack.api.native.trace_sample import Window, quoted
+from zerostate.stack.diagnosis.schemas import ErrorOrigin
+from zerostate.stack.diagnosis.trace_sample import Window, quoted
 from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.failure_shapes import STATUS_KEYS, VERSION_KEY
 from zerostate.stack.store.sampling_weight import weight_of

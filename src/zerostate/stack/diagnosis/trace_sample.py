@@ -5,11 +5,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Generic, NamedTuple, Self, TypeVar, cast, final
 
-from starlette.datastructures import QueryParams
-
 from zerostate.clock import Clock
-from zerostate.stack.api.params import get_param, parse_bool
-from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import (
     MetricsQuery,
@@ -76,12 +72,15 @@ class Window:
     is_preview: bool
 
     @classmethod
-    async def parse(cls, params: QueryParams, reader: Reader, now_ns: int) -> Self:
-        """Parse the time range, ``environment`` and ``preview``."""
-        start_ns, end_ns = range_ns(params, now_ns)
-        environment = (get_param(params, "environment") or ("", ""))[1]
-        preview = get_param(params, "preview")
-        wants_preview = bool(preview and parse_bool(*preview))
+    async def load(
+        cls,
+        reader: Reader,
+        times: tuple[int, int],
+        environment: str = "",
+        *,
+        wants_preview: bool = False,
+    ) -> Self:
+        start_ns, end_ns = times
         first_ns, last_ns = await reader.start_range() or (0, 0)
         query = MetricsQuery(
             environment=environment or None,

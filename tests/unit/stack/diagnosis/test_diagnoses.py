@@ -7,7 +7,7 @@ import pytest
 from kit.stack.cli_client import asked, store_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
-from zerostate.stack.api.native import error_search, trace_sample
+from zerostate.stack.diagnosis import error_search, trace_sample
 from zerostate.stack.otlp import Event, SpanKind
 
 _RANGE = {"start": str(T0_NS), "end": str(T0_NS + 60 * 10**9)}

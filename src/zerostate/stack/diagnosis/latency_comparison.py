@@ -10,7 +10,7 @@ from zerostate.stack.analysis.attribute_comparison import (
     Value,
     differences,
 )
-from zerostate.stack.api.native.trace_findings import AnalysedTrace
+from zerostate.stack.diagnosis.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import (
     StoredSpan,

@@ -16,10 +16,10 @@ import pyarrow.compute as pc
 
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
-from zerostate.stack.api.native.error_origin import ErrorDiagnoser
-from zerostate.stack.api.native.error_signature import Failure
-from zerostate.stack.api.native.trace_cache import TraceCache
-from zerostate.stack.api.native.trace_sample import (
+from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
+from zerostate.stack.diagnosis.error_signature import Failure
+from zerostate.stack.diagnosis.trace_cache import TraceCache
+from zerostate.stack.diagnosis.trace_sample import (
     MAX_READ_SPANS,
     Window,
     condition_of,

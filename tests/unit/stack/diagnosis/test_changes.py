@@ -1,6 +1,6 @@
 """Tests for the ranking of changed operations."""
 
-from zerostate.stack.api.native.changes import MAX_OPERATIONS, Calls, changes
+from zerostate.stack.diagnosis.changes import MAX_OPERATIONS, Calls, changes
 from zerostate.stack.store.service_identity import Service
 
 

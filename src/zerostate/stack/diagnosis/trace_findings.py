@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple, Self
 
-from zerostate.stack.api.native import schemas
+from zerostate.stack.diagnosis import schemas
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import StoredSpan, Trace
 from zerostate.stack.store.service_identity import Service, display_names

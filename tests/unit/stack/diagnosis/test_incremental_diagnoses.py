@@ -12,10 +12,10 @@ from starlette.applications import Starlette
 from kit.stack.logs import log_request, text_record
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import async_temporary_store
-from zerostate.stack.api.native import error_search, trace_sample
-from zerostate.stack.api.native.error_origin import ErrorDiagnoser
 from zerostate.stack.api.partial_results import PartialResults
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.diagnosis import error_search, trace_sample
+from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
 from zerostate.stack.otlp import SpanKind, TraceBatch
 from zerostate.stack.store import DurableStore, LogQuery, StoreBounds
 from zerostate.stack.store.erasure import Deletion, KeySet

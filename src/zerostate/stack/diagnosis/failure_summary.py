@@ -4,8 +4,8 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from zerostate.stack.api.native.error_origin import Cause, ErrorDiagnoser
-from zerostate.stack.api.native.trace_sample import sample_traces
+from zerostate.stack.diagnosis.error_origin import Cause, ErrorDiagnoser
+from zerostate.stack.diagnosis.trace_sample import sample_traces
 from zerostate.stack.store import LogReader, Reader, TraceQuery
 from zerostate.stack.store.analysis import analysis_of
 from zerostate.stack.traceql.syntax import SpansetExpression

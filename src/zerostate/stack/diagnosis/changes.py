@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.api.native.schemas import (
+from zerostate.stack.diagnosis.schemas import (
     CallMetrics,
     OperationChange,
     OperationChanges,
 )
-from zerostate.stack.api.native.self_time import sample_self_times_ns
+from zerostate.stack.diagnosis.self_time import sample_self_times_ns
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.coverage import Coverage

@@ -1,0 +1,1 @@
+"""Diagnoses that query a store: error origins, error groups, findings and comparisons."""

@@ -1,0 +1,400 @@
+"""The error origin of a stored trace, which the web UI, the CLI and MCP present."""
+
+import asyncio
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple, final
+
+from zerostate.errors import PeerLostError, TraceNotFoundError
+from zerostate.semconv import attributes as attr
+from zerostate.stack.diagnosis.schemas import ErrorOrigin
+from zerostate.stack.otlp import AnyValue, Attributes, Event, Span, SpanKind, StatusCode
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import (
+    LogQuery,
+    LogReader,
+    Reader,
+    SpanOutline,
+    StoredSpan,
+    Trace,
+    TraceQuery,
+    separate_outlines,
+)
+from zerostate.stack.store.outlines import outline_of
+from zerostate.stack.store.service_identity import Service, display_names
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Binary,
+    Expression,
+    Field,
+    Filter,
+    Intrinsic,
+    Literal,
+    Relation,
+    Scope,
+    Structural,
+    StructuralMode,
+    Type,
+)
+from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
+from zerostate.units import NS_PER_S
+
+MAX_LOGS: Final = 10_000
+"""Maximum number of a trace's log records to search for exceptions, newest first."""
+
+MAX_MESSAGE_CHARS: Final = 200
+"""Maximum length of the error message. The full text is in the span details."""
+
+HANDLED_NOTE: Final = " (root span succeeded)"
+
+_PEER_LOOKBACK_NS: Final = 3600 * NS_PER_S
+"""Lookback period for resolving a failed call's address to a service from earlier calls."""
+
+_PEER_REUSE_NS: Final = 30 * NS_PER_S
+"""A call that starts this long after a resolved one is resolved again: services start and move."""
+
+_PEER_TIMEOUT_S: Final = 2.0
+"""Timeout for resolving an address to a service. On timeout, the address is reported."""
+
+_URL_KEYS: Final = ("url.full", "http.url")
+_URL: Final = re.compile(
+    r"(?P<origin>https?://(?:[\w:]{0,200}@)?(?P<host>[\w.:\[\]-]{1,260}))(?P<path>/[^?#]*)?",
+    re.ASCII,
+)
+_HTTP_STATUS_KEYS: Final = ("http.response.status_code", "http.status_code")
+_GRPC_CANCELLED: Final = 1
+_GRPC_NO_RESPONSE: Final = (4, 14)
+"""DEADLINE_EXCEEDED and UNAVAILABLE."""
+
+
+class Cause(NamedTuple):
+    """The error origin of a trace.
+
+    Attributes:
+        caller: The service whose call received no response, or empty for other errors.
+        has_orphans: Whether the unresponsive service left spans without a parent.
+        row: The origin span.
+        exception: The attributes of its last exception event, or of its exception log.
+        impact: ``handled`` if the root span succeeded, ``background`` if it is a client
+            span without children, such as a worker's polling, and otherwise ``request``.
+    """
+
+    origin: ErrorOrigin
+    caller: str
+    has_orphans: bool
+    row: StoredSpan
+    exception: Mapping[str, AnyValue]
+    impact: str
+
+
+@final
+class ErrorDiagnoser:
+    """Diagnoses traces, and caches resolved addresses for its lifetime."""
+
+    def __init__(self, logs: LogReader | None, reader: Reader) -> None:
+        self._logs = logs
+        self._reader = reader
+        self._peers: dict[str, tuple[str, int]] = {}
+        """The service at each address, and the latest call start to which that applies."""
+
+    async def diagnose(self, trace_id: bytes) -> Cause | None:
+        """Return the error origin of a trace, or None if no span failed.
+
+        Raises:
+            TraceNotFoundError: The trace is not stored.
+        """
+        is_exception = _condition(
+            Field(Intrinsic.EVENT_NAME), "=", Literal("exception", Type.STRING)
+        )
+        outlines = await self._reader.outlines(trace_id, is_exception)
+        if not outlines:
+            raise TraceNotFoundError("No traces found")
+        return await self._diagnose(trace_id, outlines, self._logs)
+
+    async def diagnose_loaded(self, trace: Trace) -> Cause | None:
+        """Like `diagnose`, but omit the log query if a leaf span with an exception failed."""
+        outlines = [
+            outline_of(row, "true" if _exception_events(row.span) else "false")
+            for row in trace.spans
+        ]
+        spans, origin, _ = await asyncio.to_thread(_locate, outlines, {}, {})
+        is_conclusive = (
+            origin is not None
+            and origin.value == "true"
+            and all(span.parent_id != origin.span_id for span in spans)
+        )
+        logs = None if is_conclusive else self._logs
+        return await self._diagnose(trace.trace_id, outlines, logs, trace.spans)
+
+    async def _diagnose(
+        self,
+        trace_id: bytes,
+        outlines: Sequence[SpanOutline],
+        log_reader: LogReader | None,
+        loaded: Sequence[StoredSpan] = (),
+    ) -> Cause | None:
+        if not any(span.status == StatusCode.ERROR for span in outlines):
+            return None
+        query = LogQuery(trace_id=trace_id, limit=MAX_LOGS)
+        logs = (await log_reader.find(query)).logs if log_reader else ()
+        logged = {
+            (log.record.span_id, log.origin.service_name): log.record.attributes
+            for log in reversed(logs)
+            if _exception_text(log.record.attributes)
+        }
+        types = await self._error_types(trace_id, outlines, loaded)
+        spans, origin, log = await asyncio.to_thread(_locate, outlines, logged, types)
+        if origin is None:
+            return None
+        stored = [
+            row for row in loaded if row.span.span_id == origin.stored_id
+        ] or await self._reader.spans(trace_id, origin.stored_id)
+        row = next((row for row in stored if row.span.kind == origin.kind), None)
+        if row is None:
+            raise TraceNotFoundError("No traces found")
+        span = row.span
+        roots = [root for root in spans if not root.parent_id]
+        has_succeeded = roots and all(root.status != StatusCode.ERROR for root in roots)
+        note = HANDLED_NOTE if has_succeeded else ""
+        service, headline = origin.service, f"Error origin{note} in {origin.service}"
+        attributes = dict(span.attributes)
+        caller, has_orphans = "", False
+        if _has_no_response(origin, attributes, spans):
+            orphaned = _orphaned_services(origin, spans)
+            peer = await self._peer(origin, attributes, orphaned)
+            service = peer or "an unknown peer"
+            headline = f"No response from {service} to {origin.service}{note}"
+            caller, has_orphans = origin.service, peer in orphaned
+            if has_orphans:
+                headline = (
+                    f"{peer} may have crashed during a call from {origin.service}{note}"
+                )
+        elif attributes.get(attr.ERROR_TYPE) == PeerLostError.code and (
+            peer_id := attributes.get(attr.PEER_ID)
+        ):
+            service = await self._service_of(trace_id, str(peer_id))
+            headline = f"{service} disconnected from {origin.service}{note}"
+        elif (status := _error_status(attributes)) and (
+            callee := _callee(origin, spans)
+        ):
+            service = callee
+            headline = f"{callee} returned {status} to {origin.service}{note}"
+        url = _url(attributes)
+        # HTTP client spans are named after the method alone.
+        is_method = origin.kind == SpanKind.CLIENT and " " not in origin.name
+        path = url["path"] if url and is_method else None
+        result: ErrorOrigin = {
+            "spanId": origin.span_id.hex(),
+            "service": service,
+            "headline": headline,
+            "operation": f"{origin.name} {path}" if path else origin.name,
+            "message": _message(span, _exception_text(log or ())),
+        }
+        events = _exception_events(span)
+        exception = dict(events[-1].attributes if events else log or ())
+        impact = "handled" if has_succeeded else "request"
+        if roots == spans == [origin] and origin.kind == SpanKind.CLIENT:
+            impact = "background"
+        return Cause(result, caller, has_orphans, row, exception, impact)
+
+    async def _error_types(
+        self,
+        trace_id: bytes,
+        outlines: Sequence[SpanOutline],
+        loaded: Sequence[StoredSpan],
+    ) -> dict[bytes, str]:
+        """Return the ``error.type`` of each span, if any failed spans are siblings.
+
+        Status codes are omitted: unrelated failures often share one.
+        """
+        parents = [s.parent_id for s in outlines if s.status == StatusCode.ERROR]
+        if len(set(parents)) == len(parents):
+            return {}
+        types: dict[bytes, object] = {
+            row.span.span_id: dict(row.span.attributes).get(attr.ERROR_TYPE)
+            for row in loaded
+        }
+        if not loaded:
+            field = Attribute(Scope.SPAN, attr.ERROR_TYPE)
+            typed = await self._reader.outlines(trace_id, field)
+            types = {span.stored_id: span.value for span in typed}
+        return {
+            span_id: name
+            for span_id, name in types.items()
+            if isinstance(name, str) and name[:1].isalpha()
+        }
+
+    async def _service_of(self, trace_id: bytes, peer_id: str) -> str:
+        """Return the service name of a network peer, or its id if it has no spans."""
+        field = Attribute(Scope.RESOURCE, attr.PEER_ID)
+        spans = await self._reader.outlines(trace_id, field)
+        return next((span.service for span in spans if span.value == peer_id), peer_id)
+
+    async def _peer(
+        self, call: SpanOutline, attributes: Mapping[str, AnyValue], orphaned: set[str]
+    ) -> str | None:
+        """Return the callee's declared name, the service last seen at its address, or the address."""
+        if declared := _first(attributes, "service.peer.name", "peer.service"):
+            return str(declared)
+        address = _address(attributes)
+        if address is None:
+            return min(orphaned) if len(orphaned) == 1 else None
+        text, same_address = address
+        name, until_ns = self._peers.get(text, ("", -1))
+        if call.start_ns <= until_ns:
+            return name
+        is_server = _condition(
+            Field(Intrinsic.KIND), "=", Literal(SpanKind.SERVER, Type.KIND)
+        )
+        is_client = _condition(
+            Field(Intrinsic.KIND), "=", Literal(SpanKind.CLIENT, Type.KIND)
+        )
+        calls = Filter(_condition(is_client, "&&", same_address))
+        page = await self._reader.find_spans(
+            TraceQuery(
+                traceql=Structural(
+                    Relation.CHILD, StructuralMode.RIGHT, calls, Filter(is_server)
+                ),
+                start_min_ns=max(0, call.start_ns - _PEER_LOOKBACK_NS),
+                start_max_ns=call.start_ns,
+                limit=1,
+                timeout_s=_PEER_TIMEOUT_S,
+            )
+        )
+        name = page.spans[0].origin.service_name if page.spans else text
+        self._peers[text] = name, call.start_ns + _PEER_REUSE_NS
+        return name
+
+
+def _address(attributes: Mapping[str, AnyValue]) -> tuple[str, Expression] | None:
+    """Return a client span's server address and a filter for calls to that address."""
+    host, port = attributes.get("server.address"), attributes.get("server.port")
+    if isinstance(host, str) and isinstance(port, int):
+        return f"{host}:{port}", _condition(
+            _condition(
+                Attribute(Scope.SPAN, "server.address"), "=", Literal(host, Type.STRING)
+            ),
+            "&&",
+            _condition(
+                Attribute(Scope.SPAN, "server.port"), "=", Literal(port, Type.NUMBER)
+            ),
+        )
+    for key in _URL_KEYS:
+        if url := _URL.match(str(attributes.get(key))):
+            pattern = Literal(re.escape(url["origin"]) + "([/?].*)?", Type.STRING)
+            return url["host"], _condition(Attribute(Scope.SPAN, key), "=~", pattern)
+    return None
+
+
+def _condition(left: Expression, operator: str, right: Expression) -> Binary:
+    return Binary(operator, left, right, Type.BOOLEAN)
+
+
+def _locate(
+    outlines: Sequence[SpanOutline],
+    logged: Mapping[tuple[bytes, str], Attributes],
+    error_types: Mapping[bytes, str],
+) -> tuple[list[SpanOutline], SpanOutline | None, Attributes | None]:
+    """Return the spans with display names for services, the origin and its logged exception."""
+    with CPU_LIMITER:
+        spans = separate_outlines(outlines)
+        texts = [logged.get((span.stored_id, span.service)) for span in spans]
+        services = [Service(span.service, span.namespace) for span in spans]
+        names = display_names(services)
+        spans = [
+            span
+            if names[service] == span.service
+            else span._replace(service=names[service])
+            for span, service in zip(spans, services, strict=True)
+        ]
+        index = error_origin(
+            [
+                SpanOutcome(
+                    span.timed,
+                    span.service,
+                    span.kind == SpanKind.CLIENT,
+                    span.status == StatusCode.ERROR,
+                    span.value == "true" or text is not None,
+                    error_types.get(span.stored_id, ""),
+                )
+                for span, text in zip(spans, texts, strict=True)
+            ]
+        )
+    return (spans, None, None) if index is None else (spans, spans[index], texts[index])
+
+
+def _has_no_response(
+    call: SpanOutline, attributes: Mapping[str, AnyValue], spans: Sequence[SpanOutline]
+) -> bool:
+    """Return whether `call` is an HTTP or gRPC request without a server span."""
+    if call.kind != SpanKind.CLIENT or any(
+        span.parent_id == call.span_id and span.service != call.service
+        for span in spans
+    ):
+        return False
+    if _url(attributes):
+        return not _first(attributes, *_HTTP_STATUS_KEYS)
+    return attributes.get("rpc.grpc.status_code") in _GRPC_NO_RESPONSE
+
+
+def _error_status(attributes: Mapping[str, AnyValue]) -> str | None:
+    """Return the error status of a response, such as ``HTTP 404``."""
+    http = str(_first(attributes, *_HTTP_STATUS_KEYS))
+    if re.fullmatch(r"[45]\d\d", http):
+        return f"HTTP {http}"
+    grpc = attributes.get("rpc.grpc.status_code")
+    if isinstance(grpc, int) and grpc not in (0, _GRPC_CANCELLED, *_GRPC_NO_RESPONSE):
+        return f"gRPC status {grpc}"
+    return None
+
+
+def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:
+    """Return the other service that served `call` last, if it is a client span."""
+    servers = [
+        span.service
+        for span in spans
+        if span.parent_id == call.span_id and span.service != call.service
+    ]
+    return servers[-1] if servers and call.kind == SpanKind.CLIENT else None
+
+
+def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[str]:
+    """Return the other services that have orphaned spans during `call`."""
+    ids = {b"", *(span.span_id for span in spans)}
+    return {
+        span.service
+        for span in spans
+        if span.parent_id not in ids
+        and 0 <= span.start_ns - call.start_ns <= call.duration_ns
+    } - {call.service}
+
+
+def _message(span: Span, logged: str) -> str:
+    events = reversed(_exception_events(span))
+    text = next((_exception_text(event.attributes) for event in events), "")
+    attributes = dict(span.attributes)
+    status = _first(attributes, *_HTTP_STATUS_KEYS)
+    fallback = f"HTTP {status!s}" if status else _first(attributes, "error.type") or ""
+    text = text or logged or span.status.message or str(fallback)
+    text = text.strip().partition("\n")[0]
+    return (
+        text if len(text) <= MAX_MESSAGE_CHARS else text[: MAX_MESSAGE_CHARS - 1] + "…"
+    )
+
+
+def _exception_events(span: Span) -> list[Event]:
+    return [event for event in span.events if event.name == "exception"]
+
+
+def _exception_text(attributes: Attributes) -> str:
+    values = dict(attributes)
+    parts = (values.get(key) for key in ("exception.type", "exception.message"))
+    return ": ".join(part for part in parts if isinstance(part, str) and part)
+
+
+def _url(attributes: Mapping[str, AnyValue]) -> re.Match[str] | None:
+    return _URL.match(str(_first(attributes, *_URL_KEYS)))
+
+
+def _first(attributes: Mapping[str, AnyValue], *keys: str) -> AnyValue:
+    return next((value for key in keys if (value := attributes.get(key))), None)

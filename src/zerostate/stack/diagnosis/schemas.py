@@ -1,0 +1,138 @@
+"""Result types of the diagnoses, shared by the API, the CLI and the OpenAPI description.
+
+The CLI imports this module, so it may only use the standard library. A new key must be
+`NotRequired`, or the CLI would reject the responses of older stacks.
+"""
+
+from typing import NotRequired, TypedDict
+
+
+class SpanCount(TypedDict):
+    spans: int
+
+
+class Baseline(SpanCount):
+    sameScope: NotRequired[bool]
+    sameOperations: NotRequired[bool]
+
+
+class Share(SpanCount):
+    share: float
+
+
+class ValueShares(TypedDict):
+    value: object
+    selection: Share
+    baseline: Share
+
+
+class AttributeDifference(TypedDict):
+    attribute: str
+    score: float
+    restatesSelection: bool
+    values: list[ValueShares]
+
+
+class CallMetrics(TypedDict):
+    calls: int
+    callsPerSecond: NotRequired[float]
+    errors: int
+    errorRatio: float
+    p95: float
+
+
+class OperationChange(TypedDict):
+    service: str
+    operation: str
+    kind: str
+    selection: CallMetrics | None
+    baseline: CallMetrics | None
+
+
+class OperationChanges(TypedDict, total=False):
+    operations: list[OperationChange]
+    estimated: bool
+    summary: str
+
+
+class Comparison(OperationChanges):
+    selection: SpanCount
+    baseline: Baseline
+    attributes: list[AttributeDifference]
+
+
+class ErrorOrigin(TypedDict):
+    spanId: str
+    service: str
+    headline: str
+    operation: str
+    message: str
+
+
+class Diagnosis(TypedDict):
+    traceId: str
+    origin: ErrorOrigin | None
+
+
+class Finding(TypedDict):
+    kind: str
+    title: str
+    service: str
+    operation: str
+    subject: str
+    evidence: str
+    criticalPathNano: str
+    traceId: str
+    spanIds: list[str]
+
+
+class TraceFindings(TypedDict):
+    traceId: str
+    findings: list[Finding]
+    analysed: bool
+
+
+class RankedFinding(Finding):
+    affected: int
+    analysed: int
+    totalNano: str
+
+
+class RankedFindings(TypedDict):
+    findings: list[RankedFinding]
+    analysedTraces: int
+    preview: bool
+
+
+class ErrorSample(TypedDict):
+    traceId: str
+    spanId: str
+    startTimeUnixNano: str
+
+
+class ErrorGroup(TypedDict):
+    id: str
+    title: str
+    service: str
+    reportedBy: str
+    operation: str
+    message: str
+    frames: list[str]
+    impact: str
+    count: int
+    precision: str
+    trend: list[float]
+    firstSeenUnixNano: str
+    lastSeenUnixNano: str
+    firstVersion: str
+    traceql: str
+    samples: list[ErrorSample]
+
+
+class ErrorGroups(TypedDict):
+    groups: list[ErrorGroup]
+    startTimeUnixNano: str
+    stepNano: str
+    analysedTraces: int
+    complete: bool
+    preview: bool
