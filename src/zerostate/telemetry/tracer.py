@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Self, final
 from opentelemetry.trace import Tracer, TracerProvider
 
 from zerostate.telemetry import provider as process_provider
+from zerostate.telemetry import run_file
 from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.destinations import (
     destinations,
@@ -20,6 +21,7 @@ from zerostate.telemetry.destinations import (
 )
 from zerostate.telemetry.effective import EffectiveConfig, log_startup_warnings, resolve
 from zerostate.telemetry.export import ExportPipeline, LedgerSnapshot, SpanLedger
+from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
 from zerostate.telemetry.fastapi_export import before_auto_configure
 from zerostate.telemetry.pools import PoolPropagation
 from zerostate.telemetry.propagators import install_configured_propagator
@@ -354,13 +356,15 @@ def _recorder(
         return encode_batch(encoder, spans)
 
     pipeline: ExportPipeline[RecordedSpan | ForwardedSpan] | None = None
-    if configured := destinations(config):
+    configured, batch = destinations(config), config.batch
+    exit_s = DEFAULT_EXIT_TIMEOUT_S
+    if output := run_file.run_file_destination():
+        configured, batch = (*configured, output), run_file.with_long_queue(batch)
+        # A receiver that is down must not hold up the exit for that long.
+        exit_s = run_file.EXIT_TIMEOUT_S if len(configured) == 1 else exit_s
+    if configured:
         pipeline = ExportPipeline(
-            encode,
-            configured,
-            config.batch,
-            ledger,
-            config.logger,
+            encode, configured, batch, ledger, config.logger, exit_timeout_s=exit_s
         )
     recorder = RecorderProvider(
         resource=resource,
@@ -374,6 +378,10 @@ def _recorder(
             getattr(destination.target, "url", "") for destination in configured
         ],
     )
+    if output:
+        from zerostate.telemetry.profiling import call_sites  # noqa: PLC0415  # opt-in
+
+        recorder._set_start_hook(call_sites.add_call_site)  # noqa: SLF001  # not for users
     _RECORDERS[recorder] = encoder
     return recorder
 

@@ -61,6 +61,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     add("--tree", action="store_true", help="Print the trace instead of exporting it.")
     add(
+        "--output",
+        metavar="FILE",
+        help="Write the spans to FILE as OTLP JSON lines, for `zerostate diff`. They are"
+        " exported too only with --endpoint.",
+    )
+    add(
         "--root-span",
         action=argparse.BooleanOptionalAction,
         help="Wrap the program in one span. Default: unless it is a server.",
@@ -140,6 +146,12 @@ def _prepare_environment(options: argparse.Namespace) -> None:
 
 def _choose_destination(options: argparse.Namespace) -> RunSettings:
     environ = os.environ
+    if options.output is not None:
+        from zerostate.telemetry import run_file  # noqa: PLC0415  # slow to import
+
+        environ[run_file.VARIABLE] = run_file.create_run_file(options.output)
+        if not (options.tree or options.endpoint):
+            return RunSettings(exports=False)
     if options.tree:
         return RunSettings(prints_tree=True)
     if options.endpoint:

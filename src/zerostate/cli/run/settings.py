@@ -19,6 +19,7 @@ class RunSettings(NamedTuple):
         prints_tree: Whether spans go to `span_file` instead of a receiver.
         root_span: Whether the program gets a root span; None unless it is a server.
         is_child: Whether another traced process started this one.
+        exports: False if the file of ``--output`` is the only destination.
     """
 
     ui_url: str = ""
@@ -26,6 +27,7 @@ class RunSettings(NamedTuple):
     root_span: bool | None = None
     is_child: bool = False
     span_file: str = ""
+    exports: bool = True
 
     @classmethod
     def load(cls) -> "RunSettings | None":

@@ -11,7 +11,7 @@ from typing import Final, final
 
 from zerostate.cli.run.settings import VARIABLE, RunSettings, note, write_lines
 from zerostate.errors import ConfigError
-from zerostate.telemetry import TelemetryConfig, init_tracer
+from zerostate.telemetry import TelemetryConfig, init_tracer, run_file
 from zerostate.telemetry.export import DestinationConfig, FileTarget
 from zerostate.telemetry.program.command_line import describe_program
 from zerostate.telemetry.program.instrumentations import activate_instrumentations
@@ -79,9 +79,11 @@ class _Run:
                 path=settings.span_file, max_bytes=MAX_SPAN_FILE_BYTES, max_files=2
             )
             destinations = (DestinationConfig(name="tree", target=target),)
-        self.telemetry: Final = init_tracer(TelemetryConfig(destinations=destinations))
+        config = TelemetryConfig(destinations=destinations, exports=settings.exports)
+        self.telemetry: Final = init_tracer(config)
         exporters = os.environ.get("OTEL_TRACES_EXPORTER") or "otlp"
         wants_logs = os.environ.get("OTEL_LOGS_EXPORTER", "").strip() != "none"
+        wants_logs = wants_logs and settings.exports
         if not settings.prints_tree and "otlp" in exporters.split(",") and wants_logs:
             try:
                 self.telemetry.send_logs()
@@ -119,12 +121,15 @@ class _Run:
                 exec("raise KeyboardInterrupt")  # noqa: S102  # a constant
 
     def _finish(self, terminated_by: str = "") -> None:
+        timeout_s = (
+            EXIT_TIMEOUT_S if self._settings.exports else run_file.EXIT_TIMEOUT_S
+        )
         if self._is_finished:
-            self.telemetry.shutdown(EXIT_TIMEOUT_S)
+            self.telemetry.shutdown(timeout_s)
             return
         self._is_finished = True
         self.root.exit(terminated_by)
-        is_flushed = self.telemetry.shutdown(EXIT_TIMEOUT_S)
+        is_flushed = self.telemetry.shutdown(timeout_s)
         if not self._is_main_process:
             return
         trace_id = "" if self._is_serving else self.root.trace_id
@@ -132,6 +137,6 @@ class _Run:
             from zerostate.cli.run.printing import take_traces  # noqa: PLC0415  # rarely needed
 
             write_lines(take_traces(Path(self._settings.span_file), trace_id))
-        elif trace_id and is_flushed:
+        elif trace_id and is_flushed and self._settings.exports:
             url = self._settings.ui_url
             note(f"trace: {url}/trace/{trace_id}" if url else f"trace id: {trace_id}")

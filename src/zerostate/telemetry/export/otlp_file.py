@@ -28,7 +28,7 @@ _MAX_FILES: Final = 1000
 class FileTarget(Target):
     """Target that appends to a file with size-based rotation.
 
-    Each process needs its own file, because rotation is not coordinated.
+    Processes can share a file only if it is never rotated: rotation is not coordinated.
     """
 
     path: str
@@ -101,7 +101,7 @@ class _FileTransport(Transport):
         written = os.write(descriptor, line)
         if written < len(line):
             # Disk full: remove the partial line, which would corrupt the next one.
-            os.ftruncate(descriptor, self._size_bytes)
+            os.ftruncate(descriptor, os.lseek(descriptor, 0, os.SEEK_CUR) - written)
             raise OSError(28, os.strerror(28))
         self._size_bytes += written
 

@@ -63,22 +63,27 @@ Sites: TypeAlias = tuple[Site, ...]
 _sites: Final[dict[tuple[int, int], Site]] = {}
 
 
+def site_of(frame: FrameType) -> Site:
+    # By id, because hashing a code object is slow. The site keeps it alive.
+    key = id(frame.f_code), frame.f_lasti
+    site = _sites.get(key)
+    if site is None:
+        if len(_sites) >= MAX_SITES:
+            _sites.clear()
+        site = _sites[key] = Site(frame)
+    return site
+
+
 def capture(frames: Iterable[FrameType]) -> Sites:
     """Return the sites of `frames`, which are ordered from the outermost.
 
     The frames of the server or runner above the first application frame are omitted,
     and direct recursion is reduced to its innermost call.
     """
-    if len(_sites) > MAX_SITES:
-        _sites.clear()
     sites: list[Site] = []
     first = -1
     for frame in frames:
-        # By id, because hashing a code object is slow. The site keeps it alive.
-        key = id(frame.f_code), frame.f_lasti
-        site = _sites.get(key)
-        if site is None:
-            site = _sites[key] = Site(frame)
+        site = site_of(frame)
         if first < 0 and site.is_application:
             first = len(sites)
         if sites and sites[-1].code is site.code and site.is_application:
@@ -163,10 +168,10 @@ def _describe(site: Site) -> Frame:
     if len(source) > MAX_SOURCE_CHARS:
         source = ""
     name = site.code.co_qualname
-    return Frame(name, _relative(path), site.line, site.is_application, source)
+    return Frame(name, relative_path(path), site.line, site.is_application, source)
 
 
-def _relative(path: str) -> str:
+def relative_path(path: str) -> str:
     """Return `path` relative to the closest entry of ``sys.path``."""
     roots = [""]
     for entry in sys.path:

@@ -68,6 +68,7 @@ class RecorderCore:
         "dropped",
         "is_observed",
         "limits",
+        "observes_starts",
         "once",
         "open_spans",
         "processors",
@@ -75,6 +76,7 @@ class RecorderCore:
         "redactor",
         "resource_attributes",
         "sdk_resource",
+        "start_hook",
     )
 
     def __init__(
@@ -96,6 +98,10 @@ class RecorderCore:
         self.processors: tuple[SpanProcessor, ...] = ()
         self.is_observed = False
         """Whether a span processor was ever added; processors may retain spans after shutdown."""
+        self.start_hook: Callable[[Any], None] | None = None
+        """Receives each new span. Unlike a processor, it costs nothing when a span ends."""
+        self.observes_starts = False
+        """Whether the tracer calls `on_start`; one test serves the hook and processors."""
         self.put: Final = put
         self.count_started = ledger.started
         self.count_ended = ledger.ended
@@ -116,6 +122,13 @@ class RecorderCore:
         return self.sdk_resource
 
     def on_start(self, span: Snapshotable, parent_context: Context | None) -> None:
+        if self.start_hook is not None:
+            try:
+                self.start_hook(span)
+            except Exception as exc:  # noqa: BLE001  # must not reach the application; logged
+                self.once.failed(exc, "start_hook", "telemetry: cannot locate a call")
+        if not self.processors:
+            return
         span.name = self.redactor.text(span.name)
         for processor in self.processors:
             try:

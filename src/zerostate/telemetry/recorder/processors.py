@@ -41,7 +41,7 @@ class Processors:
         with self._lock:
             duplicates = endpoints & self._endpoints
             self._endpoints.update(endpoints)
-            self._core.is_observed = True
+            self._core.is_observed = self._core.observes_starts = True
             self._core.processors += (processor,)
             if self._at_exit is None:
                 self._at_exit = _exit_hook(weakref.ref(self._core))

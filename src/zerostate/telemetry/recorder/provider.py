@@ -1,7 +1,7 @@
 """The tracer provider that `init_tracer` installs."""
 
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from time import monotonic
 from typing import TYPE_CHECKING, Final, Protocol, final, runtime_checkable
 
@@ -155,6 +155,10 @@ class RecorderProvider(TracerProvider):
         at process exit, with a timeout of five seconds.
         """
         self._processors.add(span_processor)
+
+    def _set_start_hook(self, hook: Callable[[RecordedSpan], None]) -> None:
+        self._core.start_hook = hook
+        self._core.observes_starts = True
 
     def force_flush(self, timeout_millis: int = 30_000) -> bool:
         """Flush the sink and all processors.

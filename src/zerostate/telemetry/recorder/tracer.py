@@ -184,7 +184,7 @@ class RecorderTracer(Tracer):
         owners[span] = None if current_owner is None else current_owner()
         if len(owners) > open_spans.threshold:
             open_spans.on_threshold()
-        if self.core.processors:
+        if self.core.observes_starts:
             self.core.on_start(span, context)
         return span
 

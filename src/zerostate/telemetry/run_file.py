@@ -1,0 +1,65 @@
+"""The file that receives every span of a run, for ``zerostate diff``.
+
+Its path is in the environment, so it also applies to child processes and to a program
+that calls `init_tracer` with its own settings.
+"""
+
+import os
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from zerostate.errors import ConfigError
+from zerostate.telemetry.config import BatchConfig
+from zerostate.telemetry.export import DestinationConfig, FileTarget
+
+VARIABLE: Final = "_ZEROSTATE_OUTPUT"
+
+EXIT_TIMEOUT_S: Final = 120.0
+"""Maximum time that writing the file may delay the exit. An incomplete file misleads."""
+
+MAX_QUEUE_SPANS: Final = 500_000
+"""Spans that may await encoding, because a loop can end them faster than they are written."""
+
+MAX_PENDING_BYTES: Final = 256 << 20
+
+
+def create_run_file(path: str) -> str:
+    """Create or empty the file, and return its absolute path.
+
+    Raises:
+        ConfigError: The file cannot be written.
+    """
+    file = Path(path).expanduser().absolute()
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        # `--output job.py` with a forgotten file name must not destroy the script.
+        if file.is_file():
+            with file.open("rb") as existing:
+                if not b'{"resource'.startswith(existing.read(10)):
+                    raise ConfigError(
+                        f"{path} exists and is not a recorded run; delete it or choose"
+                        " another file"
+                    )
+        file.touch(0o600)
+        file.write_bytes(b"")
+    except OSError as error:
+        raise ConfigError(f"cannot write {path}: {error.strerror}") from error
+    return str(file)
+
+
+def run_file_destination() -> DestinationConfig | None:
+    path = os.environ.get(VARIABLE)
+    # A daemon that the run started may outlive the directory.
+    if not path or not Path(path).parent.is_dir():
+        return None
+    # Never rotated, so processes can share it: each appends complete lines.
+    target = FileTarget(path=path, max_bytes=sys.maxsize)
+    return DestinationConfig(
+        name="zerostate-output", target=target, max_pending_bytes=MAX_PENDING_BYTES
+    )
+
+
+def with_long_queue(batch: BatchConfig) -> BatchConfig:
+    return replace(batch, max_queue_spans=max(batch.max_queue_spans, MAX_QUEUE_SPANS))

@@ -1,0 +1,67 @@
+"""``zerostate run --output``."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from zerostate.cli.run.launcher import main
+
+pytestmark = pytest.mark.e2e
+
+JOB = """\
+import os, subprocess, sys
+from opentelemetry import trace
+tracer = trace.get_tracer("job")
+if sys.argv[1:]:
+    tracer.start_span("SELECT", kind=trace.SpanKind.CLIENT).end()
+else:
+    for _ in range(5000):  # more than the usual queue holds
+        tracer.start_span("step").end()
+    os.chdir("/")
+    subprocess.run([sys.executable, __file__, "child"], check=True)
+"""
+
+
+def test_output_has_every_span_of_every_process_and_the_lines_of_calls(tmp_path):
+    (tmp_path / "job.py").write_text(JOB)
+    output = tmp_path / "run.jsonl"
+    output.write_text('{"resourceSpans": "of an earlier run"}\n')
+    environ = {k: v for k, v in os.environ.items() if not k.startswith("OTEL_")}
+    environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
+    command = [sys.executable, "-m", "zerostate.run", "--output", "run.jsonl", "job.py"]
+    result = subprocess.run(
+        command, cwd=tmp_path, env=environ, capture_output=True, check=True
+    )
+    assert (result.stdout, result.stderr) == (b"", b"")
+    spans = [
+        span
+        for line in output.read_text().splitlines()
+        for block in json.loads(line)["resourceSpans"]
+        for scope in block["scopeSpans"]
+        for span in scope["spans"]
+    ]
+    assert len(spans) == 5003
+    assert len({span["traceId"] for span in spans}) == 1
+    located = {
+        span["name"]: {item["key"]: item["value"] for item in span["attributes"]}
+        for span in spans
+        if "code.line.number" in str(span.get("attributes"))
+    }
+    assert located == {
+        "SELECT": {
+            "code.file.path": {"stringValue": "job.py"},
+            "code.line.number": {"intValue": "5"},
+            "code.function.name": {"stringValue": "<module>"},
+        }
+    }
+
+
+def test_output_does_not_replace_a_file_that_is_not_a_run(tmp_path, capfd):
+    script = tmp_path / "job.py"
+    script.write_text("print()")
+    assert main(["--output", str(script), str(script)]) == 2
+    assert "job.py exists and is not a recorded run" in capfd.readouterr().err
+    assert script.read_text() == "print()"
