@@ -24,19 +24,14 @@ from typing import Final, Literal, Self, TypedDict, TypeVar, Unpack, final
 
 from typing_extensions import override
 
-from zerostate.cli.node.client import RESPONSE_TIMEOUT_S
-from zerostate.cli.task.files import OUTPUT_NAME, TaskOptions
-from zerostate.cli.task.job import (
-    Attempt,
-    JobRunner,
-    Part,
-    connect,
-    new_job_id,
-)
-from zerostate.cli.task.job_program import Program
-from zerostate.cli.task.job_span import JobSpan
 from zerostate.errors import OutputError, TaskFailedError
 from zerostate.execution.bundle import unpack
+from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
+from zerostate.jobs.options import TaskOptions
+from zerostate.jobs.program import Program
+from zerostate.jobs.reports import OUTPUT_NAME
+from zerostate.jobs.runner import Attempt, JobRunner, Part, connect, new_job_id
+from zerostate.jobs.span import JobSpan
 from zerostate.telemetry import TraceCarrier
 
 __all__ = ["Client", "Options", "TaskFuture", "TaskResult"]
@@ -323,11 +318,11 @@ def _load(module: _Path, options: Options) -> Program:
         module=Path(module),
         args=options.get("args", ()),
         input=None,
-        files=[
-            f"{name}={os.fspath(path)}"
+        files={
+            name: Path(path).absolute()
             for name, path in options.get("files", {}).items()
-        ],
-        env=[f"{name}={value}" for name, value in options.get("env", {}).items()],
+        },
+        env={name: str(value) for name, value in options.get("env", {}).items()},
         manifest=None,
         deadline_s=options.get("deadline_s"),
         queue_s=options.get("queue_s"),

@@ -20,7 +20,7 @@ from kit.node.job_network import (
 from kit.node.task_world import TASKS
 from kit.processes.nodes import WAIT_S, running
 from zerostate.client import Client
-from zerostate.errors import InputFileError, PriceError, TaskFailedError
+from zerostate.errors import InputFileError, ManifestError, PriceError, TaskFailedError
 from zerostate.testing import SpanRecorder
 
 pytestmark = pytest.mark.e2e
@@ -149,6 +149,15 @@ def test_client_reports_failures(network):
         assert raised.value.reason == "trap"
     with Client(network.node, budget=1) as client:
         assert isinstance(client.submit(WORD_COUNT).exception(), PriceError)
+
+
+def test_client_does_not_split_names_at_equals_signs(network, tmp_path):
+    (tmp_path / "data").touch()
+    with Client(network.node) as client:
+        with pytest.raises(ManifestError, match="env"):
+            client.submit(WORD_COUNT, env={"A=B": "x"})
+        future = client.submit(WORD_COUNT, b"a\n", files={"a=b": tmp_path / "data"})
+    assert future.result().output == b"1 1 2\n"
 
 
 def test_client_cancels_running_and_queued_tasks_free_of_charge(network):

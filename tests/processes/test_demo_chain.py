@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from kit.processes.held_ports import held_ports
+from zerostate._base.failures import ReportedError
 from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.plan import CHAIN_PROGRAM, WINDOW_S, chain_settings, chain_spec
 from zerostate.cli.demo.processes import Supervisor
-from zerostate.cli.failures import ReportedError
 from zerostate.evidence.channel import ChannelTerms
 from zerostate.ids import PeerId
 from zerostate.payment.chain import ChannelStatus

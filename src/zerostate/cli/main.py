@@ -11,12 +11,14 @@ from typing import Annotated
 import typer
 
 from zerostate import __version__
+from zerostate._base.failures import Failure
 from zerostate.cli.extras import MISSING_PACKAGE, missing_package, require_modules
 from zerostate.cli.failures import (
     EXIT_INTERRUPTED,
     EXIT_OK,
     EXIT_TERMINATED,
-    Failure,
+    exit_code_of,
+    failure_lines,
     failure_of,
     one_line,
 )
@@ -277,13 +279,13 @@ def _usage_error(
 
 
 def _report_usage_error(failure: Failure, hints: list[str], *, as_json: bool) -> int:
-    print_notes([*failure.lines(), *hints])
+    print_notes([*failure_lines(failure), *hints])
     if as_json:
         from zerostate.cli.report import Report
 
         with suppress(OutputError):
             print_json(Report(failure=failure).as_json())
-    return failure.exit_code
+    return exit_code_of(failure)
 
 
 def _output_failure(error: OSError, *, verbose: bool) -> int:
@@ -303,5 +305,5 @@ def _report_bug(error: Exception, *, verbose: bool) -> int:
 def _fail(failure: Failure, *, verbose: bool) -> int:
     if verbose:
         print_notes([traceback.format_exc()])
-    print_notes(failure.lines())
-    return failure.exit_code
+    print_notes(failure_lines(failure))
+    return exit_code_of(failure)

@@ -1,7 +1,5 @@
 """Shared command-line options and their value parsers."""
 
-import os
-from collections.abc import Mapping
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Final
@@ -65,14 +63,6 @@ DataDir = Annotated[
         " ~/.local/share/zerostate.",
     ),
 ]
-
-
-def data_home(environ: Mapping[str, str] = os.environ) -> Path | None:
-    """Return ``$XDG_DATA_HOME`` or ``~/.local/share``; None if neither is absolute."""
-    path = Path(environ.get("XDG_DATA_HOME", ""))
-    if not path.is_absolute():
-        path = Path(environ.get("HOME", "")) / ".local" / "share"
-    return path if path.is_absolute() else None
 
 
 def duration_ns_of(option: str, text: str) -> int:

@@ -27,12 +27,6 @@ Response = Mapping[str, object]
 Lines = Callable[[Response], Iterable[str]]
 
 
-def object_field(response: Response, name: str) -> Response | None:
-    """Return the JSON object under `name`, or None if it is absent or not an object."""
-    value = response.get(name)
-    return value if isinstance(value, dict) else None
-
-
 def prepare_output() -> None:
     """Guard against closed standard streams and unencodable output.
 

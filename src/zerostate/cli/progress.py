@@ -7,7 +7,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, final
 
 from zerostate._base.control_characters import escape
-from zerostate.cli.failures import Failure, one_line
+from zerostate._base.failures import Failure
+from zerostate.cli.failures import failure_lines, one_line
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -59,7 +60,7 @@ class Progress:
             )
 
     def show_failure(self, failure: Failure) -> None:
-        for text in failure.lines():
+        for text in failure_lines(failure):
             self.line(text)
 
     @contextmanager

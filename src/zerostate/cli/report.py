@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate.cli.failures import Failure, one_line
+from zerostate._base.failures import Failure
+from zerostate.cli.failures import one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.query import LinkedTrace
 from zerostate.cli.text import display_name

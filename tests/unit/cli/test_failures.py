@@ -2,13 +2,14 @@
 
 import pytest
 
+from zerostate._base.failures import Failure, ReportedError
 from zerostate.cli.failures import (
     EXIT_CODES,
     EXIT_ENVIRONMENT,
     EXIT_INPUT,
     EXIT_TASK,
-    Failure,
-    ReportedError,
+    exit_code_of,
+    failure_lines,
     failure_of,
     one_line,
     require_linux,
@@ -42,7 +43,7 @@ def test_every_code_in_the_table_exists():
     ],
 )
 def test_error_code_maps_to_exit_code(code, exit_code):
-    assert Failure(code, "x").exit_code == exit_code
+    assert exit_code_of(Failure(code, "x")) == exit_code
 
 
 def test_failure_of_preserves_code_and_message():
@@ -60,7 +61,7 @@ def test_empty_message_falls_back_to_class_name():
 
 
 def test_failure_prints_error_line_and_hint():
-    error, hint = Failure("query", "nobody\nanswers").lines()
+    error, hint = failure_lines(Failure("query", "nobody\nanswers"))
 
     assert error == "error: nobody\\nanswers"
     assert hint.startswith("hint: ")
@@ -81,7 +82,7 @@ def test_output_hint_mentions_path():
 
 
 def test_incomplete_trace_is_environment_error():
-    assert Failure("trace_incomplete", "x").exit_code == EXIT_ENVIRONMENT
+    assert exit_code_of(Failure("trace_incomplete", "x")) == EXIT_ENVIRONMENT
 
 
 def test_deadline_hint_covers_compilation_and_execution():
@@ -97,7 +98,7 @@ def test_hint_does_not_depend_on_the_message():
 def test_hint_of_an_error_replaces_the_hint_for_its_code():
     failure = failure_of(PeerUnreachableError("x").with_hint("wait\x1b"))
 
-    assert failure.lines() == ["error: x", "hint: wait\\x1b"]
+    assert failure_lines(failure) == ["error: x", "hint: wait\\x1b"]
     assert failure_of(ReportedError(**failure.as_json())) == failure
     assert "firewall" in Failure("peer_unreachable", "cannot reach").hint
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from kit.node.task_world import TASKS
-from zerostate.cli.node.control import ControlError
 from zerostate.cli.task import map_run
-from zerostate.cli.task.files import TaskOptions
 from zerostate.errors import ConfigError, InputFileError
 from zerostate.execution.bundle import pack
+from zerostate.jobs.control import ControlError
+from zerostate.jobs.options import TaskOptions
 
 
 class FakeNode:
@@ -67,7 +67,10 @@ def write(name, text):
 
 def run(*names):
     options = TaskOptions(
-        module=TASKS / "word_count.wasm", input=None, manifest=None, files=["shared"]
+        module=TASKS / "word_count.wasm",
+        input=None,
+        manifest=None,
+        files={"shared": Path("shared")},
     )
     paths = [Path(name) for name in names]
     return map_run.run_map(

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from zerostate.cli.node.control import ControlError
 from zerostate.cli.output import escape_bytes, json_errors, print_bytes, print_json
 from zerostate.errors import ConfigError
+from zerostate.jobs.control import ControlError
 
 
 class Terminal(io.TextIOWrapper):

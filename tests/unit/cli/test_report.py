@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from zerostate.cli.failures import Failure
+from zerostate._base.failures import Failure
 from zerostate.cli.query import LinkedTrace
 from zerostate.cli.report import ProcessEntry, Report, view_instructions
 from zerostate.verification.traces import SpanEvent, SpanLink, Trace, TraceSpan

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
+from zerostate._base.failures import Failure
 from zerostate.cli.demo.fork_server import ForkServer
 from zerostate.cli.demo.inputs import prepare_task
 from zerostate.cli.demo.network import Network, connect_all, fork_servers, start_network
@@ -22,7 +23,7 @@ from zerostate.cli.demo.scenario import Scenario
 from zerostate.cli.failures import (
     EXIT_ENVIRONMENT,
     EXIT_OK,
-    Failure,
+    exit_code_of,
     failure_of,
     require_linux,
 )
@@ -97,7 +98,7 @@ def run_demo(options: DemoOptions, programs: Programs = Programs()) -> int:
             Progress().show_failure(report.failure)
             if options.as_json:
                 print_json(report.as_json())
-            return report.failure.exit_code
+            return exit_code_of(report.failure)
         demo = _Demo(options, programs, run_dir, report, forks)
         return asyncio.run(demo.run())
 
@@ -265,10 +266,10 @@ class _Demo:
                 self._show(keeps_running=False)
             except OutputError as exc:
                 self._progress.step(str(exc))
-        if failure.exit_code == EXIT_ENVIRONMENT and not self._options.verbose:
+        if exit_code_of(failure) == EXIT_ENVIRONMENT and not self._options.verbose:
             self._show_logs()
         self._progress.show_failure(failure)
-        return failure.exit_code
+        return exit_code_of(failure)
 
     def _show(self, *, keeps_running: bool) -> None:
         self._is_printed = True

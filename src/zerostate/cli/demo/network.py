@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.failures import ReportedError
 from zerostate.cli.demo.fork_server import ForkServer, run_fork_server
 from zerostate.cli.demo.plan import (
     CHAIN,
@@ -34,12 +35,11 @@ from zerostate.cli.demo.processes import (
     child_environment,
     concurrently,
 )
-from zerostate.cli.failures import ReportedError
-from zerostate.cli.node.control import ControlClient
 from zerostate.cli.progress import Progress
 from zerostate.cli.report import ProcessEntry
 from zerostate.errors import PortInUseError, ProcessError, StoreLockedError
 from zerostate.ids import PeerId
+from zerostate.jobs.control import ControlClient
 
 LAZY_IMPORTS: Final[Mapping[str, tuple[str, ...]]] = {
     PEER_PROGRAM: (

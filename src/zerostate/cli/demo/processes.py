@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar, final
 
+from zerostate._base.failures import ReportedError
 from zerostate.cli.demo.fork_server import ForkedProcess, ForkServer
-from zerostate.cli.failures import ReportedError, one_line
+from zerostate.cli.failures import one_line
 from zerostate.errors import ProcessError
 
 START_TIMEOUT_S: Final = 60.0

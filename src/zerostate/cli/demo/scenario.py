@@ -7,12 +7,12 @@ from typing import Final, TypeVar, final
 
 from zerostate.cli.demo.network import Network, Peer
 from zerostate.cli.demo.processes import ManagedProcess, concurrently
-from zerostate.cli.node.control import ControlError
-from zerostate.cli.output import object_field
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.report import Report
 from zerostate.errors import ProcessError, TraceIncompleteError, ZeroStateError
+from zerostate.jobs.control import ControlError
+from zerostate.jobs.reports import object_field
 from zerostate.verification.traces import Trace
 
 TASK_DEADLINE_S: Final = 60.0

@@ -7,17 +7,13 @@ from typing import Annotated, Final, NamedTuple
 
 import typer
 
-from zerostate.cli.node.client import (
-    RESPONSE_TIMEOUT_S,
-    NodeOption,
-    call_node,
-    show_from_node,
-)
+from zerostate.cli.node.client import NodeOption, call_node, show_from_node
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import Response, print_notes, print_response
 from zerostate.cli.progress import Progress
 from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, format_age
+from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
 from zerostate.units import NS_PER_S
 
 CHAIN_TIMEOUT_S: Final = 1800.0

@@ -7,15 +7,12 @@ from typing import Annotated, NamedTuple
 import typer
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.node.client import (
-    RESPONSE_TIMEOUT_S,
-    NodeOption,
-    show_from_node,
-)
+from zerostate.cli.node.client import NodeOption, show_from_node
 from zerostate.cli.options import Json, Verbose, parse_seconds
 from zerostate.cli.output import Response, print_notes
 from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, format_age
+from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
 from zerostate.units import NS_PER_S
 
 guild_app = typer.Typer(help="List, create and leave the guilds of a running node.")

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line
-from zerostate.cli.node.client import NodePaths, node_paths
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import Response, json_errors, print_json, print_lines
 from zerostate.errors import ConfigError
+from zerostate.jobs.node_lookup import NodePaths, node_paths
 from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
 
 if TYPE_CHECKING:

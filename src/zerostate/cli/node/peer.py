@@ -10,7 +10,7 @@ import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line, require_linux
 from zerostate.cli.node import group
-from zerostate.cli.node.client import NodeOption, config_file, show_from_node
+from zerostate.cli.node.client import NodeOption, show_from_node
 from zerostate.cli.options import Json, JsonLines, Verbose, parse_seconds
 from zerostate.cli.output import (
     Response,
@@ -23,6 +23,7 @@ from zerostate.cli.output import (
 from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, format_age
 from zerostate.errors import ConfigError
+from zerostate.jobs.node_lookup import config_file
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:

@@ -11,11 +11,11 @@ import trio
 
 from zerostate._base.files import create_private, replace_atomically
 from zerostate.cli.failures import require_linux
-from zerostate.cli.node.client import CONFIG_NAME, default_node
 from zerostate.clock import SystemClock
 from zerostate.errors import ConfigError, OutputError, ZeroStateError
 from zerostate.evidence.identity import Identity
 from zerostate.execution.config import MAX_WORKERS
+from zerostate.jobs.node_lookup import CONFIG_NAME, default_node
 from zerostate.node.config import NodeConfig
 from zerostate.node.group import joining
 from zerostate.node.group.invite import MAX_INVITE_CHARS, Invite

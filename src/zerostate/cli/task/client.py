@@ -8,10 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from zerostate.cli.failures import EXIT_OK, failure_of, one_line
-from zerostate.cli.node.client import RESPONSE_TIMEOUT_S, call_node, show_from_node
+from zerostate.cli.node.client import call_node, show_from_node
 from zerostate.cli.output import (
     Response,
-    object_field,
     print_json,
     print_lines,
     print_notes,
@@ -22,12 +21,8 @@ from zerostate.cli.responses import parse_optional
 from zerostate.cli.task.files import (
     STANDARD,
     OutputTargets,
-    TaskOptions,
-    build_manifest_fields,
     copy_archived_output,
-    default_deadline_s,
     has_piped_input,
-    parse_file_options,
     shareable_input,
 )
 from zerostate.cli.task.live_progress import LiveProgress, TaskProgress
@@ -41,6 +36,13 @@ from zerostate.cli.task.text import (
     status_lines,
 )
 from zerostate.errors import ZeroStateError
+from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
+from zerostate.jobs.options import (
+    TaskOptions,
+    build_manifest_fields,
+    default_deadline_s,
+)
+from zerostate.jobs.reports import object_field
 from zerostate.units import NS_PER_S
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -75,7 +77,9 @@ def submit(
 
     async def run() -> None:
         outputs.check(as_json=request.as_json)
-        fields = build_manifest_fields(options, outputs)
+        fields = build_manifest_fields(
+            options, wants_files=outputs.directory is not None
+        )
         deadline_s = options.deadline_s
         if deadline_s is None:
             deadline_s = default_deadline_s(options.module, fields)
@@ -90,7 +94,7 @@ def submit(
             "deadline_s": deadline_s,
             **options.optional_params(),
             "manifest": fields,
-            "files": parse_file_options(options.files),
+            "files": options.file_params(),
         }
         with shareable_input(options.input) as path:
             task["input_path"] = path
@@ -179,7 +183,7 @@ def _run(
     """
     import asyncio
 
-    from zerostate.cli.node.control import ControlError
+    from zerostate.jobs.control import ControlError
 
     try:
         asyncio.run(work)
@@ -255,7 +259,7 @@ async def _fetch_result(
     wait_s: float,
     on_progress: Callable[[str, str, Mapping[str, object]], None],
 ) -> Response:
-    from zerostate.cli.node.control import ControlError
+    from zerostate.jobs.control import ControlError
 
     while True:
         step_s, started_s = min(wait_s, MAX_WAIT_S), time.monotonic()

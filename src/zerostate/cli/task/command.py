@@ -10,10 +10,7 @@ from typing_extensions import override
 from zerostate.cli.node.client import NodeOption
 from zerostate.cli.options import Json, Verbose, parse_seconds
 from zerostate.cli.output import json_errors, print_json, print_lines, print_notes
-from zerostate.cli.task.files import (
-    OutputTargets,
-    TaskOptions,
-)
+from zerostate.cli.task.files import OutputTargets, parse_file_options, variables
 from zerostate.cli.task.options import (
     Arguments,
     Deadline,
@@ -30,7 +27,9 @@ from zerostate.cli.task.options import (
     TaskId,
     Variables,
 )
-from zerostate.cli.task.python_script import configure_python, resolve_script
+from zerostate.cli.task.python_script import configure_python
+from zerostate.jobs.options import TaskOptions
+from zerostate.jobs.scripts import resolve_script
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
@@ -84,21 +83,21 @@ def submit(
     """
     from zerostate.cli.task import client
 
-    options = TaskOptions(
-        module=module,
-        args=args or (),
-        input=task_input,
-        files=files or (),
-        env=env or (),
-        manifest=manifest,
-        members=members,
-        deadline_s=deadline_s,
-        queue_s=_explicit_queue_s(context, queue_s),
-        spot_check_ratio=spot_check or 0.0,
-        spot_check_by=spot_check_by,
-    )
-    _note_missing_share(options)
     with json_errors(as_json=as_json):
+        options = TaskOptions(
+            module=module,
+            args=args or (),
+            input=task_input,
+            files=parse_file_options(files or ()),
+            env=variables(env or ()),
+            manifest=manifest,
+            members=members,
+            deadline_s=deadline_s,
+            queue_s=_explicit_queue_s(context, queue_s),
+            spot_check_ratio=spot_check or 0.0,
+            spot_check_by=spot_check_by,
+        )
+        _note_missing_share(options)
         options = resolve_script(options)
     outputs = OutputTargets(output, output_dir)
     request = client.Request(node, as_json, details)
@@ -184,18 +183,19 @@ def map_(
     """
     from zerostate.cli.task.map_run import run_map
 
-    options = TaskOptions(
-        module=module,
-        args=context.meta[_MODULE_ARGS],
-        input=None,
-        files=files or (),
-        env=env or (),
-        manifest=manifest,
-        deadline_s=deadline_s,
-        queue_s=_explicit_queue_s(context, queue_s),
-        spot_check_ratio=spot_check or 0.0,
-        spot_check_by=spot_check_by,
-    )
+    with json_errors(as_json=as_json):
+        options = TaskOptions(
+            module=module,
+            args=context.meta[_MODULE_ARGS],
+            input=None,
+            files=parse_file_options(files or ()),
+            env=variables(env or ()),
+            manifest=manifest,
+            deadline_s=deadline_s,
+            queue_s=_explicit_queue_s(context, queue_s),
+            spot_check_ratio=spot_check or 0.0,
+            spot_check_by=spot_check_by,
+        )
     _note_missing_share(options)
     return run_map(
         options,
@@ -230,15 +230,15 @@ def try_(
     """
     from zerostate.cli.task.local_run import try_module
 
-    options = TaskOptions(
-        module=module,
-        args=args or (),
-        input=task_input,
-        files=files or (),
-        env=env or (),
-        manifest=manifest,
-    )
     with json_errors(as_json=as_json):
+        options = TaskOptions(
+            module=module,
+            args=args or (),
+            input=task_input,
+            files=parse_file_options(files or ()),
+            env=variables(env or ()),
+            manifest=manifest,
+        )
         options = resolve_script(options)
     return try_module(options, OutputTargets(output, output_dir), as_json=as_json)
 

@@ -1,71 +1,25 @@
-"""Handling of a task's input, files, manifest and output options."""
+"""Handling of a task's input, files, variables and output options."""
 
 import os
 import shlex
 import stat
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from zerostate.cli.output import print_bytes
 from zerostate.errors import ConfigError, InputFileError, OutputError
+from zerostate.jobs.reports import OUTPUT_NAME
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
 STANDARD: Final = Path("-")
 """Path that means stdin or stdout."""
-
-OUTPUT_NAME: Final = "output"
-
-MAX_MANIFEST_BYTES: Final = 16 << 10
-"""Maximum size of a manifest file, matching the node's limit."""
-
-DEFAULT_DEADLINE_S: Final = 60.0
-"""Default deadline for a small module with the default limits."""
-
-WALL_MARGIN_S: Final = 30.0
-"""Margin that the default deadline adds to the ``wall_s`` limit."""
-
-COMPILE_S_PER_MIB: Final = 4
-"""Extra deadline per MiB of module size. Compiling takes about 1.5 s of CPU time per MiB."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TaskOptions:
-    module: Path
-    args: Sequence[str] = ()
-    """Module arguments. If non-empty, they replace those in the manifest."""
-    input: Path | None
-    """Input file, or None for empty input."""
-    files: Sequence[str] = ()
-    """Input files, each as ``PATH`` or ``NAME=PATH``."""
-    env: Sequence[str] = ()
-    """Environment variables as ``NAME=VALUE``, merged with those in the manifest."""
-    manifest: Path | None
-    """JSON or TOML file with manifest fields."""
-    members: int = 1
-    deadline_s: float | None = None
-    """Task deadline; None selects `default_deadline_s`."""
-    queue_s: float | None = None
-    """Maximum wait for an executor; None selects the node's default."""
-    spot_check_ratio: float = 0.0
-    spot_check_by: str | None = None
-    defaults: Mapping[str, object] = field(default_factory=dict)
-    """Manifest fields that the manifest file overrides; tables are merged key by key."""
-
-    def optional_params(self) -> dict[str, object]:
-        """Return the control API parameters that the node otherwise defaults."""
-        params = {
-            "queue_s": self.queue_s,
-            "spot_check_ratio": self.spot_check_ratio or None,
-            "spot_check_by": self.spot_check_by,
-        }
-        return {name: value for name, value in params.items() if value is not None}
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,49 +52,6 @@ class OutputTargets:
             check_empty(self.directory)
 
 
-def build_manifest_fields(
-    options: TaskOptions, outputs: OutputTargets
-) -> dict[str, object]:
-    """Merge the manifest file and the command-line options into manifest fields.
-
-    Raises:
-        ConfigError: The manifest file or a variable is invalid.
-        InputFileError: The manifest file is unreadable.
-    """
-    fields = manifest_fields(options.manifest)
-    for name, default in options.defaults.items():
-        value = fields.setdefault(name, default)
-        if isinstance(default, dict) and isinstance(value, dict):
-            fields[name] = {**default, **value}
-    if options.args:
-        fields["args"] = list(options.args)
-    if options.env:
-        env = fields.get("env")
-        base = env if isinstance(env, dict) else {}
-        fields["env"] = {**base, **variables(options.env)}
-    if options.files or outputs.directory is not None:
-        fields["files"] = True
-    return fields
-
-
-def default_deadline_s(module: Path, fields: Mapping[str, object]) -> float:
-    """Return a deadline that covers compilation and the wall time limit.
-
-    An invalid module or manifest is left for the node to report.
-    """
-    from zerostate.execution.manifest import MAX_WALL_S
-
-    deadline_s = DEFAULT_DEADLINE_S
-    match fields:
-        case {"limits": {"wall_s": int(wall_s) | float(wall_s)}} if (
-            wall_s <= MAX_WALL_S
-        ):
-            deadline_s = max(deadline_s, wall_s + WALL_MARGIN_S)
-    with suppress(OSError):
-        deadline_s += COMPILE_S_PER_MIB * (module.stat().st_size >> 20)
-    return deadline_s
-
-
 def has_piped_input() -> bool:
     """Return whether stdin is a pipe with unread data."""
     import fcntl
@@ -154,33 +65,9 @@ def has_piped_input() -> bool:
         return False
 
 
-def manifest_fields(path: Path | None) -> dict[str, object]:
-    """Read manifest fields from `path`, if set.
-
-    Raises:
-        ConfigError: The file is not a JSON or TOML object.
-        InputFileError: The file is unreadable or too large.
-    """
-    if path is None:
-        return {}
-    from zerostate._base.settings_file import parse_settings
-
-    try:
-        with path.open("rb") as file:
-            data = file.read(MAX_MANIFEST_BYTES + 1)
-    except OSError as exc:
-        raise InputFileError(f"--manifest: {path}: {exc.strerror}") from exc
-    if len(data) > MAX_MANIFEST_BYTES:
-        raise InputFileError(f"--manifest: {path}: exceeds {MAX_MANIFEST_BYTES} bytes")
-    try:
-        return parse_settings(data, path)
-    except ConfigError as exc:
-        raise ConfigError(f"--manifest: {exc}") from exc
-
-
-def parse_file_options(values: Iterable[str]) -> dict[str, str]:
+def parse_file_options(values: Iterable[str]) -> dict[str, Path]:
     """Parse ``[NAME=]PATH`` values into absolute paths by name; reject duplicate names."""
-    files: dict[str, str] = {}
+    files: dict[str, Path] = {}
     for text in values:
         name, equals, path = text.partition("=")
         # The file name itself may contain "=".
@@ -188,7 +75,7 @@ def parse_file_options(values: Iterable[str]) -> dict[str, str]:
             name, path = Path(text).name, text
         if name in files:
             raise ConfigError(f"--file: duplicate name {name}; use NAME=PATH")
-        files[name] = str(Path(path).absolute())
+        files[name] = Path(path).absolute()
     return files
 
 

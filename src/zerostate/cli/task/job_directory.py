@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import BinaryIO, Final, final
 
 from zerostate.cli.task.files import copy_archived_output
-from zerostate.cli.task.job import Attempt, new_job_id
 from zerostate.errors import ConfigError, InputFileError, OutputError
+from zerostate.jobs.runner import Attempt, new_job_id
 
 JOURNAL_NAME: Final = ".zerostate-job"
 """JSON Lines file with a header, the input root and the trace context.

@@ -19,12 +19,10 @@ from zerostate.cli.output import (
 from zerostate.cli.task.files import (
     STANDARD,
     OutputTargets,
-    TaskOptions,
-    build_manifest_fields,
-    parse_file_options,
     shareable_input,
 )
 from zerostate.errors import ConfigError
+from zerostate.jobs.options import TaskOptions, build_manifest_fields
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
@@ -109,11 +107,10 @@ def _read_task(options: TaskOptions, outputs: OutputTargets) -> "TaskFiles":
             TaskSubmission(
                 module_path=options.module,
                 input_path=None if path is None else Path(path),
-                files={
-                    name: Path(file)
-                    for name, file in parse_file_options(options.files).items()
-                },
-                manifest=build_manifest_fields(options, outputs),
+                files=options.files,
+                manifest=build_manifest_fields(
+                    options, wants_files=outputs.directory is not None
+                ),
                 members=options.members,
                 deadline_s=0.0,
             )

@@ -11,27 +11,35 @@ from functools import partial
 from pathlib import Path
 from typing import Final, final
 
-from zerostate.cli.failures import EXIT_OK, EXIT_TASK, Failure, failure_of, one_line
-from zerostate.cli.node.client import RESPONSE_TIMEOUT_S
-from zerostate.cli.node.control import ControlClient
+from zerostate._base.failures import Failure
+from zerostate.cli.failures import (
+    EXIT_OK,
+    EXIT_TASK,
+    exit_code_of,
+    failure_lines,
+    failure_of,
+    one_line,
+)
 from zerostate.cli.output import (
     Response,
     json_errors,
-    object_field,
     print_json,
     print_notes,
     print_text,
 )
-from zerostate.cli.task.files import TaskOptions
-from zerostate.cli.task.job import JobRunner, Part, connect
 from zerostate.cli.task.job_directory import (
     JobDirectory,
     label_inputs,
     open_job_directory,
 )
-from zerostate.cli.task.job_program import Program
-from zerostate.cli.task.job_span import JobSpan
 from zerostate.errors import InputFileError, PriceError, ZeroStateError
+from zerostate.jobs.control import ControlClient
+from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
+from zerostate.jobs.options import TaskOptions
+from zerostate.jobs.program import Program
+from zerostate.jobs.reports import object_field
+from zerostate.jobs.runner import JobRunner, Part, connect
+from zerostate.jobs.span import JobSpan
 
 MAX_ACTIVE: Final = 96
 """Maximum number of inputs in progress. A node assigns at most 64 tasks concurrently."""
@@ -88,11 +96,11 @@ def run_map(
     else:
         print_text(job.lines(len(inputs), output_dir))
     if job.error is not None:
-        print_notes(job.error.lines())
+        print_notes(failure_lines(job.error))
     if job.completed == len(inputs):
         return EXIT_OK
     print_notes(["note: run the same command again to process the remaining inputs"])
-    return EXIT_TASK if job.error is None else job.error.exit_code
+    return EXIT_TASK if job.error is None else exit_code_of(job.error)
 
 
 @final

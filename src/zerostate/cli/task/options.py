@@ -7,11 +7,7 @@ from typing import Annotated, Literal
 import typer
 
 from zerostate.cli.options import parse_seconds
-from zerostate.cli.task.files import (
-    COMPILE_S_PER_MIB,
-    DEFAULT_DEADLINE_S,
-    WALL_MARGIN_S,
-)
+from zerostate.jobs.options import COMPILE_S_PER_MIB, DEFAULT_DEADLINE_S, WALL_MARGIN_S
 
 TaskId = Annotated[
     str, typer.Argument(metavar="ID", help="Task id: task-… and 32 hex digits.")

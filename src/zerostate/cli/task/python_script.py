@@ -1,9 +1,8 @@
-"""Python scripts as tasks: the stored interpreter, and the conversion to a module."""
+"""``zerostate task python``: installation of the interpreter for Python scripts."""
 
 import hashlib
 import re
 import time
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -11,20 +10,13 @@ import typer
 
 from zerostate._base.files import replace_atomically
 from zerostate.cli.failures import EXIT_OK
-from zerostate.cli.options import Json, Verbose, data_home
+from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import json_errors, print_json, print_text
-from zerostate.cli.task.files import TaskOptions, manifest_fields
 from zerostate.errors import ConfigError, InputFileError, OutputError
+from zerostate.jobs.scripts import installed_interpreter, interpreter_path
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
-
-SCRIPT_LIMITS: Final = {
-    "fuel": 80 * 10**9,
-    "memory_bytes": 256 << 20,
-    "stack_bytes": 1 << 20,
-}
-"""Default limits of a script. The fuel lasts about as long as the default ``wall_s``."""
 
 READ_TIMEOUT_S: Final = 30.0
 
@@ -32,12 +24,6 @@ DOWNLOAD_TIMEOUT_S: Final = 1800.0
 """Timeout of the whole download: 32 MiB at 150 kbit/s."""
 
 _MODULE_MAGIC: Final = b"\0asm\x01\0\0\0"
-
-_SETUP_HINT: Final = (
-    "run 'zerostate task python FILE', or 'zerostate task python URL --sha256 HASH', with"
-    " a WASI build of CPython that embeds its standard library (docs/guides/tasks.md:"
-    " Python)"
-)
 
 
 def configure_python(
@@ -73,45 +59,6 @@ def configure_python(
     return EXIT_OK
 
 
-def resolve_script(options: TaskOptions) -> TaskOptions:
-    """Convert a task whose module is a ``.py`` file to one that runs the interpreter.
-
-    The script becomes an input file. Other tasks are returned unchanged.
-
-    Raises:
-        ConfigError: No interpreter is configured, or the manifest file is invalid.
-        InputFileError: The script is not a file.
-    """
-    script = options.module
-    if script.suffix.lower() != ".py":
-        return options
-    from zerostate.node.submission import manifest_of
-
-    if not script.is_file():
-        problem = "not a regular file" if script.exists() else "no such file"
-        raise InputFileError(f"script {script}: {problem}")
-    args = options.args or manifest_fields(options.manifest).get("args", [])
-    if not isinstance(args, list | tuple):
-        raise ConfigError("--manifest: args must be a list of strings")
-    name = manifest_of({}, b"", path=script).name
-    return replace(
-        options,
-        module=installed_interpreter(),
-        # Without -B, the bytecode of imported files would be returned as output.
-        args=["-B", "--", script.name, *args],
-        files=[str(script.absolute()), *options.files],
-        defaults={"name": name, "limits": SCRIPT_LIMITS},
-    )
-
-
-def installed_interpreter() -> Path:
-    """Return the path of the stored interpreter, or raise `ConfigError` if there is none."""
-    path = _interpreter_path()
-    if not path.is_file():
-        raise ConfigError("no Python interpreter is configured").with_hint(_SETUP_HINT)
-    return path
-
-
 def install_interpreter(source: str, sha256: str | None) -> Path:
     """Store a copy of the module at `source`, a path or URL, as the interpreter.
 
@@ -131,7 +78,7 @@ def install_interpreter(source: str, sha256: str | None) -> Path:
         raise ConfigError("--sha256: required with a URL")
     if expected is not None and not re.fullmatch("[0-9a-f]{64}", expected):
         raise ConfigError(f"--sha256: expected 64 hex digits, got {sha256!r}")
-    path = _interpreter_path()
+    path = interpreter_path()
     module = (_download if is_url else _read)(source, MAX_MODULE_BYTES)
     if len(module) > MAX_MODULE_BYTES:
         raise InputFileError(
@@ -152,13 +99,6 @@ def install_interpreter(source: str, sha256: str | None) -> Path:
     except OSError as exc:
         raise OutputError(f"{path}: {exc.strerror}") from exc
     return path
-
-
-def _interpreter_path() -> Path:
-    home = data_home()
-    if home is None:
-        raise ConfigError("cannot locate the Python interpreter: HOME is not set")
-    return home / "zerostate-python" / "python.wasm"
 
 
 def _read(source: str, max_bytes: int) -> bytes:

@@ -5,12 +5,13 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zerostate.cli.failures import one_line
-from zerostate.cli.output import Response, object_field
+from zerostate.cli.output import Response
 from zerostate.cli.report import Report, captured_output_lines
 from zerostate.cli.responses import parse_optional, parse_response
 from zerostate.cli.task.live_progress import TaskProgress, format_elapsed
 from zerostate.cli.text import columns
 from zerostate.errors import ProcessError
+from zerostate.jobs.reports import object_field, spot_check_of
 from zerostate.units import NS_PER_S
 
 MAX_OUTPUT_LINES: Final = 3
@@ -58,39 +59,6 @@ class _Error(NamedTuple):
 class _Status(NamedTuple):
     stages: tuple[_Stage, ...]
     error: _Error | None
-
-
-class _Mismatch(NamedTuple):
-    executor: str
-    reason: str
-
-
-class _Check(NamedTuple):
-    task_id: str
-    executor: str
-    price: int
-
-
-class SpotCheck(NamedTuple):
-    """The ``spot_check`` field of a task's report."""
-
-    verdict: str
-    mismatches: tuple[_Mismatch, ...]
-    reason: str | None
-    checks: tuple[_Check, ...]
-    """The re-executions by other executors that the node pays for."""
-    checked_task: str | None
-
-    @property
-    def cost(self) -> int:
-        return sum(check.price for check in self.checks)
-
-
-def spot_check_of(report: Response) -> SpotCheck | None:
-    # Records of earlier versions lack the fields of checks by other executors.
-    defaults: Response = {"reason": None, "checks": [], "checked_task": None}
-    fields = object_field(report, "spot_check") or {}
-    return parse_optional(SpotCheck, {**defaults, **fields})
 
 
 def all_lines(response: Response) -> Iterator[Line]:

@@ -22,8 +22,15 @@ from urllib.parse import urlsplit
 
 import httpx
 
+from zerostate._base.failures import Failure
 from zerostate._base.loopback import is_loopback
-from zerostate.cli.failures import EXIT_OK, Failure, failure_of, one_line
+from zerostate.cli.failures import (
+    EXIT_OK,
+    exit_code_of,
+    failure_lines,
+    failure_of,
+    one_line,
+)
 from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
@@ -315,8 +322,8 @@ def import_files(
         print_lines(line for result in results for line in result.lines(url))
     failures = [result.failure for result in results if result.failure is not None]
     for failure in failures:
-        print_notes(failure.lines())
-    return failures[0].exit_code if failures else EXIT_OK
+        print_notes(failure_lines(failure))
+    return exit_code_of(failures[0]) if failures else EXIT_OK
 
 
 def import_file(

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
+from zerostate._base.failures import Failure
 from zerostate.cli.demo.command import StopRequest, stop_requests
-from zerostate.cli.failures import Failure
 
 
 def make_request():

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from zerostate._base.failures import Failure, ReportedError
 from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.processes import (
     MAX_LOG_BYTES,
@@ -20,7 +21,6 @@ from zerostate.cli.demo.processes import (
     child_environment,
     concurrently,
 )
-from zerostate.cli.failures import Failure, ReportedError
 from zerostate.errors import ProcessError
 from zerostate.payment.keys.keystore import PASSPHRASE_VARIABLE
 

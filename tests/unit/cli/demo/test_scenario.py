@@ -13,10 +13,10 @@ from zerostate.cli.demo.network import Network, Peer
 from zerostate.cli.demo.plan import roles
 from zerostate.cli.demo.processes import ProcessSpec, Supervisor
 from zerostate.cli.demo.scenario import Scenario
-from zerostate.cli.node.control import ControlClient, ControlError
 from zerostate.cli.progress import Progress
 from zerostate.cli.report import Report
 from zerostate.errors import PeerLostError, ProcessError, TraceIncompleteError
+from zerostate.jobs.control import ControlClient, ControlError
 from zerostate.stack.collector import Ledger
 
 FAKES = Path(__file__).parents[3] / "data" / "processes"

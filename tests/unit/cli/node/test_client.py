@@ -6,8 +6,9 @@ import socket
 
 import pytest
 
-from zerostate.cli.node.client import call_node, control_socket
+from zerostate.cli.node.client import call_node
 from zerostate.errors import ConfigError, NodeNotRunningError
+from zerostate.jobs.node_lookup import control_socket
 from zerostate.node.config import NodeConfig
 
 

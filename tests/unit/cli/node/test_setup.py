@@ -5,8 +5,8 @@ import io
 import pytest
 
 from zerostate.cli.main import main
-from zerostate.cli.node.client import config_file, default_node, node_paths
 from zerostate.errors import ConfigError
+from zerostate.jobs.node_lookup import config_file, default_node, node_paths
 from zerostate.node.config import NodeConfig
 from zerostate.node.storage.identity import load_or_create
 

@@ -19,10 +19,10 @@ def test_file_options_default_to_base_name(tmp_path, monkeypatch):
     Path("a=b").touch()
     values = ["data/größe und.txt", "a=b", "new/name=a=b", "x="]
     assert parse_file_options(values) == {
-        "größe und.txt": str(tmp_path / "data" / "größe und.txt"),
-        "a=b": str(tmp_path / "a=b"),
-        "new/name": str(tmp_path / "a=b"),
-        "x": str(tmp_path),
+        "größe und.txt": tmp_path / "data" / "größe und.txt",
+        "a=b": tmp_path / "a=b",
+        "new/name": tmp_path / "a=b",
+        "x": tmp_path,
     }
 
 

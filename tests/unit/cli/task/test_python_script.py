@@ -5,19 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from zerostate.cli.task.files import (
-    OutputTargets,
-    TaskOptions,
-    build_manifest_fields,
-    parse_file_options,
-)
-from zerostate.cli.task.python_script import (
-    SCRIPT_LIMITS,
-    install_interpreter,
-    installed_interpreter,
-    resolve_script,
-)
+from zerostate.cli.task.python_script import install_interpreter
 from zerostate.errors import ConfigError, InputFileError
+from zerostate.jobs.options import TaskOptions, build_manifest_fields
+from zerostate.jobs.scripts import SCRIPT_LIMITS, installed_interpreter, resolve_script
 
 MODULE = b"\0asm\x01\0\0\0"
 
@@ -48,13 +39,15 @@ def test_script_without_interpreter_names_the_remedy():
 def test_script_becomes_file_and_argument_of_interpreter(tmp_path):
     install_interpreter("python.wasm", None)
 
-    task = resolve_script(options(args=["-x"], files=["data=python.wasm"]))
+    task = resolve_script(
+        options(args=["-x"], files={"data": tmp_path / "python.wasm"})
+    )
 
-    fields = build_manifest_fields(task, OutputTargets())
+    fields = build_manifest_fields(task)
     assert task.module.read_bytes() == MODULE
     assert (fields["name"], fields["files"]) == ("my-a-b", True)
     assert fields["args"] == ["-B", "--", "My a=b.py", "-x"]
-    assert parse_file_options(task.files) == {
+    assert task.file_params() == {
         "My a=b.py": str(tmp_path / "My a=b.py"),
         "data": str(tmp_path / "python.wasm"),
     }
@@ -66,7 +59,7 @@ def test_manifest_supplies_script_arguments_and_overrides_single_limits():
 
     task = resolve_script(options(manifest=Path("m.json")))
 
-    fields = build_manifest_fields(task, OutputTargets())
+    fields = build_manifest_fields(task)
     assert fields["args"][-2:] == ["My a=b.py", "a"]
     assert fields["limits"] == {**SCRIPT_LIMITS, "fuel": 5}
 

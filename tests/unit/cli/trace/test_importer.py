@@ -13,6 +13,7 @@ import pytest
 from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.stack.logs import log_request, text_record
 from kit.stack.spans import batch, of_service, span, trace_id
+from zerostate.cli.failures import exit_code_of
 from zerostate.cli.main import main
 from zerostate.cli.progress import Progress
 from zerostate.cli.trace import importer
@@ -178,7 +179,7 @@ def test_importing_nothing_is_an_error(tmp_path, content):
     imported, can_continue = _imported(tmp_path, _Receiver(rejection), content)
 
     assert can_continue
-    assert imported.failure.exit_code == 2
+    assert exit_code_of(imported.failure) == 2
     assert imported.failure.message.endswith("no spans or log records were imported")
 
 

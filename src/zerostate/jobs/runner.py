@@ -16,15 +16,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar, final
 
-from zerostate.cli.failures import Failure
-from zerostate.cli.node.client import control_socket
-from zerostate.cli.node.control import ControlClient, ControlError, Progress
-from zerostate.cli.output import Response, object_field
-from zerostate.cli.task.job_budget import CROSS_CHECKED_EXECUTIONS, Budget, fuel_within
-from zerostate.cli.task.job_span import MAX_JOB_S, REQUEST_TIMEOUT_S, JobSpan
-from zerostate.cli.task.text import SpotCheck, spot_check_of
+from zerostate._base.failures import Failure
 from zerostate.errors import NodeNotRunningError, RemoteError, ZeroStateError
 from zerostate.execution.manifest import Manifest
+from zerostate.jobs.budget import CROSS_CHECKED_EXECUTIONS, Budget, fuel_within
+from zerostate.jobs.control import ControlClient, ControlError, Progress
+from zerostate.jobs.node_lookup import control_socket
+from zerostate.jobs.reports import Response, SpotCheck, object_field, spot_check_of
+from zerostate.jobs.span import MAX_JOB_S, REQUEST_TIMEOUT_S, JobSpan
 
 MAX_QUEUED: Final = 8
 """Maximum number of submitted tasks that no executor has accepted yet.

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from zerostate.cli.node.control import ControlClient, ControlError
 from zerostate.errors import NodeNotRunningError, PeerLostError, ProcessError
+from zerostate.jobs.control import ControlClient, ControlError
 
 
 def call_server(

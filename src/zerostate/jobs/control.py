@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
-from zerostate.cli.failures import ReportedError
+from zerostate._base.failures import ReportedError
 from zerostate.errors import NodeNotRunningError, PeerLostError, ProcessError
 
 MAX_LINE_BYTES: Final = 1 << 20

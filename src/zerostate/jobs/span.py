@@ -5,9 +5,9 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final, final
 
-from zerostate.cli.node.control import ControlClient
-from zerostate.cli.output import Response, object_field
 from zerostate.errors import ZeroStateError
+from zerostate.jobs.control import ControlClient
+from zerostate.jobs.reports import Response, object_field
 
 REQUEST_TIMEOUT_S: Final = 120.0
 """Timeout of a control request, which may wait behind large writes to the node's disk."""

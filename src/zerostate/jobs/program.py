@@ -9,17 +9,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self, final
 
-from zerostate.cli.task.files import (
-    OutputTargets,
-    TaskOptions,
-    build_manifest_fields,
-    default_deadline_s,
-    parse_file_options,
-)
-from zerostate.cli.task.python_script import resolve_script
 from zerostate.errors import OutputError
 from zerostate.execution.bundle import unpack
 from zerostate.execution.manifest import Manifest
+from zerostate.jobs.options import (
+    TaskOptions,
+    build_manifest_fields,
+    default_deadline_s,
+)
+from zerostate.jobs.scripts import resolve_script
 from zerostate.node.submission import TaskSubmission, load_files
 
 
@@ -49,18 +47,18 @@ class Program:
             ZeroStateError: A file or the manifest is invalid.
         """
         options = resolve_script(options)
-        fields = build_manifest_fields(options, OutputTargets())
+        fields = build_manifest_fields(options)
         for name, value in (overrides or {}).items():
             base = fields.get(name)
             if isinstance(base, dict) and isinstance(value, dict):
                 fields[name] = {**base, **value}
             else:
                 fields[name] = value
-        files = parse_file_options(options.files)
         deadline_s = options.deadline_s or default_deadline_s(options.module, fields)
-        paths = {name: Path(path) for name, path in files.items()}
         task = load_files(
-            TaskSubmission(options.module, None, fields, 1, deadline_s, files=paths)
+            TaskSubmission(
+                options.module, None, fields, 1, deadline_s, files=options.files
+            )
         )
         manifest = task.manifest
         program = manifest.model_dump(exclude={"limits", "price", "capabilities"})
@@ -69,7 +67,7 @@ class Program:
             "module_path": str(options.module.absolute()),
             # A module that is rebuilt during the job must not mix into its outputs.
             "manifest": {**fields, "module_sha256": manifest.module_sha256},
-            "files": files,
+            "files": options.file_params(),
             "deadline_s": deadline_s,
             **options.optional_params(),
         }

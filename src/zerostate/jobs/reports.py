@@ -1,0 +1,57 @@
+"""Fields of the report that a node returns for a task."""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+OUTPUT_NAME: Final = "output"
+"""Name of the output in the directory that a report's ``kept_in`` names."""
+
+Response = Mapping[str, object]
+
+
+def object_field(response: Response, name: str) -> Response | None:
+    """Return the JSON object under `name`, or None if it is absent or not an object."""
+    value = response.get(name)
+    return value if isinstance(value, dict) else None
+
+
+class _Mismatch(NamedTuple):
+    executor: str
+    reason: str
+
+
+class _Check(NamedTuple):
+    task_id: str
+    executor: str
+    price: int
+
+
+class SpotCheck(NamedTuple):
+    """The ``spot_check`` field of a task's report."""
+
+    verdict: str
+    mismatches: tuple[_Mismatch, ...]
+    reason: str | None
+    checks: tuple[_Check, ...]
+    """The re-executions by other executors that the node pays for."""
+    checked_task: str | None
+
+    @property
+    def cost(self) -> int:
+        return sum(check.price for check in self.checks)
+
+
+def spot_check_of(report: Response) -> SpotCheck | None:
+    """Return the spot check of a report, or None if it has none."""
+    fields = report.get("spot_check")
+    if not isinstance(fields, dict):
+        return None
+    # Records of earlier versions lack the fields of checks by other executors.
+    checks = fields.get("checks", ())
+    return SpotCheck(
+        fields["verdict"],
+        tuple(_Mismatch(m["executor"], m["reason"]) for m in fields["mismatches"]),
+        fields.get("reason"),
+        tuple(_Check(c["task_id"], c["executor"], c["price"]) for c in checks),
+        fields.get("checked_task"),
+    )

@@ -1,0 +1,74 @@
+"""Python scripts as tasks: the stored interpreter, and the conversion to a module."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from zerostate._base.data_home import data_home
+from zerostate.errors import ConfigError, InputFileError
+from zerostate.jobs.options import TaskOptions, manifest_fields
+
+# Heavy modules are imported lazily to keep --help fast.
+# ruff: noqa: PLC0415
+
+SCRIPT_LIMITS: Final = {
+    "fuel": 80 * 10**9,
+    "memory_bytes": 256 << 20,
+    "stack_bytes": 1 << 20,
+}
+"""Default limits of a script. The fuel lasts about as long as the default ``wall_s``."""
+
+_SETUP_HINT: Final = (
+    "run 'zerostate task python FILE', or 'zerostate task python URL --sha256 HASH', with"
+    " a WASI build of CPython that embeds its standard library (docs/guides/tasks.md:"
+    " Python)"
+)
+
+
+def resolve_script(options: TaskOptions) -> TaskOptions:
+    """Convert a task whose module is a ``.py`` file to one that runs the interpreter.
+
+    The script becomes an input file. Other tasks are returned unchanged.
+
+    Raises:
+        ConfigError: No interpreter is configured, the manifest file is invalid, or
+            an input file has the name of the script.
+        InputFileError: The script is not a file.
+    """
+    script = options.module
+    if script.suffix.lower() != ".py":
+        return options
+    from zerostate.node.submission import manifest_of
+
+    if not script.is_file():
+        problem = "not a regular file" if script.exists() else "no such file"
+        raise InputFileError(f"script {script}: {problem}")
+    if script.name in options.files:
+        raise ConfigError(f"--file: duplicate name {script.name}; use NAME=PATH")
+    args = options.args or manifest_fields(options.manifest).get("args", [])
+    if not isinstance(args, list | tuple):
+        raise ConfigError("--manifest: args must be a list of strings")
+    name = manifest_of({}, b"", path=script).name
+    return replace(
+        options,
+        module=installed_interpreter(),
+        # Without -B, the bytecode of imported files would be returned as output.
+        args=["-B", "--", script.name, *args],
+        files={script.name: script.absolute(), **options.files},
+        defaults={"name": name, "limits": SCRIPT_LIMITS},
+    )
+
+
+def installed_interpreter() -> Path:
+    """Return the path of the stored interpreter, or raise `ConfigError` if there is none."""
+    path = interpreter_path()
+    if not path.is_file():
+        raise ConfigError("no Python interpreter is configured").with_hint(_SETUP_HINT)
+    return path
+
+
+def interpreter_path() -> Path:
+    home = data_home()
+    if home is None:
+        raise ConfigError("cannot locate the Python interpreter: HOME is not set")
+    return home / "zerostate-python" / "python.wasm"
