@@ -180,7 +180,7 @@ sections:
       query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken query.namespaces
     /api/zs/running:
       summary: Running spans, longest first, or abandoned spans, latest first, with the number of matches in each state.
-      query: state service traceId minDuration limit
+      query: state service environment traceId minDuration limit
       returns: RunningList
     /api/zs/traces/{trace_id}/outline: The spans of a trace without attributes, as one array per field. `states` marks unfinished spans by index, and `unshared` lists the missing parents that a peer does not share.
     /api/zs/traces/{trace_id}/spans/{span_id}: The spans with this ID as OTLP JSON.

@@ -21,12 +21,15 @@ async def fetch_running(
     service: str,
     min_duration: str,
     limit: int,
+    environment: str = "",
 ) -> RunningList:
     params = {
         "state": "abandoned" if is_abandoned else "running",
         "service": service,
         "limit": str(limit),
     }
+    if environment:
+        params["environment"] = environment
     if min_duration:
         params["minDuration"] = f"{duration_ns_of('--min-duration', min_duration)}ns"
     try:

@@ -109,6 +109,16 @@ def test_list_is_longest_first_and_elapsed_time_grows(stack):
     assert summary == "2 running spans, 0 abandoned; showing 1"
 
 
+def test_list_filters_by_namespace_and_environment(stack):
+    resource = (("service.namespace", "eu"), ("deployment.environment.name", "prod"))
+    stack.logs(heartbeat(of_service("orders", ROOT, resource=resource)))
+    stack.beat(QUERY)
+
+    assert stack.listed(environment="prod") == [("GET /report", 3)]
+    assert stack.listed(service="eu/orders") == [("GET /report", 3)]
+    assert stack.listed(service="us/orders") == []
+
+
 def test_trace_of_only_running_spans_opens_but_is_not_searchable(stack):
     stack.beat(ROOT, QUERY)
     outline = stack.get(f"/api/zs/traces/{TRACE[:31]}/outline").json()

@@ -20,6 +20,7 @@ from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.running.readers import decode_rows
 from zerostate.stack.running.table import MAX_SPANS, Entry, RunningSpans
 from zerostate.stack.store import StoredSpan
+from zerostate.stack.store.service_identity import Service, plain_names
 from zerostate.trace_analysis.span_state import SpanState
 from zerostate.trace_analysis.span_summary import summary_of
 from zerostate.units import NS_PER_S
@@ -56,8 +57,19 @@ class RunningApi:
                 self._running.of_trace(parse_trace(*trace)) if trace else self._running
             )
             if entry.duration_ns(now_ns) >= min_ns
-            and (not service or entry.service == service)
+            and (not service or entry.service in plain_names(service))
         ]
+        environment = params.get("environment")
+        if environment or "/" in (service or ""):
+            # Only the encoded span has its namespace and environment.
+            rows = await decode_rows(matching, now_ns)
+            matching = [
+                entry
+                for entry, row in zip(matching, rows, strict=True)
+                for owner in [Service.of(row.origin.resource)]
+                if (not service or service in (owner.name, owner.qualified_name))
+                and (not environment or owner.environment == environment)
+            ]
         counts = Counter(entry.state(now_ns) for entry in matching)
         entries = [entry for entry in matching if entry.state(now_ns) == state]
         if state == SpanState.RUNNING:

@@ -1,0 +1,89 @@
+"""Validation of MCP tool arguments, and the filters that the tools share."""
+
+import json
+import re
+from typing import Any, Final, final
+
+from mcp.server import MCPServer
+from mcp.server.mcpserver import Context
+from mcp.server.mcpserver.exceptions import ToolError
+from mcp_types import CallToolResult, InputRequiredResult, Tool
+from typing_extensions import override
+
+from zerostate._base.settings_file import did_you_mean
+
+_COMMENT: Final = r"//[^\n]*|/\*.*?\*/"
+_OPAQUE: Final = rf'"(?:[^"\\]|\\.)*"|`[^`]*`|{_COMMENT}'
+"""The parts of a TraceQL query in which a brace has no meaning."""
+
+_SPAN_FILTER: Final = re.compile(
+    rf"{_OPAQUE}|\{{((?:{_OPAQUE}|[^{{}}])*+)\}}", re.DOTALL
+)
+
+
+@final
+class StrictServer(MCPServer):
+    """An MCP server that rejects unknown arguments of any tool.
+
+    The SDK ignores them, so a caller would take an unfiltered result for a filtered one.
+    """
+
+    @override
+    async def list_tools(self) -> list[Tool]:
+        tools = await super().list_tools()
+        for tool in tools:
+            tool.input_schema = tool.input_schema | {"additionalProperties": False}
+        return tools
+
+    @override
+    async def call_tool(
+        self,
+        name: str,
+        arguments: dict[str, Any],
+        context: Context[Any, Any] | None = None,
+    ) -> CallToolResult | InputRequiredResult:
+        for tool in await self.list_tools():
+            known = list(tool.input_schema.get("properties", ()))
+            if tool.name == name and (unknown := sorted(arguments.keys() - known)):
+                raise ToolError(
+                    f"{name} does not accept {', '.join(unknown)}; its arguments are "
+                    f"{', '.join(known) or 'none'}{did_you_mean(unknown[0], known)}"
+                )
+        return await super().call_tool(name, arguments, context)
+
+
+def restrict(traceql: str, service: str, environment: str) -> str:
+    """Restrict each span filter of a TraceQL query to a service and an environment.
+
+    An empty query selects all spans. `service` is a name or ``namespace/name``.
+    """
+    terms = [_of_service(service)] if service else []
+    if environment:
+        terms.append(
+            f"({_equals('deployment.environment.name', environment)}"
+            f" || {_equals('deployment.environment', environment)})"
+        )
+
+    def add_terms(match: re.Match[str]) -> str:
+        if match[1] is None:
+            return match[0]
+        is_empty = not re.sub(_COMMENT, "", match[1], flags=re.DOTALL).strip()
+        return f"{{{' && '.join(terms if is_empty else [f'({match[1]})', *terms])}}}"
+
+    return _SPAN_FILTER.sub(add_terms, traceql.strip() or "{}") if terms else traceql
+
+
+def _of_service(service: str) -> str:
+    # A name may contain slashes too, so each one is a possible separator.
+    choices = [_equals("service.name", service)]
+    for slash in re.finditer("/", service):
+        namespace, name = service[: slash.start()], service[slash.end() :]
+        in_namespace = _equals("service.namespace", namespace)
+        if not namespace:
+            in_namespace = f"({in_namespace} || resource.service.namespace = nil)"
+        choices.append(f"({in_namespace} && {_equals('service.name', name)})")
+    return f"({' || '.join(choices)})"
+
+
+def _equals(key: str, value: str) -> str:
+    return f"resource.{key} = {json.dumps(value, ensure_ascii=False)}"
