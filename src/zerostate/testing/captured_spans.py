@@ -10,22 +10,16 @@ from opentelemetry.sdk.trace import ReadableSpan
 from opentelemetry.trace import SpanKind, StatusCode
 
 from zerostate.testing.traces import render_trace, span_id
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.call_peers import Peer
+from zerostate.trace_analysis.calls import TimedCall, duplicate_calls, is_connection
 from zerostate.trace_analysis.clock_skew import TimedSpan
+from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings import FindingKind, find_problems, finding_line
 from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
 
 MAX_REPORT_LINES: Final = 200
 """Lines of a tree or list in a failure report; the rest are counted."""
-
-# The stable semantic conventions first, then the names that they replaced.
-_STATEMENT: Final = (
-    "db.query.text",
-    "db.statement",
-    "db.operation.name",
-    "db.operation",
-)
-_METHOD: Final = ("http.request.method", "http.method")
-_URL: Final = ("url.full", "http.url")
 
 
 @final
@@ -42,13 +36,17 @@ class CapturedSpans:
     @property
     def queries(self) -> list[ReadableSpan]:
         """Database spans. If an ORM and its driver both trace a query, it counts once."""
-        return _innermost([span for span in self.spans if _statement(span)])
+        spans = _innermost(
+            [s for s in self.spans if _statement(s) and not is_connection(s.name)]
+        )
+        duplicates = duplicate_calls(map(_timed_call, spans))
+        return [span for span in spans if span_id(span) not in duplicates]
 
     @property
     def http_calls(self) -> list[ReadableSpan]:
         """HTTP client spans, without those that only wrap another."""
         clients = [span for span in self.spans if span.kind is SpanKind.CLIENT]
-        return _innermost([span for span in clients if _first(span, _METHOD)])
+        return _innermost([span for span in clients if _first(span, keys.HTTP_METHOD)])
 
     def named(self, name: str) -> ReadableSpan:
         """Return the span called `name`; fail unless there is exactly one."""
@@ -143,7 +141,15 @@ def _analysed(span: ReadableSpan) -> AnalysedSpan:
         span.attributes or {},
         is_server=span.kind is SpanKind.SERVER,
         is_failed=span.status.status_code is StatusCode.ERROR,
+        scope=span.instrumentation_scope.name if span.instrumentation_scope else "",
     )
+
+
+def _timed_call(span: ReadableSpan) -> TimedCall:
+    read = _analysed(span)
+    group = read.timed.parent_id, Peer.of(read.attributes).name
+    times = read.timed.start_ns, read.timed.end_ns
+    return TimedCall(*times, read.scope, group, span_id(span))
 
 
 def _assert_count(
@@ -164,17 +170,16 @@ def _assert_count(
     raise AssertionError(f"{noun}: expected {limit}, got {len(spans)}\n{listing}")
 
 
-def _first(span: ReadableSpan, keys: Sequence[str]) -> str:
-    attributes = span.attributes or {}
-    return next((str(attributes[key]) for key in keys if attributes.get(key)), "")
+def _first(span: ReadableSpan, names: Sequence[str]) -> str:
+    return first_text(span.attributes or {}, *names)
 
 
 def _statement(span: ReadableSpan) -> str:
-    return " ".join(_first(span, _STATEMENT).split())
+    return " ".join(_first(span, (*keys.STATEMENT, *keys.DB_OPERATION)).split())
 
 
 def _request(span: ReadableSpan) -> str:
-    return f"{_first(span, _METHOD)} {_first(span, _URL) or span.name}"
+    return f"{_first(span, keys.HTTP_METHOD)} {_first(span, keys.URL) or span.name}"
 
 
 def _innermost(spans: Sequence[ReadableSpan]) -> list[ReadableSpan]:

@@ -1,32 +1,22 @@
-"""Recognition of database, HTTP and RPC calls from semantic convention attributes."""
+"""Recognition of the calls that spans represent, by the table in `conventions`."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
-from typing import Final
+from enum import Enum, auto
+from typing import Final, NamedTuple
 
-MAX_TEXT_CHARS: Final = 4_000
-"""Longer statements and URLs are compared by this prefix, and never count as identical."""
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.call_status import http_status
+from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.statements import (
+    BLOCKING,
+    MAX_TEXT_CHARS,
+    read_operation,
+    read_statement,
+)
 
-_LITERAL: Final = re.compile(r"'(?:[^']|'')*'|%\(\w+\)s|%s|\$\d+|\b\d[\w.-]*")
-_VALUE_LIST: Final = re.compile(r"\?(?: ?, ?\?)+")
-_PLACEHOLDER: Final = re.compile(r"\?|%s|%\(|\$\d|[ =(,][:@]\w|\.\.\.$|…$|REDACTED")
-_COMMENT: Final = re.compile(r"/\*[^*]*\*/")
-_READ: Final = re.compile(
-    r"(?:SELECT|WITH)\b.*\bFROM\b|(?:GET|HGET|HGETALL|HMGET|SMEMBERS|EXISTS|FIND|FINDONE)\b",
-    re.IGNORECASE,
-)
-_WRITE: Final = re.compile(r"\b(?:INSERT|UPDATE|DELETE)\b", re.IGNORECASE)
-_BATCHED: Final = re.compile(
-    r"\bOFFSET\b|\bLIMIT \?,|\bIN ?\(\? ?,|\bANY ?\(|[<>]=? ?\?.*\bLIMIT\b",
-    re.IGNORECASE,
-)
-_BLOCKING: Final = re.compile(
-    r"(?:B[LR]POP|BRPOPLPUSH|BLMOVE|B[LZ]MPOP|BZPOP(?:MIN|MAX)|XREAD(?:GROUP)?"
-    r"|[PS]?SUBSCRIBE|LISTEN|WAIT(?:FOR)?|GETMORE)\b",
-    re.IGNORECASE,
-)
+_CONNECTION: Final = re.compile(keys.CONNECTION_NAMES)
 _URL: Final = re.compile(r"(?:\w+://(?:[^/@]*@)?)?([^/?#]*)([^?#]*)\??([^#]*)")
 _PAGING: Final = re.compile(
     r"page|offset|cursor|token|marker|after|before|skip|start|since", re.IGNORECASE
@@ -35,81 +25,185 @@ _ID_SEGMENT: Final = re.compile(r"(?!v\d+\Z)\D*\d")
 _RPC_READ: Final = re.compile(r"(?:.*/)?(?:get|find|fetch|lookup)", re.IGNORECASE)
 _PARTIAL_CONTENT: Final = "206"
 
+_WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
+_READ_VERBS: Final = re.compile(r"get|find|fetch|lookup|load|select|retrieve")
+_BATCH_WORDS: Final = re.compile(r"batch|bulk|many|multi|page|next|scan|chunk|stream")
+_WRITE_VERBS: Final = re.compile(
+    r"send|publish|write|put|post|set|add|insert|update|delete|create|save|upload|commit"
+)
+
+
+class CallKind(Enum):
+    QUERY = auto()
+    CONNECTION = auto()
+    """Opening a connection, or waiting for one from a pool."""
+
+    HTTP = auto()
+    RPC = auto()
+    MESSAGING = auto()
+    MODEL = auto()
+    TOOL = auto()
+    UNKNOWN = auto()
+    """A client span without any known attribute, which is identified by its name."""
+
 
 @dataclass(frozen=True, slots=True)
 class Call:
     """An outgoing call.
 
     Attributes:
-        template: The statement or request, with ``?`` in place of its arguments.
+        template: The statement or request, with ``?`` in place of its arguments; or the
+            name of the queue, model or tool.
         identity: A text that is equal for identical calls; None if the span does not
             record the arguments.
         is_read: Whether the call is known to have no side effects.
+        is_write: Whether the name of an unknown call suggests that it has some.
         is_batched: Whether it already fetches a page or a batch, so that loops are normal.
         is_blocking: Whether it waits by design, like a worker's ``BRPOP``.
         arguments: The values that may stem from an earlier response; None if unknown.
     """
 
-    is_query: bool
+    kind: CallKind
     template: str
-    identity: str | None
-    is_read: bool
+    identity: str | None = None
+    is_read: bool = False
     is_batched: bool = False
     is_blocking: bool = False
     arguments: frozenset[str] | None = None
+    is_write: bool = False
+
+
+class TimedCall(NamedTuple):
+    """A database span, as `duplicate_calls` compares it.
+
+    Attributes:
+        scope: The instrumentation that recorded it.
+        group: Equal for spans with the same parent and the same `Peer.name`.
+        key: Identifies the span in the result.
+    """
+
+    start_ns: int
+    end_ns: int
+    scope: str
+    group: Hashable
+    key: Hashable
 
 
 def call_of(
     name: str, attributes: Mapping[str, object], *, is_client: bool
 ) -> Call | None:
-    """Return the call that a span represents, in the old or the stable conventions."""
-    if statement := first_text(attributes, "db.query.text", "db.statement"):
+    """Return the call that a span represents, if any. Every client span is a call."""
+    if is_connection(name):
+        # The name is too common to suffice on any other span.
+        is_known = name.lower().partition(" ")[0] != "connect"
+        if is_client or is_known or first_text(attributes, *keys.DB_SYSTEM):
+            return Call(CallKind.CONNECTION, name)
+    call = _query(name, attributes, is_client=is_client) or _ai_call(attributes)
+    return call or (_client_call(name, attributes) if is_client else None)
+
+
+def is_connection(name: str) -> bool:
+    return bool(_CONNECTION.match(name))
+
+
+def queue_of(attributes: Mapping[str, object]) -> str:
+    """Return the topic or queue of a messaging span, as the service graph names it."""
+    return keys.first_of(attributes, keys.QUEUE)
+
+
+def duplicate_calls(calls: Iterable[TimedCall]) -> set[Hashable]:
+    """Return the keys of the spans that repeat a sibling, as a driver's repeat an ORM's.
+
+    A span is a duplicate if, of the siblings that enclose it in time, the last to end is
+    from another instrumentation. Concurrent queries of one instrumentation all count.
+    """
+    outermost: dict[Hashable, TimedCall] = {}
+    duplicates = set()
+    for call in sorted(calls, key=lambda c: (c.start_ns, -c.end_ns, c.scope)):
+        outer = outermost.setdefault(call.group, call)
+        if call.end_ns > outer.end_ns:
+            outermost[call.group] = call
+        elif call.scope != outer.scope:
+            duplicates.add(call.key)
+    return duplicates
+
+
+def _query(
+    name: str, attributes: Mapping[str, object], *, is_client: bool
+) -> Call | None:
+    text = first_text(attributes, *keys.STATEMENT)[: MAX_TEXT_CHARS + 1]
+    system = first_text(attributes, *keys.DB_SYSTEM)
+    if not text and not (is_client and system):
+        return None
+    operation, collection, summary = (
+        first_text(attributes, *spellings)[:MAX_TEXT_CHARS]
+        for spellings in (keys.DB_OPERATION, keys.COLLECTION, keys.DB_SUMMARY)
+    )
+    if text:
         parameters = sorted(
             (key, str(value))
             for key, value in attributes.items()
-            if key.startswith(("db.query.parameter.", "db.statement.parameters"))
+            if key.startswith(keys.PARAMETER_PREFIXES)
         )
-        return _query(statement[: MAX_TEXT_CHARS + 1], str(parameters or ""))
-    if not is_client:
-        return None
-    if first_text(attributes, "db.system.name", "db.system"):
-        is_blocking = bool(_BLOCKING.match(name))
-        return Call(
-            True, name, None, is_read=False, is_blocking=is_blocking
-        )  # a record
-    method = first_text(attributes, "http.request.method", "http.method")
-    if method and (url := first_text(attributes, "url.full", "http.url")):
-        return _request(method, url[: MAX_TEXT_CHARS + 1], http_status(attributes))
-    if method := first_text(attributes, "rpc.method"):
-        is_read = bool(_RPC_READ.match(method))
-        return Call(is_query=False, template=name, identity=None, is_read=is_read)
+        values = str(parameters or "")[: MAX_TEXT_CHARS + 1]
+        read = read_statement(text, system[:40], operation, collection, values)
+        if len(values) > MAX_TEXT_CHARS:
+            read = read._replace(identity=None)
+    else:
+        collection = collection or summary.partition(" ")[2]
+        read = read_operation(summary or name, operation, collection)
+    return Call(
+        CallKind.QUERY,
+        read.template,
+        read.identity,
+        read.is_read,
+        read.is_batched,
+        read.is_blocking,
+        frozenset() if read.is_constant else None,
+    )
+
+
+def _ai_call(attributes: Mapping[str, object]) -> Call | None:
+    if tool := first_text(attributes, *keys.TOOL):
+        arguments = first_text(attributes, *keys.TOOL_ARGUMENTS)
+        is_known = arguments and "REDACTED" not in arguments
+        return Call(CallKind.TOOL, tool, f"{tool} {arguments}" if is_known else None)
+    model = first_text(attributes, *keys.MODEL)
+    if (
+        model
+        and first_text(attributes, *keys.AI_OPERATION) not in keys.AGENT_OPERATIONS
+    ):
+        return Call(CallKind.MODEL, model)
     return None
 
 
-def first_text(attributes: Mapping[str, object], *keys: str) -> str:
-    """Return the first non-empty value among `keys` as a string, or an empty string."""
-    return next((str(value) for key in keys if (value := attributes.get(key))), "")
-
-
-def http_status(attributes: Mapping[str, object]) -> str:
-    return first_text(attributes, "http.response.status_code", "http.status_code")
-
-
-@lru_cache(maxsize=256)
-def _query(statement: str, parameters: str) -> Call:
-    text = " ".join(_COMMENT.sub(" ", statement).split())
-    masked = _LITERAL.sub("?", text)
-    has_values = bool(parameters) or not _PLACEHOLDER.search(text)
-    is_complete = has_values and len(statement) <= MAX_TEXT_CHARS
-    is_constant = is_complete and masked == text and "WHERE" not in text.upper()
+def _client_call(name: str, attributes: Mapping[str, object]) -> Call:
+    rpc_method = first_text(attributes, *keys.RPC_METHOD)
+    operation = first_text(attributes, *keys.MESSAGING_OPERATION)
+    is_blocking = bool(BLOCKING.fullmatch(operation or rpc_method.rpartition("/")[2]))
+    if queue := queue_of(attributes):
+        return Call(CallKind.MESSAGING, queue, is_blocking=is_blocking)
+    if method := first_text(attributes, *keys.HTTP_METHOD):
+        if url := first_text(attributes, *keys.URL):
+            return _request(method, url[: MAX_TEXT_CHARS + 1], http_status(attributes))
+        if not rpc_method:
+            route = first_text(attributes, *keys.ROUTE)
+            template = f"{method} {route}" if route else name
+            return Call(
+                CallKind.HTTP, template, is_read=bool(route) and method == "GET"
+            )
+    if rpc_method:
+        is_read = bool(_RPC_READ.match(rpc_method))
+        return Call(CallKind.RPC, name, is_read=is_read, is_blocking=is_blocking)
+    words = [word.lower() for word in _WORD.findall(name[:MAX_TEXT_CHARS])]
+    is_read = any(map(_READ_VERBS.fullmatch, words))
     return Call(
-        is_query=True,
-        template=_VALUE_LIST.sub("?", masked),
-        identity=text + parameters if is_complete else None,
-        is_read=bool(_READ.match(masked)) and not _WRITE.search(masked),
-        is_batched=bool(_BATCHED.search(masked)),
-        is_blocking=bool(_BLOCKING.match(masked)),
-        arguments=frozenset() if is_constant and "FROM" in text.upper() else None,
+        CallKind.UNKNOWN,
+        name,
+        is_read=is_read,
+        is_batched=any(map(_BATCH_WORDS.fullmatch, words)),
+        is_blocking=is_blocking or any(map(BLOCKING.fullmatch, words)),
+        is_write=not is_read and any(map(_WRITE_VERBS.fullmatch, words)),
     )
 
 
@@ -125,7 +219,7 @@ def _request(method: str, url: str, status: str) -> Call:
         template += "?" + "&".join(f"{key}=?" for key in keys)
     is_complete = "REDACTED" not in path + query and len(url) <= MAX_TEXT_CHARS
     return Call(
-        is_query=False,
+        CallKind.HTTP,
         template=f"{method} {host}{template}",
         identity=f"{method} {host}{path}?{query}" if is_complete else None,
         is_read=method == "GET",

@@ -13,8 +13,11 @@ from enum import StrEnum
 from itertools import pairwise
 from typing import Final
 
-from zerostate.trace_analysis.calls import first_text, http_status
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.call_status import Fault, status_of
+from zerostate.trace_analysis.calls import CallKind
 from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
+from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_tree import SpanTree
 from zerostate.units import NS_PER_MS, format_duration
@@ -47,8 +50,6 @@ _POLLING_GAP_NS: Final = 50 * NS_PER_MS
 """Calls that are further apart than this, and than they last, poll or pace themselves."""
 
 _SHARES_SPANS: Final = "peer.shares_spans"
-_NOT_RETRYABLE: Final = re.compile(r"4(?!08|29)\d\d")
-_URL_KEYS: Final = ("url.full", "http.url", "http.target", "url.path", "url.query")
 
 
 class FindingKind(StrEnum):
@@ -178,7 +179,7 @@ def _n_plus_one(tree: SpanTree, explained: set[int]) -> Iterator[Finding]:
             tree, calls, MIN_SIMILAR_CALLS
         ):
             continue
-        is_query = tree.calls[calls[0]].is_query
+        is_query = tree.calls[calls[0]].kind is CallKind.QUERY
         yield _finding(
             FindingKind.N_PLUS_ONE_QUERY if is_query else FindingKind.N_PLUS_ONE_CALL,
             tree,
@@ -192,13 +193,13 @@ def _n_plus_one(tree: SpanTree, explained: set[int]) -> Iterator[Finding]:
 def _repeated_calls(tree: SpanTree) -> Iterator[Finding]:
     # Reading again after a write is legitimate, so each write starts a new epoch.
     writes: defaultdict[int, int] = defaultdict(int)
-    keys = {}
+    epochs = {}
     for index, call in tree.calls.items():
         entry = tree.entries[index]
         writes[entry] += not call.is_read
         if call.identity and _is_lookup(tree, index):
-            keys[index] = entry, writes[entry], call.identity
-    for calls in _grouped(keys, keys.__getitem__):
+            epochs[index] = entry, writes[entry], call.identity
+    for calls in _grouped(epochs, epochs.__getitem__):
         if _is_wasteful_loop(tree, calls, MIN_IDENTICAL_CALLS):
             yield _finding(
                 FindingKind.REPEATED_CALL,
@@ -214,14 +215,14 @@ def _slow_queries(tree: SpanTree) -> Iterator[Finding]:
     slow = (
         index
         for index, call in tree.calls.items()
-        if call.is_query
+        if call.kind is CallKind.QUERY
         and not call.is_blocking
         and tree.duration_ns(index) >= SLOW_QUERY_NS
     )
     for calls in _grouped(slow, lambda i: (tree.entries[i], tree.calls[i].template)):
         calls.sort(key=tree.duration_ns, reverse=True)
         attributes = tree.spans[calls[0]].attributes
-        system = first_text(attributes, "db.system.name", "db.system") or "the database"
+        system = first_text(attributes, *keys.DB_SYSTEM) or "the database"
         is_running = attributes.get(STATE_ATTRIBUTE) == SpanState.RUNNING
         evidence = (
             f"{'Has been waiting' if is_running else 'Waited'}"
@@ -242,12 +243,14 @@ def _retry_storms(tree: SpanTree) -> Iterator[Finding]:
 
     def is_retryable(index: int) -> bool:
         span = tree.spans[index]
-        return span.is_failed and not _NOT_RETRYABLE.fullmatch(
-            http_status(span.attributes)
-        )
+        return span.is_failed and status_of(span.attributes).fault is not Fault.CALLER
 
     # Statements with unknown parameters may be different queries.
-    known = (i for i, call in tree.calls.items() if call.identity or not call.is_query)
+    known = (
+        i
+        for i, call in tree.calls.items()
+        if call.identity or call.kind is not CallKind.QUERY
+    )
     for calls in _grouped(known, key):
         runs: list[list[int]] = [[]]
         for index in calls:
@@ -313,7 +316,9 @@ def _independent_runs(
 ) -> list[list[int]]:
     """Split sibling calls into back-to-back reads whose arguments were known beforehand."""
     request = tree.spans[tree.entries[siblings[0]]].attributes
-    url = "/".join(first_text(request, key) for key in _URL_KEYS)
+    url = "/".join(
+        first_text(request, key) for key in (*keys.URL, *keys.URL_PATH, *keys.URL_QUERY)
+    )
     given = set(re.split(r"[/?&=]", url))
     runs: list[list[int]] = [[]]
     for index in siblings:

@@ -5,20 +5,12 @@ import re
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from zerostate.trace_analysis.calls import call_of, first_text
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
+from zerostate.trace_analysis.conventions import first_text
 
 MAX_SUMMARY_CHARS: Final = 300
 
-_INPUT_TOKENS: Final = (
-    "gen_ai.usage.input_tokens",
-    "gen_ai.usage.prompt_tokens",
-    "llm.token_count.prompt",
-)
-_OUTPUT_TOKENS: Final = (
-    "gen_ai.usage.output_tokens",
-    "gen_ai.usage.completion_tokens",
-    "llm.token_count.completion",
-)
 _SCHEME_AND_CREDENTIALS: Final = re.compile(r"\A\w+://(?:[^/?#]*@)?")
 
 
@@ -33,9 +25,9 @@ def summary_of(name: str, attributes: Mapping[str, object]) -> str:
 
     The summary is displayed after the span name, so it omits what the name already says.
     """
-    text = _statement(attributes) or _model(name, attributes)
+    text = first_text(attributes, *keys.STATEMENT) or _model(name, attributes)
     text = text or _request(name, attributes) or _topic(name, attributes)
-    text = text or first_text(attributes, "logfire.msg")
+    text = text or first_text(attributes, *keys.LOG_MESSAGE)
     text = " ".join(text[: 20 * MAX_SUMMARY_CHARS].split())
     text = "" if text == name else text.removeprefix(f"{name} ")
     if len(text) > MAX_SUMMARY_CHARS:
@@ -46,7 +38,9 @@ def summary_of(name: str, attributes: Mapping[str, object]) -> str:
 def template_of(name: str, attributes: Mapping[str, object], *, is_client: bool) -> str:
     """Return a text that is equal for repetitions of a call with different arguments."""
     call = call_of(name, attributes, is_client=is_client)
-    return call.template if call else _topic(name, attributes)
+    if call and call.kind in (CallKind.QUERY, CallKind.HTTP, CallKind.RPC):
+        return call.template
+    return _topic(name, attributes)
 
 
 def token_usage(
@@ -61,7 +55,10 @@ def token_usage(
     usages: dict[Hashable, tuple[int, int]] = {}
     for span_id, parent_id, attributes in spans:
         parents[span_id] = parent_id
-        counts = _count(attributes, _INPUT_TOKENS), _count(attributes, _OUTPUT_TOKENS)
+        counts = (
+            _count(attributes, keys.INPUT_TOKENS),
+            _count(attributes, keys.OUTPUT_TOKENS),
+        )
         if counts != (None, None):
             usages[span_id] = counts[0] or 0, counts[1] or 0
     ancestors: set[Hashable] = set()
@@ -76,20 +73,17 @@ def token_usage(
     return TokenUsage(len(calls), *map(sum, zip(*calls, strict=True)))
 
 
-def _statement(attributes: Mapping[str, object]) -> str:
-    return first_text(attributes, "db.query.text", "db.statement")
-
-
 def _model(name: str, attributes: Mapping[str, object]) -> str:
-    model = first_text(
-        attributes, "gen_ai.request.model", "gen_ai.response.model", "llm.model_name"
-    )
-    tool = first_text(attributes, "gen_ai.tool.name")
+    model = first_text(attributes, *keys.MODEL)
+    tool = first_text(attributes, *keys.TOOL)
     parts = [part for part in (model, tool) if part not in name]
     counts = [
         f"{count:,} {direction}"
-        for direction, keys in (("input", _INPUT_TOKENS), ("output", _OUTPUT_TOKENS))
-        if (count := _count(attributes, keys)) is not None
+        for direction, names in (
+            ("input", keys.INPUT_TOKENS),
+            ("output", keys.OUTPUT_TOKENS),
+        )
+        if (count := _count(attributes, names)) is not None
     ]
     if counts:
         parts.append(f"{' + '.join(counts)} tokens")
@@ -97,15 +91,15 @@ def _model(name: str, attributes: Mapping[str, object]) -> str:
 
 
 def _request(name: str, attributes: Mapping[str, object]) -> str:
-    method = first_text(attributes, "http.request.method", "http.method")
+    method = first_text(attributes, *keys.HTTP_METHOD)
     if not method:
         return ""
     # Only server spans have a path; their host is that of the service itself.
-    target = first_text(attributes, "http.target", "url.path")
-    if "url.full" in attributes or not target:
-        url = first_text(attributes, "url.full", "http.url")
+    target = first_text(attributes, *keys.URL_PATH)
+    if keys.URL[0] in attributes or not target:
+        url = first_text(attributes, *keys.URL)
         target = _SCHEME_AND_CREDENTIALS.sub("", url)
-    elif "?" not in target and (query := first_text(attributes, "url.query")):
+    elif "?" not in target and (query := first_text(attributes, *keys.URL_QUERY)):
         target += f"?{query}"
     if not target or name == f"{method} {target}":
         return ""
@@ -115,14 +109,12 @@ def _request(name: str, attributes: Mapping[str, object]) -> str:
 
 
 def _topic(name: str, attributes: Mapping[str, object]) -> str:
-    topic = first_text(
-        attributes, "messaging.destination.name", "messaging.destination"
-    )
+    topic = queue_of(attributes)
     return "" if topic in name.split() else topic
 
 
-def _count(attributes: Mapping[str, object], keys: Iterable[str]) -> int | None:
-    for key in keys:
+def _count(attributes: Mapping[str, object], names: Iterable[str]) -> int | None:
+    for key in names:
         value = attributes.get(key)
         if isinstance(value, str) and re.fullmatch(r"[0-9]{1,18}", value):
             return int(value)

@@ -6,7 +6,14 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import final
 
-from zerostate.trace_analysis.calls import Call, call_of
+from zerostate.trace_analysis.call_peers import Peer
+from zerostate.trace_analysis.calls import (
+    Call,
+    CallKind,
+    TimedCall,
+    call_of,
+    duplicate_calls,
+)
 from zerostate.trace_analysis.clock_skew import TimedSpan, parents_first
 from zerostate.trace_analysis.critical_path import (
     PathSegment,
@@ -23,6 +30,8 @@ class AnalysedSpan:
     attributes: Mapping[str, object]
     is_server: bool = False
     is_failed: bool = False
+    scope: str = ""
+    """The name of the instrumentation that recorded the span."""
 
 
 @final
@@ -34,39 +43,65 @@ class SpanTree:
         entries: For each span, the span at which the request entered its service.
         calls: The outgoing calls, by start time. Where an ORM and its driver both record
             a call, only the outer span counts.
+        steps: The calls of models and tools and the waits for connections, by start time.
+            Unlike `calls`, they may be nested in calls and contain them.
     """
 
     def __init__(self, spans: Sequence[AnalysedSpan]) -> None:
         self.spans = spans
         self.parents = parents_first([span.timed for span in spans])
         self.entries: dict[int, int] = {}
-        calls: dict[int, Call] = {}
         orphans: dict[Hashable, int] = {}
-        in_call: set[int | None] = set()
         for index, parent in self.parents.items():
             span = spans[index]
             self.entries[index] = index
-            if parent is None and not (
-                span.timed.is_root or span.is_server or span.timed.is_consumer
-            ):
+            if span.is_server or span.timed.is_consumer or span.timed.is_root:
+                continue
+            if parent is None:
                 # Siblings whose parent has not ended yet belong to one request.
                 self.entries[index] = orphans.setdefault(span.timed.parent_id, index)
-            if parent is not None and not (
-                span.is_server
-                or span.timed.is_consumer
-                or span.service != spans[parent].service
+            elif span.service == spans[parent].service or (
+                # Some programs record a call under the name of the service that they call.
+                span.timed.is_client and not spans[parent].timed.is_client
             ):
                 self.entries[index] = self.entries[parent]
-                if parent in in_call:
-                    in_call.add(index)
-                    continue
-            if call := call_of(
-                span.name, span.attributes, is_client=span.timed.is_client
+        self.calls, self.steps = (
+            dict(sorted(calls.items(), key=lambda item: self.start_ns(item[0])))
+            for calls in self._read_calls()
+        )
+
+    def _read_calls(self) -> tuple[dict[int, Call], dict[int, Call]]:
+        calls: dict[int, Call] = {}
+        steps: dict[int, Call] = {}
+        enclosing: dict[int | None, int | None] = {}
+        for index, parent in self.parents.items():
+            span = self.spans[index]
+            outer = None if self.entries[index] == index else enclosing.get(parent)
+            enclosing[index] = outer
+            call = call_of(span.name, span.attributes, is_client=span.timed.is_client)
+            if call is None:
+                continue
+            if call.kind in (CallKind.MODEL, CallKind.TOOL, CallKind.CONNECTION):
+                steps[index] = call
+            elif outer is None or (
+                outer not in calls or calls[outer].kind is CallKind.UNKNOWN
             ):
-                calls[index] = call
-                in_call.add(index)
-        self.calls = dict(
-            sorted(calls.items(), key=lambda item: self.start_ns(item[0]))
+                # The calls inside an unknown one say more than its name.
+                if outer is not None:
+                    calls.pop(outer, None)
+                calls[index], enclosing[index] = call, index
+        queries = [i for i, call in calls.items() if call.kind is CallKind.QUERY]
+        if len({self.spans[index].scope for index in queries}) > 1:
+            duplicates = duplicate_calls(map(self._timed_call, queries))
+            calls = {i: call for i, call in calls.items() if i not in duplicates}
+        return calls, steps
+
+    def _timed_call(self, index: int) -> TimedCall:
+        span = self.spans[index]
+        parent = (index,) if span.timed.is_root else span.timed.parent_id
+        group = parent, Peer.of(span.attributes).name
+        return TimedCall(
+            self.start_ns(index), self.end_ns(index), span.scope, group, index
         )
 
     def start_ns(self, index: int) -> int:

@@ -36,6 +36,9 @@ from zerostate.stack.traceql.syntax import (
     StructuralMode,
     Type,
 )
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.call_status import Fault, http_status, status_of
+from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
 from zerostate.units import NS_PER_S
 
@@ -56,15 +59,10 @@ _PEER_REUSE_NS: Final = 30 * NS_PER_S
 _PEER_TIMEOUT_S: Final = 2.0
 """Timeout for resolving an address to a service. On timeout, the address is reported."""
 
-_URL_KEYS: Final = ("url.full", "http.url")
 _URL: Final = re.compile(
     r"(?P<origin>https?://(?:[\w:]{0,200}@)?(?P<host>[\w.:\[\]-]{1,260}))(?P<path>/[^?#]*)?",
     re.ASCII,
 )
-_HTTP_STATUS_KEYS: Final = ("http.response.status_code", "http.status_code")
-_GRPC_CANCELLED: Final = 1
-_GRPC_NO_RESPONSE: Final = (4, 14)
-"""DEADLINE_EXCEEDED and UNAVAILABLE."""
 
 
 class Cause(NamedTuple):
@@ -159,7 +157,9 @@ class ErrorDiagnoser:
         service, headline = origin.service, f"Error origin{note} in {origin.service}"
         attributes = dict(span.attributes)
         caller, has_orphans = "", False
-        if _has_no_response(origin, attributes, spans):
+        is_call, callee = origin.kind == SpanKind.CLIENT, _callee(origin, spans)
+        status = status_of(attributes)
+        if is_call and not callee and status.fault is Fault.NO_RESPONSE:
             orphaned = _orphaned_services(origin, spans)
             peer = await self._peer(origin, attributes, orphaned)
             service = peer or "an unknown peer"
@@ -174,11 +174,9 @@ class ErrorDiagnoser:
         ):
             service = await self._service_of(trace_id, str(peer_id))
             headline = f"{service} disconnected from {origin.service}{note}"
-        elif (status := _error_status(attributes)) and (
-            callee := _callee(origin, spans)
-        ):
-            service = callee
-            headline = f"{callee} returned {status} to {origin.service}{note}"
+        elif is_call and (name := await self._responder(origin, attributes, callee)):
+            service = name
+            headline = f"{name} returned {status.text} to {origin.service}{note}"
         url = _url(attributes)
         # HTTP client spans are named after the method alone.
         is_method = origin.kind == SpanKind.CLIENT and " " not in origin.name
@@ -196,6 +194,15 @@ class ErrorDiagnoser:
         if roots == spans == [origin] and origin.kind == SpanKind.CLIENT:
             impact = "background"
         return Cause(result, caller, has_orphans, row, exception, impact)
+
+    async def _responder(
+        self, call: SpanOutline, attributes: Mapping[str, AnyValue], callee: str | None
+    ) -> str | None:
+        """Return who sent an error status. An untraced callee is named only if at fault."""
+        status = status_of(attributes)
+        if not callee and status.fault is Fault.CALLEE:
+            return await self._peer(call, attributes, set())
+        return callee if status.is_response and status.fault is not Fault.NONE else None
 
     async def _error_types(
         self,
@@ -234,8 +241,8 @@ class ErrorDiagnoser:
         self, call: SpanOutline, attributes: Mapping[str, AnyValue], orphaned: set[str]
     ) -> str | None:
         """Return the callee's declared name, the service last seen at its address, or the address."""
-        if declared := _first(attributes, "service.peer.name", "peer.service"):
-            return str(declared)
+        if declared := first_text(attributes, *keys.PEER_KEYS["service"]):
+            return declared
         address = _address(attributes)
         if address is None:
             return min(orphaned) if len(orphaned) == 1 else None
@@ -268,18 +275,21 @@ class ErrorDiagnoser:
 
 def _address(attributes: Mapping[str, AnyValue]) -> tuple[str, Expression] | None:
     """Return a client span's server address and a filter for calls to that address."""
-    host, port = attributes.get("server.address"), attributes.get("server.port")
-    if isinstance(host, str) and isinstance(port, int):
-        return f"{host}:{port}", _condition(
-            _condition(
-                Attribute(Scope.SPAN, "server.address"), "=", Literal(host, Type.STRING)
-            ),
-            "&&",
-            _condition(
-                Attribute(Scope.SPAN, "server.port"), "=", Literal(port, Type.NUMBER)
-            ),
-        )
-    for key in _URL_KEYS:
+    for host_key, port_key in zip(
+        keys.PEER_KEYS["host"], keys.PEER_KEYS["port"], strict=False
+    ):
+        host, port = attributes.get(host_key), attributes.get(port_key)
+        if isinstance(host, str) and isinstance(port, int):
+            return f"{host}:{port}", _condition(
+                _condition(
+                    Attribute(Scope.SPAN, host_key), "=", Literal(host, Type.STRING)
+                ),
+                "&&",
+                _condition(
+                    Attribute(Scope.SPAN, port_key), "=", Literal(port, Type.NUMBER)
+                ),
+            )
+    for key in keys.URL:
         if url := _URL.match(str(attributes.get(key))):
             pattern = Literal(re.escape(url["origin"]) + "([/?].*)?", Type.STRING)
             return url["host"], _condition(Attribute(Scope.SPAN, key), "=~", pattern)
@@ -323,31 +333,6 @@ def _locate(
     return (spans, None, None) if index is None else (spans, spans[index], texts[index])
 
 
-def _has_no_response(
-    call: SpanOutline, attributes: Mapping[str, AnyValue], spans: Sequence[SpanOutline]
-) -> bool:
-    """Return whether `call` is an HTTP or gRPC request without a server span."""
-    if call.kind != SpanKind.CLIENT or any(
-        span.parent_id == call.span_id and span.service != call.service
-        for span in spans
-    ):
-        return False
-    if _url(attributes):
-        return not _first(attributes, *_HTTP_STATUS_KEYS)
-    return attributes.get("rpc.grpc.status_code") in _GRPC_NO_RESPONSE
-
-
-def _error_status(attributes: Mapping[str, AnyValue]) -> str | None:
-    """Return the error status of a response, such as ``HTTP 404``."""
-    http = str(_first(attributes, *_HTTP_STATUS_KEYS))
-    if re.fullmatch(r"[45]\d\d", http):
-        return f"HTTP {http}"
-    grpc = attributes.get("rpc.grpc.status_code")
-    if isinstance(grpc, int) and grpc not in (0, _GRPC_CANCELLED, *_GRPC_NO_RESPONSE):
-        return f"gRPC status {grpc}"
-    return None
-
-
 def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:
     """Return the other service that served `call` last, if it is a client span."""
     servers = [
@@ -373,9 +358,9 @@ def _message(span: Span, logged: str) -> str:
     events = reversed(_exception_events(span))
     text = next((_exception_text(event.attributes) for event in events), "")
     attributes = dict(span.attributes)
-    status = _first(attributes, *_HTTP_STATUS_KEYS)
-    fallback = f"HTTP {status!s}" if status else _first(attributes, "error.type") or ""
-    text = text or logged or span.status.message or str(fallback)
+    status = http_status(attributes)
+    fallback = f"HTTP {status}" if status else first_text(attributes, attr.ERROR_TYPE)
+    text = text or logged or span.status.message or fallback
     text = text.strip().partition("\n")[0]
     return (
         text if len(text) <= MAX_MESSAGE_CHARS else text[: MAX_MESSAGE_CHARS - 1] + "…"
@@ -393,8 +378,4 @@ def _exception_text(attributes: Attributes) -> str:
 
 
 def _url(attributes: Mapping[str, AnyValue]) -> re.Match[str] | None:
-    return _URL.match(str(_first(attributes, *_URL_KEYS)))
-
-
-def _first(attributes: Mapping[str, AnyValue], *keys: str) -> AnyValue:
-    return next((value for key in keys if (value := attributes.get(key))), None)
+    return _URL.match(first_text(attributes, *keys.URL))

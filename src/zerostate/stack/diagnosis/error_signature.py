@@ -14,10 +14,11 @@ from zerostate.stack.diagnosis.trace_sample import Window, quoted
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import StoredSpan
-from zerostate.stack.store.failure_shapes import STATUS_KEYS, VERSION_KEY
+from zerostate.stack.store.failure_shapes import VERSION_KEY
 from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.store.service_identity import Service
-from zerostate.trace_analysis.calls import first_text, http_status
+from zerostate.trace_analysis.call_status import http_status
+from zerostate.trace_analysis.conventions import STATUS_KEYS, first_text
 from zerostate.trace_analysis.error_fingerprint import (
     application_frames,
     message_pattern,
@@ -46,9 +47,10 @@ class Signature(NamedTuple):
             f"status {'=' if span.status.code == StatusCode.ERROR else '!='} error"
         ]
         terms += (
-            f"span.{key} = {code}"
+            f"span.{key} = {quoted(code) if isinstance(code, str) else code}"
             for key in STATUS_KEYS
-            if type(code := attributes.get(key)) is int
+            if isinstance(code := attributes.get(key), int | str)
+            and not isinstance(code, bool)
         )
         field, message = "statusMessage", span.status.message
         events = [

@@ -61,6 +61,7 @@ class AnalysedTrace(NamedTuple):
                 dict(span.attributes),
                 is_server,
                 is_failed,
+                row.origin.scope.name,
             )
 
         tree = SpanTree(list(map(analysed, rows)))

@@ -117,7 +117,9 @@ def call_metrics(
     selected = [
         part
         for part in parts
-        if part.side != Side.SIGHTING and _is_selected(part, query)
+        if part.side != Side.SIGHTING
+        and _is_selected(part, query)
+        and not _is_stand_in(part)
     ]
     groups: defaultdict[_EdgeKey, list[EdgePart]] = defaultdict(list)
     for part in _with_limited_peers(selected):
@@ -158,6 +160,15 @@ def _with_known_servers(parts: Sequence[EdgePart]) -> list[EdgePart]:
                 )
             )
     return resolved
+
+
+def _is_stand_in(part: EdgePart) -> bool:
+    """Return whether a client span was recorded under the name of the peer that it calls.
+
+    The edge from its parent's service already represents that call.
+    """
+    is_peer = part.connection in (Connection.DATABASE, Connection.EXTERNAL)
+    return is_peer and part.client.name == part.server.name
 
 
 def _is_selected(part: EdgePart, query: MetricsQuery) -> bool:

@@ -12,12 +12,13 @@ from zerostate.stack.store.call_metrics import (
     EdgePart,
     Side,
 )
-from zerostate.stack.store.call_peers import TOPIC_KEYS, Peer, first_of
 from zerostate.stack.store.records import StoredSpan
 from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.shared_ids import separate_shared_ids
 from zerostate.stack.store.span_metrics import MAX_DURATION_NS, Durations, MetricsQuery
+from zerostate.trace_analysis.call_peers import Peer
+from zerostate.trace_analysis.calls import queue_of
 
 
 class _End(NamedTuple):
@@ -75,7 +76,7 @@ def _end(row: StoredSpan) -> _End:
         span.status.code == StatusCode.ERROR,
         weight_of(span.trace_state),
         Peer.of(attributes) if span.kind == SpanKind.CLIENT else Peer(),
-        first_of(attributes, TOPIC_KEYS),
+        queue_of(attributes),
     )
 
 

@@ -21,7 +21,7 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.records import StoredSpan
 from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.store.service_identity import NAMESPACE_KEY
-from zerostate.trace_analysis.calls import first_text
+from zerostate.trace_analysis.conventions import PEER_KEYS, STATUS_KEYS, URL, first_text
 from zerostate.trace_analysis.error_fingerprint import FRAME_LINE, normalise_message
 
 LEVELS: Final = ("by_operation", "by_frames", "by_message")
@@ -40,13 +40,7 @@ SCHEMA: Final = pa.schema(
 HASH_RANGE: Final = 2**40
 """Small enough that the sum over millions of spans does not overflow."""
 
-STATUS_KEYS: Final = (
-    "http.response.status_code",
-    "http.status_code",
-    "rpc.grpc.status_code",
-)
-CALLEE_KEYS: Final = ("service.peer.name", "peer.service", "server.address")
-URL_KEYS: Final = ("url.full", "http.url")
+CALLEE_KEYS: Final = (*PEER_KEYS["service"], *PEER_KEYS["host"])
 URL_ORIGIN: Final = "^[a-z]+://[^/?#]*"
 VERSION_KEY: Final = "service.version"
 
@@ -86,7 +80,7 @@ def _hashes(row: StoredSpan) -> list[int]:
     events = [event.attributes for event in span.events if event.name == "exception"]
     exception = dict(events[-1] if events else ())
     call = attributes if span.kind == SpanKind.CLIENT else {}
-    url = first_text(call, *URL_KEYS).partition("?")[0]
+    url = first_text(call, *URL).partition("?")[0]
     by_operation = (
         row.origin.service_name,
         first_text(resource, NAMESPACE_KEY),

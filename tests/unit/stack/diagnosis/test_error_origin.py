@@ -59,7 +59,23 @@ def test_exception_in_log_record_locates_origin():
         ),
         (
             {"url.full": "http://pay:80/a", "http.response.status_code": 500},
-            "Error origin in web: GET /a \N{EN DASH} HTTP 500",
+            "payments returned HTTP 500 to web: GET /a \N{EN DASH} HTTP 500",
+        ),
+        (
+            {"url.full": "http://pay:80/a", "http.response.status_code": 404},
+            "Error origin in web: GET /a \N{EN DASH} HTTP 404",
+        ),
+        (
+            {"url.full": "http://pay:80/a", "http.response.status_code": 502},
+            "No response from payments to web: GET /a \N{EN DASH} HTTP 502",
+        ),
+        (
+            {
+                "rpc.status_code": "UNAVAILABLE",
+                "net.peer.name": "db",
+                "net.peer.port": 1,
+            },
+            "No response from db:1 to web: GET",
         ),
     ],
 )

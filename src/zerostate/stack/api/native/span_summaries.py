@@ -5,14 +5,11 @@ from typing import Final
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import Trace
 from zerostate.stack.store.shared_ids import separate_shared_ids
+from zerostate.trace_analysis.conventions import AI_MESSAGES
 from zerostate.trace_analysis.span_summary import summary_of, template_of, token_usage
 
 MAX_SUMMARISED_SPANS: Final = 5_000
 """Summaries require decoding every span, which would delay the view of a larger trace."""
-
-_MESSAGE_KEYS: Final = frozenset(
-    ("gen_ai.input.messages", "gen_ai.output.messages", "gen_ai.prompt.0.role")
-)
 
 
 def summary_fields(trace: Trace) -> dict[str, object]:
@@ -31,7 +28,7 @@ def summary_fields(trace: Trace) -> dict[str, object]:
             index = template_ids.setdefault(template, len(template_ids))
             templates[span.span_id.hex()] = index
         keys = [key for event in span.events for key, _ in event.attributes]
-        has_messages |= not _MESSAGE_KEYS.isdisjoint([*attributes, *keys])
+        has_messages |= not {*attributes, *keys}.isdisjoint(AI_MESSAGES)
     usage = token_usage(
         (span.span_id, span.parent_span_id, attributes)
         for span, attributes in zip(spans, all_attributes, strict=True)

@@ -18,12 +18,6 @@ from zerostate.stack.store.call_metrics import (
     EdgePart,
     Side,
 )
-from zerostate.stack.store.call_peers import (
-    AUTHORITY_PATTERN,
-    PEER_KEYS,
-    TOPIC_KEYS,
-    Peer,
-)
 from zerostate.stack.store.clickhouse.intervals import Intervals, within
 from zerostate.stack.store.clickhouse.metrics import (
     DURATION,
@@ -39,6 +33,8 @@ from zerostate.stack.store.clickhouse.metrics import (
 )
 from zerostate.stack.store.clickhouse.stringify import KINDS
 from zerostate.stack.store.service_identity import Service
+from zerostate.trace_analysis.call_peers import AUTHORITY_PATTERN, Peer
+from zerostate.trace_analysis.conventions import PEER_KEYS, QUEUE
 
 SERIES_TYPE: Final = (
     f"Tuple(Tuple(String, String, UInt8, UInt8, UInt8, String), Tuple({SUMS_TYPE}))"
@@ -68,7 +64,7 @@ SELECT cityHash64(TraceId, SpanId) AS id,
     if(ServiceName = '', '{UNKNOWN_SERVICE}', ServiceName) AS name,
     {NAMESPACE} AS namespace, {ENVIRONMENT} AS environment, {MINUTE} AS minute,
     {DURATION} AS length, {FAILED} AS failed, {WEIGHT} AS weight,
-    {_first_of(TOPIC_KEYS)} AS topic,
+    {_first_of(QUEUE)} AS topic,
     {", ".join(f"{value} AS peer_{name}" for name, value in _PEER.items())}
 """
 

@@ -12,8 +12,6 @@ from zerostate.stack.store.failure_shapes import (
     CALLEE_KEYS,
     HASH_RANGE,
     LEVELS,
-    STATUS_KEYS,
-    URL_KEYS,
     URL_ORIGIN,
     VERSION_KEY,
 )
@@ -22,6 +20,7 @@ from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.service_identity import NAMESPACE_KEY
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
+from zerostate.trace_analysis.conventions import STATUS_KEYS, URL
 from zerostate.trace_analysis.error_fingerprint import (
     FRAME_LINE,
     MAX_LINE_CHARS,
@@ -42,7 +41,7 @@ _STORED: Final = (
     *("status_message", "resource", "trace_state", "events", "attributes"),
     *(
         f"{key}:{suffix}"
-        for key in (*CALLEE_KEYS, *URL_KEYS, *STATUS_KEYS, "error.type")
+        for key in (*CALLEE_KEYS, *URL, *STATUS_KEYS, "error.type")
         for suffix in "si"
     ),
 )
@@ -145,7 +144,7 @@ def _own_fields(first: Callable[..., str]) -> str:
     """Return the fields of a span; `first` yields the first of some attributes as text."""
     callee, url = (
         f"CASE WHEN kind = {int(SpanKind.CLIENT)} THEN {first(*keys)} ELSE '' END"
-        for keys in (CALLEE_KEYS, URL_KEYS)
+        for keys in (CALLEE_KEYS, URL)
     )
     return f"""
         service, operation, kind, parent_id IS NULL AS is_root, {callee} AS callee,

@@ -7,16 +7,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.store.call_peers import (
-    AUTHORITY_PATTERN,
-    PEER_KEYS,
-    TOPIC_KEYS,
-    Peer,
-)
 from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
 from zerostate.stack.store.segments.format.json_text import value_from_text
 from zerostate.stack.store.segments.rollups.rollup import Numbers
 from zerostate.stack.store.segments.rollups.span_columns import encoded, unique_inverse
+from zerostate.trace_analysis.call_peers import AUTHORITY_PATTERN, Peer
+from zerostate.trace_analysis.conventions import PEER_KEYS, QUEUE
 
 _MAX_CODE: Final = 2**62
 
@@ -62,7 +58,7 @@ def peers_of(table: pa.Table, rows: Numbers) -> tuple[Numbers, list[Peer]]:
 def topics_of(table: pa.Table, rows: Numbers) -> tuple[Numbers, list[str]]:
     """Return each row's topic index and the distinct topics. Index 0 is the empty topic."""
     attributes = _Attributes(table, rows)
-    return attributes.first_of(TOPIC_KEYS), list(attributes.texts)
+    return attributes.first_of(QUEUE), list(attributes.texts)
 
 
 class _Attributes:

@@ -4,21 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from zerostate.stack.otlp import AnyValue
-
-PEER_KEYS: Final = {
-    "service": ("service.peer.name", "peer.service"),
-    "system": ("db.system.name", "db.system"),
-    "database": ("db.namespace", "db.name", "db.redis.database_index"),
-    "host": ("server.address", "net.peer.name"),
-    "port": ("server.port", "net.peer.port", "network.peer.port", "net.sock.peer.port"),
-    "authority": ("url.full", "http.url"),
-    "ip": ("network.peer.address", "net.sock.peer.addr", "net.peer.ip"),
-}
-"""The attributes of each field of `Peer`, in order of precedence."""
-
-TOPIC_KEYS: Final = ("messaging.destination.name", "messaging.destination")
-"""Messaging span attributes that name the topic or queue, in order of precedence."""
+from zerostate.trace_analysis.conventions import PEER_KEYS, first_of
 
 AUTHORITY_PATTERN: Final = "^[a-zA-Z]+://(?:[^/?#]*@)?(?P<value>[^/?#]*)"
 """Captures the host and port of a URL, without credentials. Valid in Python and RE2."""
@@ -39,7 +25,7 @@ class Peer(NamedTuple):
     ip: str = ""
 
     @classmethod
-    def of(cls, attributes: Mapping[str, AnyValue]) -> "Peer":
+    def of(cls, attributes: Mapping[str, object]) -> "Peer":
         fields = {name: first_of(attributes, keys) for name, keys in PEER_KEYS.items()}
         url = _AUTHORITY.match(fields["authority"])
         return cls(**fields | {"authority": url["value"] if url else ""})
@@ -71,9 +57,3 @@ class Peer(NamedTuple):
             host = f"[{host}]"
         address = f"{host}:{self.port}" if host and self.port else host
         return _DEFAULT_PORT.sub("", address.lower())
-
-
-def first_of(attributes: Mapping[str, AnyValue], keys: tuple[str, ...]) -> str:
-    """Return the first non-empty string or integer among `keys`, as text."""
-    values = (attributes.get(key) for key in keys)
-    return next((str(v) for v in values if v != "" and type(v) in (str, int)), "")

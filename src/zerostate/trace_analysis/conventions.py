@@ -1,0 +1,186 @@
+"""The attributes and names from which the facts about a span are read.
+
+Each tuple of keys lists the spellings of one fact in order of precedence: the current
+semantic conventions, the ones that they replaced, and those of common instrumentations.
+Diagnoses read attributes only through this table, and the stores derive their SQL from it.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+PEER_KEYS: Final = {
+    "service": ("service.peer.name", "peer.service"),
+    "system": ("db.system.name", "db.system"),
+    "database": ("db.namespace", "db.name", "db.redis.database_index"),
+    "host": ("server.address", "net.peer.name"),
+    "port": ("server.port", "net.peer.port", "network.peer.port", "net.sock.peer.port"),
+    "authority": ("url.full", "http.url"),
+    "ip": ("network.peer.address", "net.sock.peer.addr", "net.peer.ip"),
+}
+"""The fields of a `Peer`. Rollups store the resulting names, so a new key renames a node."""
+
+# Databases. Datadog and OpenCensus write ``sql.query``.
+DB_SYSTEM: Final = PEER_KEYS["system"]
+STATEMENT: Final = ("db.query.text", "db.statement", "sql.query")
+DB_SUMMARY: Final = ("db.query.summary",)
+DB_OPERATION: Final = ("db.operation.name", "db.operation")
+COLLECTION: Final = (
+    "db.collection.name",
+    "db.sql.table",
+    "db.mongodb.collection",
+    "db.cassandra.table",
+    "aws.dynamodb.table_names",
+)
+PARAMETER_PREFIXES: Final = ("db.query.parameter.", "db.statement.parameters")
+
+KEY_VALUE_SYSTEMS: Final = frozenset(("redis", "valkey", "memcached"))
+DOCUMENT_SYSTEMS: Final = frozenset(
+    ("mongodb", "mongoose", "elasticsearch", "opensearch")
+)
+
+LOOKUP_COMMANDS: Final = (
+    "GET|GETS|HGET|HGETALL|HMGET|HEXISTS|EXISTS|SMEMBERS|SISMEMBER|SCARD|ZSCORE|ZCARD"
+    r"|LLEN|TTL|JSON\.GET|FIND|FINDONE|FINDBYID|COUNT|COUNTDOCUMENTS|GETITEM"
+)
+"""The commands of Redis, Memcached, MongoDB and DynamoDB that read one key or filter."""
+
+BLOCKING_COMMANDS: Final = (
+    "B[LR]POP|BRPOPLPUSH|BLMOVE|B[LZ]MPOP|BZPOP(?:MIN|MAX)|XREAD(?:GROUP)?"
+    "|[PS]?SUBSCRIBE|LISTEN|WAIT(?:FOR|AOF)?|GETMORE|RECEIVE(?:MESSAGE)?|POLL"
+    "|STREAMINGPULL|WATCH"
+)
+"""The commands and RPC methods that wait for data by design."""
+
+CONNECTION_NAMES: Final = (
+    r"(?i)^(?:connect(?: \S+)?"  # SQLAlchemy, ioredis, otelpgx, Npgsql
+    r"|(?:pg|pg-pool|sql\.connector)\.connect"  # node-postgres, otelsql
+    r"|redis-connect|redis\.dial"  # node-redis, go-redis
+    r"|(?:generic-)?pool\.acquire"  # generic-pool, otelpgx
+    r"|[\w.$]*\.getConnection"  # JDBC data sources, node-oracledb
+    r"|prisma:engine:connection"
+    r"|PDO::(?:__construct|connect)"
+    r"|HTTP wait_for_connection \S+)$"  # .NET
+)
+"""The names of spans that open a connection or wait for a pool. Valid in Python and RE2."""
+
+# HTTP and RPC.
+HTTP_METHOD: Final = ("http.request.method", "http.method")
+URL: Final = PEER_KEYS["authority"]
+URL_PATH: Final = ("http.target", "url.path")
+URL_QUERY: Final = ("url.query",)
+ROUTE: Final = ("http.route", "url.template")
+HTTP_STATUS: Final = ("http.response.status_code", "http.status_code")
+PROXY_FLAGS: Final = ("response_flags",)
+RPC_METHOD: Final = ("rpc.method",)
+RPC_STATUS: Final = (
+    "rpc.status_code",
+    "rpc.response.status_code",
+    "rpc.grpc.status_code",
+    "rpc.connect_rpc.error_code",
+)
+
+GATEWAY_STATUSES: Final = ("502", "504")
+"""A reverse proxy records these on its client span when the backend does not respond."""
+
+UNANSWERED_PROXY_FLAGS: Final = frozenset(("UF", "UH", "UC", "UT"))
+"""Envoy's flags for an upstream that is unreachable, unhealthy, disconnected or late."""
+
+GRPC_STATUSES: Final = (
+    "OK",
+    "CANCELLED",
+    "UNKNOWN",
+    "INVALID_ARGUMENT",
+    "DEADLINE_EXCEEDED",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "PERMISSION_DENIED",
+    "RESOURCE_EXHAUSTED",
+    "FAILED_PRECONDITION",
+    "ABORTED",
+    "OUT_OF_RANGE",
+    "UNIMPLEMENTED",
+    "INTERNAL",
+    "UNAVAILABLE",
+    "DATA_LOSS",
+    "UNAUTHENTICATED",
+)
+"""The names of the status codes, by number."""
+
+# Messaging.
+QUEUE: Final = ("messaging.destination.name", "messaging.destination")
+MESSAGING_OPERATION: Final = ("messaging.operation.type", "messaging.operation")
+
+# Generative AI, including OpenInference, the Vercel AI SDK and Pydantic AI.
+MODEL: Final = (
+    "gen_ai.request.model",
+    "gen_ai.response.model",
+    "llm.model_name",
+    "ai.model.id",
+)
+AI_OPERATION: Final = ("gen_ai.operation.name",)
+AGENT_OPERATIONS: Final = frozenset(("invoke_agent", "create_agent", "invoke_workflow"))
+TOOL: Final = ("gen_ai.tool.name", "tool.name", "ai.toolCall.name")
+TOOL_ARGUMENTS: Final = (
+    "gen_ai.tool.call.arguments",
+    "ai.toolCall.args",
+    "tool_arguments",
+    "input.value",
+)
+TOOL_RESULT: Final = (
+    "gen_ai.tool.call.result",
+    "ai.toolCall.result",
+    "tool_response",
+    "output.value",
+)
+INPUT_TOKENS: Final = (
+    "gen_ai.usage.input_tokens",
+    "gen_ai.usage.prompt_tokens",
+    "llm.token_count.prompt",
+)
+OUTPUT_TOKENS: Final = (
+    "gen_ai.usage.output_tokens",
+    "gen_ai.usage.completion_tokens",
+    "llm.token_count.completion",
+)
+AI_MESSAGES: Final = (
+    "gen_ai.input.messages",
+    "gen_ai.output.messages",
+    "gen_ai.prompt.0.role",
+)
+
+LOG_MESSAGE: Final = ("logfire.msg",)
+
+CALL_KEYS: Final = (
+    *DB_SYSTEM,
+    *STATEMENT,
+    *DB_SUMMARY,
+    *DB_OPERATION,
+    *COLLECTION,
+    *HTTP_METHOD,
+    *URL,
+    *ROUTE,
+    *RPC_METHOD,
+    *QUEUE,
+    *MESSAGING_OPERATION,
+    *MODEL,
+    *AI_OPERATION,
+    *TOOL,
+)
+"""The attributes that determine the kind and the template of a call, and whether it blocks."""
+
+STATUS_KEYS: Final = (*HTTP_STATUS, *RPC_STATUS, *PROXY_FLAGS)
+"""The attributes that determine the status of a call."""
+
+
+def first_text(attributes: Mapping[str, object], *keys: str) -> str:
+    """Return the first non-empty value among `keys` as a string, or an empty string."""
+    for key in keys:
+        if value := attributes.get(key):
+            return str(value)
+    return ""
+
+
+def first_of(attributes: Mapping[str, object], keys: tuple[str, ...]) -> str:
+    """Return the first non-empty string or integer among `keys`, including 0, as text."""
+    values = (attributes.get(key) for key in keys)
+    return next((str(v) for v in values if v != "" and type(v) in (str, int)), "")
