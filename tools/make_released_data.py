@@ -2,13 +2,14 @@
 
     python tools/make_released_data.py COMMIT
 
-Runs the code of COMMIT through tools/released_stack.py and tools/released_peers.py, with
-the dependencies of the current environment. Writes to tests/data/released/COMMIT:
+Runs the code of COMMIT through the scenarios in tools/released_*.py, with the
+dependencies of the current environment. Writes to tests/data/released/COMMIT:
 
     public-surface.txt    names, signatures, commands, routes (tools/public_surface.py)
     facts.json            creation time, and what tests must find in the data
     responses.json.gz     the release's API responses for the stored data
     alice, bob, tower     data directories of two peers and a watchtower
+    owner, member, job    data directories of a private group, and a job's files
     chain                 their chain and its genesis file
     stack, config         data directory and configuration of a tracing stack
     spool                 spans that the library could not export
@@ -28,11 +29,21 @@ from pathlib import Path
 from typing import Final
 
 from released_install import ROOT, Installation
-from released_peers import run_peers
 from released_stack import run_stack
 
 RELEASED: Final = ROOT / "tests" / "data" / "released"
-DIRECTORIES: Final = ("alice", "bob", "tower", "chain", "stack", "config", "spool")
+DIRECTORIES: Final = (
+    "alice",
+    "bob",
+    "tower",
+    "chain",
+    "owner",
+    "member",
+    "job",
+    "stack",
+    "config",
+    "spool",
+)
 
 MAX_BYTES: Final = 1 << 20
 """Size limit for the fixtures of one release."""
@@ -63,7 +74,7 @@ def _generate(release: Installation, target: Path) -> None:
     tool = ROOT / "tools" / "public_surface.py"
     surface = release.run(release.python, tool, release.source)
     routes = re.findall(r"(?m)^/.*", surface.partition("[wire protocols]")[0])
-    facts, responses = run_stack(release, run_peers, routes)
+    facts, responses = run_stack(release, routes)
 
     shutil.rmtree(target, ignore_errors=True)
     for name in DIRECTORIES:

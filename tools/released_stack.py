@@ -1,23 +1,32 @@
 """Scenario that makes a release write every kind of tracing stack data.
 
-The first run seals spans and log records into Parquet segments. The second leaves some in
-the write-ahead log, in an exporter queue and in the tail sampling spool, and fires an
-alert whose webhook is unreachable.
+The first run seals spans, log records and metrics into Parquet segments, and deletes a
+trace. The second leaves some in the write-ahead log, in an exporter queue and in the tail
+sampling spool, receives a running span, and fires an alert whose webhook is unreachable.
 """
 
 import re
 import socket
 import time
-from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any, Final
 
+from released_group import run_group
 from released_install import Installation, fetch, fetch_json, wait_until
+from released_peers import run_peers
+from released_records import (
+    DELETED_TRACE_ID,
+    METRICS,
+    RUNNING_TRACE_ID,
+    delete_trace,
+    report_running_span,
+    send_metrics,
+)
 
 _STACK_WITH_SMALL_SEGMENTS: Final = """
 import json
 from pathlib import Path
-from zerostate.stack.app import run
+from zerostate.stack.app.stack import run
 from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config import StackConfig
 
@@ -25,7 +34,9 @@ ports = {"otlp_http_port": 0, "otlp_grpc_port": 0, "ui_port": 0}
 bounds = StoreBounds(generation_spans=40)
 run(
     StackConfig(data_dir=Path("stack"), bounds=bounds, **ports),
-    on_ready=lambda urls: print(json.dumps({"otlp_http": urls.otlp_http}), flush=True),
+    on_ready=lambda urls: print(
+        json.dumps({"otlp_http": urls.otlp_http, "ui": urls.ui}), flush=True
+    ),
 )
 """
 
@@ -81,6 +92,7 @@ service:
       processors: [tail_sampling]
       exporters: [otlp_http/sampled]
     logs: {receivers: [otlp], exporters: [zerostate]}
+    metrics: {receivers: [otlp], exporters: [zerostate]}
 """
 
 _ALERTS: Final = """\
@@ -100,11 +112,12 @@ _PATH_PARAMETERS: Final = {"service": "shop", "name": "app.js", "tag": "name"}
 _UNROUTED: Final = {HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED}
 _US_PER_S: Final = 10**6
 
+_METRICS_S: Final = 300
+"""Duration of the recorded metrics, which end when the scenario starts."""
+
 
 def run_stack(
-    release: Installation,
-    run_peers: Callable[[Installation, str], dict[str, Any]],
-    routes: list[str],
+    release: Installation, routes: list[str]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """Run the scenario; return facts about the data and the release's API responses."""
     start_s = int(time.time()) // 60 * 60
@@ -112,6 +125,10 @@ def run_stack(
         for log_records in (45, 2):
             _run_service(release, "shop", stack["otlp_http"], log_records=log_records)
         facts = run_peers(release, stack["otlp_http"].removeprefix("http://"))
+        facts |= run_group(release, stack["otlp_http"])
+        send_metrics(stack["otlp_http"], start_s - _METRICS_S, range(1, 240, 15))
+        delete_trace(release, stack["otlp_http"], stack["ui"])
+    facts |= {"deleted_trace": DELETED_TRACE_ID, "running_trace": RUNNING_TRACE_ID}
     facts["tokens"] = _create_tokens(release)
 
     # A bound socket that never listens refuses connections and reserves the port.
@@ -127,6 +144,8 @@ def run_stack(
         ) as stack:
             url = stack["ui"]
             _run_service(release, "shop-late", stack["otlp_http"], log_records=3)
+            send_metrics(stack["otlp_http"], start_s - _METRICS_S, range(241, 300, 15))
+            report_running_span(stack["otlp_http"])
             wait_until(lambda: b'"firing"' in fetch(url + "/api/zs/alerts")[1])
             facts["traces"] = _span_names(url)
             facts["routes"] = _served_routes(stack, routes, facts["tasks"][0])
@@ -203,14 +222,16 @@ def _served_routes(
 
 
 def _responses(url: str, facts: dict[str, Any], start_s: int) -> dict[str, Any]:
-    """Return every trace, every log record and the span metrics, by request path."""
+    """Return every trace, every log record and the metrics, by request path."""
     end_s = start_s + 3600
     window_us = f"start={start_s * _US_PER_S}&end={end_s * _US_PER_S}"
+    chart = f"start={start_s - _METRICS_S}&end={start_s}&step=1m"
     paths = [
         *(f"/api/v3/traces/{trace_id}" for trace_id in facts["traces"]),
         f"/api/zs/logs?start={start_s}&end={end_s}&limit=1000",
         f"/api/zs/logs?start={start_s}&end={end_s}&words=declined&service=shop-late",
         f"/api/zs/operations?service=shop&{window_us}",
         f"/api/zs/service-graph?{window_us}",
+        *(f"/api/zs/metrics/chart?service=till&name={n}&{chart}" for n in METRICS),
     ]
     return {path: fetch_json(url + path) for path in paths}

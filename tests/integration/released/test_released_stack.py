@@ -3,6 +3,7 @@
 import itertools
 import json
 import re
+import time
 from datetime import datetime
 
 import httpx
@@ -56,8 +57,21 @@ def restrict(actual, recorded):
 
 
 def without_rate(fields):
-    """Drop the rate, which 14f290e9 divided by the whole range instead of the covered time."""
+    """Drop the rate, which depends on the time of the request; see `assert_rates`."""
     return {key: value for key, value in fields.items() if key != "callsPerSecond"}
+
+
+def assert_rates(body, asked_s, answered_s):
+    """Check that each rate is the count divided by the time that the data covered."""
+    start_s = max(body["start"], body["dataStart"]) / 10**6
+    # The reported end is rounded up to a minute.
+    shortest_s = min(asked_s, body["end"] / 10**6 - 60) - start_s
+    longest_s = min(answered_s, body["end"] / 10**6) - start_s
+    rows = body.get("operations") or body["services"] + body["calls"]
+    assert rows
+    for row in rows:
+        covered_s = row["calls"] / row["callsPerSecond"]
+        assert shortest_s * 0.999 <= covered_s <= longest_s * 1.001, row
 
 
 def assert_recorded_responses(released, stack, client):
@@ -65,8 +79,11 @@ def assert_recorded_responses(released, stack, client):
         (released.directory / "responses.json").read_text(), object_hook=without_rate
     )
     for path, recorded in responses.items():
+        asked_s = time.time()
         actual = client.get(stack.ready["ui"] + path).raise_for_status().json()
         assert restrict(actual, recorded) == recorded, path
+        if "dataStart" in actual:
+            assert_rates(actual, asked_s, time.time())
 
 
 def test_spans_logs_and_metrics_match_recorded_responses(upgraded, client):
@@ -93,7 +110,7 @@ def test_released_routes_are_served(upgraded, client):
 def test_new_and_released_data_survive_kill(released, client):
     trace_id = "ab" * 16
     # Outside the time range of the recorded responses, which therefore stay valid.
-    time_s = released.facts["created_unix_s"] - 7200
+    time_s = released.facts["created_unix_s"] + 7200
     ids = {"traceId": trace_id, "spanId": "cd" * 8}
     time_ns = f"{time_s}000000000"
     span = {"name": "new", "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns}
