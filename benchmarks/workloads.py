@@ -61,13 +61,13 @@ class Workload:
         rng, traces = random.Random(seed), count // TRACE_SPANS
         first_ns = time.time_ns() - (traces + 100) * TRACE_INTERVAL_NS
         for number in range(traces):
-            yield from self._trace(rng, first_ns + number * TRACE_INTERVAL_NS)
+            yield from self.trace(rng, first_ns + number * TRACE_INTERVAL_NS)
 
     def requests(self, count: int, seed: int = 0) -> Iterator[tuple[bytes, int]]:
         """Yield request bodies with their span counts. Each pod batches its own spans."""
         encode_span = _json_span if self.is_json else protobuf_span
         encode = _json_request if self.is_json else protobuf_request
-        resources = [self._resource(pod) for pod in range(self.pods)]
+        resources = [self.resource(pod) for pod in range(self.pods)]
         batches: dict[int, list] = {}
         for pod, span in self.spans(count, seed):
             batch = batches.setdefault(pod, [])
@@ -77,7 +77,7 @@ class Workload:
         for pod, batch in batches.items():
             yield encode(resources[pod], batch), len(batch)
 
-    def _resource(self, pod: int) -> dict[str, Value]:
+    def resource(self, pod: int) -> dict[str, Value]:
         service, rng = SERVICES[pod % len(SERVICES)], random.Random(pod)
         if not self.is_wide:
             return {"service.name": service}
@@ -105,7 +105,7 @@ class Workload:
             "telemetry.sdk.version": "1.52.0",
         }
 
-    def _trace(self, rng: random.Random, start_ns: int) -> Iterator[tuple[int, Span]]:
+    def trace(self, rng: random.Random, start_ns: int) -> Iterator[tuple[int, Span]]:
         bits, replicas = rng.getrandbits, self.pods // len(SERVICES)
         trace_id, fails = rng.randbytes(16), rng.random() < 0.02
         duration_ns = int(rng.lognormvariate(17.5, 0.7))

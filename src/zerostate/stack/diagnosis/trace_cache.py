@@ -1,16 +1,16 @@
 """A cache of the results of analysing single traces."""
 
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Final, Generic, NamedTuple, TypeVar, final
 
+from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.stack.diagnosis.trace_sample import MAX_READ_SPANS
 from zerostate.stack.store.analysis import Analysis, TraceSize
 from zerostate.stack.store.result_memory import attempt
 
-MAX_ENTRIES: Final = 2_000
-"""Enough for the samples of eight views; a result takes a few kilobytes."""
+MAX_CACHED_BYTES: Final = 8 * 10**6
+"""Enough for the samples of eight views, at a few kilobytes per result."""
 
 _Result = TypeVar("_Result")
 
@@ -29,10 +29,10 @@ class TraceCache(Generic[_Result]):
         self._analysis = analysis
         self._clock = clock
         self._generation = analysis.generation
-        self._entries: OrderedDict[bytes, _Entry[_Result]] = OrderedDict()
+        self._entries = LruCache[bytes, _Entry[_Result]](MAX_CACHED_BYTES)
 
     def trace_ids(self) -> list[bytes]:
-        return list(self._entries)
+        return [key for key, _ in self._entries.items()]
 
     async def results(
         self,
@@ -48,13 +48,13 @@ class TraceCache(Generic[_Result]):
         """
         if self._generation != self._analysis.generation:
             # Not cleared in place, because earlier requests may still add to it.
-            self._generation, self._entries = self._analysis.generation, OrderedDict()
+            self._generation = self._analysis.generation
+            self._entries = LruCache(MAX_CACHED_BYTES)
         entries, now_ns = self._entries, self._clock.wall_ns()
         results, missing = {}, {}
         for key, size in sizes.items():
             entry = entries.get(key)
             if entry and entry.size == size and now_ns < entry.expires_ns:
-                entries.move_to_end(key)
                 results[key] = entry.result
             else:
                 missing[key] = size
@@ -63,10 +63,7 @@ class TraceCache(Generic[_Result]):
                 analysed = await analyse(batch)
             for key, (result, expires_ns) in analysed.items():
                 results[key] = result
-                entries[key] = _Entry(batch[key], result, expires_ns)
-                entries.move_to_end(key)
-            while len(entries) > MAX_ENTRIES:
-                entries.popitem(last=False)
+                entries.put(key, _Entry(batch[key], result, expires_ns))
         return {key: results[key] for key in sizes if key in results}
 
 

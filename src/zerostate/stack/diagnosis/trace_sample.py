@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Generic, NamedTuple, Self, TypeVar, cast, final
 
+from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import (
@@ -38,7 +39,9 @@ CACHE_NS: Final = MINUTE_NS
 _REUSE_FACTOR: Final = 10
 """A result is reused for this multiple of the time that it took, which limits the load."""
 
-_CACHE_ENTRIES: Final = 32
+_CACHE_BYTES: Final = 4 * 10**6
+"""Enough for a dozen results of the maximum length."""
+
 _MAX_DRIFT_RATIO: Final = 0.01
 """A cached result expires early when the span or error count changes by this much."""
 
@@ -152,9 +155,30 @@ def _weight(rows: Iterable[OperationMetrics]) -> float:
     return sum(row.durations.weight for row in rows)
 
 
+class _Extent(NamedTuple):
+    """What the cache compares of a `Window`, whose rollups take megabytes."""
+
+    start_ns: int
+    end_ns: int
+    weight: float
+    error_weight: float
+    failing: frozenset[tuple[Service, str]]
+
+    @classmethod
+    def of(cls, window: Window) -> Self:
+        errors = [row for row in window.rows if row.status == StatusCode.ERROR]
+        return cls(
+            window.start_ns,
+            window.end_ns,
+            _weight(window.rows),
+            _weight(errors),
+            frozenset((row.identity, row.operation) for row in errors),
+        )
+
+
 class _Entry(NamedTuple, Generic[_Result]):
-    key: tuple[str, int]
-    window: Window
+    key: tuple[str, str, int]
+    extent: _Extent
     at_ns: int
     reuse_ns: int
     result: _Result
@@ -168,18 +192,21 @@ class AnalysisCache(Generic[_Result]):
     def __init__(self, analysis: Analysis, clock: Clock) -> None:
         self._analysis = analysis
         self._clock = clock
-        self._entries: list[_Entry[_Result]] = []
+        self._entries = LruCache[object, _Entry[_Result]](_CACHE_BYTES)
 
     async def get(
         self, window: Window, name: str, analyse: Callable[[], Awaitable[_Result]]
     ) -> _Result:
-        key, now_ns = (name, self._analysis.generation), self._clock.wall_ns()
-        for entry in self._entries:
+        key = name, window.environment, self._analysis.generation
+        extent, now_ns = _Extent.of(window), self._clock.wall_ns()
+        for _, entry in reversed(self._entries.items()):
             max_age_ns = CACHE_NS if window.is_preview else entry.reuse_ns
             if (
                 0 <= now_ns - entry.at_ns < max_age_ns
                 and entry.key == key
-                and _is_similar(entry.window, window, now_ns - entry.at_ns)
+                and _is_same_range(entry.extent, extent, now_ns - entry.at_ns)
+                # A stale result is a better preview than a fresh sample.
+                and (window.is_preview or _has_similar_spans(entry.extent, extent))
             ):
                 repeat_omissions(entry.omissions)
                 return entry.result
@@ -187,39 +214,28 @@ class AnalysisCache(Generic[_Result]):
         with collect_omissions() as omissions:
             result = await analyse()
         repeat_omissions(omissions)
-        if not window.is_preview and _weight(window.rows) >= LARGE_SPANS:
+        if not window.is_preview and extent.weight >= LARGE_SPANS:
             cost_ns = self._clock.monotonic_ns() - started_ns
             reuse_ns = min(CACHE_NS, cost_ns * _REUSE_FACTOR)
-            entry = _Entry(key, window, now_ns, reuse_ns, result, omissions)
-            self._entries = [entry, *self._entries][:_CACHE_ENTRIES]
+            entry = _Entry(key, extent, now_ns, reuse_ns, result, omissions)
+            self._entries.put(object(), entry)
         return result
 
 
-def _is_similar(cached: Window, window: Window, age_ns: int) -> bool:
-    def counts(of: Window) -> tuple[float, float]:
-        return _weight(of.rows), _weight(
-            row for row in of.rows if row.status == StatusCode.ERROR
-        )
-
-    def failing(of: Window) -> set[tuple[Service, str]]:
-        return {
-            (row.identity, row.operation)
-            for row in of.rows
-            if row.status == StatusCode.ERROR
-        }
-
+def _is_same_range(cached: _Extent, current: _Extent, age_ns: int) -> bool:
     # Each end is fixed or follows the clock. Rollups cannot tell ranges of a minute apart.
-    slack_ns = min(CACHE_NS, (window.end_ns - window.start_ns) * _MAX_DRIFT_RATIO)
-    shifts_ns = window.start_ns - cached.start_ns, window.end_ns - cached.end_ns
-    if cached.environment != window.environment or any(
-        min(abs(shift_ns), abs(shift_ns - age_ns)) > slack_ns for shift_ns in shifts_ns
-    ):
-        return False
-    # A stale result is a better preview than a fresh sample.
-    return window.is_preview or (
-        failing(cached) >= failing(window)
-        and all(
-            abs(old - new) <= old * _MAX_DRIFT_RATIO
-            for old, new in zip(counts(cached), counts(window), strict=True)
-        )
+    slack_ns = min(CACHE_NS, (current.end_ns - current.start_ns) * _MAX_DRIFT_RATIO)
+    shifts_ns = current.start_ns - cached.start_ns, current.end_ns - cached.end_ns
+    return all(
+        min(abs(shift_ns), abs(shift_ns - age_ns)) <= slack_ns for shift_ns in shifts_ns
+    )
+
+
+def _has_similar_spans(cached: _Extent, current: _Extent) -> bool:
+    weights = (
+        (cached.weight, current.weight),
+        (cached.error_weight, current.error_weight),
+    )
+    return cached.failing >= current.failing and all(
+        abs(old - new) <= old * _MAX_DRIFT_RATIO for old, new in weights
     )

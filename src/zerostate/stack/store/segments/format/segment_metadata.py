@@ -4,9 +4,10 @@ import json
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass, fields
-from functools import lru_cache
+from sys import getsizeof
 from typing import Final, Generic, TypeVar
 
+from zerostate._base.caches import memoise
 from zerostate.stack.store.records import Operation
 from zerostate.stack.store.segments.format.columns import attribute_key
 from zerostate.stack.store.segments.format.json_text import (
@@ -25,7 +26,7 @@ _MAX_OPERATIONS: Final = 1_000
 _MIN_FREQUENT_SPANS: Final = 10
 """Minimum span count for an operation to be retained in a truncated listing."""
 
-_INTERN_CACHE_SIZE: Final = 65_536
+_CACHE_BYTES: Final = 16 * 10**6
 
 _Value = TypeVar("_Value", bound=Hashable)
 _ServiceOperation = tuple[str, Operation]
@@ -130,12 +131,12 @@ class SegmentLabels:
         )
 
 
-@lru_cache(_INTERN_CACHE_SIZE)
+@memoise(_CACHE_BYTES)
 def names_in_resource(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in resource_from_text(text)[0].attributes)
 
 
-@lru_cache(_INTERN_CACHE_SIZE)
+@memoise(_CACHE_BYTES)
 def names_in_scope(text: str) -> frozenset[str]:
     return frozenset(name for name, _ in scope_from_text(text)[0].attributes)
 
@@ -198,6 +199,7 @@ def _listing(values: Iterable[_Value], *, is_complete: bool = True) -> Listing[_
     return Listing(_intern(frozenset(map(_intern, values))), is_complete)
 
 
-@lru_cache(_INTERN_CACHE_SIZE)
+# The members of an interned collection are interned, and so measured, separately.
+@memoise(_CACHE_BYTES, getsizeof)
 def _intern(value: _Value) -> _Value:
     return value

@@ -1,12 +1,12 @@
 """Conversion of segment rows to spans."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
 from itertools import chain
 from operator import itemgetter
 from sys import getsizeof
 from typing import Any, Final
 
+from zerostate._base.caches import memoise
 from zerostate.stack.otlp import (
     Attributes,
     Event,
@@ -30,7 +30,9 @@ from zerostate.stack.store.segments.format.json_text import (
 )
 
 _TIME_RANGE_NS: Final = 2**64
-_ORIGIN_CACHE_SIZE: Final = 4_096
+_ORIGIN_CACHE_BYTES: Final = 16 * 10**6
+"""About 2,500 resources with 20 attributes."""
+
 _UNSET: Final = Status()
 _KEY: Final = itemgetter(0)
 
@@ -139,7 +141,7 @@ def attributes_of(
     ]
 
 
-@lru_cache(maxsize=64)
+@memoise(max_bytes=10**6)
 def _attribute_columns(names: frozenset[str]) -> list[tuple[str, str]]:
     return sorted((attribute_key(name), name) for name in names)
 
@@ -163,7 +165,7 @@ def _status(message: str | None, code: int) -> Status:
     return Status(message or "", code) if message or code else _UNSET
 
 
-@lru_cache(maxsize=_ORIGIN_CACHE_SIZE)
+@memoise(_ORIGIN_CACHE_BYTES)
 def origin_of(resource_text: str, scope_text: str) -> SpanOrigin:
     resource, resource_schema_url = resource_from_text(resource_text)
     scope, scope_schema_url = scope_from_text(scope_text)

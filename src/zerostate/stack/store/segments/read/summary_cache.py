@@ -1,10 +1,10 @@
 """A cache of the summaries of large traces, which are expensive to recompute."""
 
 from collections.abc import Callable, Iterable, Sequence
-from threading import Lock
 from typing import Final, TypeAlias, final
 from weakref import ref
 
+from zerostate._base.caches import LruCache
 from zerostate.stack.store.queries.backend import Summarise
 from zerostate.stack.store.records import Trace
 from zerostate.stack.store.segments.format.segment import Segment
@@ -12,7 +12,8 @@ from zerostate.stack.store.segments.format.segment import Segment
 LARGE_SPANS: Final = 2_000
 """Minimum span count for caching; such a summary takes milliseconds to compute."""
 
-_MAX_ENTRIES: Final = 1_000
+_MAX_BYTES: Final = 4 * 10**6
+"""About a thousand summaries."""
 
 _Version: TypeAlias = tuple[ref[Segment], ...]
 """The immutable segments that a summary was computed from."""
@@ -23,8 +24,7 @@ class SummaryCache:
     """A summary cache, invalidated when a trace's set of segments changes. Thread-safe."""
 
     def __init__(self) -> None:
-        self._entries: dict[bytes, tuple[_Version, Trace]] = {}
-        self._lock = Lock()
+        self._entries = LruCache[bytes, tuple[_Version, Trace]](_MAX_BYTES)
 
     def summaries(
         self,
@@ -43,13 +43,7 @@ class SummaryCache:
             if (entry := self._entries.get(trace_id)) and entry[0] == version(trace_id)
         }
         new = summarise([trace_id for trace_id in trace_ids if trace_id not in hits])
-        large = {
-            trace_id: (version(trace_id), trace)
-            for trace_id, trace in new.items()
-            if trace.summary and trace.summary.span_count >= LARGE_SPANS
-        }
-        with self._lock:
-            self._entries |= large
-            while len(self._entries) > _MAX_ENTRIES:
-                del self._entries[next(iter(self._entries))]
+        for trace_id, trace in new.items():
+            if trace.summary and trace.summary.span_count >= LARGE_SPANS:
+                self._entries.put(trace_id, (version(trace_id), trace))
         return hits | new

@@ -2,11 +2,11 @@
 
 import re
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
 from typing import Final, final
 
 from sqlglot import exp
 
+from zerostate._base.caches import memoise
 from zerostate.stack.store.queries.expressions import not_null
 from zerostate.stack.store.segments.format.bloom_filter import value_hash
 from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
@@ -24,8 +24,10 @@ _INTEGER_LIMIT: Final = 2**63
 
 _BASE64: Final = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2,3}={1,2})?")
 
-_resource = lru_cache(4096)(resource_from_text)
-parse_scope = lru_cache(4096)(scope_from_text)
+_CACHE_BYTES: Final = 16 * 10**6
+
+_resource = memoise(_CACHE_BYTES)(resource_from_text)
+parse_scope = memoise(_CACHE_BYTES)(scope_from_text)
 
 
 @final

@@ -1,17 +1,17 @@
 """The sampling weight and the service of each span in a table."""
 
-from functools import lru_cache
 from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from zerostate._base.caches import memoise
 from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.store.segments.format.json_text import resource_from_text
 from zerostate.stack.store.service_identity import Service
 
-_CACHED_RESOURCES: Final = 4_096
+_CACHE_BYTES: Final = 8 * 10**6
 """Size of the resource cache. Successive segments mostly share their resources."""
 
 
@@ -54,6 +54,6 @@ def services_of(table: pa.Table) -> tuple[npt.NDArray[Any], list[Service]]:
     return np.array(numbers, np.int64)[indices], list(services)
 
 
-@lru_cache(_CACHED_RESOURCES)
+@memoise(_CACHE_BYTES)
 def _service(resource_text: str) -> Service:
     return Service.of(resource_from_text(resource_text)[0])
