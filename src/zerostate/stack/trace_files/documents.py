@@ -13,6 +13,7 @@ from zerostate.stack.otlp.metric_json import metrics_from_document
 from zerostate.stack.trace_files.grafana import upgrade_resource_spans
 from zerostate.stack.trace_files.jaeger import decode_jaeger
 from zerostate.stack.trace_files.zipkin import decode_zipkin
+from zerostate.stack.trace_files.zipkin_parts import merge_parts
 
 OTLP_JSON: Final = "OTLP JSON"
 OTLP_PROTOBUF: Final = "OTLP protobuf"
@@ -54,12 +55,12 @@ def read_document(document: object) -> Iterator[Portion]:
     if not isinstance(document, list):
         yield from _read_object(document)
     elif _is_zipkin(document[:1]):
-        yield from map(_zipkin, _chunks(document))
+        yield from map(_zipkin, _chunks(merge_parts(document)))
     else:
         for element in document:
             # Zipkin's search API returns a list of traces.
             if isinstance(element, list) and (not element or _is_zipkin(element[:1])):
-                yield _zipkin(element)
+                yield _zipkin(merge_parts(element))
             else:
                 yield from _read_object(element)
 

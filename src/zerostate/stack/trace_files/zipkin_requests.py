@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import DecodedRequest
 from zerostate.stack.trace_files.zipkin import decode_zipkin
+from zerostate.stack.trace_files.zipkin_parts import merge_parts
 
 _SCHEMA: Final = {
     "Endpoint": ("bytes service_name", "bytes ipv4", "bytes ipv6", "int32 port"),
@@ -42,7 +43,7 @@ def decode_zipkin_json(body: bytes, *, parses_tags: bool = False) -> DecodedRequ
         raise OtlpDecodeError(f"invalid JSON: {error}") from error
     if not isinstance(spans, list):
         raise OtlpDecodeError("request: expected a JSON list of Zipkin v2 spans")
-    return decode_zipkin(spans, parses_tags=parses_tags)
+    return decode_zipkin(merge_parts(spans), parses_tags=parses_tags)
 
 
 def decode_zipkin_protobuf(body: bytes, *, parses_tags: bool = False) -> DecodedRequest:
@@ -53,7 +54,8 @@ def decode_zipkin_protobuf(body: bytes, *, parses_tags: bool = False) -> Decoded
         raise OtlpDecodeError(
             "request: expected a Zipkin ListOfSpans message"
         ) from error
-    return decode_zipkin(map(_span, message.spans), parses_tags=parses_tags)
+    spans = merge_parts(map(_span, message.spans))
+    return decode_zipkin(spans, parses_tags=parses_tags)
 
 
 @cache

@@ -157,3 +157,26 @@ def test_zipkin_span_requires_timestamp_and_ids():
     assert _skipped([_ZIPKIN | {"timestamp": None}]) == [(1, "timestamp: missing")]
     assert _skipped(_ZIPKIN | {"id": "0"})[0][0] == 1
     assert len(_spans(_ZIPKIN)) == 1
+
+
+def test_zipkin_parts_of_a_span_are_merged_across_chunks():
+    ids = {"traceId": _ZIPKIN["traceId"], "id": _ZIPKIN["id"]}
+    others = [_ZIPKIN | {"id": f"{number:x}"} for number in range(100, 5100)]
+    flushed = _ZIPKIN | {"duration": None, "tags": {"http.path": "/"}}
+    late = ids | {
+        "tags": {"late": "1"},
+        "annotations": [{"timestamp": 7, "value": "b"}],
+    }
+
+    spans = [span for _, _, span in _spans([flushed, *others, _ZIPKIN, late])]
+
+    assert len(spans) == len(others) + 1
+    assert (spans[0].duration_ns, spans[0].status.message) == (2_000, "no money")
+    assert ("late", "1") in spans[0].attributes
+    assert [event.name for event in spans[0].events] == ["sent", "b"]
+
+
+def test_zipkin_server_that_shares_its_clients_id_is_not_merged():
+    server = _ZIPKIN | {"kind": "SERVER", "duration": None}
+
+    assert len(_spans([_ZIPKIN, server, server | {"shared": True}])) == 3
