@@ -151,6 +151,19 @@ def test_words_match_event_name_of_record_without_body(with_store):
     assert list(map(bool, with_store(scenario))) == [False, False]
 
 
+def test_words_match_backslashes_and_quotes_in_structured_body(with_store):
+    record = text_record("", 1)
+    record.body.kvlist_value.values.add(key="a").value.string_value = 'C:\\spool "b"'
+    request = log_request(record, text_record("C:\\\\spool", 2))
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(request)
+        words = ("C:\\spool", '"b"')
+        return [len(await find_bodies(store.logs, words=(word,))) for word in words]
+
+    assert with_store(scenario) == [1, 1]
+
+
 def test_words_match_structured_body_as_displayed(tmp_path):
     record = text_record("", 1)
     fields = record.body.kvlist_value.values

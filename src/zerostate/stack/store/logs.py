@@ -1,6 +1,7 @@
 """Query types and interfaces for log storage."""
 
 from dataclasses import dataclass
+from json.encoder import encode_basestring
 from typing import Protocol, TypeAlias
 
 from zerostate.stack.otlp.log_model import LogRecord
@@ -52,6 +53,11 @@ class LogQuery:
     after: tuple[int, int] | None = None
     oldest_first: bool = False
     timeout_s: float = DEFAULT_TIMEOUT_S
+
+
+def json_escaped(word: str) -> str:
+    """Return a search word as it appears in the strings of a structured body's JSON."""
+    return encode_basestring(word)[1:-1]
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,13 @@ from zerostate.stack.store.clickhouse.schema import (
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.store.log_severity import severity_sql
-from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume, StoredLog
+from zerostate.stack.store.logs import (
+    LogPage,
+    LogQuery,
+    LogVolume,
+    StoredLog,
+    json_escaped,
+)
 from zerostate.stack.store.records import Accepted, SpanOrigin
 
 _COLUMNS: Final = (
@@ -210,7 +216,7 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
             terms.append(exp.column(name).eq(value.hex()))
     message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
     terms += (
-        _contains(exp.condition(message, "clickhouse"), word) for word in query.words
+        _mentions(exp.condition(message, "clickhouse"), word) for word in query.words
     )
     attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
     terms += [
@@ -218,6 +224,14 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
         for tag in stringified_conditions(query.tags)
     ]
     return exp.and_(*terms).sql("clickhouse")
+
+
+def _mentions(body: exp.Expr, word: str) -> exp.Expr:
+    if (escaped := json_escaped(word)) == word:
+        return _contains(body, word)
+    is_structured = exp.Anonymous(this="isValidJSON", expressions=[body.copy()])
+    in_json = exp.and_(is_structured, _contains(body.copy(), escaped))
+    return exp.or_(_contains(body, word), in_json)
 
 
 def _contains(body: exp.Expr, word: str) -> exp.Expr:

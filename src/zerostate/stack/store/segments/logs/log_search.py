@@ -13,7 +13,7 @@ from sqlglot import exp, parse_one, select
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.log_severity import severity_sql
-from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog
+from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog, json_escaped
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
@@ -119,11 +119,14 @@ class LogConditions:
 
 def _contains(word: str) -> exp.Expr:
     # Structured bodies are stored as compact JSON and displayed with spaces.
-    parts = filter(None, _SPACED_PUNCTUATION.split(word))
+    patterns = (
+        r"\s*".join(map(escape, filter(None, _SPACED_PUNCTUATION.split(form))))
+        for form in dict.fromkeys([word, json_escaped(word)])
+    )
     return exp.replace_placeholders(
         _CONTAINS,
         text=exp.convert(escape(word)),
-        json=exp.convert(r"\s*".join(map(escape, parts))),
+        json=exp.convert("|".join(patterns)),
     )
 
 
