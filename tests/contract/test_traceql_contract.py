@@ -29,6 +29,7 @@ def shop():
                 attributes=(
                     ("user", "ann" if number % 2 else "bob"),
                     ("items", number),
+                    ("load", number + 0.5),
                 ),
             )
         )
@@ -56,6 +57,13 @@ def shop():
         ('{ "all" = "all" || name = "other" }', [4, 3, 2, 1]),
         ('{ "ann" = "all" || span.user = "ann" }', [3, 1]),
         ("{ kind = server && (span.items > 1) = false }", [1]),
+        ("{ span.items / 2 = 1 }", [3, 2]),
+        ("{ -.items / 2 = -1 && span.items / 2.0 = 1.5 }", [3]),
+        ("{ span.items = 7 / 2 }", [3]),
+        ("{ (span.items + childCount) / 2 = 1 }", [2, 1]),
+        ("{ span.load / 2 = 0.75 }", [1]),
+        ("{ (span.load + childCount) / 2 = 1.25 }", [1]),
+        ("{ duration / 200ms = 1.5 }", [3]),
         ("{ childCount != nil && status = error }", [3]),
         ("{ trace:id = `3` && `2` = span:id }", [3]),
         ("{ link:traceID = `01` }", [2]),
@@ -201,6 +209,7 @@ def test_attributes_are_listed_with_scope(query_shared_store, shop):
     assert list(map(str, attributes)) == [
         "resource.service.name",
         "span.items",
+        "span.load",
         "span.user",
     ]
 

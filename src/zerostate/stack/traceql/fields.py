@@ -9,6 +9,7 @@ from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.patterns import anchored
 from zerostate.stack.traceql.constants import MAX_INTEGER, MIN_INTEGER, fold
 from zerostate.stack.traceql.cursor import LOGIC, NOT, SUM, Cursor
+from zerostate.stack.traceql.integers import truncation_conditions
 from zerostate.stack.traceql.items import per_item
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -236,7 +237,10 @@ def _normalised(cursor: Cursor, operator: Token, node: Binary) -> Expression:
     """Fold constants, and rewrite comparisons to the forms that evaluators implement."""
     sign, left, right = node.operator, node.left, node.right
     if isinstance(left, Literal) and isinstance(right, Literal):
-        return fold(sign, left, right, node.type) or node
+        folded = fold(sign, left, right, node.type)
+        if folded and truncation_conditions(node) is not None:
+            return Literal(int(folded.value or 0), node.type)
+        return folded or node
     if sign not in _MIRRORED:
         return node
     if isinstance(left, Literal):

@@ -345,7 +345,9 @@ def _compare(cursor: Cursor) -> Compare:
         None,
         None,
     )[:3]
-    return Compare(selection, top or DEFAULT_COMPARE_LIMIT, start_ns, end_ns)
+    return Compare(
+        selection, top or DEFAULT_COMPARE_LIMIT, start_ns, end_ns, with_roots=True
+    )
 
 
 def _non_negative_integer(cursor: Cursor) -> int:

@@ -348,6 +348,8 @@ class Compare:
     top: int
     start_ns: int | None
     end_ns: int | None
+    with_roots: bool = False
+    """Whether to compare the names of the root spans too, which reads entire traces."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -55,7 +55,10 @@ def check_size(root: _Node) -> _Node:
                 "stages; simplify it"
             )
         if isinstance(node, Attribute | Field):
-            weight = _ITEM_WEIGHT
+            weight = max(weight, _ITEM_WEIGHT)
+        elif isinstance(node, Binary) and node.operator == "/":
+            # Its SQL has the operands twice: with and without truncation.
+            weight *= 2
         # Each pipeline stage applies to the result of the previous one.
         step = isinstance(node, Pipeline)
         stack += (

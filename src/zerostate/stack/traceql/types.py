@@ -11,6 +11,9 @@ class Type(StrEnum):
 
     BOOLEAN = "a boolean"
     DURATION = "a duration"
+    INTEGER = "an integer"
+    """Never a static type: it selects the integers among the numbers of an attribute."""
+
     KIND = "a kind"
     NIL = "nil"
     NUMBER = "a number"

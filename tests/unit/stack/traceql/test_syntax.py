@@ -79,7 +79,9 @@ def test_empty_query_selects_all_spans():
         ("1y", 365 * 86_400 * 10**9, Type.DURATION),
         (r'"\x41\101\xc3\xa9\U0001F600\a"', "AAé\U0001f600\a", Type.STRING),
         ("maxInt - 1", 2**63 - 2, Type.NUMBER),
-        ("7 / 2", 3.5, Type.NUMBER),
+        ("7 / 2", 3, Type.NUMBER),
+        ("-7 / 2", -3, Type.NUMBER),
+        ("7 / 2.0", 3.5, Type.NUMBER),
         ("2 * 1m", 120 * 10**9, Type.DURATION),
         ("(`a` =~ `a|b` && 1 < 2.5)", True, Type.BOOLEAN),
         ("true", True, Type.BOOLEAN),
@@ -206,7 +208,7 @@ def test_metrics_arithmetic():
 def test_compare_arguments(arguments, rest):
     parsed = parse(f"{{ }} | compare({{ span.a }}{arguments})").root
 
-    assert parsed == Series(ALL, Compare(Filter(is_true(A)), *rest))
+    assert parsed == Series(ALL, Compare(Filter(is_true(A)), *rest, with_roots=True))
 
 
 @pytest.mark.parametrize(

@@ -3,10 +3,11 @@
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import lru_cache, partial
+from functools import partial
 from itertools import accumulate
 from typing import Final
 
+from zerostate._base.caches import memoise
 from zerostate.stack.store.evaluation.links import TraceLinks, resolve_links
 from zerostate.stack.store.evaluation.metrics import (
     Points,
@@ -45,6 +46,12 @@ COMPARED_INTRINSICS: Final = (
 )
 """The intrinsics that ``compare()`` includes in addition to attributes."""
 
+ROOT_FIELDS: Final = (
+    Field(Intrinsic.TRACE_ROOT_NAME),
+    Field(Intrinsic.TRACE_ROOT_SERVICE),
+)
+"""The fields that `Compare.with_roots` adds."""
+
 META: Final = "__meta_type"
 """The label that assigns a ``compare()`` series to the selection or the baseline."""
 
@@ -63,6 +70,7 @@ MAX_LABEL_CHARS: Final = 2_048
 _INTRINSIC_FIELDS: Final = {
     str(Field(name)): Field(name) for name in COMPARED_INTRINSICS
 }
+_WITH_ROOTS: Final = _INTRINSIC_FIELDS | {str(field): field for field in ROOT_FIELDS}
 
 Row = tuple[StoredSpan, TraceTree, float]
 """A span, its trace and its weight."""
@@ -233,9 +241,10 @@ def count_values(
     """Evaluate ``compare()``, given the step of each span and whether it is selected."""
     counts: defaultdict[tuple[str, str], defaultdict[str | float, list[float]]]
     counts = defaultdict(lambda: defaultdict(lambda: [0.0] * step_count))
+    intrinsics = _WITH_ROOTS if compare.with_roots else _INTRINSIC_FIELDS
     for number, is_selected, (row, tree, weight) in spans:
         group = SELECTION if is_selected else BASELINE
-        for name, value in _field_values(row, tree):
+        for name, value in _field_values(intrinsics, row, tree):
             counts[group, name][value][number] += weight
     series: dict[Labels, Points] = {}
     for (group, name), by_value in counts.items():
@@ -258,10 +267,10 @@ def _is_selected(compare: Compare, row: StoredSpan, tree: TraceTree) -> bool:
 
 
 def _field_values(
-    row: StoredSpan, tree: TraceTree
+    intrinsics: dict[str, Field], row: StoredSpan, tree: TraceTree
 ) -> Iterator[tuple[str, str | float]]:
     """Yield the name and first value of each field of a span."""
-    for name, field in _INTRINSIC_FIELDS.items():
+    for name, field in intrinsics.items():
         if (label := short_label(first_label(values(field, row, tree)))) is not None:
             yield name, label
     service = ("service.name", row.origin.service_name)
@@ -276,6 +285,6 @@ def _field_values(
                 yield _attribute_name(scope, key), label
 
 
-@lru_cache(4_096)
+@memoise(max_bytes=10**6)
 def _attribute_name(scope: Scope, key: str) -> str:
     return str(Attribute(scope, key))

@@ -23,6 +23,7 @@ from zerostate.stack.store.attribute_text import attribute_text
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.records import Label, StoredSpan
 from zerostate.stack.store.sampling_weight import weight_of
+from zerostate.stack.traceql.integers import truncation_conditions
 from zerostate.stack.traceql.items import item_scope
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -63,6 +64,8 @@ NUMBER: Final = re.compile(r"-?[0-9]{1,200}(\.[0-9]+)?([eE][-+]?[0-9]{1,2})?")
 
 Some clients send numbers as strings, and some stores convert all attributes to strings.
 """
+
+INTEGER: Final = re.compile(r"-?[0-9]{1,200}")
 
 ARRAY_START: Final = re.compile(r"^\[[^\[{]")
 """The start of a stringified array of scalars. Larger JSON documents are not parsed."""
@@ -118,9 +121,21 @@ def values(  # noqa: C901, PLR0911, PLR0912  # a table
         case Binary(operator="||", left=left, right=right):
             return (span_matches(left, one, tree) or span_matches(right, one, tree),)
         case Binary(operator=sign, left=left, right=right):
-            return _apply_binary(
+            results = _apply_binary(
                 sign, values(left, one, tree), values(right, one, tree), (left, right)
             )
+            if _is_truncated(expression, one, tree):
+                return tuple(float(np.trunc(result)) for result in results)
+            return results
+
+
+def _is_truncated(operation: Binary, row: StoredSpan, tree: TraceTree) -> bool:
+    attributes = truncation_conditions(operation)
+    return attributes is not None and all(
+        type(value) is int or (isinstance(value, str) and INTEGER.fullmatch(value))
+        for attribute in attributes
+        for value in values(attribute, row, tree)[:1]
+    )
 
 
 def _with_items(

@@ -9,7 +9,8 @@ from typing import Final, Protocol
 
 from sqlglot import exp
 
-from zerostate.stack.store.evaluation.values import NUMBER
+from zerostate.stack.store.evaluation.values import INTEGER, NUMBER
+from zerostate.stack.traceql.integers import truncation_conditions
 from zerostate.stack.traceql.items import item_scope
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -47,10 +48,18 @@ _KINDS: Final = (Type.NUMBER, Type.BOOLEAN, Type.KIND, Type.STATUS, Type.STRING)
 """Two fields are compared as the first of these types that both have."""
 
 
-_COERCIBLE: Final = {Type.NUMBER: NUMBER.pattern, Type.BOOLEAN: "true|false"}
+_COERCIBLE: Final = {
+    Type.NUMBER: NUMBER.pattern,
+    Type.INTEGER: INTEGER.pattern,
+    Type.BOOLEAN: "true|false",
+}
 """Types that strings are coerced to, and the pattern that such a string must match."""
 
-_SQL_TYPES: Final = {Type.NUMBER: "DOUBLE", Type.BOOLEAN: "BOOLEAN"}
+_SQL_TYPES: Final = {
+    Type.NUMBER: "DOUBLE",
+    Type.INTEGER: "DOUBLE",
+    Type.BOOLEAN: "BOOLEAN",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +121,7 @@ def compile_column(column: Column, fields: Fields) -> exp.Expr:
         is_cut = column.max_chars and label != exp.null()
         return fields.prefix(label, column.max_chars) if is_cut else label
     value = _finite_value(expression, column.type, fields)
-    return _double(value) if column.type is Type.NUMBER else value
+    return _double(value) if column.type in (Type.NUMBER, Type.INTEGER) else value
 
 
 def _restrict(field: Attribute | Field, sql: exp.Expr, fields: Fields) -> exp.Expr:
@@ -242,8 +251,25 @@ def _first_value(expression: Expression, kind: Type, fields: Fields) -> exp.Expr
             )
         case Binary(operator=sign, left=left, right=right) if kind is Type.NUMBER:
             a, b = (_double(_first_value(side, kind, fields)) for side in (left, right))
-            return exp.Paren(this=_OPERATORS[sign](this=a, expression=b))
+            result = exp.Paren(this=_OPERATORS[sign](this=a, expression=b))
+            return _truncated_if_integers(expression, result, fields)
     return exp.null()
+
+
+def _truncated_if_integers(
+    operation: Binary, result: exp.Expr, fields: Fields
+) -> exp.Expr:
+    if (attributes := truncation_conditions(operation)) is None:
+        return result
+    are_integers = exp.and_(
+        exp.true(),
+        *(
+            not_null(_double(_first_value(each, Type.INTEGER, fields)))
+            for each in attributes
+        ),
+    )
+    truncated = exp.Anonymous(this="trunc", expressions=[result.copy()])
+    return exp.case().when(are_integers, truncated).else_(result)
 
 
 def _field(field: Attribute | Field, kind: Type, fields: Fields) -> exp.Expr:

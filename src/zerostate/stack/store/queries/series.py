@@ -2,6 +2,8 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from functools import partial
 from time import monotonic
 from typing import Any, Final, final
 
@@ -15,11 +17,17 @@ from zerostate.stack.store.evaluation.series import (
     BUCKET,
     COMPARED_INTRINSICS,
     QUANTILE,
+    ROOT_FIELDS,
     step_width_s,
     to_series_unit,
 )
 from zerostate.stack.store.evaluation.values import normalise_number
-from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot, Selection
+from zerostate.stack.store.queries.backend import (
+    SPANS,
+    BackendSnapshot,
+    Selection,
+    TooManySpansError,
+)
 from zerostate.stack.store.queries.comparison import compare_few, compare_points
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.links import SqlLinks
@@ -123,25 +131,33 @@ class _SeriesEvaluator:
         end_ns = min(query.end_ns, query.start_ns + end * query.step_ns)
         measure = series.measure
         expressions = () if isinstance(measure, Compare) else (measure.of, *measure.by)
-        of_traces = not all(map(is_span_level, expressions))
-        spans = select_in_range(
+        select_spans = partial(
+            select_in_range,
             self._snapshot,
             series.spans,
             first_ns,
             end_ns - 1,
-            of_traces=of_traces,
             overlap=query.by_end,
         )
+        spans = select_spans(of_traces=not all(map(is_span_level, expressions)))
         if isinstance(measure, Compare):
-            points = compare_few(self._snapshot, spans, measure, query)
-            if points is not None:
-                yield from points
-                return
-            fields: list[Attribute | Field] = [*map(Field, COMPARED_INTRINSICS)]
-            fields += self._comparable_attributes(spans)
-            yield from compare_points(spans, measure, fields, query)
+            yield from self._span_comparison(spans, replace(measure, with_roots=False))
+            if measure.with_roots:
+                try:
+                    traces = select_spans(of_traces=True)
+                    yield from compare_points(traces, measure, ROOT_FIELDS, query)
+                except TooManySpansError:
+                    self.is_partial = True
         else:
             yield from _function_points(spans, measure, query, end_ns, self.estimated)
+
+    def _span_comparison(self, spans: Selection, compare: Compare) -> Iterable[Point]:
+        points = compare_few(self._snapshot, spans, compare, self._query)
+        if points is not None:
+            return points
+        fields: list[Attribute | Field] = [*map(Field, COMPARED_INTRINSICS)]
+        fields += self._comparable_attributes(spans)
+        return compare_points(spans, compare, fields, self._query)
 
     def _comparable_attributes(self, spans: Selection) -> Iterable[Attribute]:
         known = self._snapshot.attributes()

@@ -13,6 +13,7 @@ from zerostate.stack.store.evaluation.values import ARITHMETIC
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.forest import Forest, encode_pairs, encode_values
 from zerostate.stack.store.queries.span_ids import NONE, Mask, Numbers
+from zerostate.stack.traceql.integers import truncation_conditions
 from zerostate.stack.traceql.syntax import (
     Aggregate,
     Arithmetic,
@@ -269,10 +270,19 @@ class VectorEvaluator:
                 return -self._numbers(operand)
             case Binary(operator=sign, left=left, right=right):
                 with np.errstate(all="ignore"):
-                    return np.asarray(
-                        ARITHMETIC[sign](self._numbers(left), self._numbers(right))
-                    )
+                    result = ARITHMETIC[sign](self._numbers(left), self._numbers(right))
+                return np.where(
+                    self._is_truncated(expression), np.trunc(result), result
+                )
         return np.full(len(forest), np.nan)
+
+    def _is_truncated(self, operation: Binary) -> Mask:
+        attributes = truncation_conditions(operation)
+        mask = np.full(len(self._forest), attributes is not None)
+        for attribute in attributes or ():
+            integers = self._column(Column(attribute, Type.INTEGER))
+            mask &= integers.is_valid().to_numpy(zero_copy_only=False)
+        return mask
 
 
 def _mask(values: npt.ArrayLike) -> Mask:

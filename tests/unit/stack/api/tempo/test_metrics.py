@@ -98,6 +98,14 @@ def test_drilldown_compare_query(tempo_get):
         ("selection", "pay"): [(120, 1)],
         ("selection_total", "nil"): [(120, 1)],
     }
+    roots = {
+        (name, labels(item)[name]["stringValue"])
+        for item in body["series"]
+        for name in ("rootName", "rootServiceName")
+        if name in labels(item)
+        and labels(item)["__meta_type"]["stringValue"] == "selection"
+    }
+    assert roots == {("rootName", "order"), ("rootServiceName", "web")}
 
 
 @pytest.mark.parametrize(

@@ -44,12 +44,19 @@ from zerostate.stack.store.segments.read.tag_filter import TagFilter
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.stack.traceql.tags import TagCondition
 
-_SUFFIXES: Final = {Type.STRING: "s", Type.NUMBER: "id", Type.BOOLEAN: "b"}
+_SUFFIXES: Final = {
+    Type.STRING: "s",
+    Type.NUMBER: "id",
+    Type.INTEGER: "i",
+    Type.BOOLEAN: "b",
+}
 _JSON_TYPES: Final = {
     Type.STRING: ("VARCHAR",),
     Type.NUMBER: ("UBIGINT", "BIGINT", "DOUBLE"),
+    Type.INTEGER: ("UBIGINT", "BIGINT"),
     Type.BOOLEAN: ("BOOLEAN",),
 }
+_SCALARS: Final = (Type.STRING, Type.NUMBER, Type.BOOLEAN)
 SCOPE_FIELDS: Final = {
     Intrinsic.INSTRUMENTATION_NAME: "name",
     Intrinsic.INSTRUMENTATION_VERSION: "version",
@@ -111,7 +118,7 @@ class SegmentFields:
     def has(self, field: Attribute | Field) -> exp.Expr:
         if isinstance(field, Field):
             return self.any(field, _kind(field), not_null)
-        return exp.or_(*(self.any(field, kind, not_null) for kind in _SUFFIXES))
+        return exp.or_(*(self.any(field, kind, not_null) for kind in _SCALARS))
 
     def first_value(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         if isinstance(field, Field):
@@ -403,7 +410,7 @@ def _for_each(
 
 def _scalars(values: exp.Expr) -> exp.Expr:
     item = exp.to_identifier("plain")
-    return _for_each(item, item, values, _is_type(item, *_JSON_TYPES))
+    return _for_each(item, item, values, _is_type(item, *_SCALARS))
 
 
 def _first(values: exp.Expr) -> exp.Expr:

@@ -30,6 +30,7 @@ _MAX_CHARS: Final = 2_000_000
 _PYTHON_TYPES: Final[dict[Type, tuple[type, ...]]] = {
     Type.STRING: (str,),
     Type.NUMBER: (int, float),
+    Type.INTEGER: (int,),
     Type.BOOLEAN: (bool,),
 }
 
