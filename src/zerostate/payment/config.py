@@ -76,7 +76,8 @@ class PaymentConfig:
     max_exposure: Minor | None = None
     """Maximum unwithdrawn amount that one channel may owe this peer. Further payments
     are rejected until a withdrawal. At zero exposure, the limit applies to each payment
-    in a batch individually. If None, only the payer's deposit limits exposure."""
+    in a batch individually. If 0, every payment is rejected. If None, only the payer's
+    deposit limits exposure."""
 
     watchtowers: tuple[str, ...] = ()
     """Watchtower URLs, such as ``http://127.0.0.1:8480``. Each receives the latest
@@ -121,7 +122,7 @@ class PaymentConfig:
             ("max_window_s", self.max_window_s, self.window_s, MAX_WINDOW_S),
             ("ttl_s", self.ttl_s, MIN_TTL_S, MAX_TTL_S),
             ("max_own_deposit", self.max_own_deposit, 0, MAX_AMOUNT),
-            ("max_exposure", self.max_exposure or 1, 1, MAX_AMOUNT),
+            ("max_exposure", self.max_exposure or 0, 0, MAX_AMOUNT),
         )
         return [
             f"payment.{name}: must be between {low} and {high}, got {value}"
