@@ -22,6 +22,7 @@ from zerostate.cli.failures import (
     failure_of,
     one_line,
 )
+from zerostate.cli.home_paths import expand_path_parameters
 from zerostate.cli.node.channel import channel_app
 from zerostate.cli.node.guild import guild_app
 from zerostate.cli.node.key import key_app
@@ -96,7 +97,9 @@ def main(arguments: Sequence[str]) -> int:
         or env_flag(os.environ, VERBOSE_VARIABLE)
     )
     try:
-        result = app(list(arguments), prog_name="zerostate", standalone_mode=False)
+        command = typer.main.get_command(app)
+        expand_path_parameters(command)
+        result = command(list(arguments), prog_name="zerostate", standalone_mode=False)
         flush_output()
     except ZeroStateError as exc:
         return _fail(failure_of(exc), verbose=verbose)

@@ -43,14 +43,6 @@ class FileFormat(StrEnum):
     JAEGER = "jaeger"
 
 
-def expand_home(path: Path | None) -> Path | None:
-    """Expand a leading ``~``, which systemd and shells (in ``--data=~/x``) leave as is."""
-    try:
-        return path and path.expanduser()
-    except RuntimeError:
-        return path
-
-
 DataDir = Annotated[
     Path | None,
     typer.Option(
@@ -58,7 +50,6 @@ DataDir = Annotated[
         metavar="DIR",
         # Errors are reported when the path is opened, which honours --json.
         readable=False,
-        callback=expand_home,
         help="Directory to store traces in. Default: $XDG_DATA_HOME/zerostate, or"
         " ~/.local/share/zerostate.",
     ),

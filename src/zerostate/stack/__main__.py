@@ -4,45 +4,34 @@ import argparse
 import os
 import sys
 from collections.abc import Mapping
+from dataclasses import fields
 from pathlib import Path
+from typing import Any, Final
 
 from zerostate._base.launcher import launch, report_ready
-from zerostate.stack.access.tls_files import tls_files
+from zerostate.errors import ConfigError
 from zerostate.stack.access.variables import (
-    AUDIT_LOG_VARIABLE,
-    OPEN_OTLP_VARIABLE,
-    REQUIRE_TOKENS_VARIABLE,
-    TLS_CERT_VARIABLE,
-    TLS_CLIENT_CA_VARIABLE,
-    TLS_KEY_VARIABLE,
     env_flag,
-    env_path,
 )
-from zerostate.stack.config.retention import (
-    KEEP_VARIABLE,
-    MAX_DISK_VARIABLE,
-    MAX_LOG_DISK_VARIABLE,
-    MAX_METRIC_DISK_VARIABLE,
-    MAX_SPANS_VARIABLE,
-    store_bounds,
-)
+from zerostate.stack.config.options import StackOptions
 from zerostate.stack.config.settings import (
     ALERTS_VARIABLE,
     CONFIG_VARIABLE,
     DEFAULT_HOST,
     StackConfig,
     StackUrls,
-    default_data_dir,
-    explicit_retention,
 )
-from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
-from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
+from zerostate.stack.server.cors import ORIGINS_VARIABLE
+from zerostate.stack.server.process_setup import prepare_process
 from zerostate.stack.server.public_url import (
-    PUBLIC_URL_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
-    USER_HEADER_VARIABLE,
-    split_proxies,
 )
+
+_IRREGULAR_VARIABLES: Final = {
+    "cors_origin": ORIGINS_VARIABLE,
+    "trusted_proxy": TRUSTED_PROXIES_VARIABLE,
+}
+"""The variables that are not named after their option."""
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -51,6 +40,7 @@ def main(arguments: list[str] | None = None) -> int:
 
     def serve() -> None:
         config = _config(options, {} if options.supervised else os.environ)
+        prepare_process()
         # Imported lazily: it takes 0.3 s, and option errors should not wait for that.
         from zerostate.stack.app.stack import run  # noqa: PLC0415 - see above
 
@@ -64,57 +54,45 @@ def main(arguments: list[str] | None = None) -> int:
     )
 
 
-def _config(options: argparse.Namespace, environ: Mapping[str, str]) -> StackConfig:
-    data_dir = options.data or default_data_dir()
-    store = environ.get(STORE_VARIABLE)
-    alerts = options.alerts or environ.get(ALERTS_VARIABLE)
-    pipelines = options.config or environ.get(CONFIG_VARIABLE)
-    tls_variables = (TLS_CERT_VARIABLE, TLS_KEY_VARIABLE, TLS_CLIENT_CA_VARIABLE)
-    retention = explicit_retention(
-        keep=environ.get(KEEP_VARIABLE, ""),
-        max_disk=environ.get(MAX_DISK_VARIABLE, ""),
-        max_log_disk=environ.get(MAX_LOG_DISK_VARIABLE, ""),
-        max_metric_disk=environ.get(MAX_METRIC_DISK_VARIABLE, ""),
-        max_spans=environ.get(MAX_SPANS_VARIABLE, ""),
-    )
-    proxies = environ.get(TRUSTED_PROXIES_VARIABLE, "")
-    return StackConfig(
-        data_dir=data_dir,
-        host=options.host,
-        otlp_http_port=options.otlp_http,
-        otlp_grpc_port=options.otlp_grpc,
-        ui_port=options.ui,
-        cors_origins=split_origins(
-            options.cors_origin or [environ.get(ORIGINS_VARIABLE, "")]
-        ),
-        bounds=store_bounds(data_dir, **retention),
-        retention=retention,
-        read_only=env_flag(environ, "ZEROSTATE_READ_ONLY"),
-        store=StoreAddress.parse(store) if store else None,
-        alerts=Path(alerts) if alerts else None,
-        pipelines=Path(pipelines) if pipelines else None,
-        tls=tls_files(*(env_path(environ, name) for name in tls_variables)),
-        requires_tokens=env_flag(environ, REQUIRE_TOKENS_VARIABLE),
-        open_otlp=env_flag(environ, OPEN_OTLP_VARIABLE),
-        public_url=environ.get(PUBLIC_URL_VARIABLE, "").strip(),
-        trusted_proxies=split_proxies([proxies]),
-        user_header=environ.get(USER_HEADER_VARIABLE, "").strip(),
-        audit_log=env_path(environ, AUDIT_LOG_VARIABLE),
-        chosen=frozenset({"trusted_proxies"} if proxies.strip(", \t\n") else ()),
-    )
+def _config(arguments: argparse.Namespace, environ: Mapping[str, str]) -> StackConfig:
+    """Return the settings. Each option of ``zerostate up`` has the same variable here."""
+    defaults = StackConfig(data_dir=Path())
+    values: dict[str, Any] = {}
+    for field in fields(StackOptions):
+        name = field.name
+        variable = _IRREGULAR_VARIABLES.get(name, f"ZEROSTATE_{name.upper()}")
+        given, text = getattr(arguments, name, None), environ.get(variable, "")
+        if field.type is bool:
+            values[name] = env_flag(environ, variable)
+        elif field.type is int:
+            default = getattr(defaults, f"{name}_port")
+            values[name] = _port(variable, text, default) if given is None else given
+        elif field.type == Path | None:
+            path = given or text
+            values[name] = Path(os.path.expanduser(path)) if path else None  # noqa: PTH111  # Path raises for an unknown user
+        else:
+            values[name] = given or (text if field.type is str else [text])
+    return StackOptions(**values | {"host": values["host"] or DEFAULT_HOST}).to_config()
+
+
+def _port(variable: str, text: str, default: int) -> int:
+    try:
+        return int(text or default)
+    except ValueError as error:
+        raise ConfigError(
+            f"{variable}: expected a port number, got {text[:80]!r}"
+        ) from error
 
 
 def _parser() -> argparse.ArgumentParser:
-    defaults = StackConfig(data_dir=Path())
     parser = argparse.ArgumentParser(
         prog="python -m zerostate.stack",
         description="Receive, store and display traces. Port 0 picks a free port.",
     )
     parser.add_argument("--data", type=Path, metavar="DIR")
-    parser.add_argument("--host", default=DEFAULT_HOST)
+    parser.add_argument("--host")
     for option in ("otlp-http", "otlp-grpc", "ui"):
-        default = getattr(defaults, f"{option.replace('-', '_')}_port")
-        parser.add_argument(f"--{option}", type=int, metavar="PORT", default=default)
+        parser.add_argument(f"--{option}", type=int, metavar="PORT")
     parser.add_argument(
         "--cors-origin",
         action="append",

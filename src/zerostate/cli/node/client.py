@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from zerostate.cli.options import expand_home
 from zerostate.cli.output import Lines, print_response
 from zerostate.errors import NodeNotRunningError
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S, control_socket
@@ -22,7 +21,6 @@ NodeOption = Annotated[
         metavar="PATH",
         # Errors are reported when the path is opened.
         readable=False,
-        callback=expand_home,
         help="The node's data directory, control socket or settings file."
         " Default: $ZEROSTATE_NODE, or the node that 'node init' or 'node join' created.",
     ),

@@ -10,7 +10,7 @@ import typer
 
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.node.client import NodeOption, show_from_node
-from zerostate.cli.options import Json, Verbose, duration_ns_of, expand_home
+from zerostate.cli.options import Json, Verbose, duration_ns_of
 from zerostate.cli.output import (
     Response,
     json_errors,
@@ -36,7 +36,6 @@ Directory = Annotated[
         "--node",
         metavar="DIR",
         readable=False,
-        callback=expand_home,
         help="The new node's data directory. Default: $ZEROSTATE_NODE, or"
         " $XDG_DATA_HOME/zerostate-node.",
     ),

@@ -11,7 +11,6 @@ from zerostate.cli.options import (
     Json,
     StackUrl,
     Verbose,
-    expand_home,
 )
 from zerostate.cli.output import (
     json_errors,
@@ -36,7 +35,6 @@ StackDataDir = Annotated[
         envvar="ZEROSTATE_DATA",
         # Errors are reported when the path is opened.
         readable=False,
-        callback=expand_home,
         help="The stack's data directory. Default: $XDG_DATA_HOME/zerostate, or"
         " ~/.local/share/zerostate.",
     ),
@@ -210,7 +208,6 @@ def backup(
             metavar="DIR",
             # Errors are reported when the path is opened.
             readable=False,
-            callback=expand_home,
             help="Backup directory to create.",
         ),
     ],

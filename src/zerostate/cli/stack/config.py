@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from zerostate.cli.failures import EXIT_OK
-from zerostate.cli.options import Json, Verbose, expand_home
+from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import json_errors, print_json, print_notes, print_text
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -23,7 +23,6 @@ def check(
             metavar="FILE",
             # Errors are reported when the path is opened.
             readable=False,
-            callback=expand_home,
             help="Collector configuration, as for 'zerostate up --config'.",
         ),
     ],

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping
+from dataclasses import fields
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
@@ -9,7 +10,6 @@ from typing import Annotated, Final
 import typer
 
 from zerostate.cli.failures import EXIT_OK, require_linux
-from zerostate.cli.options import expand_home
 from zerostate.cli.stack.commands import StackDataDir
 from zerostate.errors import ConfigError
 from zerostate.stack.access.variables import (
@@ -26,23 +26,18 @@ from zerostate.stack.config.retention import (
     MAX_LOG_DISK_VARIABLE,
     MAX_METRIC_DISK_VARIABLE,
     MAX_SPANS_VARIABLE,
-    store_bounds,
 )
 from zerostate.stack.config.settings import (
     ALERTS_VARIABLE,
     CONFIG_VARIABLE,
     PORT_OPTIONS,
-    StackConfig,
-    default_data_dir,
-    explicit_retention,
 )
-from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
-from zerostate.stack.server.cors import ORIGINS_VARIABLE, split_origins
+from zerostate.stack.config.store_address import STORE_VARIABLE
+from zerostate.stack.server.cors import ORIGINS_VARIABLE
 from zerostate.stack.server.public_url import (
     PUBLIC_URL_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
     USER_HEADER_VARIABLE,
-    split_proxies,
 )
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -59,7 +54,6 @@ TlsCert = Annotated[
         envvar=TLS_CERT_VARIABLE,
         # Errors are reported when the path is opened.
         readable=False,
-        callback=expand_home,
         help="TLS certificate (PEM) for all ports. Requires --tls-key.",
     ),
 ]
@@ -69,7 +63,6 @@ TlsKey = Annotated[
         metavar="FILE",
         envvar=TLS_KEY_VARIABLE,
         readable=False,
-        callback=expand_home,
         help="TLS private key (PEM).",
     ),
 ]
@@ -79,7 +72,6 @@ TlsClientCa = Annotated[
         metavar="FILE",
         envvar=TLS_CLIENT_CA_VARIABLE,
         readable=False,
-        callback=expand_home,
         help="Accept spans only from clients with a certificate signed by this CA (PEM).",
     ),
 ]
@@ -131,7 +123,6 @@ AuditLog = Annotated[
         metavar="DIR",
         envvar=AUDIT_LOG_VARIABLE,
         readable=False,
-        callback=expand_home,
         help="Directory for a log of sign-ins, failed authentication, queries and"
         " deletions; must be outside --data. Default: no audit log.",
     ),
@@ -242,7 +233,6 @@ def up(
             envvar=ALERTS_VARIABLE,
             # Errors are reported when the path is opened.
             readable=False,
-            callback=expand_home,
             help="Alerting rules file (docs/guides/alerts.md). Default: no alerts.",
         ),
     ] = None,
@@ -253,7 +243,6 @@ def up(
             envvar=CONFIG_VARIABLE,
             # Errors are reported when the path is opened.
             readable=False,
-            callback=expand_home,
             help="Pipeline configuration in OpenTelemetry Collector format"
             " (docs/guides/pipelines.md). Default: store all spans.",
         ),
@@ -293,7 +282,9 @@ def up(
     --keep and the --max-* options are saved in the data directory and apply to later
     starts; the value "default" resets one.
     """
-    from zerostate.stack.access.tls_files import tls_files
+    given = dict(locals())  # `context.params` has strings instead of paths.
+    from zerostate.stack.config.options import StackOptions
+    from zerostate.stack.server.process_setup import prepare_process
 
     require_linux()
     if json_logs:
@@ -303,47 +294,17 @@ def up(
             "--max-disk, --max-log-disk, --max-metric-disk, --max-spans: cannot be used "
             "with --store; use --keep to set the retention period"
         )
-    data_dir = (data or default_data_dir()).absolute()
-    retention = explicit_retention(
-        keep=keep,
-        max_disk=max_disk,
-        max_log_disk=max_log_disk,
-        max_metric_disk=max_metric_disk,
-        max_spans=max_spans,
-    )
-    has_proxies = "".join(trusted_proxy or ()).strip(", \t\n")
-    settings = StackConfig(
-        data_dir=data_dir,
-        host=host,
-        otlp_http_port=otlp_http,
-        otlp_grpc_port=otlp_grpc,
-        ui_port=ui,
-        cors_origins=split_origins(cors_origin or ()),
-        bounds=store_bounds(data_dir, **retention),
-        retention=retention,
-        read_only=read_only,
-        store=StoreAddress.parse(store) if store else None,
-        alerts=alerts,
-        pipelines=config,
-        tls=tls_files(tls_cert, tls_key, tls_client_ca),
-        requires_tokens=require_tokens,
-        open_otlp=open_otlp,
-        public_url=public_url.strip(),
-        trusted_proxies=split_proxies(trusted_proxy or ()),
-        user_header=user_header.strip(),
-        audit_log=audit_log and audit_log.absolute(),
-        chosen=_explicit_settings(context)
-        | ({"trusted_proxies"} if has_proxies else set()),
-    )
+    options = {field.name: given[field.name] for field in fields(StackOptions)}
+    settings = StackOptions(**options).to_config(_explicit_settings(context))
     _warn_of_misspelt_variables(os.environ)
-    # gRPC reads this on import. By default it logs every client that lacks a
-    # certificate.
-    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    prepare_process()
     # The servers take 0.3 s to import, so validate the options first.
     from zerostate.cli.stack.startup_banner import report_ready
     from zerostate.stack.app.stack import run
 
-    ready = partial(report_ready, settings, data and data_dir, json_logs=json_logs)
+    ready = partial(
+        report_ready, settings, data and settings.data_dir, json_logs=json_logs
+    )
     run(settings, on_ready=ready)
     return EXIT_OK
 

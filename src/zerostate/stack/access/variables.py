@@ -1,7 +1,6 @@
 """Environment variables for TLS and authentication."""
 
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Final
 
 TLS_CERT_VARIABLE: Final = "ZEROSTATE_TLS_CERT"
@@ -13,11 +12,6 @@ AUDIT_LOG_VARIABLE: Final = "ZEROSTATE_AUDIT_LOG"
 
 TOKEN_VARIABLE: Final = "ZEROSTATE_TOKEN"  # noqa: S105  # not a secret
 """The token that CLI commands send when they query a stack."""
-
-
-def env_path(environ: Mapping[str, str], name: str) -> Path | None:
-    text = environ.get(name, "")
-    return Path(text) if text else None
 
 
 def env_flag(environ: Mapping[str, str], name: str) -> bool:

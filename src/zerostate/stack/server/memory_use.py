@@ -6,8 +6,6 @@ import os
 from pathlib import Path
 from typing import Final
 
-import pyarrow as pa
-
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 _CGROUP_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
 
@@ -18,16 +16,13 @@ _EAGER_MMAP_BYTES: Final = 256 * 1024
 _LAZY_MMAP_BYTES: Final = 32 * 1024 * 1024
 """The threshold that glibc reaches by itself once large blocks have been freed."""
 
-_DEFAULT_POOL: Final = pa.default_memory_pool()
-
 
 def set_eager_release(*, enabled: bool) -> None:
     """Choose whether large blocks that are allocated from now on are unmapped when freed.
 
-    That costs page faults. Otherwise Arrow's allocator and the heap of every thread each
-    retain freed blocks, which adds up to 200 MB to the peak of a heavy query.
+    That costs page faults. Otherwise the heaps retain freed blocks, which raises the peak
+    of a heavy query. Arrow uses the same allocator; see `process_setup`.
     """
-    pa.set_memory_pool(pa.system_memory_pool() if enabled else _DEFAULT_POOL)
     if mallopt := getattr(_LIBC, "mallopt", None):
         threshold_bytes = _EAGER_MMAP_BYTES if enabled else _LAZY_MMAP_BYTES
         mallopt(_M_MMAP_THRESHOLD, threshold_bytes)
@@ -60,8 +55,7 @@ def release_unused() -> None:
 
 
 def trim_allocators() -> None:
-    """Return the free pages of the native allocators to the operating system."""
-    _DEFAULT_POOL.release_unused()
+    """Return the free pages of the native allocator to the operating system."""
     trim = getattr(_LIBC, "malloc_trim", None)
     if trim:  # Not every C library has it.
         trim(0)

@@ -1,4 +1,4 @@
-"""The query engine, which runs SQL over segments. No other module imports DuckDB."""
+"""The query engine, which runs SQL over segments with DuckDB."""
 
 import math
 import time

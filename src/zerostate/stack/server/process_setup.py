@@ -1,0 +1,38 @@
+"""Settings for a process that runs only the stack, which precede its large imports."""
+
+import ctypes
+import os
+import sys
+from typing import Final, final
+
+_M_ARENA_MAX: Final = -8
+
+_MAX_HEAPS: Final = 2
+"""By default, glibc gives each thread a heap, whose free memory no other thread can use."""
+
+
+def prepare_process() -> None:
+    """Configure the native libraries. Does nothing if the program already uses Arrow."""
+    if "pyarrow" in sys.modules:
+        return
+    # By default, gRPC logs every client that lacks a certificate.
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    # Arrow's own allocator retains over 100 MB for threads that ran a query, and can
+    # release only the memory of the calling thread.
+    os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(_M_ARENA_MAX, _MAX_HEAPS)
+    sys.meta_path.insert(0, _WithoutPandas)
+
+
+@final
+class _WithoutPandas:
+    """Import hook that hides pandas, which Arrow and DuckDB load if it is installed.
+
+    The stack never uses it, and it takes 40 MB.
+    """
+
+    @staticmethod
+    def find_spec(name: str, _path: object = None, _target: object = None) -> None:
+        if name == "pandas":
+            raise ModuleNotFoundError("the stack does not load pandas", name=name)
