@@ -132,9 +132,15 @@ def values(  # noqa: C901, PLR0911, PLR0912  # a table
 def _is_truncated(operation: Binary, row: StoredSpan, tree: TraceTree) -> bool:
     attributes = truncation_conditions(operation)
     return attributes is not None and all(
-        type(value) is int or (isinstance(value, str) and INTEGER.fullmatch(value))
+        _is_integer(value)
         for attribute in attributes
         for value in values(attribute, row, tree)[:1]
+    )
+
+
+def _is_integer(value: object) -> bool:
+    return type(value) is int or (
+        isinstance(value, str) and bool(INTEGER.fullmatch(value))
     )
 
 
