@@ -228,14 +228,14 @@ def test_cpu_budget_stretches_the_interval(cost_s):
     budget = sampler.CpuBudget()
     delays_s = [budget.delay_s(cost_s, sampler.INTERVAL_S) for _ in range(1000)]
     assert delays_s[0] == sampler.INTERVAL_S
-    assert 1000 * cost_s / sum(delays_s) == pytest.approx(
+    assert (1000 * cost_s - sampler.BURST_S) / sum(delays_s) == pytest.approx(
         sampler.CPU_BUDGET_RATIO, rel=0.02
     )
 
 
 def test_idle_program_is_sampled_more_densely():
     budget = sampler.CpuBudget()
-    delays_s = [budget.delay_s(0.001, 0.01, is_idle=True) for _ in range(10)]
+    delays_s = [budget.delay_s(0.001, 0.01, is_idle=True) for _ in range(200)]
     assert delays_s[-1] == pytest.approx(0.001 / sampler.IDLE_CPU_BUDGET_RATIO)
 
 

@@ -8,7 +8,7 @@ import contextvars
 import gc
 import sys
 import weakref
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from threading import get_ident
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import Any, Final, NamedTuple
@@ -50,12 +50,14 @@ class Activity(NamedTuple):
         span: Its current span.
         thread_id: The thread that executes it; None for a suspended task.
         rank: How well it explains the time of a span that has several activities.
+        frames: The innermost frames of the thread, if it has one.
     """
 
     span: Any
     sites: Sites
     thread_id: int | None
     rank: int
+    frames: Sequence[FrameType] = ()
 
 
 def current_owner() -> tuple[int | None, "weakref.ref[Any] | None"]:
@@ -134,7 +136,8 @@ def activities(
             tasks.update(sys.modules["asyncio"].all_tasks(loop))
         if span is not None:
             sites = capture(frames)
-            yield Activity(span, sites, thread_id, 0 if loops else _rank(sites))
+            rank = 0 if loops else _rank(sites)
+            yield Activity(span, sites, thread_id, rank, frames[-2:])
     count = 0
     for task in tasks:
         span = _span_of(_task_context(task))
@@ -221,7 +224,7 @@ def _task_activity(
         for thread_id, frames in threads.items():
             if outermost in frames:
                 sites = capture(frames[frames.index(outermost) :])
-                return Activity(span, sites, thread_id, _rank(sites))
+                return Activity(span, sites, thread_id, _rank(sites), frames[-2:])
         return None  # resumed since the snapshot
     sites = capture(_suspended_frames(coroutine))
     awaited = type(getattr(task, "_fut_waiter", None)).__name__

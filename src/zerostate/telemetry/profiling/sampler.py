@@ -7,12 +7,14 @@ import weakref
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from logging import Logger
+from random import Random
 from time import monotonic, process_time, thread_time, time_ns
 from typing import Final, final
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.telemetry.profiling.activities import Activity, activities, current_owner
-from zerostate.telemetry.profiling.stacks import Samples
+from zerostate.telemetry.profiling.skid import GilWait, corrected
+from zerostate.telemetry.profiling.stacks import Samples, Sites
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.bits import SAMPLED
 from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent
@@ -25,7 +27,7 @@ THRESHOLD_S: Final = 0.05
 """Age from which a span is sampled."""
 
 INTERVAL_S: Final = 0.01
-"""Minimum time between samples."""
+"""Minimum of the mean time between samples."""
 
 CPU_BUDGET_RATIO: Final = 0.005
 """Share of one core that sampling may use; the interval grows to meet it."""
@@ -35,11 +37,28 @@ IDLE_CPU_BUDGET_RATIO: Final = 0.03
 
 _IDLE_LOAD_RATIO: Final = 0.1
 
-BURST_S: Final = 0.002
-"""Unused CPU budget that is saved, so that an occasional slow span is sampled densely."""
+BURST_S: Final = 0.1
+"""Unused CPU budget that is saved, so that a short program or an occasional slow span
+gets the few hundred samples that make its shares accurate.
+"""
+
+_USUAL_MAX_COST_S: Final = 0.002
+
+_BUSY_TICKS: Final = 8
+"""Samples for which the latest interrupted computation counts as still being repeated."""
 
 MAX_PROFILES: Final = 4096
 """Spans that hold samples at a time, including ended ones that await export."""
+
+_LATE_S: Final = 0.02
+"""Lateness that proves a wait for the GIL; the timers of Windows tick every 16 ms."""
+
+_STALLED_COUNT: Final = 6
+
+_MIN_DELAY_S: Final = 0.001
+
+_BUSY_RATIO: Final = 0.02
+"""CPU share below which a thread is not the one for which the sampler waited."""
 
 _THRESHOLD_NS: Final = round(THRESHOLD_S * NS_PER_S)
 _HAS_THREAD_CLOCKS: Final = sys.platform == "linux"
@@ -65,8 +84,8 @@ class StackSampler:
         self._stop: threading.Event | None = None
         # By span id: a reference would keep `OpenSpans.prune` from removing the span.
         self._samples: dict[int, Samples] = {}
-        self._tick = 0
-        self._sampled_ns = self._clock.monotonic_ns()
+        self._tick = self._busy_tick = 0
+        self._sampled_ns = self._cpu_read_ns = self._clock.monotonic_ns()
         self._cpu_ns: Mapping[int, int] = {}
 
     def watch(self, open_spans: OpenSpans, *, starts_thread: bool = True) -> None:
@@ -103,47 +122,80 @@ class StackSampler:
         if self._stop is not None:
             self._stop.set()
 
-    def sample(self) -> float:
-        """Take one sample, and return the seconds until the next is due."""
+    def sample(self, *, wait: GilWait = GilWait.NONE, deferred_s: float = 0.0) -> float:
+        """Take one sample, and return the seconds until the next is due.
+
+        Args:
+            wait: How this thread obtained the GIL after the sample was due.
+            deferred_s: The latest part of the elapsed time, left to the next sample.
+        """
         if reason := _unsupported_runtime():
             self._once.warn("runtime", "telemetry: stacks are not sampled %s", reason)
             self.shutdown()
             return THRESHOLD_S
         try:
-            return self._sample()
+            return self._sample(round(deferred_s * NS_PER_S), wait)
         except Exception as exc:  # noqa: BLE001  # thread entry point; logged
             self._once.failed(exc, "sample", "telemetry: cannot sample stacks")
             return THRESHOLD_S
 
-    def _sample(self) -> float:
-        monotonic_ns = self._clock.monotonic_ns()
-        elapsed_ns, self._sampled_ns = monotonic_ns - self._sampled_ns, monotonic_ns
+    def _sample(self, deferred_ns: int, wait: GilWait) -> float:
+        now_ns = self._clock.monotonic_ns()
+        elapsed_ns = max(0, now_ns - deferred_ns - self._sampled_ns)
+        self._sampled_ns += elapsed_ns
         owners = self._open_spans.owners.copy()
         spans = {span.span_id: span for span in owners if span.bits & SAMPLED}
         if not spans:
             return THRESHOLD_S
         cpu_before_ns, self._cpu_ns = self._cpu_ns, _thread_cpu_ns()
+        cpu_window_ns, self._cpu_read_ns = max(1, now_ns - self._cpu_read_ns), now_ns
         slow_since_ns = self._clock.wall_ns() - _THRESHOLD_NS
         oldest_ns: int = min(span.start_time for span in spans.values())
         if oldest_ns >= slow_since_ns:
             return min(THRESHOLD_S, (oldest_ns - slow_since_ns) / NS_PER_S) + INTERVAL_S
         self._tick += 1
-        running = activities(owners.values(), owners)
+        running = list(activities(owners.values(), owners))
+        threads = {activity.thread_id for activity in running} - {None}
+        estimates: dict[int, tuple[list[Sites], float, bool]] = {}
+        for activity in running:
+            key = activity.thread_id or 0
+            used_ns = self._cpu_ns.get(key, 0) - cpu_before_ns.get(key, 0)
+            cpu_ratio = min(1.0, max(0, used_ns) / cpu_window_ns)
+            is_busy = cpu_ratio > _BUSY_RATIO if self._cpu_ns else len(threads) == 1
+            is_busy = is_busy and activity.thread_id is not None
+            own_wait = wait if is_busy else GilWait.NONE
+            stacks = corrected(activity.sites, activity.frames, own_wait)
+            estimates[id(activity)] = stacks, cpu_ratio, own_wait >= GilWait.FORCED
         for span, group in _by_slow_span(running, spans, slow_since_ns).items():
             samples = self._samples_of(span.span_id, spans)
             if samples is None:
                 continue
             share_ns = min(elapsed_ns, slow_since_ns - span.start_time) // len(group)
             for activity in group:
-                thread_id = activity.thread_id or 0
-                used_ns = self._cpu_ns.get(thread_id, 0) - cpu_before_ns.get(
-                    thread_id, 0
-                )
-                cpu_ratio = min(1.0, max(0, used_ns) / max(1, elapsed_ns))
-                samples.add(activity.sites, share_ns, round(share_ns * cpu_ratio))
+                stacks, cpu_ratio, is_interrupted = estimates[id(activity)]
+                if is_interrupted:
+                    samples.busy = stacks
+                    samples.busy_tick = self._busy_tick = self._tick
+                elif self._was_busy(samples, activity, wait) and len(group) == 1:
+                    stacks, cpu_ratio = samples.busy, 1.0
+                wall_ns = share_ns // len(stacks)
+                for sites in stacks:
+                    samples.add(sites, wall_ns, round(wall_ns * cpu_ratio))
             samples.count += 1
             samples.latest, samples.latest_tick = group[0].sites, self._tick
         return INTERVAL_S
+
+    def _was_busy(self, samples: Samples, activity: Activity, wait: GilWait) -> bool:
+        """Return whether the sample was due near the end of the span's usual computation.
+
+        Python asks for the GIL only after 5 ms, so a loop that computes and then waits
+        is seen waiting if the sample was due in the last 5 ms of the computation.
+        """
+        return (
+            samples.alternates_with_busy(activity.sites, self._tick)
+            and wait is GilWait.RELEASED
+            and self._tick - _BUSY_TICKS <= samples.busy_tick == self._busy_tick
+        )
 
     def _samples_of(
         self, span_id: int, open_spans: Mapping[int, RecordedSpan]
@@ -221,6 +273,25 @@ def _thread_cpu_ns() -> dict[int, int]:
     return times
 
 
+def _blocking_count() -> int:
+    """Return how often this thread has blocked, or 0 if the system does not count it."""
+    if sys.platform != "linux":
+        return 0
+    import resource  # noqa: PLC0415  # not on Windows
+
+    return resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw
+
+
+def _gil_wait(blocked: int | None, late_s: float) -> GilWait:
+    if blocked is None:
+        return GilWait.STALLED if late_s > _LATE_S else GilWait.NONE
+    # The sampler blocks for the timer, for the GIL, and again after each request for it.
+    # Unlike lateness, this count does not depend on the machine's load.
+    if blocked >= _STALLED_COUNT:
+        return GilWait.STALLED
+    return GilWait(min(max(0, blocked - 1), GilWait.FORCED))
+
+
 def _unsupported_runtime() -> str:
     if getattr(sys.modules.get("gevent.monkey"), "saved", None):
         return "under gevent"
@@ -242,7 +313,7 @@ class CpuBudget:
     ) -> float:
         """Charge the cost of a sample, and return the time until the next."""
         # Limited, so that a garbage collection on this thread causes no long gap.
-        self._cost_s = min(cost_s, max(BURST_S, 4 * self._cost_s))
+        self._cost_s = min(cost_s, max(_USUAL_MAX_COST_S, 4 * self._cost_s))
         self._credit_s -= self._cost_s
         ratio = IDLE_CPU_BUDGET_RATIO if is_idle else CPU_BUDGET_RATIO
         delay_s = max(wanted_s, -self._credit_s / ratio)
@@ -251,16 +322,26 @@ class CpuBudget:
 
 
 def _run(reference: "weakref.ref[StackSampler]", stop: threading.Event) -> None:
-    budget, delay_s = CpuBudget(), 0.0
+    budget, jitter = CpuBudget(), Random()  # noqa: S311  # not a secret
+    delay_s, period_s = 0.0, INTERVAL_S
     clocks_s = monotonic(), process_time(), thread_time()
-    while not stop.wait(delay_s) and (sampler := reference()) is not None:
-        wanted_s = sampler.sample()
+    while True:
+        due_s, count = monotonic() + delay_s, _blocking_count()
+        if stop.wait(delay_s) or (sampler := reference()) is None:
+            return
+        late_s = max(0.0, monotonic() - due_s)
+        wait = _gil_wait(_blocking_count() - count if count else None, late_s)
+        # The schedule continues through a long wait. Restarting it afterwards would tie
+        # the samples to the rhythm of the program.
+        deferred_s = late_s % period_s
+        wanted_s = sampler.sample(wait=wait, deferred_s=deferred_s)
         del sampler  # so that an unused provider can be collected
         before_s, clocks_s = clocks_s, (monotonic(), process_time(), thread_time())
         wall_s, cpu_s, own_s = (a - b for a, b in zip(clocks_s, before_s, strict=True))
         # Without a wait, the first interval is too short to tell.
         is_idle = delay_s > 0 and cpu_s - own_s < wall_s * _IDLE_LOAD_RATIO
-        delay_s = budget.delay_s(own_s, wanted_s, is_idle=is_idle)
+        period_s = budget.delay_s(own_s, wanted_s, is_idle=is_idle)
+        delay_s = max(_MIN_DELAY_S, period_s * jitter.uniform(0.5, 1.5) - deferred_s)
 
 
 _SAMPLERS: Final["weakref.WeakSet[StackSampler]"] = weakref.WeakSet()

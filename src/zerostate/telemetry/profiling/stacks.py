@@ -42,15 +42,18 @@ _LIBRARY_PREFIXES: Final = (
 class Site:
     """An instruction of a code object. Compared by identity, which is fast."""
 
-    __slots__ = ("code", "is_application", "is_hidden", "line")
+    __slots__ = ("code", "is_application", "is_hidden", "line", "offset")
 
-    def __init__(self, frame: FrameType) -> None:
-        self.code: Final[CodeType] = frame.f_code
-        self.line: Final = frame.f_lineno or self.code.co_firstlineno
+    def __init__(
+        self, code: CodeType, offset: int, line: int, *, is_called: bool
+    ) -> None:
+        self.code: Final = code
+        self.offset: Final = offset
+        self.line: Final = line
         file = self.code.co_filename
         self.is_hidden: Final = file.startswith("<frozen importlib")
         # Generated code, such as the methods of a dataclass, belongs to its caller.
-        is_generated = file.startswith("<") and frame.f_back is not None
+        is_generated = file.startswith("<") and is_called
         self.is_application: Final = not (
             is_generated
             or file.startswith(_LIBRARY_PREFIXES)
@@ -65,12 +68,22 @@ _sites: Final[dict[tuple[int, int], Site]] = {}
 
 def site_of(frame: FrameType) -> Site:
     # By id, because hashing a code object is slow. The site keeps it alive.
-    key = id(frame.f_code), frame.f_lasti
+    code, offset = frame.f_code, frame.f_lasti
+    return _sites.get((id(code), offset)) or site_at(
+        code,
+        offset,
+        frame.f_lineno or code.co_firstlineno,
+        is_called=frame.f_back is not None,
+    )
+
+
+def site_at(code: CodeType, offset: int, line: int, *, is_called: bool = True) -> Site:
+    key = id(code), offset
     site = _sites.get(key)
     if site is None:
         if len(_sites) >= MAX_SITES:
             _sites.clear()
-        site = _sites[key] = Site(frame)
+        site = _sites[key] = Site(code, offset, line, is_called=is_called)
     return site
 
 
@@ -110,13 +123,31 @@ def _application_part(sites: Sites) -> Sites:
 class Samples:
     """The samples of one span. One thread adds them; any thread may read `profile`."""
 
-    __slots__ = ("count", "latest", "latest_tick", "stacks")
+    __slots__ = (
+        "busy",
+        "busy_tick",
+        "count",
+        "first_ticks",
+        "latest",
+        "latest_tick",
+        "stacks",
+    )
 
     def __init__(self) -> None:
         self.stacks: dict[Sites, tuple[int, int]] = {}
         self.count = 0
         self.latest: Sites = ()
         self.latest_tick = 0
+        self.busy: list[Sites] = []
+        """The stacks of the latest sample that interrupted a computation."""
+        self.busy_tick = 0
+        self.first_ticks: dict[Sites, int] = {}
+
+    def alternates_with_busy(self, sites: Sites, tick: int) -> bool:
+        """Record `sites`, and return whether they were also seen before `busy`."""
+        if len(self.first_ticks) > MAX_LIVE_STACKS:
+            self.first_ticks.clear()
+        return self.first_ticks.setdefault(sites, tick) < self.busy_tick
 
     def add(self, sites: Sites, wall_ns: int, cpu_ns: int) -> None:
         _add(self.stacks, sites, wall_ns, cpu_ns)
