@@ -172,7 +172,7 @@ def revoke(
 ) -> int:
     """Revoke a token.
 
-    A running stack rejects it within a second.
+    A running stack rejects it immediately.
     """
     from zerostate.stack.access.token_file import revoke_token
 

@@ -121,7 +121,8 @@ class Tokens:
         self._path = path
         self._clock = clock or SystemClock()
         self._temporary = tuple(more)
-        self._watcher = FileWatcher(*([path] if path else []), clock=clock)
+        # Checked for every request, so that `zerostate token` takes effect when it returns.
+        self._watcher = FileWatcher(*([path] if path else []), every_s=0, clock=clock)
         self._by_digest = self._read()
 
     def find(self, secret: str) -> Token | None:

@@ -63,8 +63,6 @@ def test_reload_picks_up_added_and_revoked_tokens(tmp_path):
     second = add_token(tmp_path, "second", ["read"])
     revoke_token(tmp_path, "first")
 
-    clock.advance(1)
-
     assert tokens.find(first) is None
     assert tokens.find(second).name == "second"
 
