@@ -96,3 +96,12 @@ def test_proxy_passes_tokens_but_no_user_header_of_the_client(site):
         assert sign_out.headers["location"] == "/traces/"
     assert "invalid token" in (site.audit / "failures.jsonl").read_text()
     assert not any("mallory" in path.read_text() for path in site.audit.iterdir())
+
+
+def test_user_in_many_groups_signs_in(site):
+    with httpx.Client(verify=site.tls, follow_redirects=True, trust_env=False) as http:
+        url = f"{site.url}/api/v3/services"
+        response = http.get(url, headers={"accept": "text/html"})
+
+        assert (response.status_code, response.url) == (200, url)
+        assert len(response.request.headers["cookie"]) > 8192

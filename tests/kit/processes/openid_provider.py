@@ -7,11 +7,15 @@ import time
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlencode, urlsplit
+from uuid import NAMESPACE_URL, uuid5
 
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 EMAIL = "anna@example.com"
+
+GROUPS = [str(uuid5(NAMESPACE_URL, str(number))) for number in range(300)]
+"""Enough to exceed the default header buffers of nginx in both directions."""
 
 
 def _base64(data):
@@ -49,6 +53,7 @@ class _Handler(BaseHTTPRequestHandler):
             "aud": "zerostate",
             "sub": "1",
             "email": EMAIL,
+            "groups": GROUPS,
             "exp": int(time.time()) + 3600,
         }
         parts = ({"alg": "RS256"}, claims)
