@@ -7,6 +7,7 @@ import asyncio
 import os
 import resource
 import socket
+import struct
 from contextlib import ExitStack, asynccontextmanager
 
 import pytest
@@ -390,3 +391,37 @@ def test_bare_line_feeds_are_accepted_in_head_and_preserved_in_body(parts):
 )
 def test_request_beyond_protocol_limits_is_rejected(parts):
     assert _exchange(*parts)[0] == 400
+
+
+def test_reset_of_pipelining_client_disconnects_the_current_request(caplog):
+    async def run():
+        started, resumed, ended = (asyncio.Event() for _ in range(3))
+
+        async def stream(_scope, _receive, send):
+            await send({"type": "http.response.start", "status": 200})
+            started.set()
+            await resumed.wait()
+            try:
+                for _ in range(20):
+                    chunk = {"body": b"x", "more_body": True}
+                    await send({"type": "http.response.body"} | chunk)
+                    await asyncio.sleep(0)
+                await send({"type": "http.response.body"})
+            finally:
+                ended.set()
+
+        async with _serving(stream) as connect:
+            _, writer = await connect()
+            writer.write(_GET * 3)
+            await started.wait()
+            writer.get_extra_info("socket").setsockopt(
+                socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0)
+            )
+            writer.transport.abort()
+            resumed.set()
+            await ended.wait()
+
+    # Unlike asyncio's transports, uvloop's raise an error for a write after the close.
+    uvloop.run(run())
+
+    assert not [record for record in caplog.records if record.exc_info]

@@ -90,6 +90,7 @@ class Connection(HttpToolsProtocol):
         self._client_finished = False
         self._head_bytes = 0
         self._last_byte = b""
+        self._serving: RequestResponseCycle | None = None
         self._reset_parser()
 
     def _reset_parser(self) -> None:
@@ -121,6 +122,16 @@ class Connection(HttpToolsProtocol):
         super().connection_lost(exc)
         if self._close_timer:
             self._close_timer.cancel()
+        # uvicorn notifies only the newest request. If requests are pipelined, an earlier
+        # one is being served, and would write to the closed transport.
+        if self._serving and not self._serving.response_complete:
+            self._serving.disconnected = True
+            self._serving.message_event.set()
+
+    @override
+    def _start_asgi_task(self, cycle: RequestResponseCycle, app: Any) -> None:
+        self._serving = cycle
+        super()._start_asgi_task(cycle, app)
 
     @override
     def data_received(self, data: bytes) -> None:
