@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, final
@@ -19,7 +20,6 @@ from zerostate.stack.pipelines.components import (
     METRICS_CONNECTORS,
     OTLP,
     SENDERS,
-    SPAN_METRICS,
     STORE,
     Component,
     NoSettings,
@@ -36,12 +36,14 @@ from zerostate.stack.pipelines.pipeline_checks import (
     mixed_file_errors,
     shared_proto_files,
     signal_errors,
+    storage_errors,
     unused_extensions,
 )
 from zerostate.stack.pipelines.receivers.otlp import OtlpSettings
 from zerostate.stack.pipelines.references import ReferenceExpander
 from zerostate.stack.pipelines.secret_checks import bypass_warnings, spool_errors
 from zerostate.stack.pipelines.settings import SettingsReader
+from zerostate.stack.pipelines.span_metrics_routing import is_storing, with_span_metrics
 from zerostate.stack.pipelines.structure import normalise
 from zerostate.stack.pipelines.unsupported import USE_A_COLLECTOR, unsupported_component
 
@@ -137,9 +139,40 @@ class _ConfigParser:
         self._metric_nodes: dict[str, yaml.Node] = {}
 
     def read(self) -> Configuration:
+        with self._collecting():
+            if configuration := self._read():
+                return configuration
+        raise ConfigError(*dict.fromkeys(self._problems), *self._unset())
+
+    def _unset(self) -> Iterator[str]:
+        for name in sorted(self._references.unset):
+            yield f"environment variable {name} is not set; using an empty string"
+
+    @contextmanager
+    def _collecting(self) -> Iterator[None]:
+        """Record the problems of a `ConfigError`, and continue after the block."""
+        try:
+            yield
+        except ConfigError as error:
+            self._problems += error.problems
+
+    def _entries(
+        self, node: yaml.Node | None, known: tuple[str, ...], what: str
+    ) -> dict[str, yaml.Node]:
+        """Like `YamlDocument.entries`, but record each unknown key and continue."""
+        if isinstance(node, yaml.MappingNode):
+            pairs = []
+            for pair in node.value:
+                with self._collecting():
+                    self._source.entries(yaml.MappingNode("", [pair]), known, what)
+                    pairs.append(pair)
+            node = yaml.MappingNode("", pairs)
+        return self._source.entries(node, known, what)
+
+    def _read(self) -> Configuration | None:
         source = self._source
         normalise(source.root, self._settings)
-        top = source.entries(source.root, _SECTIONS, "the file")
+        top = self._entries(source.root, _SECTIONS, "the file")
         for name in KINDS:
             self._sections[name] = (
                 source.optional_entries(top[name], name) if name in top else {}
@@ -153,7 +186,9 @@ class _ConfigParser:
             service, "extensions", "extensions"
         )
         self._mark_listed({"extensions": service.get("extensions")})
-        all_pipelines = self._with_span_metrics(tuple(self._pipelines(service)))
+        all_pipelines = with_span_metrics(
+            tuple(self._pipelines(service)), self._counting, self._warnings
+        )
         pipelines = tuple(pipe for pipe in all_pipelines if pipe.signal == "traces")
         log_pipelines = tuple(pipe for pipe in all_pipelines if pipe.signal == "logs")
         metrics = () if self._problems else tuple(self._metric_pipelines(all_pipelines))
@@ -164,19 +199,15 @@ class _ConfigParser:
                 problem += did_you_mean(name, _SERVICE_KEYS)
             self._report(top["service"], "; ".join([problem, *self._warnings]))
         self._problems += mixed_file_errors(pipelines, log_pipelines)
-        unset = [
-            f"environment variable {name} is not set; using an empty string"
-            for name in sorted(self._references.unset)
-        ]
         if self._problems:
-            raise ConfigError(*self._problems, *unset)
-        if not any(_stores(pipe.exporters) for pipe in pipelines):
+            return None
+        if not any(is_storing(pipe) for pipe in pipelines):
             self._warnings.append(
                 "no traces pipeline uses the zerostate exporter, so traces will not "
                 "be searchable on this server"
             )
         warnings = (
-            *unset,
+            *self._unset(),
             *self._warnings,
             *self._settings.warnings,
             *self._unused(service),
@@ -184,7 +215,7 @@ class _ConfigParser:
             *cleartext_warnings(all_pipelines),
             *bypass_warnings(all_pipelines),
         )
-        keeps_logs = any(_stores(pipe.exporters) for pipe in log_pipelines)
+        keeps_logs = any(is_storing(pipe) for pipe in log_pipelines)
         return Configuration(
             pipelines, extensions, warnings, keeps_logs, log_pipelines, metrics
         )
@@ -217,18 +248,26 @@ class _ConfigParser:
                 expected = f"expected {', '.join(_SIGNALS)}"
                 self._report(node, f"pipeline {name}: {expected}")
                 continue
-            self._mark_listed(self._source.optional_entries(node, f"pipeline {name}"))
-            if signal == "metrics":
-                self._metric_nodes[name] = node
-                continue
-            if signal == "profiles":
-                self._warnings.append(
-                    f"pipeline {name} is skipped: profiles are not supported"
+            pipeline = None
+            with self._collecting():
+                self._mark_listed(
+                    self._source.optional_entries(node, f"pipeline {name}")
                 )
-                continue
-            build = self._log_pipeline if signal == "logs" else self._pipeline
-            if pipeline := build(name, node):
-                for problem in (*signal_errors(pipeline), *spool_errors(pipeline)):
+                if signal == "metrics":
+                    self._metric_nodes[name] = node
+                elif signal == "profiles":
+                    self._warnings.append(
+                        f"pipeline {name} is skipped: profiles are not supported"
+                    )
+                else:
+                    build = self._log_pipeline if signal == "logs" else self._pipeline
+                    pipeline = build(name, node)
+            if pipeline:
+                for problem in (
+                    *signal_errors(pipeline),
+                    *spool_errors(pipeline),
+                    *storage_errors(pipeline, self._listed),
+                ):
                     self._report(node, problem)
                 yield pipeline
 
@@ -244,10 +283,9 @@ class _ConfigParser:
         """Parse the metrics pipelines. A problem only disables one: releases ignored them."""
         for name, node in self._metric_nodes.items():
             valid = dict(self._components)
-            try:
+            pipeline = None
+            with self._collecting():
                 pipeline = self._log_pipeline(name, node, "metrics")
-            except ConfigError as error:
-                pipeline, self._problems = None, list(error.problems)
             if pipeline:
                 self._problems += signal_errors(pipeline)
                 self._problems += shared_proto_files(pipeline, others)
@@ -262,7 +300,7 @@ class _ConfigParser:
         self, name: str, node: yaml.Node, signal: PipelineSignal = "logs"
     ) -> Pipeline | None:
         """Parse a logs or metrics pipeline; warn and return None if it has to be disabled."""
-        entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
+        entries = self._entries(node, _PIPELINE_KEYS, f"pipeline {name}")
         receivers = self._resolve(entries, "receivers", "receivers", "connectors")
         exporters = receivers and self._resolve(
             entries, "exporters", "exporters", "connectors"
@@ -278,16 +316,11 @@ class _ConfigParser:
 
     def _pipeline(self, name: str, node: yaml.Node) -> Pipeline | None:
         """Parse a traces pipeline. Metrics connectors are not included in its exporters."""
-        entries = self._source.entries(node, _PIPELINE_KEYS, f"pipeline {name}")
+        entries = self._entries(node, _PIPELINE_KEYS, f"pipeline {name}")
         receivers = self._resolve(entries, "receivers", "receivers", "connectors")
         processors = self._resolve(entries, "processors", "processors")
         exporters = self._resolve(entries, "exporters", "exporters", "connectors")
-        listed = (
-            self._source.items(entries["exporters"], "exporters")
-            if "exporters" in entries
-            else ()
-        )
-        names = [self._source.text(item, "exporters") for item in listed]
+        names = self._names(entries, "exporters")
         connectors = [
             exporter
             for exporter in names
@@ -299,61 +332,38 @@ class _ConfigParser:
                 self._counting[name] = connector
         if names and names == connectors:
             return Pipeline(name, receivers, processors, ())
-        for key, components in (("receivers", receivers), ("exporters", exporters)):
-            if not components and not self._problems:
-                self._report(
-                    node,
-                    f"pipeline {name}: none of its {key} is supported; {_REMEDIES[key]}",
+        for key, remedy in _REMEDIES.items():
+            listed = self._names(entries, key)
+            # An undefined or invalid component has its own error.
+            if all(
+                each.partition("/")[0] not in KINDS[key]
+                and (
+                    each in self._sections[key] or each in self._sections["connectors"]
                 )
+                for each in listed
+            ):
+                unsupported = f" ({', '.join(listed)})" if listed else ""
+                problem = f"none of its {key} is supported{unsupported}; {remedy}"
+                self._report(node, f"pipeline {name}: {problem}")
         return Pipeline(name, receivers, processors, exporters)
 
-    def _with_span_metrics(
-        self, pipelines: tuple[Pipeline, ...]
-    ) -> tuple[Pipeline, ...]:
-        """Attach ``spanmetrics`` to unsampled pipelines, and drop those left without exporters."""
-        is_sampled = any(
-            _stores(pipe.exporters) and _samples(pipe) for pipe in pipelines
-        )
-        result = []
-        for pipe in pipelines:
-            connector = self._counting.get(pipe.id)
-            if connector and is_sampled and pipe.receivers and not _samples(pipe):
-                # One instance serves all pipelines, as /metrics has one set of series.
-                first = next(iter(self._counting.values()))
-                totals = Component(first, SPAN_METRICS, NoSettings())
-                result.append(replace(pipe, exporters=(*pipe.exporters, totals)))
-            elif pipe.exporters:
-                result.append(pipe)
-            elif pipe.processors:
-                self._warnings.append(
-                    f"pipeline {pipe.id}: its processors have no effect, because metrics "
-                    "are computed from the stored spans"
-                )
-        return tuple(result)
+    def _names(self, entries: Mapping[str, yaml.Node], key: str) -> list[str]:
+        items = self._source.items(entries[key], key) if key in entries else ()
+        return [self._source.text(item, key) for item in items]
 
     def _resolve(
         self, entries: Mapping[str, yaml.Node], key: str, *sections: str
     ) -> tuple[Component, ...]:
         """Resolve the component ids listed under `key`, searching `sections` in order."""
-        if key not in entries:
-            return ()
-        components = []
-        for item in self._source.items(entries[key], key):
+        components: list[Component] = []
+        items: Iterable[yaml.Node] = ()
+        with self._collecting():
+            items = self._source.items(entries[key], key) if key in entries else ()
+        for item in items:
             name = self._source.text(item, key)
-            section = next(
-                (
-                    candidate
-                    for candidate in sections
-                    if name in self._sections[candidate]
-                ),
-                "",
-            )
+            section = next((s for s in sections if name in self._sections[s]), "")
             if not section:
-                known = [
-                    defined
-                    for section in sections
-                    for defined in self._sections[section]
-                ]
+                known = [each for s in sections for each in self._sections[s]]
                 problem = f"{name} is not defined in {' or '.join(sections)}"
                 self._report(item, problem + did_you_mean(name, known))
             elif component := self._component(section, name, item):
@@ -377,10 +387,10 @@ class _ConfigParser:
             self._skip_unsupported(section, name, reference)
             return None
         node = self._sections[section][name]
-        try:
+        settings = None
+        with self._collecting():
             settings = self._settings.read(kind.settings, node, f"{section}.{name}")
-        except ConfigError as error:
-            self._problems += error.problems
+        if settings is None:
             return None
         if kind in SENDERS and name.partition("/")[2] == LOCAL_EXPORTER_NAME:
             self._warnings.append(
@@ -431,12 +441,3 @@ class _ConfigParser:
 
     def _report(self, node: yaml.Node, problem: str) -> None:
         self._problems += self._source.error(node, problem).problems
-
-
-def _stores(exporters: Iterable[Component]) -> bool:
-    return any(exporter.kind is STORE for exporter in exporters)
-
-
-def _samples(pipeline: Pipeline) -> bool:
-    kinds = {processor.id.partition("/")[0] for processor in pipeline.processors}
-    return not kinds.isdisjoint({"probabilistic_sampler", "tail_sampling"})

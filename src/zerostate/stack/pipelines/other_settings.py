@@ -140,7 +140,7 @@ OTHER_SETTINGS: Final[Mapping[type, _Settings]] = {
         "consul digitalocean docker ec2 ecs eks elasticbeanstalk gcp heroku hetzner "
         "ibmcloud_classic ibmcloud_vpc k8s_api k8snode kubeadm lambda nova openshift "
         "oraclecloud scaleway tencent_cvm upcloud vultr",
-        "the detector is not listed",
+        "only the env and system detectors are supported",
     ),
     TailSamplingSettings: _harmless(
         "tail_storage", "pending traces are always on disk"

@@ -1,6 +1,6 @@
 """Checks of how the components of a configuration fit together."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from urllib.parse import urlsplit
 
 from zerostate._base.loopback import is_loopback
@@ -24,6 +24,22 @@ def signal_errors(pipeline: Pipeline) -> Iterator[str]:
                 check(pipeline.signal)
             except ValueError as error:
                 yield f"pipeline {pipeline.id}: cannot use {component.id}: {error}"
+
+
+def storage_errors(pipeline: Pipeline, listed: Container[str]) -> Iterator[str]:
+    """Yield an error for each queue whose ``extensions.NAME`` is not in `listed`."""
+    for exporter in pipeline.exporters:
+        queue = getattr(exporter.settings, "sending_queue", None)
+        if (
+            queue
+            and queue.enabled
+            and queue.storage
+            and f"extensions.{queue.storage}" not in listed
+        ):
+            yield (
+                f"exporters.{exporter.id}.sending_queue.storage: {queue.storage} is not "
+                "listed in service.extensions"
+            )
 
 
 def mixed_file_errors(

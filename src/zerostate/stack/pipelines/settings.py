@@ -44,7 +44,7 @@ class NoEffect:
     """In ``Annotated``, marks a setting that is accepted with a warning.
 
     A setting that is only overridden by others is instead yielded, with the reason, by
-    the dataclass's ``ineffective`` method.
+    the dataclass's ``ineffective`` method, which names an element as ``setting.element``.
     """
 
     reason: str
@@ -139,12 +139,16 @@ class SettingsReader:
                     **{known[key].name: value for key, value in values.items()}
                 )
             except ValueError as error:
-                self._problems.append(f"{self._location(node)}{what}: {error}")
+                # Each argument of a plain ValueError is one problem.
+                reasons = error.args if type(error) is ValueError else [error]
+                self._problems += (
+                    f"{self._location(node)}{what}: {r}" for r in reasons
+                )
             else:
                 self.warnings.extend(
                     f"{what}.{name} has no effect: {reason}"
                     for name, reason in _ineffective(settings)
-                    if entries.get(name) is not None
+                    if entries.get(name.partition(".")[0]) is not None
                 )
                 return settings
         problems = self._problems[count:]
@@ -200,17 +204,28 @@ class SettingsReader:
     def _collection(self, kind: Any, node: yaml.Node, what: str) -> Any:  # noqa: ANN401  # any type hint
         arguments = get_args(kind)
         if get_origin(kind) is tuple:
+            items = enumerate(self._source.items(node, what))
             return tuple(
-                self._value(arguments[0], item, f"{what}[{index}]")
-                for index, item in enumerate(self._source.items(node, what))
+                self._each(arguments[0], {f"{what}[{n}]": item for n, item in items})
             )
         if arguments[1] is str and isinstance(node, yaml.SequenceNode):
             pairs = self._collection(tuple[_Header, ...], node, what)
             return {pair.name: pair.value for pair in pairs}
-        return {
-            name: self._value(arguments[1], value, f"{what}.{name}")
-            for name, value in self._source.entries(node, (), what).items()
-        }
+        entries = self._source.entries(node, (), what)
+        nodes = {f"{what}.{name}": value for name, value in entries.items()}
+        return dict(zip(entries, self._each(arguments[1], nodes), strict=True))
+
+    def _each(self, kind: object, nodes: Mapping[str, yaml.Node]) -> list[object]:
+        """Read the `nodes`, which are keyed by path, or raise the problems of all of them."""
+        values, problems = [], list[str]()
+        for path, node in nodes.items():
+            try:
+                values.append(self._value(kind, node, path))
+            except ConfigError as error:
+                problems += error.problems
+        if problems:
+            raise ConfigError(*problems)
+        return values
 
     def included(self, node: yaml.Node, what: str) -> yaml.Node:
         """Return the list or mapping that a reference expands to; otherwise `node`.

@@ -1,6 +1,7 @@
 """Collector features that need no Collector to check: YAML, errors, detection, credentials."""
 
 import asyncio
+import json
 import socket
 import sys
 from pathlib import Path
@@ -62,7 +63,6 @@ def test_yaml_variants_are_equivalent(text) -> None:
             "k8sattributes: ",
             "needs a cloud provider or a cluster; run an OpenTelemetry",
         ),
-        ("resourcedetection: {detectors: [env, ec2]}", "remove ec2, or run an"),
         (
             "redaction: {url_sanitizer: {enabled: true}}",
             "url_sanitizer is not a supported",
@@ -162,3 +162,70 @@ def test_health_check_reports_only_the_status(path, problem, status) -> None:
     response = AppClient(app).get(path)
     assert response.status_code == status
     assert "disk" not in response.text
+
+
+def test_unsupported_detectors_and_attributes_are_skipped_with_warnings(
+    tmp_path,
+) -> None:
+    settings = {
+        "detectors": ["ec2", "sytem"],
+        "system": {"resource_attributes": {"host.mac": {"enabled": True}}},
+    }
+    text = json.dumps({"resourcedetection": settings})
+    file = parse(f"exporters: {{debug: }}\nprocessors: {text}", "resourcedetection")
+    warnings = "\n".join(file.left_out)
+
+    for name in ("detectors.ec2", "detectors.sytem", "resource_attributes.host.mac"):
+        assert f"{name} has no effect" in warnings
+    for span in run(tmp_path, "resourcedetection", settings):
+        assert "os.type" not in str(span)
+
+
+def test_tls_settings_of_unencrypted_grpc_exporter_produce_a_warning() -> None:
+    tls = "{insecure: true, insecure_skip_verify: true}"
+    text = f"exporters: {{otlp: {{endpoint: 'a:1', tls: {tls}}}}}" + BASE % (
+        "",
+        "",
+        "otlp",
+    )
+
+    warnings = parse_configuration(text, Path("c.yaml")).left_out
+
+    assert (
+        "exporters.otlp.tls has no effect: the connection is not encrypted" in warnings
+    )
+
+
+def test_all_errors_of_a_file_are_reported_together() -> None:
+    text = """
+    recievers: {}
+    receivers: {otlp: , kafka: }
+    processors:
+      k8sattributes:
+      transform: {trace_statements: ['one(', 'two(span.name)', 'three(span.name)']}
+      filter: {trace_conditions: ['four ==', 'five ==']}
+      attributes: {actions: [{key: a, action: six}, {key: b, action: seven}]}
+    exporters:
+      datadog:
+      otlphttp: {endpoint: 'http://a', sending_queue: {storage: file_storage/x}}
+    service:
+      pipelines:
+        traces/a: {receivers: [kafka], procesors: [], exporters: [datadog]}
+        traces/b: {receivers: otlp, exporters: [otlphttp]}
+        traces/c:
+          receivers: [otlp]
+          processors: [k8sattributes, transform, filter, attributes]
+          exporters: [otlphttp, missing]
+    """
+    expected = [
+        *("recievers", "procesors", "supported (kafka)", "supported (datadog)"),
+        *("expected a list", "processors.k8sattributes is not supported"),
+        *("one(", "two(", "three(", "four ==", "five ==", "six", "seven"),
+        *("missing is not defined", "file_storage/x is not listed"),
+    ]
+
+    with pytest.raises(ConfigError) as caught:
+        parse_configuration(text, Path("c.yaml"))
+
+    for part, problem in zip(expected, caught.value.problems, strict=True):
+        assert part in problem

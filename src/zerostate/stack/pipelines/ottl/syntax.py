@@ -82,12 +82,14 @@ def statement_tree(text: str) -> tuple[Node, Node | None]:
 
 
 @contextmanager
-def reporting(text: str) -> Iterator[None]:
-    """Convert a syntax error in the OTTL `text` into the ValueError of a setting."""
+def reporting(text: str, problems: list[str] | None = None) -> Iterator[None]:
+    """Add a syntax error in the OTTL `text` to `problems`, or raise it as a ValueError."""
     try:
         yield
     except QuerySyntaxError as error:
-        raise ValueError(f"{text}: {error}") from error
+        if problems is None:
+            raise ValueError(f"{text}: {error}") from error
+        problems.append(f"{text}: {error}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -96,16 +96,22 @@ class FilterSettings:
     spans: SpanProperties = field(default_factory=SpanProperties)
 
     def __post_init__(self) -> None:
+        problems: list[str] = []
         for signal in CONTEXTS:
-            for text, context, _ in self.rules(signal):
+            for text, context, _ in self.rules(signal, problems):
                 if context not in CONTEXTS[signal]:
-                    raise ValueError(f"context: {context} does not apply to {signal}")
-                with reporting(text):
+                    problems.append(f"context: {context} does not apply to {signal}")
+                    continue
+                with reporting(text, problems):
                     parse_condition(text, signal, context)
             for match in filter(None, self.matchers(signal)):
                 match.check_signal(signal)
+        if problems:
+            raise ValueError(*problems)
 
-    def rules(self, signal: PipelineSignal) -> Iterator[_Rule]:
+    def rules(
+        self, signal: PipelineSignal, problems: list[str] | None = None
+    ) -> Iterator[_Rule]:
         """Yield each OTTL condition of `signal` with its context and error mode."""
         logs, traces = self.logs, self.traces
         entries: tuple[str | ConditionGroup, ...] = (
@@ -125,11 +131,11 @@ class FilterSettings:
         for entry in entries:
             group = ConditionGroup((entry,)) if isinstance(entry, str) else entry
             for text in group.conditions:
-                with reporting(text):
-                    context = group.context or infer_context(
-                        [condition_tree(text)], signal
-                    )
-                yield text, context, group.error_mode or self.error_mode
+                context = group.context
+                with reporting(text, problems):
+                    context = context or infer_context([condition_tree(text)], signal)
+                if context:
+                    yield text, context, group.error_mode or self.error_mode
 
     def matchers(self, signal: PipelineSignal) -> list[MatchSettings | None]:
         """Return the ``include`` and ``exclude`` properties of `signal`."""

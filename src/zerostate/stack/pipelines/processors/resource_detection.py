@@ -5,13 +5,14 @@ import os
 import platform
 import socket
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final, Literal, final
 from urllib.parse import unquote_plus
 
+from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import Attributes
 from zerostate.stack.otlp.attribute_changes import edit_resources
@@ -20,6 +21,7 @@ from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch, decode_batch
 from zerostate.stack.pipelines.unsupported import USE_A_COLLECTOR
 
+_DETECTORS: Final = ("env", "system")
 _ENABLED_BY_DEFAULT: Final = ("host.name", "os.type")
 _WILDCARDS: Final = {"*": ".*", "?": "."}
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "i686": "x86"}
@@ -35,14 +37,12 @@ class SystemSettings:
     hostname_sources: tuple[Literal["dns", "os", "cname", "lookup"], ...] = ()
     resource_attributes: Mapping[str, Toggle] = field(default_factory=dict)
 
-    def __post_init__(self) -> None:
+    def ineffective(self) -> Iterator[tuple[str, str]]:
         supported = ["host.name", *_SYSTEM_ATTRIBUTES]
         for name, toggle in self.resource_attributes.items():
             if toggle.enabled and name not in supported:
-                raise ValueError(
-                    f"resource_attributes: {name} is not supported; supported: "
-                    f"{', '.join(supported)}"
-                )
+                reason = f"it is not supported; supported: {', '.join(supported)}"
+                yield f"resource_attributes.{name}", reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,12 +68,14 @@ class ResourceDetectionSettings:
     env: EnvSettings = field(default_factory=EnvSettings)
     system: SystemSettings = field(default_factory=SystemSettings)
 
-    def __post_init__(self) -> None:
-        if others := [name for name in self.detectors if name not in {"env", "system"}]:
-            raise ValueError(
-                f"detectors: only env and system are supported; remove {', '.join(others)}, "
-                f"or {USE_A_COLLECTOR}"
-            )
+    def ineffective(self) -> Iterator[tuple[str, str]]:
+        """Yield the unsupported detectors, which can be skipped because they only add data."""
+        for name in self.detectors:
+            if name not in _DETECTORS:
+                hint = (
+                    did_you_mean(name, _DETECTORS) or f"; to use it, {USE_A_COLLECTOR}"
+                )
+                yield f"detectors.{name}", f"only env and system are supported{hint}"
 
 
 @final
@@ -94,7 +96,7 @@ class ResourceDetection:
         self._override = settings.override
         self._detected: dict[str, str] = {}
         try:
-            for detector in settings.detectors:
+            for detector in filter(_DETECTORS.__contains__, settings.detectors):
                 values = (
                     _env(settings.env)
                     if detector == "env"

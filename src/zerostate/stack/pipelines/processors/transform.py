@@ -54,9 +54,15 @@ class TransformSettings:
     log_statements: tuple[str | StatementGroup, ...] = ()
 
     def __post_init__(self) -> None:
+        problems: list[str] = []
         for signal in CONTEXTS:
             for group in self.groups(signal):
-                _Program("", group, signal, self.error_mode)
+                try:
+                    _Program("", group, signal, self.error_mode)
+                except ValueError as error:
+                    problems += error.args
+        if problems:
+            raise ValueError(*problems)
 
     def groups(self, signal: PipelineSignal) -> list[StatementGroup]:
         """Return the groups of `signal`. Consecutive bare statements form one group."""
@@ -133,29 +139,33 @@ class _Program:
         self._mode: Final = group.error_mode or mode
         self.shares_cache: Final = group.shared_cache
         self._reported: set[str] = set()
-        statements, conditions = {}, {}
+        statements, conditions, problems = {}, {}, list[str]()
         for text in group.statements:
-            with reporting(text):
+            with reporting(text, problems):
                 statements[text] = statement_tree(text)
         for text in group.conditions:
-            with reporting(text):
+            with reporting(text, problems):
                 conditions[text] = condition_tree(text)
         trees = [tree for pair in statements.values() for tree in pair if tree]
         self.context: Final = group.context or infer_context(
             [*trees, *conditions.values()], signal
         )
         if self.context not in CONTEXTS[signal]:
-            raise ValueError(f"context: {self.context} does not apply to {signal}")
+            raise ValueError(
+                *problems, f"context: {self.context} does not apply to {signal}"
+            )
         compiler = Compiler(signal, self.context)
         self._statements: list[tuple[str, _Statement]] = []
         self._conditions: list[Callable[[Item], bool]] = []
-        for text in group.statements:
-            with reporting(text):
+        for text in filter(statements.__contains__, group.statements):
+            with reporting(text, problems):
                 execute = compile_statement(compiler, *statements[text])
                 self._statements.append((text, execute))
         for text, tree in conditions.items():
-            with reporting(text):
+            with reporting(text, problems):
                 self._conditions.append(tolerant(compiler.predicate(tree), self._mode))
+        if problems:
+            raise ValueError(*problems)
 
     def run(self, item: Item) -> None:
         if self._conditions and not any(matches(item) for matches in self._conditions):
