@@ -2,7 +2,11 @@
 
 import base64
 import json
+import re
 import time
+from collections import Counter
+from itertools import combinations
+from signal import SIGKILL
 
 import grpc
 import httpx
@@ -10,6 +14,9 @@ import pytest
 from google.protobuf.json_format import MessageToDict
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
+)
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
+    ExportMetricsServiceRequest,
 )
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
@@ -19,14 +26,21 @@ from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.receiver import Receiver
 from kit.processes.held_ports import held_ports
 from kit.processes.stack import StackProcess
-from zerostate.stack.otlp import ValueMap
+from kit.stack.running import heartbeat, logs_request, pending
+from kit.stack.spans import of_service, span
+from zerostate.stack.otlp import ValueMap, encode_protobuf
 from zerostate.stack.otlp.protobuf_encode import encode_attributes, encode_value
 
 MARKER = "Zq7secretXw9"
 VALUE = (MARKER, MARKER.encode(), ValueMap(((MARKER, (f"a {MARKER} b",)),)))
 ATTRIBUTES = (("service.name", MARKER), (MARKER, 1), ("nested", VALUE))
 UNKNOWN_FIELD = b"\xfa\x07\x0c" + MARKER.encode()
-SERVICES = {"traces": "trace.v1.TraceService", "logs": "logs.v1.LogsService"}
+SERVICES = {
+    "traces": "trace.v1.TraceService",
+    "logs": "logs.v1.LogsService",
+    "metrics": "metrics.v1.MetricsService",
+}
+METRIC_KINDS = ("gauge", "sum", "histogram", "exponential_histogram", "summary")
 
 
 def fill(message, number: int):
@@ -34,7 +48,7 @@ def fill(message, number: int):
     message.MergeFromString(UNKNOWN_FIELD)
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
-        if field.name == "attributes":
+        if field.name in {"attributes", "filtered_attributes", "metadata"}:
             value.extend(encode_attributes(ATTRIBUTES))
         elif field.name == "body":
             value.CopyFrom(encode_value(VALUE if number % 2 else MARKER))
@@ -43,13 +57,24 @@ def fill(message, number: int):
             setattr(message, field.name, bytes([number]) * size)
         elif field.name.endswith("time_unix_nano"):
             setattr(message, field.name, time.time_ns())
+        elif field.name == "aggregation_temporality":
+            message.aggregation_temporality = 2
         elif field.message_type:
-            fill(value.add() if field.is_repeated else value, number)
+            fill_nested(field, value, number)
         elif field.type == field.TYPE_STRING and field.is_repeated:
             value.append(MARKER)
         elif field.type == field.TYPE_STRING:
             setattr(message, field.name, MARKER)
     return message
+
+
+def fill_nested(field, value, number: int) -> None:
+    if field.name == "metrics":
+        # A metric has only one kind of data.
+        for kind in METRIC_KINDS:
+            fill(getattr(fill(value.add(), number), kind), number)
+    elif field.name not in METRIC_KINDS:
+        fill(value.add() if field.is_repeated else value, number)
 
 
 def as_json(message, number: int) -> str:
@@ -61,16 +86,23 @@ def as_json(message, number: int) -> str:
 
 
 def has_marker(data: bytes) -> bool:
-    return MARKER.encode() in data or base64.b64encode(MARKER.encode()) in data
+    """Search `data`, and the base64 text in it at every alignment."""
+    runs = re.findall(rb"[A-Za-z0-9+/]{16,}", data)
+    shifted = (run[skip:] for run in runs for skip in range(4))
+    decoded = (base64.b64decode(run[: len(run) // 4 * 4]) for run in shifted)
+    return any(MARKER.encode() in text for text in (data, *decoded))
 
 
 def configuration(
-    directory, processors: list[str], sink: str, sampling_port: int
+    directory, processors: list[str], sink: str, sampling_port: int, stored: set[str]
 ) -> dict:
-    exporters = ["zerostate", "file", "otlp_http/down", "otlp_http/up"]
+    forwarders = ["file", "debug", "otlp_http/down", "otlp_grpc/down"]
+    forwarders += ["otlp_http/up", "otlp_http/json"]
+    direct = {"endpoint": sink, "sending_queue": {"enabled": False}}
 
-    def pipeline(*names: str, to=("zerostate",)) -> dict:
-        return {"receivers": ["otlp"], "processors": names, "exporters": to}
+    def pipeline(signal: str, *names: str, to=("file",)) -> dict:
+        exporters = [*to, *(["zerostate"] if signal in stored else [])]
+        return {"receivers": ["otlp"], "processors": names, "exporters": exporters}
 
     return {
         "receivers": {"otlp": None},
@@ -83,7 +115,7 @@ def configuration(
                 "blocked_values": ["Zq7[[:alpha:]]+9"],
                 "summary": "debug",
             },
-            "filter": {"trace_conditions": ["true"]},
+            "filter": {"trace_conditions": ['span.attributes["nested"] != nil']},
             "tail_sampling": {
                 "decision_wait": "1h",
                 "policies": [{"name": "all", "type": "always_sample"}],
@@ -93,15 +125,20 @@ def configuration(
             "zerostate": None,
             "file": {"path": str(directory / "export.json")},
             "otlp_http/down": {"endpoint": f"http://{UNREACHABLE_ADDRESS}"},
-            "otlp_http/up": {"endpoint": sink, "sending_queue": {"enabled": False}},
+            "otlp_grpc/down": {"endpoint": f"http://{UNREACHABLE_ADDRESS}"},
+            "otlp_http/up": direct,
+            "otlp_http/json": direct | {"encoding": "json"},
+            "debug": {"verbosity": "detailed"},
         },
         "service": {
             "extensions": ["remote_sampling"],
             "pipelines": {
-                "traces": pipeline(*processors, to=exporters),
-                "traces/spooled": pipeline(*processors, "tail_sampling"),
-                "traces/dropped": pipeline("filter", *processors),
-                "logs": pipeline(*processors, to=exporters),
+                **{
+                    name: pipeline(name, *processors, to=forwarders)
+                    for name in SERVICES
+                },
+                "traces/spooled": pipeline("traces", *processors, "tail_sampling"),
+                "traces/dropped": pipeline("traces", "filter", *processors),
             },
         },
     }
@@ -112,6 +149,7 @@ def send_everything(stack: StackProcess, client: httpx.Client) -> None:
     for signal, kind in (
         ("traces", ExportTraceServiceRequest),
         ("logs", ExportLogsServiceRequest),
+        ("metrics", ExportMetricsServiceRequest),
     ):
         url = f"{stack.ready['otlp_http']}/v1/{signal}"
         for content_type, body in (
@@ -126,6 +164,22 @@ def send_everything(stack: StackProcess, client: httpx.Client) -> None:
             # Invalid UTF-8 takes the decoder's repair path.
             body = fill(kind(), 3).SerializeToString().replace(b"nested", b"neste\xff")
             channel.unary_unary(method)(body, timeout=30)
+    running = [span(5, n, MARKER, attributes=(("a", MARKER),)) for n in (1, 2, 3)]
+    beats = [
+        heartbeat(
+            of_service("shop", running[n]), as_json=bool(n), time_ns=time.time_ns()
+        )
+        for n in (0, 1)
+    ]
+    for signal, body in (
+        ("logs", logs_request(*beats)),
+        ("traces", encode_protobuf([of_service("shop", pending(running[2]))])),
+    ):
+        client.post(
+            f"{stack.ready['otlp_http']}/v1/{signal}",
+            content=body,
+            headers={"Content-Type": "application/x-protobuf"},
+        ).raise_for_status()
     client.post(
         f"{stack.ready['ui']}/api/zs/import",
         content=as_json(fill(ExportTraceServiceRequest(), 4), 4),
@@ -133,9 +187,28 @@ def send_everything(stack: StackProcess, client: httpx.Client) -> None:
     ).raise_for_status()
 
 
+def routes_of(stored: set[str]) -> list[str]:
+    """Return the routes whose responses have the marker unless it is redacted."""
+    routes = {
+        "traces": [f"/api/v3/traces/{f'{n:02x}' * 16}" for n in (1, 2, 3, 4)]
+        + ["/api/services", "/api/zs/running"],
+        "logs": ["/api/zs/logs", "/api/zs/logs/services"],
+        "metrics": [f"/api/zs/metrics?end={int(time.time()) + 60}"],
+    }
+    return ["/api/zs/dropped-spans", *(r for name in stored for r in routes[name])]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("is_redacted", [True, False])
-def test_marker_appears_only_without_redaction(tmp_path, is_redacted) -> None:
+@pytest.mark.parametrize(
+    ("is_redacted", "stored"),
+    [
+        *((True, set(names)) for n in range(4) for names in combinations(SERVICES, n)),
+        (False, set(SERVICES)),
+        (False, {"logs"}),
+    ],
+    ids=lambda value: "+".join(sorted(value)) if isinstance(value, set) else None,
+)
+def test_marker_appears_only_without_redaction(tmp_path, is_redacted, stored) -> None:
     data, path = tmp_path / "data", tmp_path / "c.yaml"
     with (
         Receiver() as sink,
@@ -144,18 +217,12 @@ def test_marker_appears_only_without_redaction(tmp_path, is_redacted) -> None:
     ):
         processors = ["redaction"] if is_redacted else []
         file = configuration(
-            tmp_path, processors, f"http://127.0.0.1:{sink.port}", port
+            tmp_path, processors, f"http://127.0.0.1:{sink.port}", port, stored
         )
         path.write_text(json.dumps(file))
         with StackProcess(data, "--config", str(path)) as stack:
             send_everything(stack, client)
-            assert len(stack.get("/api/zs/logs")["logs"]) == 3
-            routes = [
-                f"/api/v3/traces/{f'{number:02x}' * 16}" for number in (1, 2, 3, 4)
-            ]
-            routes += ["/api/zs/logs", "/api/zs/logs/services", "/api/zs/dropped-spans"]
-            routes += ["/api/services", "/metrics"]
-            urls = [stack.ready["ui"] + route for route in routes]
+            urls = [stack.ready["ui"] + r for r in (*routes_of(stored), "/metrics")]
             urls.append(f"http://127.0.0.1:{port}/sampling?service={MARKER}")
             outputs = {url: client.get(url).raise_for_status().content for url in urls}
             outputs |= {
@@ -166,19 +233,19 @@ def test_marker_appears_only_without_redaction(tmp_path, is_redacted) -> None:
                 for file in tmp_path.rglob("*")
                 if file.is_file()
             }
-    assert [sent.path for sent in sink.requests].count("/v1/logs") == 3
+            files["server log"] = stack.end(SIGKILL)[1].encode()
+    paths = Counter(sent.path for sent in sink.requests)
+    # Heartbeats are forwarded only if traces are not stored.
+    assert paths["/v1/logs"] == 2 * (3 if "traces" in stored else 4)
+    assert paths["/v1/metrics"] == 2 * 3
     leaks = {name for name, content in (outputs | files).items() if has_marker(content)}
     if is_redacted:
         assert leaks == set()
-    else:
-        # The control run proves that each location is inspected.
-        assert leaks >= {name for name in outputs if not name.endswith("/metrics")}
-        for part in (
-            "export.json",
-            "tail_sampling",
-            "/exporter ",
-            "logs exporter",
-            "data/catalog.db",
-            "data/logs/catalog.db",
-        ):
-            assert any(part in name for name in leaks), part
+        return
+    # The control run proves that each location is inspected.
+    assert leaks >= {name for name in outputs if not name.endswith("/metrics")}
+    parts = ["export.json", "tail_sampling", "server log"]
+    parts += ["/exporter ", "logs exporter", "metrics exporter"]
+    parts += [f"data/{name}/catalog.db".replace("/traces", "") for name in stored]
+    for part in parts:
+        assert any(part in name for name in leaks), part

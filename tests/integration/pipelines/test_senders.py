@@ -26,6 +26,7 @@ from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSe
 from zerostate.stack.pipelines.exporters.sending import PermanentError, RetryableError
 from zerostate.stack.pipelines.settings import SettingsReader
 
+SENT = (0, "")
 BODY = request(Span(b"\1" * 16, b"\2" * 8, name="a"))
 
 
@@ -48,7 +49,7 @@ def over_grpc(config: dict, times: int = 1) -> list[object]:
 
 
 async def outcomes(kind, config, times: int) -> list[object]:
-    """Send `times` requests and return each one's rejected span count or error."""
+    """Send `times` requests and return each one's result or error."""
     sender = kind(config)
     results: list[object] = []
     for _ in range(times):
@@ -68,7 +69,7 @@ def test_http_sender_sends_body_and_headers(encoding) -> None:
             "headers": {"Api-Key": "k"},
             "encoding": encoding,
         }
-        assert over_http(config, times=2) == [0, 0]
+        assert over_http(config, times=2) == [SENT, SENT]
         [first, _] = receiver.requests
         assert receiver.connections == 1
     assert (first.path, first.headers["api-key"]) == ("/v1/traces", "k")
@@ -94,7 +95,7 @@ def test_http_sender_classifies_responses_as_retryable_or_permanent() -> None:
     assert (type(down), down.after_s) == (RetryableError, 0)
     assert isinstance(rejected, PermanentError)
     assert str(rejected).endswith("responded with 400: no such tenant")
-    assert partial == 1
+    assert partial == (1, "too old")
     assert isinstance(broken, RetryableError)
 
 
@@ -110,7 +111,7 @@ def test_http_sender_rejects_untrusted_server_certificate(files) -> None:
         for trust in ({"ca_file": str(files.ca)}, {"insecure_skip_verify": True}):
             assert over_http(
                 {"traces_endpoint": receiver.url, "tls": client_cert | trust}
-            ) == [0]
+            ) == [SENT]
         assert len(receiver.requests) == 2
 
 
@@ -128,7 +129,7 @@ def test_grpc_sender_classifies_statuses_as_retryable_or_permanent() -> None:
     with serving(service) as url:
         config = {"endpoint": url, "headers": {"Api-Key": "k"}}
         succeeded, down, busy, full, unknown = over_grpc(config, times=5)
-    assert succeeded == 0
+    assert succeeded == SENT
     assert (service.bodies[0], service.metadata[0]["api-key"]) == (BODY, "k")
     assert (type(down), down.after_s) == (RetryableError, 0)
     assert (type(busy), busy.after_s) == (RetryableError, 7)
@@ -150,7 +151,7 @@ def test_grpc_sender_uses_tls_by_default(files) -> None:
     }
     with serving(service, server) as url:
         endpoint = url.removeprefix("https://")
-        assert over_grpc({"endpoint": endpoint, "tls": tls}) == [0]
+        assert over_grpc({"endpoint": endpoint, "tls": tls}) == [SENT]
     [error] = over_grpc({"endpoint": UNREACHABLE_ADDRESS, "tls": {"insecure": True}})
     assert isinstance(error, RetryableError)
 
@@ -187,3 +188,26 @@ def test_unreadable_certificate_error_names_the_file() -> None:
     config = {"endpoint": "https://127.0.0.1", "tls": {"ca_file": "/no/such/file"}}
     with pytest.raises(ConfigError, match="cannot read /no/such/file"):
         HttpSender(settings(OtlpHttpSettings, config))
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        (b'{"partialSuccess": {"rejectedSpans": "3", "errorMessage": "x"}}', (3, "x")),
+        (b'{"partialSuccess": {"rejectedLogRecords": 2}}', (2, "")),
+        (b'{"partial_success": {"rejected_data_points": 1}}', (1, "")),
+        (b'{"partialSuccess": {"rejectedSpans": null}}', SENT),
+        (b"{}", SENT),
+        (b"OK", SENT),
+    ],
+)
+def test_http_sender_reads_partial_success_in_json(body, expected) -> None:
+    with Receiver(Reply(200, {}, body)) as receiver:
+        config = {"traces_endpoint": receiver.url, "encoding": "json"}
+        assert over_http(config) == [expected]
+
+
+def test_http_sender_reads_status_in_json() -> None:
+    with Receiver(Reply(400, {}, b'{"code": 3, "message": "too old"}')) as receiver:
+        [error] = over_http({"traces_endpoint": receiver.url, "encoding": "json"})
+    assert str(error).endswith("responded with 400: too old")

@@ -182,8 +182,9 @@ class _Stack:
             log_store=deleted.guard(store.log_writer, "logs"),
             metric_pipelines=configuration.metric_pipelines,
             metric_store=deleted.guard(store.metrics, "metrics"),
+            deleted=lambda: deleted.traces,
         )
-        sampling = remote_sampling(configuration)
+        sampling = remote_sampling(configuration, lambda: deleted.traces)
 
         running = RunningSpans(deleted=deleted)
         upkeep = Maintenance(

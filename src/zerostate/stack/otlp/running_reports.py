@@ -4,14 +4,15 @@ Two encodings exist: heartbeats in log records (G-Research's partial spans, whic
 ZeroState library also sends) and Logfire's pending spans.
 """
 
-from base64 import b64decode
+import json
+from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, final
 
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1.common_pb2 import KeyValue
-from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, ResourceLogs
+from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, LogsData, ResourceLogs
 from opentelemetry.proto.trace.v1.trace_pb2 import (
     ResourceSpans,
     ScopeSpans,
@@ -22,8 +23,9 @@ from opentelemetry.proto.trace.v1.trace_pb2 import (
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.attribute_changes import parse_request
 from zerostate.stack.otlp.json_decode import decode_json
+from zerostate.stack.otlp.json_encode import resource_spans_to_json
 from zerostate.stack.otlp.model import id_problem, service_name
-from zerostate.stack.otlp.protobuf_decode import resource_of
+from zerostate.stack.otlp.protobuf_decode import decode_protobuf, resource_of
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
 
 HEARTBEAT_KEY: Final = "partial.event"
@@ -109,6 +111,54 @@ def split_heartbeats(body: bytes) -> Reports:
     return reports
 
 
+@final
+class HeartbeatRequest:
+    """An ``ExportLogsServiceRequest`` in whose heartbeats the spans can be replaced.
+
+    Attributes:
+        spans: The ``TracesData`` of each heartbeat; empty for a malformed one.
+        reports: Counts the malformed heartbeats.
+    """
+
+    def __init__(self, body: bytes) -> None:
+        """Parse `body`, or raise `OtlpDecodeError`."""
+        try:
+            self._request: LogsData = parse_request(body, "logs")
+        except DecodeError as error:
+            raise OtlpDecodeError("cannot decode the request as OTLP logs") from error
+        self.spans: list[bytes] = []
+        self.reports = Reports(None)
+        self._places: list[tuple[ResourceLogs, int, int]] = []
+        for group in self._request.resource_logs:
+            for scope_index, scope in enumerate(group.scope_logs):
+                for index, record in enumerate(scope.log_records):
+                    self.reports.traces = TracesData()
+                    if _take(record, group, self.reports):
+                        self.spans.append(self.reports.traces.SerializeToString())
+                        self._places.append((group, scope_index, index))
+
+    def with_spans(self, spans: list[bytes]) -> bytes:
+        """Encode the request with new `spans`, omitting heartbeats that have none. Call once."""
+        # In reverse, so that a removal does not shift the remaining indices.
+        for place, payload in zip(self._places[::-1], spans[::-1], strict=True):
+            group, scope_index, index = place
+            records = group.scope_logs[scope_index].log_records
+            body = records[index].body
+            if not payload:
+                del records[index]
+            elif _is_json(body.string_value):
+                groups = decode_protobuf(payload).batch.resource_spans
+                document = resource_spans_to_json(groups)
+                body.string_value = json.dumps(document, ensure_ascii=False)
+            else:
+                body.string_value = b64encode(payload).decode()
+        return self._request.SerializeToString()
+
+
+def _is_json(text: str) -> bool:
+    return text.lstrip().startswith("{")
+
+
 def _take(record: LogRecord, group: ResourceLogs, reports: Reports) -> bool:
     """Add `record` to `reports` if it is a heartbeat or a stop event."""
     attributes = _strings(record.attributes)
@@ -139,7 +189,7 @@ def _take(record: LogRecord, group: ResourceLogs, reports: Reports) -> bool:
 
 
 def _decode_body(text: str) -> TracesData:
-    if text.lstrip().startswith("{"):
+    if _is_json(text):
         payload = decode_json(text.encode()).batch.payload
     else:
         payload = b64decode(text, validate=True)

@@ -11,6 +11,7 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import service_name
 from zerostate.stack.pipelines.extensions.remote_sampling import AdaptiveSettings
 from zerostate.stack.pipelines.span_batch import SpanBatch
+from zerostate.stack.store.erasure import KeySet
 from zerostate.units import NS_PER_S
 
 READ_PER_S: Final = 10
@@ -42,8 +43,14 @@ class AdaptiveSampling:
         settings: AdaptiveSettings,
         clock: Clock | None = None,
         redact: Callable[[str], str] = str,
+        deleted: Callable[[], KeySet] = KeySet,
     ) -> None:
-        """Create an estimator. Operations whose names `redact` would mask are never reported."""
+        """Create an estimator. Operations whose names `redact` would mask are never reported.
+
+        The estimator ignores the traces that `deleted` returns, and restarts when they change.
+        """
+        self._deleted = deleted
+        self._ignored = deleted()
         self._redact = redact
         self._settings = settings
         self._clock = clock or SystemClock()
@@ -70,11 +77,15 @@ class AdaptiveSampling:
             except OtlpDecodeError:
                 return
             if spans is not None:
-                for service, operation, count in self._roots(spans):
+                self._follow_deletions()
+                for service, operation, count in self._roots(
+                    spans.without(self._ignored)
+                ):
                     self._add(service, operation, count * self._step)
 
     def strategy(self, service: str) -> dict[str, object]:
         """Return a Jaeger ``SamplingStrategyResponse`` for `service` as JSON."""
+        self._follow_deletions()
         initial = self._settings.initial_sampling_probability
         strategies: list[dict[str, object]] = []
         for key in sorted(
@@ -97,6 +108,13 @@ class AdaptiveSampling:
                 "perOperationStrategies": strategies,
             },
         }
+
+    def _follow_deletions(self) -> None:
+        """Forget all operations after a deletion, because their names may be personal data."""
+        before, self._ignored = self._ignored, self._deleted()
+        if self._ignored and self._ignored is not before:
+            self._rates.clear()
+            self._advertised.clear()
 
     def _roots(self, spans: SpanBatch) -> Iterator[tuple[str, str, float]]:
         """Yield the service, operation and adjusted count of each root span."""

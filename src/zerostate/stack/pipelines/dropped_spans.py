@@ -12,6 +12,7 @@ from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_values import SpanValues
+from zerostate.stack.store.erasure import KeySet
 
 SAMPLED_OUT: Final = "sampled_out"
 """Drop reason for spans that a sampler or filter removed deliberately."""
@@ -56,9 +57,16 @@ class _Group:
 @final
 class DroppedSpans:
     def __init__(
-        self, clock: Clock | None = None, redact: Callable[[str], str] = str
+        self,
+        clock: Clock | None = None,
+        redact: Callable[[str], str] = str,
+        deleted: Callable[[], KeySet] = KeySet,
     ) -> None:
-        """Create an empty buffer. `redact` masks the names of spans dropped before redaction."""
+        """Create an empty buffer. `redact` masks the names of spans dropped before redaction.
+
+        The spans of the traces that `deleted` returns are not recorded.
+        """
+        self._deleted = deleted
         self._redact = redact
         self._clock = clock or SystemClock()
         self._groups: deque[_Group] = deque()
@@ -68,7 +76,9 @@ class DroppedSpans:
         """Record the last spans of a dropped batch. Other signals are ignored."""
         if not isinstance(spans, SpanBatch):
             return
-        last = spans[-MAX_DROPPED_SPANS:]
+        last = spans[-MAX_DROPPED_SPANS:].without(self._deleted())
+        if not last:
+            return
         group = _Group(
             component,
             reason,

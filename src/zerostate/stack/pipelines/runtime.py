@@ -13,7 +13,12 @@ from zerostate.stack.otlp import TraceBatch, count_spans
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.log_decoder import decode_logs
 from zerostate.stack.otlp.metric_points import decode_points
-from zerostate.stack.pipelines.components import SPAN_METRICS, Component, Pipeline
+from zerostate.stack.pipelines.components import (
+    SENDERS,
+    SPAN_METRICS,
+    Component,
+    Pipeline,
+)
 from zerostate.stack.pipelines.consumer import (
     BackgroundConsumer,
     Consumer,
@@ -22,7 +27,9 @@ from zerostate.stack.pipelines.consumer import (
 from zerostate.stack.pipelines.counting_consumer import CountingConsumer, with_counter
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.exporters.file import FileExporter
+from zerostate.stack.pipelines.exporters.merging import MergingExporter
 from zerostate.stack.pipelines.extensions.file_storage import FileStorageSettings
+from zerostate.stack.pipelines.forwarded_heartbeats import processing_heartbeats
 from zerostate.stack.pipelines.log_batch import Batch, decode_batch
 from zerostate.stack.pipelines.orphaned_files import orphan_warnings
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
@@ -34,6 +41,7 @@ from zerostate.stack.pipelines.stats import (
     PipelineAccount,
 )
 from zerostate.stack.store import Accepted, LogWriter, ProtobufWriter
+from zerostate.stack.store.erasure import KeySet
 
 _log: Final = logging.getLogger(__name__)
 
@@ -70,8 +78,11 @@ class Pipelines:
         log_store: LogWriter | None = None,
         metric_pipelines: Sequence[Pipeline] = (),
         metric_store: LogWriter | None = None,
+        deleted: Callable[[], KeySet] = KeySet,
     ) -> None:
         """Build the pipelines, with their queues and spools in `directory`.
+
+        `deleted` returns the traces that span metrics and `dropped_spans` must ignore.
 
         Raises:
             ConfigError: A component's settings are invalid.
@@ -92,7 +103,10 @@ class Pipelines:
         self.metric_exporters: Final[dict[str, ExporterStats]] = {}
         all_pipelines = (*pipelines, *log_pipelines, *metric_pipelines)
         self.redact_name: Final = name_redactor(all_pipelines)
-        self.dropped_spans: Final = DroppedSpans(redact=self.redact_name)
+        self.dropped_spans: Final = DroppedSpans(
+            redact=self.redact_name, deleted=deleted
+        )
+        self._deleted = deleted
         self.on_logs_stored: Callable[[int], None] = lambda _count: None
         self.span_totals: SpanMetricsConnector | None = None
         self.queue_files: Final[set[Path]] = set()
@@ -122,7 +136,10 @@ class Pipelines:
     def log_entry(self, receiver: str) -> LogWriter | None:
         """Return a writer for the logs pipelines of `receiver`, or None if there are none."""
         starts = self._starts_of(receiver, "logs")
-        return Entry(starts, "logs") if starts else None
+        if not starts:
+            return None
+        pipelines = [pipeline for pipeline, _ in self._starts]
+        return processing_heartbeats(Entry(starts, "logs"), pipelines, receiver)
 
     def metric_entry(self, receiver: str) -> LogWriter | None:
         """Like `log_entry`, for metrics pipelines."""
@@ -171,6 +188,11 @@ class Pipelines:
         exporters = [
             self._exporter(exporter, pipeline.signal) for exporter in pipeline.exporters
         ]
+        if pipeline.signal == "metrics" and pipeline.processors:
+            for index, component in enumerate(pipeline.exporters):
+                if component.kind in SENDERS:
+                    stats = self.metric_exporters[component.id]
+                    exporters[index] = MergingExporter(exporters[index], stats)
         is_storing = any(isinstance(exporter, _StoreExporter) for exporter in exporters)
         account = PipelineAccount(
             pipeline.id, self.dropped_spans, is_storing=is_storing
@@ -225,7 +247,9 @@ class Pipelines:
             shared.add_account(account)
             return shared
         if component.kind is SPAN_METRICS:
-            self.span_totals = SpanMetricsConnector(account, self.redact_name)
+            self.span_totals = SpanMetricsConnector(
+                account, self.redact_name, self._deleted
+            )
             return self.span_totals
         if factory := component.kind.exporter:
             return factory(component.settings, account, partial(self._path_in, account))

@@ -22,6 +22,7 @@ from zerostate.stack.otlp.model import KeyValue
 from zerostate.stack.pipelines.request_bytes import SpanLocations, encode_spans
 from zerostate.stack.pipelines.span_values import SpanValues
 from zerostate.stack.store import Accepted
+from zerostate.stack.store.erasure import KeySet
 
 _KEY: Final = 0x0A
 """Protobuf tag of an attribute's key."""
@@ -128,6 +129,12 @@ class SpanBatch:
             getattr(self.spans, start), getattr(self.spans, end)
         )
         return SpanValues(encoded.indices.to_numpy(), encoded.dictionary.to_pylist())
+
+    def without(self, traces: KeySet) -> "SpanBatch":
+        """Return the spans that are not in `traces`."""
+        if not traces:
+            return self
+        return self.where(~traces.mask(self.columns.values(self.spans.trace_id, "S16")))
 
     def names(self) -> SpanValues:
         return self.texts("name", "name_end")

@@ -9,6 +9,7 @@ import numpy as np
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.stats import ExporterStats
 from zerostate.stack.store import Accepted, OperationMetrics
+from zerostate.stack.store.erasure import KeySet
 from zerostate.stack.store.request_dedup import RequestCache
 from zerostate.stack.store.sampling_weight import weight_of
 from zerostate.stack.store.segments.rollups.rollup import Rollup, Series
@@ -27,7 +28,13 @@ _MAX_PARTS: Final = 256
 class SpanMetricsConnector:
     """In-memory span metrics since the start of the process. Not thread-safe."""
 
-    def __init__(self, account: ExporterStats, redact: Callable[[str], str]) -> None:
+    def __init__(
+        self,
+        account: ExporterStats,
+        redact: Callable[[str], str],
+        deleted: Callable[[], KeySet],
+    ) -> None:
+        self._deleted = deleted
         self._account = account
         self._redact = redact
         self._requests = RequestCache()
@@ -42,7 +49,8 @@ class SpanMetricsConnector:
         body = batch.encode()
         if self._requests.find(body):
             return
-        self._parts.append(self._rollup(batch))
+        if counted := batch.without(self._deleted()):
+            self._parts.append(self._rollup(counted))
         self._requests.add(body, Accepted(len(batch)))
         self._account.sent += len(batch)
         if len(self._parts) >= _MAX_PARTS:

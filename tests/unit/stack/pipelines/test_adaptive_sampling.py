@@ -9,6 +9,7 @@ from zerostate.stack.otlp import Resource, Span
 from zerostate.stack.pipelines.adaptive_sampling import AdaptiveSampling
 from zerostate.stack.pipelines.extensions.remote_sampling import AdaptiveSettings
 from zerostate.stack.pipelines.settings import Duration
+from zerostate.stack.store.erasure import KeySet
 from zerostate.telemetry.sampling.strategy import parse_strategy
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S
@@ -95,3 +96,16 @@ def test_strategy_is_served_on_jaeger_routes() -> None:
         assert strategy.least_per_second == pytest.approx(1 / 60)
         assert "1 operations" in repr(strategy.sampler)
     assert client.get("/sampling").status_code == 400
+
+
+def test_operation_of_deleted_trace_is_forgotten_and_does_not_return() -> None:
+    deleted = [KeySet()]
+    sampling = AdaptiveSampling(AdaptiveSettings(), deleted=lambda: deleted[-1])
+    body = request(Span(b"\1" * 16, b"\1" * 8, name="jane"), resource=SHOP)
+    sampling.watch(body)
+    assert "jane" in str(sampling.strategy("shop"))
+
+    deleted.append(KeySet([b"\1" * 16]))
+    assert "jane" not in str(sampling.strategy("shop"))
+    sampling.watch(body)
+    assert "jane" not in str(sampling.strategy("shop"))

@@ -5,11 +5,13 @@ from contextlib import closing, suppress
 
 import pytest
 
+from kit.stack.metrics import metric_request, point, time_ns
 from kit.stack.pipelines import batch
 from kit.stack.stores import file_size_limit
 from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.otlp import Span, decode_protobuf
+from zerostate.stack.otlp.metric_points import decode_points
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.exporters.queued import DirectExporter, QueuedExporter
 from zerostate.stack.pipelines.exporters.sending import (
@@ -19,6 +21,7 @@ from zerostate.stack.pipelines.exporters.sending import (
     RetryableError,
     RetrySettings,
 )
+from zerostate.stack.pipelines.log_batch import MetricBatch
 from zerostate.stack.pipelines.stats import ExporterStats
 
 
@@ -29,7 +32,7 @@ class Destination:
         self.responses = list(responses)
         self.received: list[list[str]] = []
 
-    async def send(self, request: bytes) -> int:
+    async def send(self, request: bytes) -> tuple[int, str]:
         response = self.responses.pop(0) if self.responses else 0
         if isinstance(response, Exception):
             raise response
@@ -42,7 +45,7 @@ class Destination:
                 for span in scope.spans
             ]
         )
-        return response
+        return response, "over\nquota" if response else ""
 
     async def aclose(self) -> None:
         pass
@@ -254,3 +257,61 @@ def test_direct_exporter_propagates_retryable_errors_and_counts_drops() -> None:
         assert account.dropped == {"rejected": 3}
 
     asyncio.run(run())
+
+
+def test_metrics_are_sent_in_order_after_an_outage(tmp_path) -> None:
+    times, attempts = [], []
+
+    class Recovering(Destination):
+        async def send(self, request):
+            attempts.append(request)
+            if len(attempts) <= 5:
+                raise RetryableError("down")
+            times.extend(p.message.time_unix_nano for p in decode_points(request))
+            return 0, ""
+
+    async def run() -> None:
+        account = ExporterStats("otlp", DroppedSpans(), "metrics")
+        exporter = QueuedExporter(
+            Recovering(), QueueSettings(), RetrySettings(), account, tmp_path / "q.db"
+        )
+        running = asyncio.create_task(exporter.run())
+        for second in range(8):
+            body = metric_request("counter", [point(0, second, second)])
+            await exporter.consume(MetricBatch.decode(body)[0])
+            await asyncio.sleep(0.1)
+        while account.queue_size:
+            await exporter._wait_for_change()
+        running.cancel()
+        await asyncio.wait([running])
+
+    run_jumping(run())
+
+    assert times == [int(time_ns(second)) for second in range(8)]
+
+
+def test_partial_success_is_clamped_and_its_reason_is_logged_once(caplog) -> None:
+    account = ExporterStats("otlp", DroppedSpans())
+    exporter = DirectExporter(Destination(5, 1, 0), account)
+
+    for _ in range(3):
+        asyncio.run(exporter.consume(batch(Span(b"\1" * 16, b"\1" * 8))))
+
+    assert (account.sent, account.dropped) == (1, {"rejected": 2})
+    assert caplog.messages == [
+        "exporter otlp: the destination rejects spans: over\\nquota",
+        "exporter otlp: recovered",
+    ]
+
+
+def test_unexpected_error_requeues_only_the_unsent_requests(tmp_path) -> None:
+    async def run() -> None:
+        destination = Destination(PermanentError("too large"), 0, OSError("bug"))
+        exporter = Exporter(tmp_path, destination)
+        await exporter.enqueue("a")
+        await exporter.enqueue("b")
+        async with asyncio.timeout(3600):
+            await exporter.send_all()
+        assert destination.received == [["a"], ["b"]]
+
+    run_jumping(run())

@@ -9,12 +9,13 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
-from kit.stack.spans import T0_NS, of_service, span
+from kit.stack.spans import T0_NS, of_service, span, trace_id
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.otlp import encode_protobuf
 from zerostate.stack.pipelines import span_totals
 from zerostate.stack.pipelines.configuration import parse_configuration
 from zerostate.stack.pipelines.runtime import Pipelines
+from zerostate.stack.store.erasure import KeySet
 from zerostate.stack.store.memory import MemoryStore
 from zerostate.testing import FakeClock
 
@@ -90,3 +91,18 @@ def test_noisy_service_leaves_series_for_others(monkeypatch):
         "(other operations)": 3,
         "x": 1,
     }
+
+
+def test_late_spans_of_deleted_traces_are_neither_counted_nor_listed():
+    text = CONFIG % ("probabilistic_sampler", "")
+    pipelines = Pipelines(
+        parse_configuration(text, Path("c.yaml")).pipelines,
+        MemoryStore(),
+        deleted=lambda: KeySet([trace_id(0x100)]),
+    )
+
+    send(pipelines, "a", span(0x100, 1, "jane"))
+    send(pipelines, "a", span(0x100, 2, "jane"), span(2, 1, "other"))
+
+    assert [row.operation for row in pipelines.span_totals.totals()] == ["other"]
+    assert [row.name for row in pipelines.dropped_spans.latest()] == ["other"]

@@ -18,6 +18,7 @@ from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingS
 from zerostate.stack.pipelines.secret_checks import name_redactor
 from zerostate.stack.server.port_info import Port
 from zerostate.stack.store import Accepted, ProtobufWriter
+from zerostate.stack.store.erasure import KeySet
 from zerostate.stack.ui import AccessGuard
 
 
@@ -26,9 +27,14 @@ class RemoteSampling:
     """Remote sampling service that derives adaptive strategies from the ingested spans."""
 
     def __init__(
-        self, settings: RemoteSamplingSettings, redact: Callable[[str], str] = str
+        self,
+        settings: RemoteSamplingSettings,
+        redact: Callable[[str], str] = str,
+        deleted: Callable[[], KeySet] = KeySet,
     ) -> None:
-        self._sampling = AdaptiveSampling(settings.adaptive, redact=redact)
+        self._sampling = AdaptiveSampling(
+            settings.adaptive, redact=redact, deleted=deleted
+        )
 
     def watching(self, writer: ProtobufWriter) -> ProtobufWriter:
         """Wrap `writer` so that the sampler observes every accepted request."""
@@ -63,11 +69,13 @@ class _ObservingWriter:
         return accepted
 
 
-def remote_sampling(configuration: Configuration) -> RemoteSampling | None:
+def remote_sampling(
+    configuration: Configuration, deleted: Callable[[], KeySet] = KeySet
+) -> RemoteSampling | None:
     for extension in configuration.extensions:
         if isinstance(extension.settings, RemoteSamplingSettings):
             return RemoteSampling(
-                extension.settings, name_redactor(configuration.pipelines)
+                extension.settings, name_redactor(configuration.pipelines), deleted
             )
     return None
 

@@ -72,25 +72,23 @@ class OtlpGrpcSettings:
         validate_headers(self.headers)
         if not self.target:
             raise ValueError("endpoint: expected an address such as example.com:4317")
+        if self.is_encrypted and (problems := list(self._unenforceable())):
+            raise ValueError(*problems)
+        self.tls.check_encryption(is_encrypted=self.is_encrypted)
+
+    def _unenforceable(self) -> Iterator[str]:
+        reason = "cannot be enforced over gRPC; remove it, or use otlp_http"
         if self.tls.insecure_skip_verify:
-            raise ValueError(
+            yield (
                 "tls.insecure_skip_verify: not supported over gRPC; set ca_file to the "
                 "server's certificate instead"
             )
         if self.tls.max_version != "1.3":
-            raise ValueError(
-                "tls.max_version: cannot be enforced over gRPC; remove it, or use otlp_http"
-            )
+            yield f"tls.max_version: {reason}"
         if self.tls.cipher_suites:
-            raise ValueError(
-                "tls.cipher_suites: cannot be enforced over gRPC; remove it, or use otlp_http"
-            )
+            yield f"tls.cipher_suites: {reason}"
         if self.tls.min_version == "1.3":
-            raise ValueError(
-                "tls.min_version: 1.3 cannot be enforced over gRPC; remove it, or use "
-                "otlp_http"
-            )
-        self.tls.check_encryption(is_encrypted=self.is_encrypted)
+            yield f"tls.min_version: 1.3 {reason}"
 
     def ineffective(self) -> Iterator[tuple[str, str]]:
         if self.compression in {"snappy", "zstd"}:
@@ -149,7 +147,7 @@ class GrpcSender:
         self._export = self._channel.unary_unary(_METHODS[signal])
         self._headers = validate_headers(settings.headers)
 
-    async def send(self, request: bytes) -> int:
+    async def send(self, request: bytes) -> tuple[int, str]:
         is_compressed = self._settings.compression not in {"none", ""}
         headers = (*self._headers.items(), *self._credentials.headers().items())
         metadata = {name.lower(): text for name, text in headers}
@@ -169,7 +167,7 @@ class GrpcSender:
             ):
                 raise RetryableError(problem, delay_s or 0) from error
             raise PermanentError(problem) from error
-        return read_export_response(response)[0]
+        return read_export_response(response)
 
     async def aclose(self) -> None:
         await self._channel.close()

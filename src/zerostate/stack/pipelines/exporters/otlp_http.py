@@ -1,7 +1,9 @@
 """The ``otlp_http`` exporter, also named ``otlphttp``."""
 
 import asyncio
+import json
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from importlib.metadata import version
 from typing import Final, Literal, final
@@ -43,7 +45,6 @@ _REPLACED_BY_GZIP: Final = frozenset({"snappy", "x-snappy-framed", "lz4"})
 """Codecs that the stack lacks. Every OTLP server must accept gzip."""
 
 _MAX_RESPONSE_BYTES: Final = 65_536
-_MAX_DETAIL_CHARS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +136,7 @@ class HttpSender:
         )
         self._http_error = httpx.HTTPError
 
-    async def send(self, request: bytes) -> int:
+    async def send(self, request: bytes) -> tuple[int, str]:
         content = await asyncio.to_thread(self._encode, request)
         name = self._settings.tls.server_name_override
         try:
@@ -161,10 +162,14 @@ class HttpSender:
             if "CERTIFICATE_VERIFY_FAILED" in cause:
                 cause += "; set tls.ca_file to the CA certificate that signed it"
             raise RetryableError(f"cannot reach {self._origin}: {cause}") from error
+        # Not every server responds in the request's encoding, or declares the one it uses.
+        document = _json_object(body)
         if response.is_success:
-            return read_export_response(body)[0] if body else 0
+            return (
+                _partial_success(document) if document else read_export_response(body)
+            )
         problem = f"{self._origin} responded with {response.status_code}"
-        if detail := read_status(body)[:_MAX_DETAIL_CHARS]:
+        if detail := str(document.get("message") or read_status(body)).strip():
             problem += f": {detail}"
         if response.status_code in _RETRYABLE_STATUSES:
             delay_s = parse_retry_after(response.headers.get("Retry-After", ""))
@@ -178,3 +183,25 @@ class HttpSender:
         if self._settings.encoding == "json":
             request = json_request(request, self._signal)
         return self._compress(request) if self._compress else request
+
+
+def _json_object(body: bytes) -> dict[str, object]:
+    """Return the JSON object in `body`, or an empty one."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(document := json.loads(body), dict):
+            return document
+    return {}
+
+
+def _partial_success(response: Mapping[str, object]) -> tuple[int, str]:
+    """Return the rejected count and the message of an OTLP/JSON response of any signal."""
+    # Protobuf's JSON mapping also allows the original field names.
+    partial = response.get("partialSuccess") or response.get("partial_success")
+    rejected, message = 0, ""
+    for name, value in partial.items() if isinstance(partial, dict) else ():
+        if name.startswith("rejected"):
+            with suppress(TypeError, ValueError, OverflowError):
+                rejected = int(value)
+        elif name in {"errorMessage", "error_message"}:
+            message = str(value or "")
+    return rejected, message

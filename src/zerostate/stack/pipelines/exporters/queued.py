@@ -3,12 +3,13 @@
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
+from zerostate._base.control_characters import escape
 from zerostate.errors import StoreError, StoreUnavailableError
 from zerostate.stack.pipelines.exporters.queue_file import QueuedRequest, QueueFile
 from zerostate.stack.pipelines.exporters.sending import (
@@ -41,6 +42,9 @@ MAX_CACHED_REQUESTS: Final = 10_000
 
 _ERROR_BACKOFF_S: Final = 60.0
 
+_MAX_PROBLEM_CHARS: Final = 500
+"""Length at which a destination's error is cut in the server log."""
+
 _log: Final = logging.getLogger(__name__)
 
 
@@ -52,11 +56,46 @@ class _PendingWrite:
 
 
 @final
+class _Outcomes:
+    """Counts the responses of a destination, and logs the changes of its state."""
+
+    def __init__(self, account: ExporterStats) -> None:
+        self._account = account
+        self._items = ITEM_NAMES[account.signal]
+        self._problem = ""
+
+    def succeeded(self, count: int, rejected: int, reason: str) -> None:
+        """Record a full or partial success of a request with `count` items."""
+        rejected = min(max(rejected, 0), count)
+        self._account.sent += count - rejected
+        if rejected:
+            self._account.dropped[REJECTED] += rejected
+            self.report(
+                f"the destination rejects {self._items}: {reason or 'no reason given'}"
+            )
+        else:
+            self.report(reason and f"the destination warns: {reason}")
+
+    def failed(self, drop_reason: str, items: Batch | None, error: Exception) -> None:
+        if items is not None:
+            self._account.lose(drop_reason, items)
+        self.report(str(error), f"; dropping {self._items}")
+
+    def report(self, problem: str, action: str = "") -> None:
+        """Log `problem` unless it is the previous one. An empty string means healthy."""
+        problem = escape(problem[:_MAX_PROBLEM_CHARS]) + action
+        if problem != self._problem:
+            _log.warning("exporter %s: %s", self._account.id, problem or "recovered")
+            self._problem = problem
+
+
+@final
 class QueuedExporter:
     """Exporter that acknowledges batches once they are on disk and sends them in the background.
 
     Delivery is at least once: queued requests survive a crash, and a crash during a
-    send can cause a duplicate.
+    send can cause a duplicate. Metrics are sent in order, one request at a time, because
+    Prometheus rejects a sample that is older than the newest of its series.
     """
 
     def __init__(
@@ -94,7 +133,7 @@ class QueuedExporter:
         self._write_lock = asyncio.Lock()
         self._dequeue_lock = asyncio.Lock()
         self._changed = asyncio.Event()
-        self._problem = ""
+        self._outcomes = _Outcomes(account)
         self._is_full = False
         self._deliveries = DeliveryTracker()
 
@@ -122,9 +161,10 @@ class QueuedExporter:
             raise
 
     async def run(self) -> None:
+        is_ordered = self._account.signal == "metrics"
         try:
             async with asyncio.TaskGroup() as tasks:
-                for _ in range(self._settings.num_consumers):
+                for _ in range(1 if is_ordered else self._settings.num_consumers):
                     tasks.create_task(self._send_loop())
         finally:
             await self._sender.aclose()
@@ -237,27 +277,26 @@ class QueuedExporter:
     def _waiting_size(self, batch: BatchSettings) -> int:
         return sum(size_by(batch.sizer, request) for request in self._waiting)
 
-    async def _deliver(self, requests: Sequence[QueuedRequest]) -> None:
+    async def _deliver(self, requests: list[QueuedRequest]) -> None:
+        """Send `requests` as one. After an error, the list has those that are still queued."""
         bodies = await asyncio.to_thread(self._file.bodies, requests)
         # Concatenated protobuf requests form one valid request.
         request = b"".join(bodies)
         span_count = sum(queued.span_count for queued in requests)
         try:
-            rejected = await self._send(request)
+            rejected, reason = await self._send(request)
         except PermanentError as error:
             if len(requests) > 1:
                 # Retry individually, because only some of them may be invalid.
-                for queued in requests:
-                    await self._deliver([queued])
+                while requests:
+                    await self._deliver(requests[:1])
+                    del requests[0]
                 return
-            self._discard(REJECTED, request, str(error))
+            self._discard(REJECTED, request, error)
         except RetryableError as error:
-            self._discard(NOT_REACHED, request, str(error))
+            self._discard(NOT_REACHED, request, error)
         else:
-            self._account.sent += span_count - rejected
-            if rejected:
-                self._account.dropped[REJECTED] += rejected
-            self._report("")
+            self._outcomes.succeeded(span_count, rejected, reason)
         self._account.queued -= span_count
         try:
             await asyncio.to_thread(self._file.remove, requests)
@@ -266,8 +305,8 @@ class QueuedExporter:
         for queued in requests:
             self._release(queued)
 
-    async def _send(self, request: bytes) -> int:
-        """Send a request with retries and backoff, and return the rejected item count."""
+    async def _send(self, request: bytes) -> tuple[int, str]:
+        """Like `Sender.send`, with retries and backoff."""
         loop = asyncio.get_running_loop()
         started_s = loop.time()
         max_elapsed_s = self._retry.max_elapsed_time / NS_PER_S
@@ -280,20 +319,12 @@ class QueuedExporter:
                 elapsed_s = loop.time() - started_s + delay_s
                 if not self._retry.enabled or 0 < max_elapsed_s < elapsed_s:
                     raise
-                self._report(f"{error}; retrying")
+                self._outcomes.report(str(error), "; retrying")
                 await asyncio.sleep(delay_s)
 
-    def _discard(self, reason: str, request: bytes, problem: str) -> None:
+    def _discard(self, reason: str, request: bytes, error: Exception) -> None:
         spans, _ = decode_batch(request, self._account.signal)
-        if spans is not None:
-            self._account.lose(reason, spans)
-        self._report(f"{problem}; dropping {ITEM_NAMES[self._account.signal]}")
-
-    def _report(self, problem: str) -> None:
-        """Log transitions between failing and healthy. An empty `problem` means healthy."""
-        if problem != self._problem:
-            _log.warning("exporter %s: %s", self._account.id, problem or "recovered")
-            self._problem = problem
+        self._outcomes.failed(reason, spans, error)
 
 
 @final
@@ -303,24 +334,19 @@ class DirectExporter:
     def __init__(self, sender: Sender, account: ExporterStats) -> None:
         self._sender = sender
         self._account = account
+        self._outcomes = _Outcomes(account)
 
     async def consume(self, spans: Batch) -> None:
         try:
-            rejected = await self._sender.send(spans.encode())
+            rejected, reason = await self._sender.send(spans.encode())
         except RetryableError as error:
             self._account.refused += len(spans)
+            self._outcomes.report(str(error), "; the client must retry")
             raise StoreUnavailableError(str(error)) from error
         except PermanentError as error:
-            self._account.lose(REJECTED, spans)
-            _log.warning(
-                "exporter %s: %s; dropping %s",
-                self._account.id,
-                error,
-                ITEM_NAMES[spans.signal],
-            )
-            return
-        self._account.sent += len(spans) - rejected
-        self._account.dropped[REJECTED] += rejected
+            self._outcomes.failed(REJECTED, spans, error)
+        else:
+            self._outcomes.succeeded(len(spans), rejected, reason)
 
     async def run(self) -> None:
         try:

@@ -15,8 +15,10 @@ _FLUSH_TIMEOUT: Final = Duration(NS_PER_S // 5)
 
 
 class Sender(Protocol):
-    async def send(self, request: bytes) -> int:
-        """Send a serialized export request and return the number of rejected items.
+    async def send(self, request: bytes) -> tuple[int, str]:
+        """Send a serialized export request; return the rejected count and the reason.
+
+        A reason without rejected items is a warning from the destination.
 
         Raises:
             RetryableError: The request failed and can be retried.
@@ -91,7 +93,7 @@ class QueueSettings:
 
     Attributes:
         enabled: Whether to queue requests instead of sending them synchronously.
-        num_consumers: Number of concurrent sends.
+        num_consumers: Number of concurrent sends of spans or log records.
         queue_size: Capacity of the queue.
         sizer: Unit of `queue_size`.
         block_on_overflow: Whether to block instead of dropping when the queue is full.
