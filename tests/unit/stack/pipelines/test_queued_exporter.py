@@ -13,6 +13,7 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.otlp import Span, decode_protobuf
 from zerostate.stack.otlp.metric_points import decode_points
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
+from zerostate.stack.pipelines.exporters import queued
 from zerostate.stack.pipelines.exporters.queued import DirectExporter, QueuedExporter
 from zerostate.stack.pipelines.exporters.sending import (
     BatchSettings,
@@ -304,14 +305,18 @@ def test_partial_success_is_clamped_and_its_reason_is_logged_once(caplog) -> Non
     ]
 
 
-def test_unexpected_error_requeues_only_the_unsent_requests(tmp_path) -> None:
+def test_unexpected_error_requeues_only_the_unsent_requests(
+    tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr(queued, "_ERROR_BACKOFF_S", 0)
+
     async def run() -> None:
         destination = Destination(PermanentError("too large"), 0, OSError("bug"))
         exporter = Exporter(tmp_path, destination)
         await exporter.enqueue("a")
         await exporter.enqueue("b")
-        async with asyncio.timeout(3600):
+        async with asyncio.timeout(60):
             await exporter.send_all()
         assert destination.received == [["a"], ["b"]]
 
-    run_jumping(run())
+    asyncio.run(run())
