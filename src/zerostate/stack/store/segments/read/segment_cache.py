@@ -6,7 +6,6 @@ matching rows. In a decoded table it costs a twentieth of that.
 
 from collections.abc import Collection, Iterator, Sequence
 from threading import Lock
-from time import monotonic
 from typing import Any, Final, final
 from weakref import WeakKeyDictionary
 
@@ -22,9 +21,9 @@ from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 MAX_CACHED_BYTES: Final = 96 * 10**6
 """About 400,000 spans with 25 attributes."""
 
-_MAX_IDLE_S: Final = 15.0
-"""A table that is unused for this long is evicted when another is decoded. Under steady
-traffic, live views read only the newest segments, and memtables need the memory."""
+_LARGE_STORE_RATIO: Final = 0.4
+"""Share of the limit that is used for a store that is much larger than it. Most lookups miss
+there anyway, and the newest segments serve the live views."""
 
 _ROW_BYTES: Final = 110
 """Typical size of a decoded row beyond its uncompressed size in Parquet."""
@@ -58,7 +57,6 @@ class SegmentCache:
         self._tables: WeakKeyDictionary[Segment, pa.Table] = WeakKeyDictionary()
         self._sizes_bytes: WeakKeyDictionary[Segment, int] = WeakKeyDictionary()
         """Estimated until the segment has been decoded."""
-        self._used_s: WeakKeyDictionary[Segment, float] = WeakKeyDictionary()
         self._lock = Lock()
 
     def table(
@@ -74,43 +72,37 @@ class SegmentCache:
         if segment.table is not None:
             return segment.table
         if (table := self._tables.get(segment)) is not None:
-            self._used_s[segment] = monotonic()
             return table
         if segment not in stored[-_MAX_SEGMENTS:]:
             return None
         with self._lock:
             if segment not in self._tables and segment in self._admit(stored, files):
-                self._evict_idle()
                 try:
                     table = _decode(files.read(segment))
                 except (StoreCorruptError, OSError, pa.ArrowException) as error:
                     raise UnreadableError(str(error), [segment]) from error
-                self._used_s[segment] = monotonic()
                 self._tables[segment] = table
                 self._sizes_bytes[segment] = table.nbytes
                 self._admit(stored, files)
             return self._tables.get(segment)
 
-    def _evict_idle(self) -> None:
-        oldest_s = monotonic() - _MAX_IDLE_S
-        for segment in list(self._tables):
-            if self._used_s[segment] < oldest_s:
-                del self._tables[segment]
-
     def _admit(self, stored: Sequence[Segment], files: SegmentFiles) -> set[Segment]:
         """Return the newest segments that fit, and evict the others."""
-        admitted, free_bytes = set(), self._max_bytes
+        running_bytes, total_bytes = {}, 0
         for segment in reversed(stored[-_MAX_SEGMENTS:]):
-            if segment.table is None:
+            if segment.table is None and total_bytes < 2 * self._max_bytes:
                 if segment not in self._sizes_bytes:
                     self._sizes_bytes[segment] = _estimated_bytes(segment, files)
                 size_bytes = self._sizes_bytes[segment]
-                if size_bytes > max(_SMALL_BYTES, segment.span_count * _MAX_ROW_BYTES):
-                    continue
-                free_bytes -= size_bytes
-                if free_bytes < 0:
-                    break
-                admitted.add(segment)
+                if size_bytes <= max(_SMALL_BYTES, segment.span_count * _MAX_ROW_BYTES):
+                    total_bytes += size_bytes
+                    running_bytes[segment] = total_bytes
+        # The limit falls by as much as the store exceeds it, so that there is no cliff.
+        limit_bytes = max(
+            min(self._max_bytes, 2 * self._max_bytes - total_bytes),
+            self._max_bytes * _LARGE_STORE_RATIO,
+        )
+        admitted = {each for each, size in running_bytes.items() if size <= limit_bytes}
         for segment in set(self._tables) - admitted:
             del self._tables[segment]
         return admitted
