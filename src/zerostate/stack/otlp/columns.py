@@ -16,6 +16,11 @@ from opentelemetry.proto.trace.v1 import trace_pb2
 from zerostate.stack.otlp.fields import PADDING, Numbers
 from zerostate.stack.otlp.model import ResourceSpans, ScopeSpans, Status
 from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
+from zerostate.stack.server.memory_use import trim_allocators
+
+_TRIM_BYTES: Final = 32 * 10**6
+"""Size of a concatenation from which the memory of its parts is released immediately. It is
+too fragmented for the large arrays that building a segment allocates next."""
 
 
 class Spans(NamedTuple):
@@ -231,6 +236,12 @@ class Concatenation:
         self.resources: Final = tuple(raw for part in parts for raw in part.resources)
         self.scopes: Final = tuple(raw for part in parts for raw in part.scopes)
         self._bases = _bases([len(part.data) for part in parts])
+        # The parts outlive this copy, and would double the memory of a full memtable.
+        # They use it instead; their contents are unchanged, so readers are unaffected.
+        for part, base in zip(parts, self._bases.tolist(), strict=True):
+            object.__setattr__(part, "data", self.data[base : base + len(part.data)])
+        if len(self.data) > _TRIM_BYTES:
+            trim_allocators()
         self._resource_bases = _bases([len(part.resources) for part in parts])
         self._scope_bases = _bases([len(part.scopes) for part in parts])
 
