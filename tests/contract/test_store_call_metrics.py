@@ -100,6 +100,46 @@ def test_failed_calls_count_for_service_seen_at_address(
     assert edges[0].peers == ("10.0.0.7:8080",)
 
 
+def test_query_of_orm_and_driver_counts_once_and_connection_only_if_it_fails(
+    query_store,
+):
+    database = {"db.system": "postgresql", "net.peer.name": "pg"}
+
+    def queries(first, *times, attributes=database, **fields):
+        return [
+            client(1, n, attributes, parent=1, start_ms=at, duration_ms=ms, **fields)
+            for n, (at, ms) in enumerate(times, first)
+        ]
+
+    groups = [
+        # The second query runs during the first, and the third ends with its driver's span.
+        of_service("web", *queries(10, (0, 50), (10, 10), (60, 10)), scope="orm"),
+        of_service(
+            "web", *queries(20, (1, 48), (11, 8), (61, 9), (80, 5)), scope="driver"
+        ),
+        of_service("web", *queries(30, (2, 1), attributes={"db.system": "redis"})),
+        of_service("web", *queries(40, (90, 1), name="connect"), scope="orm"),
+        of_service("web", *queries(50, (95, 1), name="pg-pool.connect", error=True)),
+    ]
+
+    edges = query_store([batch(*groups)], lambda r: r.call_metrics(MetricsQuery()))
+
+    assert counts(edges) == [
+        ("web", "postgresql://pg", "DATABASE", 5, 1),
+        ("web", "redis", "DATABASE", 1, 0),
+    ]
+    assert edges[0].client_durations.total_ns == 76 * MS_NS
+
+
+def test_client_span_under_the_name_of_its_peer_is_no_self_call(edges_of):
+    edges = edges_of(
+        of_service("web", span(1, 1)),
+        of_service("db", client(1, 2, {"peer.service": "db"}, parent=1)),
+    )
+
+    assert counts(edges) == [("web", "db", "REQUEST", 1, 0)]
+
+
 def test_address_of_several_services_stays_external(edges_of):
     edges = edges_of(
         of_service("web", *(client(n, 1, PAYMENTS, error=n == 3) for n in (1, 2, 3))),

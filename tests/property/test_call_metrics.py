@@ -67,3 +67,32 @@ def test_frequent_operation_is_retained_only_if_it_calls_a_service():
 
     assert edge.client_durations.span_count == len(traces)
     assert len(first.ends["id"]) == len(traces) + 1
+
+
+_QUERIES = st.tuples(*map(st.integers, (1, 0, 0, 0, 0), (2, 1, 2, 6, 6)))
+
+
+@given(st.lists(_QUERIES, min_size=1, max_size=30))
+def test_duplicate_queries_match_reference(queries):
+    groups = [
+        of_service(
+            "web",
+            span(
+                1,
+                number,
+                parent=parent,
+                kind=SpanKind.CLIENT,
+                start_ms=start_ms,
+                duration_ms=duration_ms,
+                attributes=(("db.system", f"db{database}"),),
+            ),
+            scope=f"scope{scope}",
+        )
+        for number, (parent, database, scope, start_ms, duration_ms) in enumerate(
+            queries, 10
+        )
+    ]
+    store = MemoryStore()
+    asyncio.run(store.write_protobuf(encode_protobuf(groups)))
+
+    assert edges_of([graph_of(groups)]) == asyncio.run(store.reader.call_metrics(QUERY))

@@ -6,18 +6,20 @@ and excludes the legitimate patterns that resemble its problem, such as paging a
 
 import re
 import statistics
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from enum import StrEnum
 from itertools import pairwise
 from typing import Final
 
 from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.agent_findings import (
+    agent_loops,
+)
+from zerostate.trace_analysis.call_peers import Peer
 from zerostate.trace_analysis.call_status import Fault, status_of
 from zerostate.trace_analysis.calls import CallKind
-from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.finding import Finding, FindingKind, finding_of
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_tree import SpanTree
 from zerostate.units import NS_PER_MS, format_duration
@@ -41,8 +43,6 @@ MIN_SAVING_NS: Final = 100 * NS_PER_MS
 MIN_SAVING_RATIO: Final = 0.1
 """Minimum gain from concurrency, as a fraction of the request's duration."""
 
-MAX_SUBJECT_CHARS: Final = 300
-
 _MAX_SEQUENTIAL_GAP_NS: Final = 10 * NS_PER_MS
 """A longer gap suggests that the caller processes one response to make the next call."""
 
@@ -52,61 +52,16 @@ _POLLING_GAP_NS: Final = 50 * NS_PER_MS
 _SHARES_SPANS: Final = "peer.shares_spans"
 
 
-class FindingKind(StrEnum):
-    N_PLUS_ONE_QUERY = "n_plus_one_query"
-    N_PLUS_ONE_CALL = "n_plus_one_call"
-    REPEATED_CALL = "repeated_call"
-    SEQUENTIAL_CALLS = "sequential_calls"
-    SLOW_QUERY = "slow_query"
-    RETRY_STORM = "retry_storm"
-    INCOMPLETE_TRACE = "incomplete_trace"
-
-
-_TITLES: Final = {
-    FindingKind.N_PLUS_ONE_QUERY: "N+1 query",
-    FindingKind.N_PLUS_ONE_CALL: "N+1 calls",
-    FindingKind.REPEATED_CALL: "Repeated call",
-    FindingKind.SEQUENTIAL_CALLS: "Sequential calls",
-    FindingKind.SLOW_QUERY: "Slow query",
-    FindingKind.RETRY_STORM: "Retry storm",
-    FindingKind.INCOMPLETE_TRACE: "Incomplete trace",
-}
-
-
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """A problem in a trace.
-
-    Attributes:
-        operation: The name of the span at which the request entered `service`.
-        subject: The statement or request without its arguments. With `kind`, `service`
-            and `operation`, it identifies the problem across traces.
-        evidence: A sentence that states what was observed.
-        spans: The indexes of the spans involved.
-        critical_ns: The critical path time that the problem adds. A fix saves at most this.
-    """
-
-    kind: FindingKind
-    service: str
-    operation: str
-    subject: str
-    evidence: str
-    spans: tuple[int, ...]
-    critical_ns: int
-
-    @property
-    def title(self) -> str:
-        return _TITLES[self.kind]
-
-
 def find_problems(tree: SpanTree, *, is_settled: bool = True) -> list[Finding]:
     """Return the findings of a trace, by descending critical path time.
 
     Missing spans are reported only if `is_settled`: no more spans are expected.
     """
-    loops = [*_retry_storms(tree), *_repeated_calls(tree)]
+    loops = [*agent_loops(tree)]
+    loops += _retry_storms(tree, {index for loop in loops for index in loop.spans})
+    loops += _repeated_calls(tree)
     loops += _n_plus_one(tree, {index for loop in loops for index in loop.spans})
-    findings = [*loops, *_slow_queries(tree)]
+    findings = [*loops, *_slow_queries(tree), *_connection_waits(tree)]
     findings += _sequential_calls(tree, {i for loop in loops for i in loop.spans})
     if is_settled:
         findings += _missing_spans(tree)
@@ -118,25 +73,6 @@ def finding_line(
 ) -> str:
     """Return the text form that the CLI, MCP and test failures share."""
     return f"{title} in {service}, {operation}: {subject} \N{EN DASH} {evidence}"
-
-
-def _finding(  # noqa: PLR0917  # the fields of a finding
-    kind: FindingKind,
-    tree: SpanTree,
-    indexes: Sequence[int],
-    evidence: str,
-    critical_ns: int,
-    subject: str = "",
-) -> Finding:
-    entry = tree.spans[tree.entries[indexes[0]]]
-    subject = subject or tree.calls[indexes[0]].template
-    if len(subject) > MAX_SUBJECT_CHARS:
-        # The end of a statement has its table and conditions.
-        half = MAX_SUBJECT_CHARS // 2
-        subject = f"{subject[:half]}…{subject[1 - half :]}"
-    return Finding(
-        kind, entry.service, entry.name, subject, evidence, tuple(indexes), critical_ns
-    )
 
 
 def _grouped(
@@ -157,6 +93,27 @@ def _is_lookup(tree: SpanTree, index: int) -> bool:
     return call.is_read and not call.is_batched and not tree.spans[index].is_failed
 
 
+def _is_opaque(tree: SpanTree, index: int) -> bool:
+    """Return whether nothing is known about a successful call but its name."""
+    call = tree.calls[index]
+    return call.kind is CallKind.UNKNOWN and not (
+        call.is_write
+        or call.is_batched
+        or call.is_blocking
+        or tree.spans[index].is_failed
+    )
+
+
+def _is_slow_sequence(tree: SpanTree, calls: Sequence[int]) -> bool:
+    """Return whether calls are a costly loop by their structure alone."""
+    least_ns = MIN_SAVING_RATIO * tree.duration_ns(tree.entries[calls[0]])
+    return (
+        len(calls) >= MANY_CALLS
+        and _beyond_one_call_ns(tree, calls) >= max(MIN_LOOP_NS, least_ns)
+        and all(tree.follows(*pair) for pair in pairwise(calls))
+    )
+
+
 def _is_wasteful_loop(tree: SpanTree, calls: Sequence[int], min_calls: int) -> bool:
     total_ns = _total_ns(tree, calls)
     if len(calls) < (min_calls if total_ns >= MIN_LOOP_NS else MANY_CALLS):
@@ -172,20 +129,32 @@ def _beyond_one_call_ns(tree: SpanTree, calls: Sequence[int]) -> int:
 
 
 def _n_plus_one(tree: SpanTree, explained: set[int]) -> Iterator[Finding]:
-    lookups = (i for i in tree.calls if i not in explained and _is_lookup(tree, i))
+    lookups = (
+        i
+        for i in tree.calls
+        if i not in explained and (_is_lookup(tree, i) or _is_opaque(tree, i))
+    )
     for calls in _grouped(lookups, lambda i: (tree.entries[i], tree.calls[i].template)):
         distinct = {tree.calls[index].identity or index for index in calls}
         if len(distinct) < MIN_SIMILAR_CALLS or not _is_wasteful_loop(
             tree, calls, MIN_SIMILAR_CALLS
         ):
             continue
+        is_read = tree.calls[calls[0]].is_read
+        if not is_read and not _is_slow_sequence(tree, calls):
+            continue
+        advice = (
+            "Fetch the data in one batch"
+            if is_read
+            else "Batch them or run them concurrently"
+        )
         is_query = tree.calls[calls[0]].kind is CallKind.QUERY
-        yield _finding(
+        yield finding_of(
             FindingKind.N_PLUS_ONE_QUERY if is_query else FindingKind.N_PLUS_ONE_CALL,
             tree,
             calls,
             f"{len(calls):,} similar {'queries' if is_query else 'calls'} in one request"
-            f" took {format_duration(_total_ns(tree, calls))}. Fetch the data in one batch.",
+            f" took {format_duration(_total_ns(tree, calls))}. {advice}.",
             _beyond_one_call_ns(tree, calls),
         )
 
@@ -201,7 +170,7 @@ def _repeated_calls(tree: SpanTree) -> Iterator[Finding]:
             epochs[index] = entry, writes[entry], call.identity
     for calls in _grouped(epochs, epochs.__getitem__):
         if _is_wasteful_loop(tree, calls, MIN_IDENTICAL_CALLS):
-            yield _finding(
+            yield finding_of(
                 FindingKind.REPEATED_CALL,
                 tree,
                 calls,
@@ -212,12 +181,15 @@ def _repeated_calls(tree: SpanTree) -> Iterator[Finding]:
 
 
 def _slow_queries(tree: SpanTree) -> Iterator[Finding]:
+    waits_ns: Counter[int | None] = Counter()
+    for index in _connections(tree):
+        waits_ns[tree.call_around(index)] += tree.duration_ns(index)
     slow = (
         index
         for index, call in tree.calls.items()
         if call.kind is CallKind.QUERY
         and not call.is_blocking
-        and tree.duration_ns(index) >= SLOW_QUERY_NS
+        and tree.duration_ns(index) - waits_ns[index] >= SLOW_QUERY_NS
     )
     for calls in _grouped(slow, lambda i: (tree.entries[i], tree.calls[i].template)):
         calls.sort(key=tree.duration_ns, reverse=True)
@@ -230,12 +202,42 @@ def _slow_queries(tree: SpanTree) -> Iterator[Finding]:
         )
         if len(calls) > 1:
             evidence += f", in the slowest of {len(calls):,} slow executions"
-        yield _finding(
+        yield finding_of(
             FindingKind.SLOW_QUERY, tree, calls, f"{evidence}.", tree.critical_ns(calls)
         )
 
 
-def _retry_storms(tree: SpanTree) -> Iterator[Finding]:
+def _connections(tree: SpanTree) -> Iterator[int]:
+    """Yield the waits for a connection, without those that are part of another."""
+    for index, step in tree.steps.items():
+        outer = tree.step_of(index)
+        if step.kind is CallKind.CONNECTION and (
+            outer is None or tree.steps[outer].kind is not step.kind
+        ):
+            yield index
+
+
+def _connection_waits(tree: SpanTree) -> Iterator[Finding]:
+    def target(index: int) -> str:
+        peer = Peer.of(tree.spans[index].attributes)
+        return peer.name or tree.spans[index].name
+
+    slow = (i for i in _connections(tree) if tree.duration_ns(i) >= SLOW_QUERY_NS)
+    for waits in _grouped(slow, lambda index: (tree.entries[index], target(index))):
+        waits.sort(key=tree.duration_ns, reverse=True)
+        outcome = ", and got none" if tree.spans[waits[0]].is_failed else ""
+        yield finding_of(
+            FindingKind.CONNECTION_WAIT,
+            tree,
+            waits,
+            f"Waited {format_duration(tree.duration_ns(waits[0]))} for a connection{outcome}."
+            " The pool is exhausted, or connecting is slow.",
+            tree.critical_ns(waits),
+            target(waits[0]),
+        )
+
+
+def _retry_storms(tree: SpanTree, explained: set[int]) -> Iterator[Finding]:
     # Grouped across requests, because retries at several levels multiply.
     def key(index: int) -> Hashable:
         call = tree.calls[index]
@@ -245,17 +247,16 @@ def _retry_storms(tree: SpanTree) -> Iterator[Finding]:
         span = tree.spans[index]
         return span.is_failed and status_of(span.attributes).fault is not Fault.CALLER
 
-    # Statements with unknown parameters may be different queries.
+    # Statements and unknown calls without recorded arguments may be different calls.
+    vague = CallKind.QUERY, CallKind.UNKNOWN
     known = (
-        i
-        for i, call in tree.calls.items()
-        if call.identity or call.kind is not CallKind.QUERY
+        i for i, call in tree.calls.items() if call.identity or call.kind not in vague
     )
-    for calls in _grouped(known, key):
+    for calls in _grouped((i for i in known if i not in explained), key):
         runs: list[list[int]] = [[]]
         for index in calls:
             if runs[-1] and not (
-                is_retryable(index) and _follows(tree, runs[-1][-1], index)
+                is_retryable(index) and tree.follows(runs[-1][-1], index)
             ):
                 runs.append([])
             if is_retryable(index):
@@ -263,26 +264,14 @@ def _retry_storms(tree: SpanTree) -> Iterator[Finding]:
         failed = max(runs, key=len)
         if len(failed) < MIN_FAILED_ATTEMPTS:
             continue
-        start_ns, end_ns = tree.end_ns(failed[0]), tree.end_ns(failed[-1])
-        backoff_ns = sum(
-            tree.critical_self_ns(parent, start_ns, end_ns)
-            for parent in {tree.parents[index] for index in failed}
-            if parent is not None
-        )
-        yield _finding(
+        yield finding_of(
             FindingKind.RETRY_STORM,
             tree,
             failed,
             f"{len(failed):,} consecutive attempts failed within"
-            f" {format_duration(end_ns - tree.start_ns(failed[0]))}. Limit the retries.",
-            tree.critical_ns(failed[1:]) + backoff_ns,
+            f" {format_duration(tree.end_ns(failed[-1]) - tree.start_ns(failed[0]))}. Limit the retries.",
+            tree.critical_ns(failed[1:]) + tree.backoff_ns(failed),
         )
-
-
-def _follows(tree: SpanTree, earlier: int, later: int) -> bool:
-    return tree.start_ns(later) >= max(
-        tree.end_ns(earlier) - MIN_SKEW_NS, tree.start_ns(earlier) + 1
-    )
 
 
 def _sequential_calls(tree: SpanTree, explained: set[int]) -> Iterator[Finding]:
@@ -298,7 +287,7 @@ def _sequential_calls(tree: SpanTree, explained: set[int]) -> Iterator[Finding]:
             if saving_ns >= max(
                 MIN_SAVING_NS, MIN_SAVING_RATIO * tree.duration_ns(entry)
             ):
-                yield _finding(
+                yield finding_of(
                     FindingKind.SEQUENTIAL_CALLS,
                     tree,
                     calls,
@@ -334,7 +323,7 @@ def _independent_runs(
         run = runs[-1]
         if (
             run
-            and _follows(tree, run[-1], index)
+            and tree.follows(run[-1], index)
             and tree.start_ns(index) - tree.end_ns(run[-1]) <= _MAX_SEQUENTIAL_GAP_NS
             and arguments - given <= (tree.calls[run[0]].arguments or set())
         ):

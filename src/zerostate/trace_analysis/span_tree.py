@@ -14,7 +14,7 @@ from zerostate.trace_analysis.calls import (
     call_of,
     duplicate_calls,
 )
-from zerostate.trace_analysis.clock_skew import TimedSpan, parents_first
+from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS, TimedSpan, parents_first
 from zerostate.trace_analysis.critical_path import (
     PathSegment,
     critical_path,
@@ -65,6 +65,7 @@ class SpanTree:
                 span.timed.is_client and not spans[parent].timed.is_client
             ):
                 self.entries[index] = self.entries[parent]
+        self._calls_above: dict[int | None, int | None] = {}
         self.calls, self.steps = (
             dict(sorted(calls.items(), key=lambda item: self.start_ns(item[0])))
             for calls in self._read_calls()
@@ -73,7 +74,7 @@ class SpanTree:
     def _read_calls(self) -> tuple[dict[int, Call], dict[int, Call]]:
         calls: dict[int, Call] = {}
         steps: dict[int, Call] = {}
-        enclosing: dict[int | None, int | None] = {}
+        enclosing = self._calls_above
         for index, parent in self.parents.items():
             span = self.spans[index]
             outer = None if self.entries[index] == index else enclosing.get(parent)
@@ -104,6 +105,21 @@ class SpanTree:
             self.start_ns(index), self.end_ns(index), span.scope, group, index
         )
 
+    def step_of(self, index: int) -> int | None:
+        """Return the nearest ancestor of a span that is in `steps`."""
+        return self._steps_above[index]
+
+    @cached_property
+    def _steps_above(self) -> Mapping[int | None, int | None]:
+        above: dict[int | None, int | None] = {None: None}
+        for index, parent in self.parents.items():
+            above[index] = parent if parent in self.steps else above[parent]
+        return above
+
+    def call_around(self, index: int) -> int | None:
+        """Return the call that a span is part of, within its request."""
+        return self._calls_above.get(index)
+
     def start_ns(self, index: int) -> int:
         return self.spans[index].timed.start_ns
 
@@ -112,6 +128,20 @@ class SpanTree:
 
     def end_ns(self, index: int) -> int:
         return self.start_ns(index) + self.duration_ns(index)
+
+    def follows(self, earlier: int, later: int) -> bool:
+        return self.start_ns(later) >= max(
+            self.end_ns(earlier) - MIN_SKEW_NS, self.start_ns(earlier) + 1
+        )
+
+    def backoff_ns(self, attempts: Sequence[int]) -> int:
+        """Return the critical path time that the caller spent between `attempts`."""
+        start_ns, end_ns = self.end_ns(attempts[0]), self.end_ns(attempts[-1])
+        return sum(
+            self.critical_self_ns(parent, start_ns, end_ns)
+            for parent in {self.parents[index] for index in attempts}
+            if parent is not None
+        )
 
     def ancestry(self, index: int | None) -> Iterator[int]:
         """Yield a span, then its ancestors."""

@@ -31,7 +31,8 @@ from zerostate.stack.store import OperationMetrics, Reader, Trace
 from zerostate.stack.store.analysis import TraceSize, analysis_of
 from zerostate.stack.store.result_memory import ResultTooLargeError
 from zerostate.stack.store.service_identity import Service
-from zerostate.trace_analysis.findings import SLOW_QUERY_NS, FindingKind
+from zerostate.trace_analysis.finding import FindingKind
+from zerostate.trace_analysis.findings import SLOW_QUERY_NS
 
 RECENT_TRACES: Final = 200
 PREVIEW_TRACES: Final = 40
@@ -175,7 +176,10 @@ def _digest_of(trace: Trace, now_ns: int) -> tuple[_Digest, float]:
             for index in set(analysed.tree.entries.values())
         ),
         [
-            (analysed.services[finding.spans[0]], analysed.finding_json(finding))
+            (
+                analysed.services[analysed.tree.entries[finding.spans[0]]],
+                analysed.finding_json(finding),
+            )
             for finding in findings
         ],
     )

@@ -34,7 +34,7 @@ from zerostate.stack.store.analysis import TIMEOUT, Analysis
 from zerostate.stack.store.failure_shapes import VERSION_KEY
 from zerostate.stack.store.omissions import has_omission
 from zerostate.stack.store.span_metrics import MINUTE_NS
-from zerostate.trace_analysis.findings import MAX_SUBJECT_CHARS
+from zerostate.trace_analysis.finding import MAX_SUBJECT_CHARS
 from zerostate.units import NS_PER_MS, format_duration
 
 MAX_OPERATIONS: Final = 6

@@ -8,7 +8,8 @@ from zerostate.stack.store import StoredSpan, Trace
 from zerostate.stack.store.service_identity import Service, display_names
 from zerostate.stack.store.shared_ids import separate_shared_ids
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
-from zerostate.trace_analysis.findings import Finding, find_problems
+from zerostate.trace_analysis.finding import Finding
+from zerostate.trace_analysis.findings import find_problems
 from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
 from zerostate.units import NS_PER_S
 

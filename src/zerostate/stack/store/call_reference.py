@@ -18,7 +18,12 @@ from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.shared_ids import separate_shared_ids
 from zerostate.stack.store.span_metrics import MAX_DURATION_NS, Durations, MetricsQuery
 from zerostate.trace_analysis.call_peers import Peer
-from zerostate.trace_analysis.calls import queue_of
+from zerostate.trace_analysis.calls import (
+    TimedCall,
+    duplicate_calls,
+    is_connection,
+    queue_of,
+)
 
 
 class _End(NamedTuple):
@@ -32,6 +37,7 @@ class _End(NamedTuple):
     weight: float
     peer: Peer
     topic: str
+    scope: str
 
 
 class _Call(NamedTuple):
@@ -66,6 +72,11 @@ def edge_parts(
 
 def _end(row: StoredSpan) -> _End:
     span, attributes = row.span, dict(row.span.attributes)
+    failed = span.status.code == StatusCode.ERROR
+    peer = Peer.of(attributes) if span.kind == SpanKind.CLIENT else Peer()
+    if peer.is_database and is_connection(span.name) and not failed:
+        # Pools record a connection before every query. Only a failure replaces the query.
+        peer = Peer()
     return _End(
         span.span_id,
         span.parent_span_id,
@@ -73,10 +84,11 @@ def _end(row: StoredSpan) -> _End:
         span.kind,
         span.start_ns,
         min(span.duration_ns, MAX_DURATION_NS),
-        span.status.code == StatusCode.ERROR,
+        failed,
         weight_of(span.trace_state),
-        Peer.of(attributes) if span.kind == SpanKind.CLIENT else Peer(),
+        peer,
         queue_of(attributes),
+        row.origin.scope.name,
     )
 
 
@@ -94,12 +106,24 @@ def _calls(ends: Sequence[_End]) -> Iterator[_Call]:
             has_callee.add(parent.id)
             yield _between(parent, end)
 
+    duplicates = duplicate_calls(
+        TimedCall(
+            e.start_ns,
+            e.start_ns + e.length_ns,
+            e.scope,
+            (e.parent_id, e.peer.name),
+            e.id,
+        )
+        for e in ends
+        if e.peer.is_database and e.parent_id
+    )
+
     def is_covered(end: _End) -> bool:
-        """Return whether a nested or enclosing span already represents the call."""
+        """Return whether another span already represents the call."""
         parent = by_id.get(end.parent_id)
         if parent and parent.peer.is_database and not end.peer.is_database:
             return True
-        return any(
+        return end.id in duplicates or any(
             child.peer.is_database >= end.peer.is_database
             if child.peer.name
             else child.id in has_callee

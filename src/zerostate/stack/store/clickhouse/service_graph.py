@@ -34,7 +34,7 @@ from zerostate.stack.store.clickhouse.metrics import (
 from zerostate.stack.store.clickhouse.stringify import KINDS
 from zerostate.stack.store.service_identity import Service
 from zerostate.trace_analysis.call_peers import AUTHORITY_PATTERN, Peer
-from zerostate.trace_analysis.conventions import PEER_KEYS, QUEUE
+from zerostate.trace_analysis.conventions import CONNECTION_NAMES, PEER_KEYS, QUEUE
 
 SERIES_TYPE: Final = (
     f"Tuple(Tuple(String, String, UInt8, UInt8, UInt8, String), Tuple({SUMS_TYPE}))"
@@ -64,7 +64,8 @@ SELECT cityHash64(TraceId, SpanId) AS id,
     if(ServiceName = '', '{UNKNOWN_SERVICE}', ServiceName) AS name,
     {NAMESPACE} AS namespace, {ENVIRONMENT} AS environment, {MINUTE} AS minute,
     {DURATION} AS length, {FAILED} AS failed, {WEIGHT} AS weight,
-    {_first_of(QUEUE)} AS topic,
+    toUInt64(toUnixTimestamp64Nano(Timestamp)) AS start, cityHash64(ScopeName) AS scope,
+    match(SpanName, {CONNECTION_NAMES!r}) AS is_connection, {_first_of(QUEUE)} AS topic,
     {", ".join(f"{value} AS peer_{name}" for name, value in _PEER.items())}
 """
 
@@ -82,6 +83,10 @@ _FIELDS: Final = {
     "service": ("UInt64", "cityHash64(name, namespace)"),
     "minute": ("Int64", "minute"),
     "weight": ("Float64", "weight"),
+    "siblings": ("UInt64", "siblings"),
+    "end": ("UInt64", "start + length"),
+    "earliness": ("UInt64", "bitNot(start)"),
+    "scope": ("UInt64", "scope"),
 }
 """The type and value of each field in the big-endian header of a packed span.
 
@@ -113,8 +118,12 @@ def _lines(span: str) -> str:
 
 _SPANS: Final = f"""
 WITH multiIf(kind IN ({_PRODUCER}, {_CONSUMER}) AND topic != '', {_TOPIC},
-    kind != {_CLIENT}, 0, concat(peer_system, peer_database) != '', {_DATABASE},
-    concat(peer_service, peer_host, peer_authority, peer_ip) != '', {_HOST}, 0) AS target
+    kind != {_CLIENT}, 0, concat(peer_system, peer_database) != '',
+    if(is_connection AND NOT failed, 0, {_DATABASE}),
+    concat(peer_service, peer_host, peer_authority, peer_ip) != '', {_HOST}, 0) AS target,
+    if(target = {_DATABASE} AND parent_id != 0, cityHash64(parent_id, if(peer_service != '',
+        [peer_service], [peer_system, peer_database, peer_port,
+            lower(if(peer_host != '', peer_host, peer_ip))])), id) AS siblings
 SELECT id, parent_id, kind = {_SERVER} AS is_server,
     concat({_HEADER}, toJSONString([name, namespace, environment]), '\\n', multiIf(
         target = 0, '', target = {_TOPIC}, toJSONString([topic]),
@@ -168,19 +177,26 @@ SELECT head, tail, has_database_child, has_host_child,
         AS roles
 """
 
-_NEIGHBOURS: Final = """
+_REACH: Final = f"substring(head, {sum(_SIZES[:-3]) + 1}, {sum(_SIZES[-3:])})"
+"""The last three fields, which are greatest for the outermost of overlapping siblings."""
+
+_NEIGHBOURS: Final = f"""
 SELECT (head, tail, roles, has_database_child, has_host_child,
-    max(roles.4) OVER (PARTITION BY roles.5), max(roles.6) OVER (PARTITION BY roles.7)
+    max(roles.4) OVER (PARTITION BY roles.5), max(roles.6) OVER (PARTITION BY roles.7),
+    right({_REACH}, 8) != right(max({_REACH}) OVER (
+        PARTITION BY {_field("head", "siblings")}
+        ORDER BY {_field("head", "earliness")} DESC), 8)
 ) AS node
 """
-"""Adds whether a child that names no peer has a callee, and whether the parent is a
-database call."""
+"""Adds whether a child that names no peer has a callee, whether the parent is a database
+call, and whether the span repeats a sibling; see `duplicate_calls`."""
 
 _CALLS: Final = _let(
     f"""arrayConcat(arrayMap(callee -> (it.2, callee, true), callees),
     if(has_twin, [(it.1, it.2, true)], []),
     if(target = {_TOPIC} OR target != 0 AND NOT (has_twin OR notEmpty(callees)
-        OR it.4 OR it.6 OR target = {_HOST} AND (it.5 OR it.7)), [(it.1, it.1, false)], []))
+        OR it.4 OR it.6 OR it.8
+        OR target = {_HOST} AND (it.5 OR it.7)), [(it.1, it.1, false)], []))
     """,
     callees="it.3.1",
     has_twin="it.3.2",

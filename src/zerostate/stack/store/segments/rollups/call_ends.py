@@ -10,6 +10,10 @@ import pyarrow.compute as pc
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.call_metrics import CALLERS, RECEIVERS
 from zerostate.stack.store.segments.rollups.call_attributes import peers_of
+from zerostate.stack.store.segments.rollups.call_duplicates import (
+    are_connections,
+    duplicate_rows,
+)
 from zerostate.stack.store.segments.rollups.rollup import Numbers
 from zerostate.stack.store.segments.rollups.span_columns import services_of, weights_of
 from zerostate.stack.store.service_identity import Service
@@ -43,7 +47,7 @@ END_COLUMNS: Final = {
 - ``id`` and ``parent`` hash a span id with its trace id.
 - ``peer`` is the callee that a client span names, or 0.
 - ``has_callee``: a child of the span received a call.
-- ``is_covered``: a nested or enclosing span represents the call to ``peer``.
+- ``is_covered``: another span represents the call to ``peer``.
 - ``is_linked``: the call from the span's parent, if any, has been counted.
 - ``is_settled``: the calls that the span measures at the client have been counted.
 """
@@ -53,7 +57,10 @@ _ONE: Final = np.uint64(1)
 
 
 def ends_of(table: pa.Table, names: Names) -> CallEnds:
-    """Build the `CallEnds` of the spans, adding their services and peers to `names`."""
+    """Build the `CallEnds` of the spans, adding their services and peers to `names`.
+
+    An additional column, ``is_connection``, marks successful connections to databases.
+    """
     kinds = table["kind"].to_numpy()
     service_index, services = services_of(table)
     weights = weights_of(table)
@@ -76,7 +83,22 @@ def ends_of(table: pa.Table, names: Names) -> CallEnds:
         index, peers = peers_of(table, clients)
         ends["peer"][clients] = intern([Service(p.name) for p in peers], names)[index]
         ends["is_database"][clients] = np.array([p.is_database for p in peers])[index]
+    _exclude_non_calls(table, ends)
     return ends
+
+
+def _exclude_non_calls(table: pa.Table, ends: CallEnds) -> None:
+    """Keep successful connections and duplicate spans from counting as database calls."""
+    ends["is_connection"] = np.zeros(len(table), bool)
+    rows = np.flatnonzero(ends["is_database"])
+    if not len(rows):
+        return
+    connections = rows[are_connections(table, rows) & ~ends["failed"][rows]]
+    ends["is_connection"][connections] = True
+    ends["is_database"][connections], ends["peer"][connections] = False, 0
+    rows = rows[ends["is_database"][rows] & (ends["parent"][rows] != 0)]
+    repeats = duplicate_rows(table, rows, ends["parent"][rows], ends["peer"][rows])
+    ends["is_covered"][repeats] = True
 
 
 def intern(services: Sequence[Service], names: Names) -> Numbers:

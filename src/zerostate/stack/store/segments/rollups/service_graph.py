@@ -79,10 +79,11 @@ def _is_retained(ends: CallEnds, is_pending: Numbers) -> Numbers:
     """Select the spans that may be part of a call with a span in another segment."""
     kinds, parent_at = ends["kind"], ends["parent_at"]
     is_open = ~ends["has_callee"] & ~ends["is_covered"]
+    is_local = ends["is_database"] | ends["is_connection"]
     retained: Numbers = (
         is_pending
         | ((ends["parent"] != 0) & (parent_at < 0))
-        | ((kinds == SpanKind.CLIENT) & ~ends["has_callee"] & ~ends["is_database"])
+        | ((kinds == SpanKind.CLIENT) & ~ends["has_callee"] & ~is_local)
         # A message can have several consumers.
         | (kinds == SpanKind.PRODUCER)
     )

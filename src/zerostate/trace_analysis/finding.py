@@ -1,0 +1,82 @@
+"""A problem that a detector found in one trace."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from zerostate.trace_analysis.span_tree import SpanTree
+
+MAX_SUBJECT_CHARS: Final = 300
+
+
+class FindingKind(StrEnum):
+    N_PLUS_ONE_QUERY = "n_plus_one_query"
+    N_PLUS_ONE_CALL = "n_plus_one_call"
+    REPEATED_CALL = "repeated_call"
+    SEQUENTIAL_CALLS = "sequential_calls"
+    SLOW_QUERY = "slow_query"
+    RETRY_STORM = "retry_storm"
+    INCOMPLETE_TRACE = "incomplete_trace"
+    CONNECTION_WAIT = "connection_wait"
+    REPEATED_TOOL_CALL = "repeated_tool_call"
+    RETRIED_MODEL_CALL = "retried_model_call"
+
+
+_TITLES: Final = {
+    FindingKind.N_PLUS_ONE_QUERY: "N+1 query",
+    FindingKind.N_PLUS_ONE_CALL: "N+1 calls",
+    FindingKind.REPEATED_CALL: "Repeated call",
+    FindingKind.SEQUENTIAL_CALLS: "Sequential calls",
+    FindingKind.SLOW_QUERY: "Slow query",
+    FindingKind.RETRY_STORM: "Retry storm",
+    FindingKind.INCOMPLETE_TRACE: "Incomplete trace",
+    FindingKind.CONNECTION_WAIT: "Connection wait",
+    FindingKind.REPEATED_TOOL_CALL: "Repeated tool call",
+    FindingKind.RETRIED_MODEL_CALL: "Retried model call",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A problem in a trace.
+
+    Attributes:
+        operation: The name of the span at which the request entered `service`.
+        subject: The statement or request without its arguments. With `kind`, `service`
+            and `operation`, it identifies the problem across traces.
+        evidence: A sentence that states what was observed.
+        spans: The indexes of the spans involved.
+        critical_ns: The critical path time that the problem adds. A fix saves at most this.
+    """
+
+    kind: FindingKind
+    service: str
+    operation: str
+    subject: str
+    evidence: str
+    spans: tuple[int, ...]
+    critical_ns: int
+
+    @property
+    def title(self) -> str:
+        return _TITLES[self.kind]
+
+
+def finding_of(  # noqa: PLR0917  # the fields of a finding
+    kind: FindingKind,
+    tree: SpanTree,
+    indexes: Sequence[int],
+    evidence: str,
+    critical_ns: int,
+    subject: str = "",
+) -> Finding:
+    entry = tree.spans[tree.entries[indexes[0]]]
+    subject = subject or tree.calls[indexes[0]].template
+    if len(subject) > MAX_SUBJECT_CHARS:
+        # The end of a statement has its table and conditions.
+        half = MAX_SUBJECT_CHARS // 2
+        subject = f"{subject[:half]}…{subject[1 - half :]}"
+    return Finding(
+        kind, entry.service, entry.name, subject, evidence, tuple(indexes), critical_ns
+    )
