@@ -52,7 +52,7 @@ def anonymize(value: object, paths: dict[str, str]) -> object:
     return value
 
 
-def main(build_dir: Path, recording_dir: Path) -> None:
+def main(build_dir: Path, capture_dir: Path, recording_dir: Path) -> None:
     # Most specific first: each directory may be inside a later one.
     paths = {
         str(build_dir): "/opt/shop",
@@ -60,13 +60,15 @@ def main(build_dir: Path, recording_dir: Path) -> None:
         f"{sys.base_prefix}/": "/usr/",
         f"{Path.home()}/": "/home/shop/",
     }
-    captured = sorted((build_dir / "capture").iterdir())
+    captured = sorted(capture_dir.iterdir())
     for name, suffixes in FILES.items():
         lines = []
         for file in (file for file in captured if file.suffix in suffixes):
             message = MESSAGES[file.suffix].FromString(file.read_bytes())
             request = MessageToDict(message, use_integers_for_enums=True)
             lines.append(json.dumps(anonymize(request, paths), separators=(",", ":")))
+        if not lines:
+            continue
         content = "\n".join([*lines, ""]).encode()
         (recording_dir / name).write_bytes(gzip.compress(content, mtime=0))
 

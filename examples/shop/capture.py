@@ -9,6 +9,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from install import SOURCE_DIR, run
 from services import HOST
 
 
@@ -50,3 +51,10 @@ def capture(directory: Path) -> Iterator[str]:
             yield f"http://{HOST}:{server.server_port}"
         finally:
             server.shutdown()
+
+
+def convert(build_dir: Path, capture_dir: Path, recording_dir: Path) -> None:
+    """Write the captured requests to `recording_dir` as anonymous OTLP JSON Lines."""
+    # The shop's environment has the OTLP protobuf classes.
+    python, script = build_dir / "venv/bin/python", SOURCE_DIR / "anonymize.py"
+    run(python, script, build_dir, capture_dir, recording_dir, cwd=build_dir)

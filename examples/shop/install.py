@@ -18,7 +18,7 @@ PREREQUISITES = {
     "a JDK, version 17 or later": ("java", "javac"),
     "Maven": ("mvn",),
     "PostgreSQL": ("initdb", "postgres", "pg_isready", "psql"),
-    "Redis": ("redis-server",),
+    "Redis": ("redis-server", "redis-cli"),
 }
 
 
@@ -43,8 +43,8 @@ def check_prerequisites() -> None:
         )
 
 
-def run(*command: str | Path, cwd: Path, **options: object) -> None:
-    """Run a command to completion, showing its output only if it fails."""
+def run(*command: str | Path, cwd: Path, **options: object) -> str:
+    """Run a command to completion and return its standard output."""
     result = subprocess.run(
         command, cwd=cwd, capture_output=True, text=True, check=False, **options
     )
@@ -53,6 +53,7 @@ def run(*command: str | Path, cwd: Path, **options: object) -> None:
             f"{Path(command[0]).name} exited with status {result.returncode}:\n"
             f"{result.stdout}{result.stderr}"
         )
+    return result.stdout
 
 
 def install(build_dir: Path) -> None:

@@ -10,8 +10,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from urllib.parse import urlsplit
 
-from capture import capture
-from install import SOURCE_DIR, ShopError, check_prerequisites, install, run
+from capture import capture, convert
+from install import SOURCE_DIR, ShopError, check_prerequisites, install
 from scenario import Outcome, Scenario
 from services import Shop
 
@@ -27,15 +27,13 @@ def play(build_dir: Path, endpoint: str) -> list[Outcome]:
 
 
 def record(build_dir: Path) -> None:
-    recording_dir = SOURCE_DIR / "recording"
-    with capture(build_dir / "capture") as endpoint:
+    recording_dir, capture_dir = SOURCE_DIR / "recording", build_dir / "capture"
+    with capture(capture_dir) as endpoint:
         outcomes = play(build_dir, endpoint)
     recording_dir.mkdir(exist_ok=True)
     with (recording_dir / "requests.csv").open("w", newline="") as file:
         csv.writer(file, lineterminator="\n").writerows([Outcome._fields, *outcomes])
-    # The shop's environment has the OTLP protobuf classes.
-    python = build_dir / "venv/bin/python"
-    run(python, SOURCE_DIR / "anonymize.py", build_dir, recording_dir, cwd=build_dir)
+    convert(build_dir, capture_dir, recording_dir)
     print(f"Wrote {recording_dir}")
 
 

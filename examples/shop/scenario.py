@@ -8,7 +8,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 from typing import NamedTuple
 
-from services import HOST, Shop
+from services import HOST, VERSIONS, Shop
 
 CUSTOMERS = (
     "acme",
@@ -57,12 +57,12 @@ class Scenario:
         self._traffic("POST /refund starts", 12)
         shop.stop("payments", signal.SIGKILL)
         self._traffic("payments is killed", 15)
-        shop.start_payments()
+        shop.launch("payments", VERSIONS["payments"])
         self._traffic("payments restarts", 68)
         # Traffic pauses, so that the deployment itself causes no errors.
         self._drain()
         shop.stop("orders")
-        shop.start_orders("1.5.0")
+        shop.launch("orders", "1.5.0")
         shop.wait_for("orders")
         self._traffic("orders 1.5.0 replaces 1.4.2", 70)
         return self._drain()

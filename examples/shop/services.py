@@ -16,6 +16,13 @@ HOST = "127.0.0.1"
 START_TIMEOUT_S = 180
 STOP_TIMEOUT_S = 15
 
+VERSIONS = {
+    "payments": "3.1.0",
+    "orders": "1.4.2",
+    "mailer": "1.0.0",
+    "storefront": "2.0.0",
+}
+
 INSTRUMENTATION = {
     "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
     "OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED": "true",
@@ -31,15 +38,21 @@ INSTRUMENTATION = {
 
 
 class Shop:
-    """Process supervisor. Each process logs to ``logs/NAME.log`` in the build directory."""
+    """Process supervisor. A process is named ``SERVICE`` or ``SERVICE-NUMBER``."""
 
-    def __init__(self, build_dir: Path, data_dir: Path, endpoint: str) -> None:
+    def __init__(
+        self,
+        build_dir: Path,
+        data_dir: Path,
+        endpoint: str,
+        log_dir: Path | None = None,
+    ) -> None:
         self._build_dir = build_dir
         self._data_dir = data_dir
-        self._log_dir = build_dir / "logs"
+        self._log_dir = log_dir or build_dir / "logs"
         self._log_dir.mkdir(exist_ok=True)
         self._processes: dict[str, subprocess.Popen] = {}
-        self.ports = _free_ports(
+        self.ports = free_ports(
             ("storefront", "orders", "payments", "bank", "postgres", "redis")
         )
         self._dsn = (
@@ -63,33 +76,52 @@ class Shop:
 
     def start(self) -> None:
         """Start all processes and wait until they accept connections."""
-        self._start_postgres()
-        port = str(self.ports["redis"])
-        self._spawn(
-            "redis", ["redis-server", "--bind", HOST, "--port", port, "--save", ""]
-        )
-        self._spawn("bank", [self._venv("python"), SOURCE_DIR / "bank/bank.py"])
-        self.start_payments()
-        self.start_orders("1.4.2")
-        worker = "--app mailer worker --concurrency 1 --without-gossip --without-mingle --without-heartbeat"
-        self._spawn("mailer", self._instrumented("celery", worker), "1.0.0")
-        register = "@opentelemetry/auto-instrumentations-node/register"
-        server = SOURCE_DIR / "storefront/server.js"
-        self._spawn("storefront", ["node", "--require", register, server], "2.0.0")
+        self._create_database()
+        self.launch("redis")
+        self.launch("bank")
+        for service, version in VERSIONS.items():
+            self.launch(service, version)
         for name in self.ports:
             self.wait_for(name)
 
-    def start_payments(self) -> None:
-        options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]
-        agent = f"-javaagent:{self._build_dir / AGENT_JAR}"
-        main = ["-cp", self._build_dir / "classes", "Payments"]
-        self._spawn("payments", ["java", *options, agent, *main], "3.1.0")
-
-    def start_orders(self, version: str) -> None:
-        arguments = (
-            f"orders:app --host {HOST} --port {self.ports['orders']} --no-access-log"
-        )
-        self._spawn("orders", self._instrumented("uvicorn", arguments), version)
+    def launch(self, name: str, version: str = "") -> None:
+        """Start a process without waiting for it."""
+        port, options = str(self.ports.get(name, "")), {}
+        match service_of(name):
+            case "postgres":
+                address = ["-h", HOST, "-p", port]
+                command = ["postgres", "-D", "postgres", "-F", "-k", "", *address]
+                options = _postgres_owner()
+            case "redis":
+                command = ["redis-server", "--bind", HOST, "--port", port, "--save", ""]
+            case "bank":
+                command = [self._venv("python"), SOURCE_DIR / "bank/bank.py"]
+            case "payments":
+                tuning = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]
+                agent = f"-javaagent:{self._build_dir / AGENT_JAR}"
+                main = ["-cp", self._build_dir / "classes", "Payments"]
+                command = ["java", *tuning, agent, *main]
+            case "orders":
+                arguments = f"orders:app --host {HOST} --port {port} --no-access-log"
+                command = self._instrumented("uvicorn", arguments)
+            case "mailer":
+                worker = "--app mailer worker --concurrency 1 --without-gossip --without-mingle --without-heartbeat"
+                command = self._instrumented("celery", worker)
+            case _:
+                register = "@opentelemetry/auto-instrumentations-node/register"
+                server = SOURCE_DIR / "storefront/server.js"
+                command = ["node", "--require", register, server]
+        with self._log(name).open("ab") as log:
+            self._processes[name] = subprocess.Popen(
+                command,
+                cwd=self._data_dir,
+                env=self._environment_of(name, version),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                **options,
+            )
 
     def wait_for(self, name: str) -> None:
         deadline = time.monotonic() + START_TIMEOUT_S
@@ -122,67 +154,44 @@ class Shop:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
 
+    def shut_down(self, name: str) -> None:
+        # On SIGTERM, PostgreSQL would wait for running queries, and Node's
+        # instrumentation flushes but keeps the process alive.
+        is_interrupted = service_of(name) in {"postgres", "storefront"}
+        self.stop(name, signal.SIGINT if is_interrupted else signal.SIGTERM)
+
     def close(self) -> None:
         for name in reversed(list(self._processes)):
-            # On SIGTERM, PostgreSQL would wait for running queries, and Node's
-            # instrumentation flushes but keeps the process alive.
-            is_interrupted = name in {"postgres", "storefront"}
-            self.stop(name, signal.SIGINT if is_interrupted else signal.SIGTERM)
+            self.shut_down(name)
 
-    def _start_postgres(self) -> None:
-        owner = {}
-        if os.geteuid() == 0:  # PostgreSQL does not run as root.
-            nobody = pwd.getpwnam("nobody")
-            os.chown(self._data_dir, nobody.pw_uid, nobody.pw_gid)
-            owner = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
-        options = ("--no-sync", "--auth=trust", "--username=shop", "--locale=C")
-        run("initdb", *options, "postgres", cwd=self._data_dir, **owner)
-        address = ["-h", HOST, "-p", str(self.ports["postgres"])]
-        self._spawn(
-            "postgres",
-            ["postgres", "-D", "postgres", "-F", "-k", "", *address],
-            **owner,
-        )
+    def wait_for_postgres(self) -> None:
         self.wait_for("postgres")
         # The port opens before the server accepts sessions.
         while subprocess.call(["pg_isready", "--quiet", "--dbname", self._dsn]):
             self.check()
             time.sleep(0.2)
-        schema = SOURCE_DIR / "orders/schema.sql"
+
+    def psql(self, *arguments: str | Path) -> None:
         run(
-            "psql",
-            "-X",
-            "-vON_ERROR_STOP=1",
-            "-f",
-            schema,
-            self._dsn,
-            cwd=self._data_dir,
+            "psql", "-X", "-vON_ERROR_STOP=1", *arguments, self._dsn, cwd=self._data_dir
         )
 
-    def _spawn(
-        self,
-        name: str,
-        command: Sequence[str | Path],
-        version: str = "",
-        **options: object,
-    ) -> None:
-        environment = self._environment | {
+    def _create_database(self) -> None:
+        if owner := _postgres_owner():
+            os.chown(self._data_dir, owner["user"], owner["group"])
+        options = ("--no-sync", "--auth=trust", "--username=shop", "--locale=C")
+        run("initdb", *options, "postgres", cwd=self._data_dir, **owner)
+        self.launch("postgres")
+        self.wait_for_postgres()
+        self.psql("-f", SOURCE_DIR / "orders/schema.sql")
+
+    def _environment_of(self, name: str, version: str) -> dict[str, str]:
+        return self._environment | {
             "PORT": str(self.ports.get(name, "")),
             "VERSION": version,
-            "OTEL_SERVICE_NAME": name,
+            "OTEL_SERVICE_NAME": service_of(name),
             "OTEL_RESOURCE_ATTRIBUTES": f"service.version={version},deployment.environment.name=staging",
         }
-        with self._log(name).open("ab") as log:
-            self._processes[name] = subprocess.Popen(
-                command,
-                cwd=self._data_dir,
-                env=environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-                **options,
-            )
 
     def _instrumented(self, program: str, arguments: str) -> list[str | Path]:
         launcher = self._venv("opentelemetry-instrument")
@@ -195,7 +204,18 @@ class Shop:
         return self._log_dir / f"{name}.log"
 
 
-def _free_ports(names: Sequence[str]) -> dict[str, int]:
+def service_of(name: str) -> str:
+    return name.partition("-")[0]
+
+
+def _postgres_owner() -> dict:
+    if os.geteuid():
+        return {}
+    nobody = pwd.getpwnam("nobody")  # PostgreSQL does not run as root.
+    return {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+
+
+def free_ports(names: Sequence[str]) -> dict[str, int]:
     with ExitStack() as sockets:
         return {
             name: sockets.enter_context(socket.create_server((HOST, 0))).getsockname()[

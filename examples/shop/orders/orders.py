@@ -2,20 +2,28 @@
 
 import logging
 import os
+import random
+import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Annotated
 
 import redis
 import requests
-from fastapi import FastAPI, Header, HTTPException
+from fastapi import Depends, FastAPI, Header, HTTPException
 from mailer import send_receipt
+from psycopg2.extensions import cursor as Cursor  # noqa: N812 - a class
 from psycopg2.pool import ThreadedConnectionPool
+from settings import setting, setting_s
 
 PAYMENTS_URL = os.environ["PAYMENTS_URL"]
 PAYMENTS_TIMEOUT_S = 60
 CACHE_TTL_S = 20
 REPORT_DURATION_S = 150
+INVOICE_DURATION_S = 0.4
+POOL_SIZE = int(setting("pool_size", "40"))
 REGRESSION_S = 0.18 if os.environ["VERSION"] == "1.5.0" else 0
 
 Customer = Annotated[str, Header(alias="x-customer")]
@@ -23,25 +31,51 @@ Customer = Annotated[str, Header(alias="x-customer")]
 log = logging.getLogger("orders")
 log.setLevel(logging.INFO)
 
-app = FastAPI()
+inventory_lock = threading.Lock()
+invoice_renderer = threading.Lock()
+
+
+async def block_event_loop() -> None:
+    time.sleep(setting_s("block_ms"))  # noqa: ASYNC251 - the injected fault
+
+
+def apply_faults() -> None:
+    time.sleep(setting_s("delay_ms"))
+    if lock_s := setting_s("lock_ms"):
+        with inventory_lock:
+            time.sleep(lock_s)
+    if random.randrange(100) < int(setting("error_percent")):
+        raise LookupError("no price list for this region")
+
+
+app = FastAPI(dependencies=[Depends(apply_faults)])
 cache = redis.Redis.from_url(os.environ["REDIS_URL"])
-pool = ThreadedConnectionPool(4, 40, os.environ["POSTGRES_DSN"])
+pool = ThreadedConnectionPool(4, POOL_SIZE, os.environ["POSTGRES_DSN"])
+# psycopg2's pool raises when it is empty; most pools wait.
+pool_slots = threading.Semaphore(POOL_SIZE)
+
+
+@contextmanager
+def pooled_cursor() -> Iterator[Cursor]:
+    with pool_slots:
+        connection = pool.getconn()
+        try:
+            connection.autocommit = True
+            with connection.cursor() as cursor:
+                yield cursor
+        finally:
+            pool.putconn(connection)
 
 
 def query(statement: str, *parameters: object) -> list[tuple]:
-    connection = pool.getconn()
-    try:
-        connection.autocommit = True
-        with connection.cursor() as cursor:
-            cursor.execute(statement, parameters or None)
-            return cursor.fetchall()
-    finally:
-        pool.putconn(connection)
+    with pooled_cursor() as cursor:
+        cursor.execute(statement, parameters or None)
+        return cursor.fetchall()
 
 
 def call_payments(path: str, customer: str, **parameters: str) -> None:
     response = requests.post(
-        PAYMENTS_URL + path,
+        random.choice(setting("upstreams", PAYMENTS_URL).split()) + path,
         params=parameters,
         headers={"x-customer": customer},
         timeout=PAYMENTS_TIMEOUT_S,
@@ -51,9 +85,11 @@ def call_payments(path: str, customer: str, **parameters: str) -> None:
     response.raise_for_status()
 
 
-@app.get("/products/{pid}")
+@app.get("/products/{pid}", dependencies=[Depends(block_event_loop)])
 def get_product(pid: int) -> dict:
     time.sleep(REGRESSION_S)  # Planted problem: regression.
+    for related_id in range(int(setting("extra_queries"))):
+        query("SELECT qty FROM stock WHERE product_id = %s", related_id)
     key = f"product:{pid}"
     if name := cache.get(key):
         return {"name": name.decode()}
@@ -76,7 +112,8 @@ def list_orders() -> list:
 @app.post("/checkout")
 def checkout(sku: str, customer: Customer) -> dict:
     query("SELECT name FROM products WHERE id = %s", 1)
-    call_payments("/charge", customer, sku=sku)
+    for _ in range(1 + int(setting("extra_charges"))):
+        call_payments("/charge", customer, sku=sku)
     [(order_id,)] = query(
         "INSERT INTO orders (customer) VALUES (%s) RETURNING id", customer
     )
@@ -91,6 +128,29 @@ def build_report() -> dict:
     [(order_count,)] = query("SELECT count(*) FROM orders")
     query("SELECT pg_sleep(%s)", REPORT_DURATION_S)  # Planted problem: hang.
     return {"orders": order_count}
+
+
+@app.get("/invoice")
+def render_invoice() -> dict:
+    query("SELECT customer FROM orders WHERE id = %s", 1)
+    with invoice_renderer:
+        time.sleep(INVOICE_DURATION_S * random.uniform(0.8, 1.2))
+    return {}
+
+
+@app.get("/export")
+def export_orders(duration_s: float) -> dict:
+    with pooled_cursor() as cursor:
+        cursor.execute("SELECT id, customer FROM orders")
+        time.sleep(duration_s)  # A slow upload, during which the connection is idle.
+    return {}
+
+
+@app.post("/receipts")
+def resend_receipts(count: int) -> dict:
+    for order_id in range(count):
+        send_receipt.delay(order_id)
+    return {}
 
 
 @app.post("/refund")

@@ -6,6 +6,8 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.Map;
 import java.util.concurrent.Executors;
 import java.util.logging.Level;
@@ -18,6 +20,7 @@ public final class Payments {
       HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
   private static final Map<String, Integer> TAX_PERCENT = Map.of("book", 7, "mug", 19, "shirt", 19);
   private static final long REFUND_DURATION_MS = 40_000;
+  private static final Object LEDGER = new Object();
 
   public static void main(String[] args) throws IOException {
     int port = Integer.parseInt(System.getenv("PORT"));
@@ -33,6 +36,7 @@ public final class Payments {
     String customer = exchange.getRequestHeaders().getFirst("x-customer");
     try {
       int tax = taxPercent(exchange.getRequestURI().getQuery().replaceFirst("^sku=", ""));
+      applyFaults();
       callBank("/authorize", customer);
       LOG.info("charged " + customer + " with " + tax + "% tax");
     } catch (RuntimeException e) {
@@ -41,6 +45,29 @@ public final class Payments {
       throw e;
     }
     respond(exchange, 200);
+  }
+
+  private static void applyFaults() throws IOException {
+    try {
+      Thread.sleep(setting("delay_ms"));
+      synchronized (LEDGER) {
+        Thread.sleep(setting("lock_ms"));
+      }
+    } catch (InterruptedException e) {
+      throw new IOException(e);
+    }
+    if (Math.random() * 100 < setting("error_percent")) {
+      throw new IllegalStateException("no exchange rate");
+    }
+  }
+
+  /** The fault laboratory changes settings while the process runs, one per file. */
+  private static int setting(String name) throws IOException {
+    String directory = System.getenv("SETTINGS_DIR");
+    if (directory == null || !Files.exists(Path.of(directory, name))) {
+      return 0;
+    }
+    return Integer.parseInt(Files.readString(Path.of(directory, name)));
   }
 
   /** Planted problem: exception. Gift cards have no entry, so unboxing throws. */
@@ -65,7 +92,10 @@ public final class Payments {
     URI uri = URI.create(System.getenv("BANK_URL") + path);
     HttpRequest request = HttpRequest.newBuilder(uri).header("x-customer", customer).build();
     try {
-      CLIENT.send(request, HttpResponse.BodyHandlers.discarding());
+      int status = CLIENT.send(request, HttpResponse.BodyHandlers.discarding()).statusCode();
+      if (status != 200) {
+        throw new IllegalStateException("the bank responded with " + status);
+      }
     } catch (InterruptedException e) {
       throw new IOException(e);
     }

@@ -1,0 +1,101 @@
+"""Record the shop under faults that a seed chooses (about two minutes per fault)."""
+
+import argparse
+import csv
+import json
+import signal
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from capture import capture, convert
+from cluster import Cluster
+from faults import QUIET_S, Event, Injector, plan
+from install import SOURCE_DIR, ShopError, check_prerequisites, install
+from scenario import FLUSH_S, Outcome
+from traffic import Traffic
+
+WARM_UP_S = 90
+
+
+def play(
+    cluster: Cluster, seed: int, events: list[Event]
+) -> tuple[dict, list[Outcome]]:
+    cluster.start()
+    traffic = Traffic(cluster, seed)
+    injector = Injector(cluster, traffic)
+    try:
+        time.sleep(WARM_UP_S)
+        for event in events:
+            time.sleep(event.quiet_s)
+            cluster.check()
+            injector.inject(event)
+        time.sleep(max(QUIET_S))
+    finally:
+        outcomes = traffic.stop()
+    time.sleep(FLUSH_S)
+    injector.labels["benign"] += [
+        {
+            "kind": "stall",
+            "description": "accidental: the machine stalled.",
+            "start": start,
+            "end": end,
+        }
+        for start, end in traffic.stalls
+    ]
+    return injector.labels, outcomes
+
+
+def record(build_dir: Path, output_dir: Path, seed: int, events: list[Event]) -> None:
+    output_dir.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(prefix="zerostate-shop-") as directory:
+        data_dir = Path(directory)
+        capture_dir = data_dir / "capture"
+        with (
+            capture(capture_dir) as endpoint,
+            closing(
+                Cluster(build_dir, data_dir, endpoint, output_dir / "logs")
+            ) as shop,
+        ):
+            labels, outcomes = play(shop, seed, events)
+        convert(build_dir, capture_dir, output_dir)
+        arrivals = [file.stat().st_mtime for file in sorted(capture_dir.iterdir())]
+    with (output_dir / "requests.csv").open("w", newline="") as file:
+        csv.writer(file, lineterminator="\n").writerows([Outcome._fields, *outcomes])
+    (output_dir / "arrivals.json").write_text(json.dumps(arrivals))
+    labels = {"seed": seed, "traces": ["shop.jsonl.gz"], **labels}
+    (output_dir / "labels.json").write_text(json.dumps(labels, indent=1))
+    print(f"Wrote {output_dir}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("output_dir", type=Path, help="directory for the recording")
+    parser.add_argument("--seed", type=int, required=True)
+    parser.add_argument("--faults", type=int, default=10, help="default: %(default)s")
+    parser.add_argument(
+        "--build-dir",
+        type=Path,
+        default=SOURCE_DIR.parents[1] / "build/shop",
+        help="directory for dependencies (default: %(default)s)",
+    )
+    arguments = parser.parse_args()
+    build_dir, seed = arguments.build_dir.resolve(), arguments.seed
+    # Stop the child processes on these signals too.
+    for signal_number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(signal_number, signal.default_int_handler)
+    try:
+        check_prerequisites()
+        install(build_dir)
+        events = plan(seed, arguments.faults)
+        record(build_dir, arguments.output_dir.resolve(), seed, events)
+    except ShopError as error:
+        sys.exit(f"error: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
+if __name__ == "__main__":
+    main()
