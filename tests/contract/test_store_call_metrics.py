@@ -22,6 +22,7 @@ PEER_NAMES = {
     "bank.test:82": {"net.peer.name": "bank.test", "http.url": "http://bank.test:82/"},
     "bank.test:83": {"url.full": 'https://user:secret@bank.test:83/a@b?q="x"'},
     "[::1]:84": {"network.peer.address": "::1", "network.peer.port": 84},
+    "12D3KooWPeer": {"peer.id": "12D3KooWPeer"},
     "postgresql://a:5432/shop": {
         "db.system.name": "postgresql",
         "db.namespace": "shop",

@@ -267,6 +267,8 @@ class PaymentTracer(LayerTracer):
         attributes: dict[str, str | int] = {
             attr.PAYMENT_CHAIN_OPERATION: operation,
             attr.PAYMENT_CHAIN_ID: chain_id,
+            # The node's URL would name the callee too, but may contain a secret.
+            attr.SERVICE_PEER_NAME: f"chain-{chain_id}",
         }
         if channel_id is not None:
             attributes[attr.CHANNEL_ID] = channel_id

@@ -383,6 +383,9 @@ PAYMENT_BLOCK_NUMBER: Final = "payment.block_number"
 PAYMENT_GAS_USED: Final = "payment.gas_used"
 """The gas used by the transaction."""
 
+SERVICE_PEER_NAME: Final = "service.peer.name"
+"""The name of the chain in the service graph and in incidents."""
+
 EVENT_PAYMENT_STATE: Final = "payment.state"
 """A co-signed channel state that can be verified independently. Recorded on
 ``payment.transaction`` and ``payment.channel.update``. A state that pays for several

@@ -92,6 +92,7 @@ SENSITIVITY: Final[Mapping[str, Sensitivity]] = {
     "service.instance.id": "guild",
     "service.name": "public",
     "service.namespace": "public",
+    "service.peer.name": "public",
     "service.version": "public",
     "signature.scheme": "public",
     "size.bytes": "public",

@@ -51,7 +51,8 @@ class Peer(NamedTuple):
         if self.authority and not (self.host and self.port):
             return _DEFAULT_PORT.sub("", self.authority.lower())
         host = self.host or self.ip
-        if host.startswith("/"):
+        # Socket paths and peer ids are case-sensitive.
+        if host.startswith("/") or (not self.host and host.isalnum()):
             return host
         if host.count(":") > 1 and not host.startswith("["):
             host = f"[{host}]"

@@ -15,9 +15,15 @@ PEER_KEYS: Final = {
     "host": ("server.address", "net.peer.name"),
     "port": ("server.port", "net.peer.port", "network.peer.port", "net.sock.peer.port"),
     "authority": ("url.full", "http.url"),
-    "ip": ("network.peer.address", "net.sock.peer.addr", "net.peer.ip"),
+    "ip": ("network.peer.address", "net.sock.peer.addr", "net.peer.ip", "peer.id"),
 }
-"""The fields of a `Peer`. Rollups store the resulting names, so a new key renames a node."""
+"""The fields of a `Peer`. Rollups store the resulting names, so a new key renames a node.
+
+In a libp2p network, a peer id takes the place of the network address.
+"""
+
+RELAY: Final = ("relay.peer.id",)
+"""The ``service.instance.id`` of an intermediary that forwards a call without recording it."""
 
 # Databases. Datadog and OpenCensus write ``sql.query``.
 DB_SYSTEM: Final = PEER_KEYS["system"]

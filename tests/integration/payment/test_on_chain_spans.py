@@ -96,6 +96,7 @@ async def test_each_operation_records_client_span_with_receipt(chain, recorder):
         (r.tx_hash, r.block.number, r.gas_used) for r in receipts
     ]
     assert {span.attributes[attr.PAYMENT_CHAIN_ID] for span in spans} == {31337}
+    assert {span.attributes["service.peer.name"] for span in spans} == {"chain-31337"}
     assert [span.attributes.get(attr.CHANNEL_ID) for span in spans] == [
         *[terms.channel_id] * 4,
         None,

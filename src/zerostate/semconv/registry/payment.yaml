@@ -282,6 +282,11 @@ spans:
     attributes:
       - {ref: payment.chain.operation, requirement_level: required}
       - {ref: payment.chain.id, requirement_level: required}
+      - ref: service.peer.name
+        brief: The name of the chain in the service graph and in incidents.
+        requirement_level: required
+        examples: [chain-1]
+        annotations: {sensitivity: public, constant: SERVICE_PEER_NAME, type: string}
       - ref: channel.id
         requirement_level: {conditionally_required: The operation concerns a single channel.}
       - ref: payment.tx_hash
