@@ -1,0 +1,57 @@
+"""A client that exports telemetry to a stack and reads its incidents."""
+
+import json
+import math
+import time
+import urllib.error
+import urllib.request
+from dataclasses import dataclass
+from http import HTTPStatus
+
+from servers import Server
+
+TIMEOUT_S = 300
+
+
+@dataclass(frozen=True)
+class Report:
+    start_s: float
+    end_s: float
+    """Infinite while the incident lasts."""
+    cause: str
+    summary: str
+
+
+def export(stack: Server, signal: str, body: bytes, encoding: str = "x-protobuf"):
+    request = urllib.request.Request(
+        f"http://127.0.0.1:{stack.otlp_http_port}/v1/{signal}",
+        body,
+        {"Content-Type": f"application/{encoding}"},
+    )
+    while True:
+        try:
+            urllib.request.urlopen(request, timeout=TIMEOUT_S).close()
+        except urllib.error.HTTPError as error:
+            busy = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+            if error.code not in busy:
+                raise
+            time.sleep(1)
+        else:
+            return
+
+
+def reports(stack: Server, start_s: float, end_s: float) -> list[Report]:
+    """Return the incidents of a time range, oldest first."""
+    url = f"{stack.query_url}/api/zs/incidents?start={int(start_s)}&end={int(end_s)}"
+    with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
+        incidents = json.load(response)["incidents"]
+    found = (
+        Report(
+            int(incident["startTimeUnixNano"]) / 1e9,
+            float(incident.get("endTimeUnixNano") or math.inf) / 1e9,
+            incident["causes"][0]["name"] if incident["causes"] else "",
+            incident["summary"],
+        )
+        for incident in incidents
+    )
+    return sorted(found, key=lambda report: report.start_s)
