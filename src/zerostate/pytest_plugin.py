@@ -1,10 +1,11 @@
-"""pytest plugin: the `capspans` fixture and the ``--zerostate`` option.
+"""pytest plugin: the `capspans` fixture and the ``--zerostate`` options.
 
 pytest loads this module in every session, so OpenTelemetry is imported only on use.
 """
 
+import os
 from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
@@ -15,6 +16,11 @@ if TYPE_CHECKING:
     from zerostate.testing.session import TracingSession
 
 _SESSION: Final = pytest.StashKey["TracingSession"]()
+_IS_RECORDING: Final = pytest.StashKey[bool]()
+_NOTES: Final = pytest.StashKey[list[str]]()
+
+_OUTPUT_VARIABLE: Final = "_ZEROSTATE_OUTPUT"
+"""`run_file.VARIABLE`, which ``zerostate run --output`` and the xdist controller set."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -30,16 +36,60 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="URL",
         help="Export one trace per test to this OTLP endpoint.",
     )
+    group.addoption(
+        "--zerostate-output",
+        metavar="FILE",
+        help="Activate the installed instrumentations, and write one trace per test to"
+        " FILE, for 'zerostate diff'.",
+    )
+
+
+# Before pytest-django sets up Django, and before conftest.py opens a connection.
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    _start_output(early_config, early_config.known_args_namespace.zerostate_output)
+
+
+def _start_output(config: pytest.Config, path: str | None) -> None:
+    inherited = os.environ.get(_OUTPUT_VARIABLE)
+    if not (path or inherited) or _IS_RECORDING in config.stash:
+        return
+    config.stash[_IS_RECORDING] = True
+    from zerostate.errors import ConfigError  # noqa: PLC0415  # only on use
+    from zerostate.telemetry import is_tracing_enabled, run_file  # noqa: PLC0415  # likewise
+    from zerostate.telemetry.program import instrumentations  # noqa: PLC0415  # likewise
+
+    is_worker = bool(inherited) and "PYTEST_XDIST_WORKER" in os.environ
+    if path and not is_worker:
+        patch = pytest.MonkeyPatch()
+        try:
+            patch.setenv(_OUTPUT_VARIABLE, run_file.create_run_file(path))
+        except ConfigError as error:
+            raise pytest.UsageError(f"--zerostate-output: {error}") from error
+        config.add_cleanup(patch.undo)
+    if not is_tracing_enabled():  # otherwise a wrapper has activated them
+        notes = config.stash[_NOTES] = []
+        instrumentations.activate_instrumentations(notes.append)
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:  # noqa: ANN401  # public only in new versions
+    for note in config.stash.get(_NOTES, ()):
+        terminalreporter.write_line(f"zerostate: {note}")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     endpoint = config.getoption("zerostate_endpoint")
-    if not (endpoint or config.getoption("zerostate")):
+    exports = bool(endpoint or config.getoption("zerostate"))
+    # The earlier hook is not called if conftest.py loads this plugin.
+    _start_output(config, config.getoption("zerostate_output"))
+    if not (exports or _IS_RECORDING in config.stash):
         return
     from zerostate.errors import ConfigError  # noqa: PLC0415  # only on use
 
     try:
-        _session(config).start_export(endpoint, config.rootpath.name or "pytest")
+        _session(config).start_export(
+            endpoint, config.rootpath.name or "pytest", exports=exports
+        )
     except ConfigError as error:
         raise pytest.UsageError(f"--zerostate: {error}") from error
     if endpoint:
@@ -78,6 +128,12 @@ class _Hooks:
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Iterator[None]:
         with self._session.trace_test(item.nodeid):
+            yield
+
+    @pytest.hookimpl(hookwrapper=True, trylast=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> Iterator[None]:
+        is_random = item.get_closest_marker("hypothesis") is not None
+        with self._session.trace_body(is_random=is_random):
             yield
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)

@@ -12,6 +12,7 @@ import typer
 
 from zerostate import __version__
 from zerostate._base.failures import Failure
+from zerostate.cli.diff.command import diff
 from zerostate.cli.extras import MISSING_PACKAGE, missing_package, require_modules
 from zerostate.cli.failures import (
     EXIT_INTERRUPTED,
@@ -250,6 +251,7 @@ for command in (
     backup,
     repair,
     compare,
+    diff,
     logs,
     services,
     errors,

@@ -132,7 +132,7 @@ def _aligned(
 
 
 def path_of(trace: Trace) -> tuple[PathSegment, ...]:
-    return critical_path([_timed(span) for span in trace.spans])
+    return critical_path([timed_span(span) for span in trace.spans])
 
 
 def path_shares(trace: Trace) -> dict[str, float]:
@@ -238,7 +238,7 @@ def _error(span: TraceSpan) -> str:
     return text
 
 
-def _timed(span: TraceSpan) -> TimedSpan:
+def timed_span(span: TraceSpan) -> TimedSpan:
     clock: Hashable = host_of(span.resource) or repr(span.resource)
     return TimedSpan(
         span.span_id,

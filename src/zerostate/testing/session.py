@@ -1,12 +1,13 @@
 """Tracing state of a pytest session: span capture, and export of one trace per test."""
 
+import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from copy import copy
-from typing import Any, Final, final
+from typing import Any, final
 from weakref import WeakSet
 
-from opentelemetry import trace
+from opentelemetry import context, trace
 from opentelemetry.context import Context
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 from opentelemetry.trace import INVALID_SPAN, Span, StatusCode
@@ -17,13 +18,20 @@ from zerostate.telemetry import (
     TelemetryHandle,
     init_tracer,
     record_error,
+    run_file,
 )
 from zerostate.telemetry import provider as process_provider
 from zerostate.telemetry.effective import UNKNOWN_SERVICE, resolve
+from zerostate.telemetry.environment import child_environment
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.tracer import DEFAULT_TIMEOUT_S
 from zerostate.testing.captured_spans import CapturedSpans
-
-_STATUS: Final = "test.case.result.status"
+from zerostate.trace_analysis.runs.executions import (
+    BODY_END,
+    BODY_START,
+    TEST_NAME,
+    TEST_STATUS,
+)
 
 
 @final
@@ -38,10 +46,13 @@ class TracingSession(SpanProcessor):
         self._captured: CapturedSpans | None = None
         self._test_span: Span = INVALID_SPAN
         self._has_failed = False
+        self._exit_timeout_s = DEFAULT_TIMEOUT_S
         process_provider.install_listeners.append(self._observe)
 
-    def start_export(self, endpoint: str | None, default_service: str) -> None:
-        """Export a trace for each following test.
+    def start_export(
+        self, endpoint: str | None, default_service: str, *, exports: bool = True
+    ) -> None:
+        """Export a trace for each following test; without `exports`, only to a run's file.
 
         Raises:
             ConfigError: `endpoint` is invalid.
@@ -50,10 +61,12 @@ class TracingSession(SpanProcessor):
         config = TelemetryConfig(
             service_name=default_service if name.startswith(UNKNOWN_SERVICE) else name,
             otlp_endpoint=endpoint,
+            exports=exports,
             enabled=True,
             sampling_rate=1.0,
         )
         is_off = process_provider.is_off(trace.get_tracer_provider())
+        self._exit_timeout_s = DEFAULT_TIMEOUT_S if exports else run_file.EXIT_TIMEOUT_S
         self._exporter = (
             init_tracer(config) if is_off else TelemetryHandle(resolve(config))
         )
@@ -61,7 +74,7 @@ class TracingSession(SpanProcessor):
     def close(self) -> None:
         process_provider.install_listeners.remove(self._observe)
         if self._exporter is not None:
-            self._exporter.shutdown()
+            self._exporter.shutdown(self._exit_timeout_s)
 
     @contextmanager
     def capture(self) -> Iterator[CapturedSpans]:
@@ -85,24 +98,37 @@ class TracingSession(SpanProcessor):
             return
         self._has_failed = False
         self._test_span = span = self._exporter.get_tracer("pytest").start_span(
-            name, Context(), attributes={"test.case.name": name}
+            name, Context(), attributes={TEST_NAME: name}
         )
         try:
             self._observe()
-            yield
+            with _outside_the_run_span(span):
+                yield
         finally:
             span.end()
             self._test_span = INVALID_SPAN
 
+    @contextmanager
+    def trace_body(self, *, is_random: bool) -> Iterator[None]:
+        """Mark the part of a test that ``zerostate diff`` compares; none if `is_random`."""
+        if not is_random:
+            self._test_span.add_event(BODY_START)
+        try:
+            yield
+        finally:
+            if is_random:
+                self._test_span.add_event(BODY_START)
+            self._test_span.add_event(BODY_END)
+
     def record_status(self, status: str) -> None:
         if not self._has_failed:
-            self._test_span.set_attribute(_STATUS, status)
+            self._test_span.set_attribute(TEST_STATUS, status)
 
     def record_failure(self, error: BaseException | None) -> list[tuple[str, str]]:
         """Mark the test's span as failed; return titled sections for the test report."""
         self._has_failed = True
         span = self._test_span
-        span.set_attribute(_STATUS, "fail")
+        span.set_attribute(TEST_STATUS, "fail")
         span.set_status(StatusCode.ERROR)
         if error is not None:
             record_error(span, error)
@@ -172,3 +198,15 @@ class TracingSession(SpanProcessor):
         fallback, self._fallback = self._fallback, None
         if fallback is not None:
             fallback.shutdown()
+
+
+@contextmanager
+def _outside_the_run_span(test: Span) -> Iterator[None]:
+    """Keep a test and its subprocesses out of the root span of ``zerostate run``."""
+    with ExitStack() as stack:
+        parent = os.environ.get("TRACEPARENT", "")
+        if f"-{trace.get_current_span().get_span_context().span_id:016x}-" in parent:
+            stack.callback(context.detach, context.attach(Context()))
+            stack.callback(os.environ.__setitem__, "TRACEPARENT", parent)
+            os.environ.update(child_environment({}, trace.set_span_in_context(test)))
+        yield

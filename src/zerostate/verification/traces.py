@@ -58,6 +58,8 @@ class TraceSpan:
     resource: Mapping[str, AttributeValue] = field(default_factory=dict)
     events: tuple[SpanEvent, ...] = ()
     links: tuple[SpanLink, ...] = ()
+    scope: str = ""
+    """The name of the instrumentation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,9 +107,13 @@ def parse_trace(document: object, trace_id: str) -> Trace:
     try:
         resource_spans = _dict(_dict(document)["result"]).get("resourceSpans", [])
         raw_spans = list(_raw_spans(resource_spans))
-        spans = [_span(raw, resource) for raw, resource in raw_spans]
+        spans = [_span(*each) for each in raw_spans]
         trace_id = next(
-            (str(raw["traceId"]).lower() for raw, _ in raw_spans if raw.get("traceId")),
+            (
+                str(raw["traceId"]).lower()
+                for raw, *_ in raw_spans
+                if raw.get("traceId")
+            ),
             trace_id,
         )
     except (KeyError, TypeError, ValueError, IndexError) as exc:
@@ -132,17 +138,18 @@ def _qualify_services(spans: list[TraceSpan]) -> tuple[TraceSpan, ...]:
 
 def _raw_spans(
     resource_spans: object,
-) -> Iterable[tuple[Mapping[str, object], Mapping[str, AttributeValue]]]:
-    """Yield each span with the attributes of its resource."""
+) -> Iterable[tuple[Mapping[str, object], Mapping[str, AttributeValue], str]]:
+    """Yield each span with the attributes of its resource and the name of its scope."""
     for group in map(_dict, _list(resource_spans)):
         resource = _attributes(_dict(group.get("resource", {})))
         for scope in map(_dict, _list(group.get("scopeSpans", []))):
+            name = str(_dict(scope.get("scope") or {}).get("name", ""))
             for span in map(_dict, _list(scope.get("spans", []))):
-                yield span, resource
+                yield span, resource, name
 
 
 def _span(
-    raw: Mapping[str, object], resource: Mapping[str, AttributeValue]
+    raw: Mapping[str, object], resource: Mapping[str, AttributeValue], scope: str
 ) -> TraceSpan:
     start_ns = _int(raw.get("startTimeUnixNano", 0))
     status = _dict(raw.get("status", {}))
@@ -159,6 +166,7 @@ def _span(
         duration_ns=max(0, _int(raw.get("endTimeUnixNano", 0)) - start_ns),
         attributes=_attributes(raw),
         resource=resource,
+        scope=scope,
         events=tuple(
             _event(event) for event in map(_dict, _list(raw.get("events", [])))
         ),

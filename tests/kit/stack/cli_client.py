@@ -12,6 +12,7 @@ from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.query import QueryClient
 from zerostate.stack.alerts import AlertsApi
 from zerostate.stack.api.native.error_origin import ErrorOriginApi
+from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.otlp import TraceBatch
@@ -33,6 +34,7 @@ async def store_client(store: DurableStore) -> AsyncIterator[QueryClient]:
         *tempo_routes(store.reader),
         *AlertsApi(None, store.reader, lambda: 0).routes(),
         *ErrorOriginApi(store.logs, store.reader).routes(),
+        *LogsApi(store.logs, store.reader).routes(),
         *query_routes(store.reader, logs=store.logs),
     ]
     transport = httpx.ASGITransport(app=Starlette(routes=routes))

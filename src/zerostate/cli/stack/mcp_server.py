@@ -23,6 +23,7 @@ from zerostate.cli.stack import diagnoses, services
 from zerostate.cli.stack.comparison import compare, table
 from zerostate.cli.stack.mcp_arguments import StrictServer, restrict
 from zerostate.cli.stack.mcp_responses import join_page, join_truncated
+from zerostate.cli.stack.mcp_run_tools import RunTools
 from zerostate.cli.stack.metrics import Series, compute, default_step_s, step_times_ms
 from zerostate.cli.stack.services import service_calls, service_graph_table
 from zerostate.cli.stack.span_details import detail_lines, fetch_logs, select_spans
@@ -79,6 +80,8 @@ def build_server(tools: "TraceTools") -> MCPServer:
         tools.query_metrics,
         tools.service_graph,
         tools.compare_spans,
+        tools.runs.search_logs,
+        tools.runs.diff_runs,
     ):
         server.add_tool(
             _reporting_errors(tool),
@@ -96,6 +99,7 @@ class TraceTools:
         self, stack: Callable[[], AbstractAsyncContextManager[QueryClient]]
     ) -> None:
         self._stack = stack
+        self.runs: Final = RunTools(stack)
 
     async def list_services(
         self, since: str = "1h", environment: str = "", service: str = ""

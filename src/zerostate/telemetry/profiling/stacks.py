@@ -29,6 +29,7 @@ MAX_LIVE_STACKS: Final = 512
 _PACKAGE_DIRS: Final = (
     f"{os.sep}site-packages{os.sep}",
     f"{os.sep}dist-packages{os.sep}",
+    f"{os.sep}opentelemetry{os.sep}instrumentation{os.sep}",  # wherever it is installed
 )
 _LIBRARY_PREFIXES: Final = (
     sysconfig.get_path("stdlib") + os.sep,

@@ -1,0 +1,61 @@
+"""``zerostate diff``: the command's definition and options."""
+
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from zerostate.cli.failures import EXIT_OK, EXIT_TASK
+from zerostate.cli.options import DEFAULT_UI_URL, Json, StackUrl, Verbose
+from zerostate.cli.output import print_json, print_lines, print_text, run_async
+from zerostate.errors import ConfigError
+
+# Heavy modules are imported lazily to keep --help fast.
+# ruff: noqa: PLC0415
+
+
+def diff(
+    before: Annotated[
+        str, typer.Argument(metavar="BEFORE", help="The earlier file or trace id.")
+    ],
+    after: Annotated[
+        str, typer.Argument(metavar="AFTER", help="The later file or trace id.")
+    ],
+    *,
+    check: Annotated[
+        bool,
+        typer.Option(
+            "--check",
+            help="Exit with 1 if calls were added or multiplied, or a finding or an"
+            " error is new. Timing never fails the check.",
+        ),
+    ] = False,
+    as_markdown: Annotated[
+        bool, typer.Option("--markdown", help="Print Markdown, for a pull request.")
+    ] = False,
+    as_json: Json = False,
+    url: StackUrl = DEFAULT_UI_URL,
+    _verbose: Verbose = False,
+) -> int:
+    """Compare the calls, errors and times of two runs.
+
+    Record a run with 'zerostate run --output FILE' or 'pytest --zerostate-output FILE'.
+    Only trace ids need a running stack.
+    """
+    from zerostate.cli.diff import rendering
+    from zerostate.cli.diff.sources import compare_runs
+    from zerostate.cli.query import open_query
+
+    async def show() -> int:
+        if as_json and as_markdown:
+            raise ConfigError("--json cannot be combined with --markdown")
+        result = await compare_runs(before, after, partial(open_query, url))
+        if as_json:
+            print_json(rendering.as_json(result))
+        elif as_markdown:
+            print_text(rendering.markdown_lines(result))
+        else:
+            print_lines(rendering.text_lines(result))
+        return EXIT_TASK if check and result.regressions else EXIT_OK
+
+    return run_async(show(), as_json=as_json)

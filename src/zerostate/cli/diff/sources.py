@@ -1,0 +1,167 @@
+"""The runs that ``zerostate diff`` compares: files of OTLP JSON, or stored traces."""
+
+import gzip
+import json
+import os
+import re
+import zlib
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any, Final
+
+from zerostate.cli.query import QueryClient, trace_prefix
+from zerostate.cli.tree import timed_span
+from zerostate.errors import ConfigError, QueryError
+from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.runs.differences import (
+    Difference,
+    difference,
+    matched_summaries,
+)
+from zerostate.trace_analysis.runs.executions import Run, RunSpan, read_run
+from zerostate.trace_analysis.span_tree import AnalysedSpan
+from zerostate.verification.traces import TraceSpan, parse_trace
+
+MAX_FILE_BYTES: Final = 1 << 30
+"""Size of a run after decompression: about a million spans, which are held in memory."""
+
+_TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{4,32}")
+
+OpenStack = Callable[[], AbstractAsyncContextManager[QueryClient]]
+
+
+async def compare_runs(
+    before: str,
+    after: str,
+    stack: OpenStack,
+    *,
+    service: str = "",
+    environment: str = "",
+) -> Difference:
+    """Compare two files or trace ids. `stack` is opened only for a trace id.
+
+    `service` and `environment` select the traces that have such a span.
+
+    Raises:
+        ConfigError: A file is unreadable, or the runs have nothing in common.
+    """
+
+    def is_selected(span: TraceSpan) -> bool:
+        name = str(span.resource.get("service.name", ""))
+        names = {"", name, f"{span.resource.get('service.namespace', '')}/{name}"}
+        keys = "deployment.environment.name", "deployment.environment"
+        return service in names and environment in {
+            "",
+            first_text(span.resource, *keys),
+        }
+
+    runs = (
+        await _load(before, stack, is_selected),
+        await _load(after, stack, is_selected),
+    )
+    old, new = matched_summaries(*runs)
+    result = difference(old, new)
+    if not result.compared:
+        raise ConfigError(
+            f"the runs have no test or endpoint in common: {before} has"
+            f" {result.removed[0].name!r}, and {after} has {result.added[0].name!r}"
+        )
+    return result
+
+
+async def _load(
+    source: str, stack: OpenStack, is_selected: Callable[[TraceSpan], bool]
+) -> Run:
+    traces: Iterable[Iterable[TraceSpan]]
+    if _TRACE_ID.fullmatch(source.strip()) and not _path(source).exists():
+        async with stack() as query:
+            traces = [(await query.trace(trace_prefix(source))).spans]
+    else:
+        traces = _read_file(_path(source))
+    run = read_run(
+        [
+            list(map(_run_span, spans))
+            for spans in traces
+            if any(map(is_selected, spans))
+        ]
+    )
+    if not run.executions:
+        raise ConfigError(f"{source} has no spans to compare")
+    return run
+
+
+def _path(source: str) -> Path:
+    return Path(os.path.expanduser(source))  # noqa: PTH111  # never raises
+
+
+def _read_file(path: Path) -> Iterable[list[TraceSpan]]:
+    traces: defaultdict[str, list[TraceSpan]] = defaultdict(list)
+    try:
+        for document in _documents(path):
+            for trace_id, blocks in _by_trace(document.get("result", document)).items():
+                trace = parse_trace({"result": {"resourceSpans": blocks}}, trace_id)
+                traces[trace.trace_id] += trace.spans
+    except (OSError, EOFError, zlib.error) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise ConfigError(f"cannot read {path}: {reason}") from error
+    except (
+        ValueError,
+        KeyError,
+        TypeError,
+        AttributeError,
+        RecursionError,
+        QueryError,
+    ) as error:
+        raise ConfigError(
+            f"{path} is incomplete or not OTLP JSON ({error}); record it with"
+            " 'zerostate run --output' or 'pytest --zerostate-output'"
+        ) from error
+    return traces.values()
+
+
+def _documents(path: Path) -> Iterator[Any]:
+    """Yield the JSON values in a file, whether each is on one line or indented."""
+    with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
+        chunks, size = [], 0
+        while chunk := file.read(1 << 20):
+            chunks.append(chunk)
+            if (size := size + len(chunk)) > MAX_FILE_BYTES:
+                raise ConfigError(f"{path} exceeds 1 GiB; record fewer tests per file")
+    data = b"".join(chunks)
+    text = data.decode(json.detect_encoding(data))
+    del chunks, data
+    decoder, start, end = json.JSONDecoder(), re.compile(r"\S"), 0
+    while match := start.search(text, end):
+        document, end = decoder.raw_decode(text, match.start())
+        yield document
+
+
+def _by_trace(request: Any) -> dict[str, list[object]]:  # noqa: ANN401  # parsed JSON
+    blocks = defaultdict(list)
+    for block in request.get("resourceSpans", ()):
+        for scope in block.get("scopeSpans", ()):
+            spans = defaultdict(list)
+            for span in scope.get("spans", ()):
+                spans[span["traceId"]].append(span)
+            for trace_id, own in spans.items():
+                blocks[trace_id].append(
+                    {**block, "scopeSpans": [{**scope, "spans": own}]}
+                )
+    return dict(blocks)
+
+
+def _run_span(span: TraceSpan) -> RunSpan:
+    analysed = AnalysedSpan(
+        timed_span(span),
+        span.service,
+        span.name,
+        span.attributes,
+        is_server=span.kind == "SERVER",
+        is_failed=span.status == "ERROR",
+        scope=span.scope,
+    )
+    events = [(event.name, event.time_ns, event.attributes) for event in span.events]
+    is_producer = span.kind == "PRODUCER"
+    return RunSpan(analysed, span.resource, is_producer, span.status_message, events)

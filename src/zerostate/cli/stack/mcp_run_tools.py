@@ -1,0 +1,103 @@
+"""The MCP tools that compare runs and search logs; see `mcp_server` for the conventions."""
+
+import json
+from typing import Any, Final, final
+
+from zerostate.cli.diff.rendering import text_lines
+from zerostate.cli.diff.sources import OpenStack, compare_runs
+from zerostate.cli.query import QueryClient, trace_prefix
+from zerostate.cli.responses import check_response
+from zerostate.cli.stack import logs
+from zerostate.cli.stack.mcp_responses import join_page
+from zerostate.stack.api.native.schemas import Logs
+
+MAX_RECORDS: Final = 1000
+
+_ID_CHARS: Final = 32
+
+_ENVIRONMENT_KEYS: Final = ("deployment.environment.name", "deployment.environment")
+
+
+@final
+class RunTools:
+    def __init__(self, stack: OpenStack) -> None:
+        self._stack = stack
+
+    async def diff_runs(
+        self,
+        before: str,
+        after: str,
+        offset: int = 0,
+        *,
+        service: str = "",
+        environment: str = "",
+    ) -> str:
+        """Show what a code change did to the queries, calls, errors and time of each test or endpoint.
+
+        before, after: absolute paths of files recorded with zerostate run --output FILE
+        or pytest --zerostate-output FILE, which need no running stack; or trace ids.
+        Lines that start with ! are regressions, which fail zerostate diff --check.
+        service, environment: compare only the traces that involve them. Empty for all.
+        offset: number of lines to skip, to continue a truncated response.
+        """
+        result = await compare_runs(
+            before, after, self._stack, service=service, environment=environment
+        )
+        return join_page((line for line, _ in text_lines(result)), offset)
+
+    async def search_logs(
+        self,
+        words: str = "",
+        since: str = "",
+        *,
+        severity: str = "",
+        trace_id: str = "",
+        service: str = "",
+        environment: str = "",
+        limit: int = 50,
+        offset: int = 0,
+    ) -> str:
+        """Search log records, and list the newest matches in time order.
+
+        Each line has the time, severity, service, trace id prefix and message.
+        words: all must occur, in any case; a phrase in double quotes counts as one.
+        since: lookback period, such as 15m or 7d. Default: 1h, or no limit with trace_id.
+        severity: minimum level: debug, info, warn or error.
+        trace_id: trace id or unique prefix. service, environment: empty for all.
+        limit: maximum number of records, up to 1000.
+        offset: number of lines to skip, to continue a truncated response.
+        """
+        limit = min(max(limit, 1), MAX_RECORDS)
+        filters = {"words": words, "since": since, "severity": severity}
+        filters |= {"service": service, "limit": str(limit)}
+        # The API cannot match either of two keys, so each spelling is a query.
+        tags = [json.dumps({key: environment}) for key in _ENVIRONMENT_KEYS]
+        records: list[Any] = []
+        has_more = is_partial = False
+        async with self._stack() as query:
+            if trace_id:
+                filters["traceId"] = await _full_trace_id(query, trace_id)
+            for tag in tags if environment else [""]:
+                params = {k: v for k, v in (filters | {"attributes": tag}).items() if v}
+                raw = await query.request("/api/zs/logs", params)
+                page = check_response(Logs, raw, "a list of logs")
+                records += [record for record in page["logs"] if record not in records]
+                has_more |= "nextPageToken" in page
+                is_partial |= "partial" in page
+        records.sort(key=lambda record: -int(record.get("timeUnixNano") or 0))
+        lines = [line for line, _ in logs.lines_of(records[:limit])]
+        if has_more or len(records) > limit:
+            lines.insert(
+                0, "Older records match too; narrow the search or raise limit."
+            )
+        if is_partial:
+            lines.insert(
+                0, "The search was incomplete; matching records may be missing."
+            )
+        return join_page(lines or ["no matching log records"], offset)
+
+
+async def _full_trace_id(query: QueryClient, trace_id: str) -> str:
+    # The logs of a trace may be stored although its spans were not sampled.
+    prefix = trace_prefix(trace_id)
+    return prefix if len(prefix) == _ID_CHARS else (await query.trace(prefix)).trace_id

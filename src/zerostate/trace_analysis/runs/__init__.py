@@ -1,0 +1,1 @@
+"""Comparison of two runs of a program, by test or endpoint."""

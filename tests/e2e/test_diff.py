@@ -1,0 +1,85 @@
+"""Recording a test suite twice, and comparing the runs."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from zerostate.cli.main import main
+
+pytestmark = pytest.mark.e2e
+
+SUITE = """\
+import os, unittest
+from opentelemetry import trace
+
+def query(table, count):
+    for _ in range(count):
+        attributes = {"db.statement": f"SELECT name FROM {table} WHERE id = ?"}
+        tracer = trace.get_tracer("shop")
+        tracer.start_span("SELECT", kind=trace.SpanKind.CLIENT, attributes=attributes).end()
+
+COUNT = int(os.environ["COUNT"])
+
+class Books(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        query("fixture", COUNT)
+
+    def test_list(self):
+        query("author", COUNT)
+
+    def test_same(self):
+        query("book", 1)
+
+    def test_fails_later(self):
+        assert COUNT == 1
+
+    def test_skipped_at_first(self):
+        query("book", COUNT)
+        if COUNT == 1:
+            self.skipTest("not yet")
+"""
+
+PYTEST = ["-m", "pytest", "-p", "zerostate.pytest_plugin"]
+RUN = ["-m", "zerostate.run", "--output", "{}"]
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        pytest.param([*PYTEST, "--zerostate-output", "{}"], id="plugin"),
+        pytest.param([*RUN, *PYTEST], id="run pytest", marks=pytest.mark.slow),
+    ],
+)
+def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments):
+    (tmp_path / "test_shop.py").write_text(SUITE)
+    environ = {
+        k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "PYTEST_"))
+    }
+    environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
+    environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    for count in "12":
+        result = subprocess.run(
+            [sys.executable, *(word.format(f"{count}.jsonl") for word in arguments)],
+            cwd=tmp_path,
+            env=environ | {"COUNT": count},
+            capture_output=True,
+            check=False,
+        )
+        assert result.returncode == int(count) - 1, result
+    files = [str(tmp_path / f"{count}.jsonl") for count in "12"]
+    assert main(["diff", *files, "--check", "--json"]) == 1
+    report = json.loads(capfd.readouterr().out)
+    regressions = {
+        each["name"].rpartition("test_")[2]: [change["kind"], change["location"]]
+        for each in report["operations"]
+        for change in each["changes"]
+        if change["is_regression"]
+    }
+    assert regressions.pop("list") == ["multiplied_call", "test_shop.py:8 in query"]
+    assert regressions.pop("fails_later")[0] == "new_error"
+    assert not regressions
+    assert (report["compared"], len(report["added"])) == (3, 1)

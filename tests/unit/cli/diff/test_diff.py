@@ -1,0 +1,241 @@
+"""``zerostate diff`` on files."""
+
+import gzip
+import itertools
+import json
+
+import pytest
+
+from zerostate.cli.main import main
+
+MS = 10**6
+IDS = itertools.count(1)
+BOOKS = "SELECT id, title FROM book"
+AUTHOR = "SELECT name FROM author WHERE id = %s"
+TYPE = "SELECT id FROM content_type WHERE model = %s"
+
+
+def pairs(values):
+    return [{"key": k, "value": {"stringValue": str(v)}} for k, v in values.items()]
+
+
+def unit(name, *calls, fixture=(), status="pass", worker=1, call_ms=1, is_test=True):
+    """Return a function that builds the export request of a test or a request."""
+
+    def build(start_ns):
+        trace, root = f"{next(IDS):032x}", f"{next(IDS):016x}"
+        spans, now_ns, events = [], start_ns, []
+        for phase, event in ((fixture, "test.body.start"), (calls, "test.body.end")):
+            for call in phase:
+                text, _, error = call.partition(" !")
+                attributes = {"db.system": "sqlite", "db.statement": text}
+                if text.startswith("http"):
+                    attributes = {"http.method": "GET", "http.url": text}
+                attributes |= {"code.file.path": "views.py", "code.line.number": 7}
+                spans.append(
+                    {
+                        "spanId": f"{next(IDS):016x}",
+                        "parentSpanId": root,
+                        "name": "call",
+                        "kind": 3,
+                        "startTimeUnixNano": now_ns + 1,
+                        "endTimeUnixNano": (now_ns := now_ns + call_ms * MS),
+                        "attributes": pairs(attributes),
+                        "status": {"code": 2, "message": error} if error else {},
+                    }
+                )
+            events.append({"name": event, "timeUnixNano": now_ns})
+        test = {"test.case.name": name, "test.case.result.status": status}
+        top = {
+            "spanId": root,
+            "name": name,
+            "kind": 1 if is_test else 2,
+            "startTimeUnixNano": start_ns,
+            "endTimeUnixNano": now_ns + 1,
+            "attributes": pairs(test if is_test else {}),
+            "events": events,
+            "status": {"code": 2} if status == "fail" else {},
+        }
+        resource = {
+            "attributes": pairs({"service.name": "shop", "process.pid": worker})
+        }
+        spans = [span | {"traceId": trace} for span in (*spans, top)]
+        return {
+            "resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": spans}]}]
+        }
+
+    return build
+
+
+def write(path, units):
+    lines = (json.dumps(each(n * 60_000 * MS)) for n, each in enumerate(units, 1))
+    path.write_text("".join(f"{line}\n" for line in lines))
+    return str(path)
+
+
+@pytest.fixture
+def diff(tmp_path, capfd):
+    def run(before, after, *options):
+        files = write(tmp_path / "a", before), write(tmp_path / "b", after)
+        code = main(["diff", *files, "--check", *options])
+        return code, capfd.readouterr().out
+
+    return run
+
+
+def kinds(diff, before, after):
+    """Return the kinds of all changes; those of regressions end with ``!``."""
+    code, out = diff(before, after, "--json")
+    changes = [c for each in json.loads(out)["operations"] for c in each["changes"]]
+    assert code == any(change["is_regression"] for change in changes)
+    return sorted(c["kind"] + "!" * c["is_regression"] for c in changes)
+
+
+def test_n_plus_one_fails_and_names_the_test_the_statement_and_the_line(diff):
+    joined = "SELECT title, name FROM book JOIN author ON author.id = author_id"
+    before, after = [unit("t::list", joined)], [unit("t::list", BOOKS, *[AUTHOR] * 12)]
+    code, out = diff(before, after)
+    assert code == 1
+    assert (
+        "\nt::list\n! new finding, N+1 query: SELECT name FROM author WHERE id = ?"
+        in out
+    )
+    assert (
+        "! new call, 0 → 12: SELECT name FROM author WHERE id = ?\n      at views.py:7"
+        in out
+    )
+    assert diff(after, before)[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (
+            "SELECT a FROM t WHERE b = 'x' AND c = 1",
+            "SELECT a FROM t WHERE b = 'y' AND c = -2",
+        ),
+        ("SELECT a FROM t WHERE b IN (1)", "SELECT a FROM t WHERE b IN (2, 3)"),
+        ("UPDATE t SET a = TRUE", "UPDATE t SET a = NULL"),
+        ("INSERT INTO t VALUES (%s, %s)", "INSERT INTO t VALUES (%s, %s), (%s, %s)"),
+        ('SAVEPOINT "s1403_x1"', 'SAVEPOINT "s2771_x12"'),
+        ("RELEASE SAVEPOINT sa_savepoint_1", "RELEASE SAVEPOINT sa_savepoint_2"),
+        ("DROP TABLE tmp_3fa9c1d2e4", "DROP TABLE tmp_ab7e00c9f1"),
+        ("http://127.0.0.1:40001/users/7?q=a", "http://127.0.0.1:5123/users/8?q=b"),
+    ],
+)
+def test_values_that_vary_between_runs_are_no_change(diff, before, after):
+    assert kinds(diff, [unit("t", before)], [unit("t", after)]) == []
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        ([AUTHOR], [AUTHOR] * 2, ["multiplied_call!"]),
+        ([AUTHOR] * 2, [AUTHOR], ["fewer_calls"]),
+        ([AUTHOR], [BOOKS], ["new_call!", "removed_call"]),
+        ([], ["http://pay/charges/1"], ["new_call!"]),
+        ([AUTHOR], [f"{AUTHOR} !locked"], ["new_error!"]),
+        ([f"{AUTHOR} !row 1"], [f"{AUTHOR} !row 2"], []),
+        ([f"{AUTHOR} !locked"], [AUTHOR], ["fixed_error"]),
+        (
+            [AUTHOR] * 12,
+            [AUTHOR.replace("name", "name, age")] * 12,
+            ["changed_call", "removed_call"],
+        ),
+    ],
+)
+def test_changes_of_one_test(diff, before, after, expected):
+    assert kinds(diff, [unit("t", *before)], [unit("t", *after)]) == expected
+
+
+def test_calls_of_fixtures_are_not_compared(diff):
+    assert (
+        kinds(diff, [unit("t", BOOKS)], [unit("t", BOOKS, fixture=[AUTHOR] * 12)]) == []
+    )
+
+
+@pytest.mark.parametrize(
+    ("after", "expected"),
+    [
+        ([unit("b", TYPE), unit("a")], ["moved_call"]),
+        ([unit("b", TYPE)], ["moved_call"]),
+        ([unit("a", TYPE), unit("b", TYPE, worker=2)], ["moved_call"]),
+        ([unit("a", TYPE), unit("b", TYPE)], ["new_call!"]),
+        ([unit("b", TYPE), unit("a", TYPE)], ["new_call!"]),
+        ([unit("a"), unit("b", TYPE)], ["new_call!", "removed_call"]),
+        ([unit("a", TYPE), unit("b", *[TYPE] * 3, worker=2)], ["new_call!"]),
+    ],
+)
+def test_one_time_query_may_move_only_if_the_order_explains_it(diff, after, expected):
+    assert kinds(diff, [unit("a", TYPE), unit("b")], after) == expected
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        ([], [unit("t[2]", BOOKS, f"{AUTHOR} !expected")], []),
+        ([unit("old", *[AUTHOR] * 12)], [unit("new", *[AUTHOR] * 12)], []),
+        ([], [unit("new", *[AUTHOR] * 12)], ["new_finding!"]),
+        ([], [unit("new", status="fail")], ["new_error!"]),
+        ([unit("a.py::t[1]")], [unit("b.py::C::t[1]", BOOKS)], ["new_call!"]),
+        ([unit("t", status="skipped")], [unit("t", BOOKS)], []),
+        ([unit("t", status="fail")], [unit("t", BOOKS)], ["fixed_error", "new_call"]),
+    ],
+)
+def test_added_renamed_and_repaired_tests(diff, before, after, expected):
+    assert kinds(diff, [unit("same"), *before], [unit("same"), *after]) == expected
+
+
+def test_endpoints_are_compared_per_request(diff):
+    one, two = (unit("GET /books", *[BOOKS] * n, is_test=False) for n in (1, 2))
+    assert kinds(diff, [one], [one] * 5) == []
+    assert kinds(diff, [one] * 5, [one, two]) == ["multiplied_call!"]
+
+
+def test_time_is_reported_and_attributed_but_never_fails(diff):
+    before, after = ([unit("t", *[AUTHOR] * 6, call_ms=ms)] for ms in (1, 600))
+    code, out = diff(before, after)
+    assert code == 0
+    assert "  new finding, Slow query" in out
+    assert "  new finding, N+1 query" in out
+    assert kinds(diff, before, [unit("t", *[AUTHOR] * 6, call_ms=4)]) == []
+
+
+def test_markdown_quotes_all_text_and_fits_in_a_comment(diff):
+    names = [f"t[{n}` <img> @all\n#]{'x' * 200}" for n in range(300)]
+    after = [unit(name, "SELECT `a` FROM `t`") for name in names]
+    code, out = diff(list(map(unit, names)), after, "--markdown")
+    assert code == 1
+    assert "\n**`` t[0` <img> @all\\n#]x" in out
+    assert "- **new call, 0 → 1**: `` SELECT `a` FROM `t` `` at `views.py:7`" in out
+    assert "Truncated;" in out
+    assert len(out) < 65_536
+
+
+def test_compressed_and_indented_files_are_read(tmp_path):
+    document = unit("t", BOOKS)(MS)
+    (tmp_path / "a.json").write_text(
+        json.dumps({"result": document}, indent=2), "utf-16"
+    )
+    (tmp_path / "b.gz").write_bytes(gzip.compress(json.dumps(document).encode()))
+    assert (
+        main(["diff", str(tmp_path / "a.json"), str(tmp_path / "b.gz"), "--check"]) == 0
+    )
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (None, "cannot read"),
+        ("", "has no spans"),
+        ('{"resourceSpans": [{"scope', "is incomplete or not OTLP JSON"),
+        ("[1]", "is incomplete or not OTLP JSON"),
+        (json.dumps(unit("other")(MS)), "no test or endpoint in common"),
+    ],
+)
+def test_unusable_file_is_an_error_and_not_a_pass(tmp_path, capfd, content, message):
+    if content is not None:
+        (tmp_path / "b").write_text(content)
+    before = write(tmp_path / "a", [unit("t")])
+    assert main(["diff", before, str(tmp_path / "b"), "--check"]) == 2
+    assert message in capfd.readouterr().err
