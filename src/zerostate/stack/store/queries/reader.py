@@ -16,6 +16,7 @@ from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.queries.backend import BackendSnapshot
 from zerostate.stack.store.queries.outlines import find_outline_table, find_outlines
 from zerostate.stack.store.queries.series import find_series
+from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.stack.store.queries.span_search import find_spans
 from zerostate.stack.store.queries.truncation import find_page
 from zerostate.stack.store.records import (
@@ -46,7 +47,9 @@ class QueryRunner(Protocol):
 
 @final
 class SqlReader:
-    def __init__(self, runner: QueryRunner) -> None:
+    def __init__(
+        self, runner: QueryRunner, samples: type[SqlSamples] = SqlSamples
+    ) -> None:
         self._runner = runner
         self._is_closed = False
         self._threads = ThreadPoolExecutor(
@@ -54,6 +57,8 @@ class SqlReader:
         )
         self._analysis = SqlAnalysis(self._run)
         """See `analysis.analysis_of`."""
+        self._samples = samples(self._run)
+        """See `span_samples.samples_of`."""
 
     async def services(self) -> tuple[str, ...]:
         operations = await self._run(lambda snapshot: snapshot.operations())

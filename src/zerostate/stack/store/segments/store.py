@@ -25,6 +25,7 @@ from zerostate.stack.store.segments.read.query_runner import SegmentQueryRunner
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import SegmentCache
 from zerostate.stack.store.segments.read.snapshot import Snapshot
+from zerostate.stack.store.segments.read.span_samples import SegmentSamples
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.catalog_file import LOGS, METRICS
@@ -93,7 +94,8 @@ class DurableStore:
                     summary_cache=SummaryCache(),
                     segment_cache=SegmentCache(),
                 ),
-            )
+            ),
+            SegmentSamples,
         )
         if not log.read_only and (numbers := frozenset(log.without_rollup())):
             older = [

@@ -1,0 +1,293 @@
+"""The `SpanSamples` of SQL backends. Python reads each distinct combination of attributes once."""
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import cache, partial
+from time import monotonic
+from typing import Any, Final, TypeVar
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from sqlglot import exp, parse_one
+
+from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.analysis import SpanRange
+from zerostate.stack.store.queries.backend import (
+    SPANS,
+    BackendSelection,
+    BackendSnapshot,
+    Columns,
+    TooManySpansError,
+)
+from zerostate.stack.store.queries.expressions import Column
+from zerostate.stack.store.records import DEFAULT_TIMEOUT_S
+from zerostate.stack.store.span_metrics import MINUTE_NS
+from zerostate.stack.store.span_samples import (
+    BUCKETS,
+    CENSUS,
+    CENSUS_FLOOR_S,
+    MAX_CENSUS_ROWS,
+)
+from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.changes.charges import combine
+from zerostate.trace_analysis.changes.spans import (
+    ERROR_KEYS,
+    ID_IN_NAME,
+    ORIGIN_KEYS,
+    SPAN,
+    Array,
+    Origin,
+    Shape,
+    Spans,
+    keys_of,
+    span_keys,
+)
+from zerostate.units import NS_PER_S
+
+MAX_SAMPLED_SPANS: Final = 1_000_000
+"""Callers size their samples far below this, unless many spans share a trace id."""
+
+_MAX_VALUE_CHARS: Final = 1_000
+
+_PEER_KEYS: Final = [key for each in keys.PEER_KEYS.values() for key in each]
+SPAN_KEYS: Final = tuple(dict.fromkeys((*_PEER_KEYS, *keys.CALL_KEYS, *ERROR_KEYS)))
+_NUMERIC_KEYS: Final = frozenset(
+    (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
+)
+_RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
+
+_MASKS: Final = {
+    "operation": (ID_IN_NAME, r"\1?"),
+    **dict.fromkeys(keys.URL, (r"^(\w+://[^/?#]*)?(?s:.*)", r"\1")),
+    **dict.fromkeys(keys.STATEMENT, (r"'[^']*'|([ =(,:])[0-9][\w.-]*", r"\1?")),
+}
+"""Replacements that remove the arguments of calls, so that few distinct values remain."""
+
+_LINKS: Final = pa.list_(pa.struct({"trace_id": pa.binary(), "span_id": pa.binary()}))
+_BUCKET: Final = "substring(hex(trace_id), 29, 4)"
+
+_Result = TypeVar("_Result")
+
+
+class SqlSamples:
+    """A backend may override `count` and `read`, which run in a query thread."""
+
+    def __init__(
+        self, run: Callable[[Callable[[BackendSnapshot], Any]], Awaitable[Any]]
+    ) -> None:
+        self._run = run
+
+    async def census(self, first_ns: int, last_ns: int) -> pa.Table:
+        return await self._query(
+            partial(self._census, SpanRange(None, first_ns, last_ns))
+        )
+
+    async def of_range(self, first_ns: int, last_ns: int, buckets: int) -> Spans:
+        times = first_ns, last_ns
+        return await self._query(
+            lambda each: self.read(each.select_range(*times, None), times, buckets)
+        )
+
+    async def matches(self, spans: SpanRange, limit: int) -> list[tuple[bytes, bytes]]:
+        statement = _parse(
+            f"SELECT trace_id, span_id FROM {SPANS}"  # noqa: S608  # our own names
+            f" ORDER BY {_BUCKET}, trace_id, span_id LIMIT {limit}"
+        )
+        return await self._query(
+            lambda each: each.select_range(*spans[1:], spans.condition).rows(statement)
+        )
+
+    async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
+        if not trace_ids:
+            return Spans.of(())
+        return await self._query(
+            lambda each: _spans(each.of_traces(trace_ids), BUCKETS)
+        )
+
+    def count(self, selection: BackendSelection) -> pa.Table:
+        statement, columns = _census_query()
+        names = zip(statement.named_selects, CENSUS.types, strict=True)
+        table = selection.table(statement, columns, pa.schema(list(names)))
+        return table.rename_columns(CENSUS.names)
+
+    def read(
+        self, selection: BackendSelection, _times: tuple[int, int], buckets: int, /
+    ) -> Spans:
+        return _spans(selection, buckets)
+
+    def _census(self, spans: SpanRange, snapshot: BackendSnapshot) -> pa.Table:
+        parts = [CENSUS.empty_table()]
+        for part in snapshot.partial_results(spans, "census", self.count):
+            parts.append(part)
+            if sum(map(len, parts)) >= MAX_CENSUS_ROWS:
+                break
+        return pa.concat_tables(parts)
+
+    async def _query(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
+        result: _Result = await self._run(
+            lambda each: query(each.with_deadline(monotonic() + DEFAULT_TIMEOUT_S))
+        )
+        return result
+
+
+def _parse(text: str) -> exp.Select:
+    return parse_one(text, dialect="duckdb", into=exp.Select)
+
+
+def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
+    """Add the columns of an attribute, and return an expression of its value as text."""
+    name, attribute = f"c{len(columns)}", Attribute(scope, key)
+    columns[name] = Column(attribute, Type.STRING, is_label=True)
+    if key not in _NUMERIC_KEYS:
+        return name
+    columns[f"{name}n"] = Column(attribute, Type.NUMBER, is_label=True)
+    return f"coalesce({name}, CAST(TRY_CAST({name}n AS BIGINT) AS TEXT))"
+
+
+@cache
+def _census_query() -> tuple[exp.Select, Columns]:
+    columns: dict[str, Column] = {}
+
+    def first(field: str) -> str:
+        values = (_text(columns, Scope.RESOURCE, key) for key in ORIGIN_KEYS[field])
+        return f"coalesce({', '.join(values)}, '') AS of_{field}"
+
+    text = f"""
+        SELECT CAST((start_ns - start_ns % {MINUTE_NS}) / {MINUTE_NS} AS BIGINT) AS of_minute,
+            service, {first("namespace")}, {first("environment")}, {first("version")},
+            kind, length(operation) AS name_chars, count(*) AS span_count,
+            count(CASE WHEN status = {int(StatusCode.ERROR)} THEN 1 END) AS errors,
+            min(start_ns) AS first_ns, max(start_ns) AS last_ns,
+            sum(log_s) AS logs, sum(log_s * log_s) AS squares
+        FROM (SELECT *, ln(greatest(duration_ns, 0) / {NS_PER_S} + {CENSUS_FLOOR_S}) AS log_s
+            FROM {SPANS} WHERE start_ns <= {2**63 - 1})
+        GROUP BY of_minute, service, of_namespace, of_environment, of_version, kind,
+            name_chars"""  # noqa: S608  # our own names
+    return _parse(text), columns
+
+
+@cache
+def _spans_query(buckets: int) -> tuple[exp.Select, Columns, pa.Schema]:
+    columns = {
+        "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
+        "status_text": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
+        "scope_name": Column(Field(Intrinsic.INSTRUMENTATION_NAME), Type.STRING),
+    }
+    is_failed = f"status = {int(StatusCode.ERROR)}"
+    # The peer of a server span is its client, which has a new port for each connection.
+    is_call = f"kind <> {int(SpanKind.SERVER)}"
+    texts = ["operation", "scope_name", f"CASE WHEN {is_failed} THEN status_text END"]
+    texts += [
+        f"CASE WHEN {is_failed if key in ERROR_KEYS else is_call}"
+        f" THEN {_text(columns, Scope.SPAN, key)} END"
+        for key in SPAN_KEYS
+    ]
+    texts += ["service", *(_text(columns, Scope.RESOURCE, k) for k in _RESOURCE_KEYS)]
+    fields = {
+        **dict.fromkeys(("trace_id", "span_id", "parent_id"), pa.binary()),
+        **dict.fromkeys(("start_ns", "duration_ns", "span_weight"), pa.float64()),
+        **dict.fromkeys(("kind", "status"), pa.int64()),
+        "links": _LINKS,
+    }
+    selected = [*fields, *(f"{text} AS t{at}" for at, text in enumerate(texts))]
+    fields |= {f"t{at}": pa.string() for at in range(len(texts))}
+    fields |= {"start_ns": pa.uint64(), "duration_ns": pa.int64()}
+    where = f"WHERE {_BUCKET} < '{buckets:04X}'" if buckets < BUCKETS else ""
+    limit = f"LIMIT {MAX_SAMPLED_SPANS + 1}"
+    statement = _parse(f"SELECT {', '.join(selected)} FROM {SPANS} {where} {limit}")  # noqa: S608  # our own names
+    return statement, columns, pa.schema(fields)
+
+
+def _spans(selection: BackendSelection, buckets: int) -> Spans:
+    table = selection.table(*_spans_query(buckets))
+    check_sample_size(len(table))
+    if not len(table):
+        return Spans.of(())
+    texts = iter(table.columns[table.column_names.index("t0") :])
+    facts = dict(zip(("operation", "scope", "error", *SPAN_KEYS), texts, strict=False))
+    codes, distinct = _distinct(dict(zip(("", *_RESOURCE_KEYS), texts, strict=True)))
+    origins = [Origin.of(each[""], each) for each in distinct]
+    return spans_in(table, table["span_weight"].to_numpy(), facts, (codes, origins))
+
+
+def check_sample_size(span_count: int) -> None:
+    if span_count > MAX_SAMPLED_SPANS:
+        raise TooManySpansError(
+            f"a sample of traces has more than {MAX_SAMPLED_SPANS:,} spans"
+        )
+
+
+def spans_in(
+    table: pa.Table,
+    weights: Array | float,
+    facts: dict[str, pa.ChunkedArray],
+    origins: tuple[Array, list[Origin]],
+) -> Spans:
+    """Convert the ids, times, kinds, statuses and links in a table of `SPANS`.
+
+    Args:
+        table: At least one span.
+        weights: The sampling weights.
+        facts: The ``operation``, the ``scope``, the ``error`` message of failed spans, and
+            the attributes `SPAN_KEYS`, which are null where `Shape.of` does not read them.
+        origins: The index of each span's origin, and the origins.
+    """
+    with CPU_LIMITER:
+        rows = np.zeros(len(table), SPAN)
+        high, low = id_columns(table["trace_id"], 16)
+        rows["trace_high"], rows["trace_low"] = high, low
+        rows["key"] = span_keys(high, low, *id_columns(table["span_id"], 8))
+        rows["parent"] = span_keys(high, low, *id_columns(table["parent_id"], 8))
+        rows["start_s"] = table["start_ns"].to_numpy() / NS_PER_S
+        rows["time_s"] = table["duration_ns"].to_numpy() / NS_PER_S
+        rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
+        rows["weight"], rows["origin"] = weights, origins[0]
+        rows["shape"], distinct = _distinct(facts | {"kind": table["kind"]})
+        shapes = list(map(_shape, distinct))
+        links = table["links"].combine_chunks()
+        owners = rows["key"][links.value_parent_indices().to_numpy()]
+        ids = (each.to_pylist() for each in links.flatten().flatten()[:2])
+        linked = keys_of(list(zip(*ids, strict=True)))
+        return Spans.of_rows(
+            rows, shapes, origins[1], np.column_stack([owners, linked])
+        )
+
+
+def _shape(facts: dict[str, Any]) -> Shape:
+    name, kind = facts["operation"], facts["kind"]
+    return Shape.of(name, kind, facts, facts.get("error"), facts.get("scope", ""))
+
+
+def id_columns(column: pa.ChunkedArray, size_bytes: int) -> Array:
+    """Return ids as one array per 64 bits. A missing or malformed id is 0."""
+    is_valid = pc.equal(pc.binary_length(column), size_bytes)
+    zero = pa.scalar(bytes(size_bytes), column.type)
+    ids = pc.if_else(is_valid, column, zero).fill_null(zero).combine_chunks()
+    numbers = np.frombuffer(ids.buffers()[-1], ">u8", len(ids) * size_bytes // 8)
+    return numbers.astype(np.uint64).reshape(len(ids), -1).T
+
+
+def _distinct(
+    columns: dict[str, pa.ChunkedArray],
+) -> tuple[Array, Iterator[dict[str, Any]]]:
+    """Return the code of each row, and the values that are not null for each code."""
+    codes, values = {}, {}
+    for name, column in columns.items():
+        if column.null_count == len(column):
+            continue
+        encoded = column.dictionary_encode().unify_dictionaries().combine_chunks()
+        distinct = encoded.dictionary
+        if name in _MASKS:
+            distinct = pc.utf8_slice_codeunits(distinct, 0, _MAX_VALUE_CHARS)
+            distinct = pc.replace_substring_regex(distinct, *_MASKS[name])
+        masked = distinct.dictionary_encode()
+        codes[name] = masked.indices.take(encoded.indices).fill_null(-1).to_numpy()
+        values[name] = masked.dictionary.to_pylist()
+    firsts, groups = combine(*codes.values())
+    rows = zip(*(each[firsts].tolist() for each in codes.values()), strict=True)
+    return groups, (
+        {name: values[name][at] for name, at in zip(codes, row, strict=True) if at >= 0}
+        for row in rows
+    )

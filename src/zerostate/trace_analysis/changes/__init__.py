@@ -1,0 +1,1 @@
+"""Detection and attribution of changes in many traces. Unlike its parent, it needs NumPy."""

@@ -1,0 +1,404 @@
+"""The division of each request's time and failures among the resources that it used."""
+
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Final, NamedTuple, Self, TypeVar
+
+import numpy as np
+
+from zerostate.trace_analysis.calls import TimedCall, duplicate_calls
+from zerostate.trace_analysis.changes.spans import (
+    Array,
+    Kind,
+    Origin,
+    Shape,
+    Spans,
+    find,
+    roots,
+)
+from zerostate.units import NS_PER_S
+
+
+class Signal(StrEnum):
+    OWN = "own_work"
+    """The part of a request that none of its calls covers."""
+    TRANSIT = "transit"
+    """A client span minus its server span."""
+    CALL = "call"
+    """A client span without a server span."""
+    CONNECTION = "connection"
+    QUEUE = "queue_wait"
+    RECEIPT = "receipt"
+    """The start of a consumer, which `timeline` joins with its message."""
+
+
+class Series(NamedTuple):
+    """The use of one resource by one operation."""
+
+    environment: str
+    service: str
+    operation: str
+    signal: Signal
+    resource: str
+    server: str
+    """The resource without its database name, because databases of a server fail together."""
+
+
+class Label(NamedTuple):
+    text: str
+    error: str
+
+
+CHARGE: Final = np.dtype(
+    [
+        *((name, "u8") for name in ("trace_high", "trace_low")),
+        *((name, "u8") for name in ("request", "caller", "span")),
+        *((name, "f8") for name in ("start_s", "request_start_s")),
+        *((name, "f4") for name in ("time_s", "request_time_s", "weight")),
+        *((name, "i4") for name in ("series", "label", "origin", "callee", "calls")),
+        *((name, "?") for name in ("failed", "request_failed")),
+    ],
+    align=True,
+)
+"""What one request spent on one series.
+
+A request is a span at which work enters a service, and ``caller`` is the request above it,
+or 0. ``span``, ``start_s`` and ``label`` describe the step that failed or took most of
+the time. ``callee`` is the origin of the other side, or -1. ``failed`` is set only where
+a failure originated. Each request has exactly one row of `Signal.OWN`.
+"""
+
+_MAX_DETACHED_DEPTH: Final = 3
+
+_DENSE_RATIO: Final = 8
+"""Up to this many possible keys per row, counting them is faster than sorting."""
+
+_Item = TypeVar("_Item", bound=Hashable)
+
+
+@dataclass(frozen=True, slots=True)
+class Charges:
+    """Rows of `CHARGE`, and the lists that they index.
+
+    Attributes:
+        addresses: The environment, calling service, address and responding service of calls.
+    """
+
+    rows: Array
+    series: Sequence[Series]
+    labels: Sequence[Label]
+    origins: Sequence[Origin]
+    addresses: frozenset[tuple[str, str, str, str]]
+
+    def where(self, selected: Array) -> Self:
+        return replace(self, rows=self.rows[selected])
+
+    def has_signal(self, signal: Signal) -> Array:
+        """Return a mask of the rows."""
+        matches = np.array([each.signal is signal for each in self.series], bool)
+        return np.asarray(matches[self.rows["series"]])
+
+    @classmethod
+    def join(cls, parts: Sequence[Self]) -> Self:
+        # As bytes, because NumPy copies records field by field.
+        raw = [part.rows.view(np.uint8) for part in parts]
+        rows = np.concatenate([np.empty(0, np.uint8), *raw]).view(CHARGE)
+        series: dict[Series, int] = {}
+        labels: dict[Label, int] = {}
+        origins: dict[Origin, int] = {}
+        codes: dict[int, tuple[Array, Array, Array]] = {}
+        end = 0
+        for part in parts:
+            if id(part.series) not in codes:
+                codes[id(part.series)] = (
+                    encode(part.series, series),
+                    encode(part.labels, labels),
+                    np.append(encode(part.origins, origins), -1),
+                )
+            own = rows[end : (end := end + len(part.rows))]
+            new = codes[id(part.series)]
+            for name, index in (
+                ("series", 0),
+                ("label", 1),
+                ("origin", 2),
+                ("callee", 2),
+            ):
+                own[name] = new[index][own[name]]
+        addresses = frozenset().union(*(part.addresses for part in parts))
+        return cls(rows, list(series), list(labels), list(origins), addresses)
+
+
+def encode(items: Iterable[_Item], codes: dict[_Item, int]) -> Array:
+    """Return the code of each item, adding new items to `codes`."""
+    return np.array([codes.setdefault(item, len(codes)) for item in items], np.int32)
+
+
+def combine(*columns: Array) -> tuple[Array, Array]:
+    """Group rows by integer columns; return a row of each group, and each row's group."""
+    keys = np.zeros(len(columns[0]), np.int64)
+    for column in columns:
+        size = int(column.max(initial=0)) + 2
+        if int(keys.max(initial=0)) * size >= 2**62:
+            keys = np.unique(keys, return_inverse=True)[1]
+        keys = keys * size + column + 1
+    if keys.max(initial=0) < _DENSE_RATIO * len(keys):
+        groups = (np.bincount(keys) > 0).cumsum()[keys] - 1
+    else:
+        groups = np.unique(keys, return_inverse=True)[1]
+    examples = np.zeros(groups.max(initial=-1) + 1, np.int64)
+    examples[groups] = np.arange(len(groups))
+    return examples, groups
+
+
+def charges_of(spans: Spans) -> Charges:
+    """Charge the requests of any number of traces."""
+    return _Forest(spans).charges()
+
+
+class _Forest:
+    """Spans as arrays. A span without a parent is its own parent."""
+
+    def __init__(self, spans: Spans) -> None:
+        self.spans, self.rows, self.parent = spans, spans.rows, spans.parents
+        self.index = np.arange(len(self.rows))
+        self.start_s, self.time_s = self.rows["start_s"], self.rows["time_s"]
+        self.kind = self.fact("kind")
+        self.has_parent = self.parent != self.index
+        self.is_call = (self.kind == Kind.CLIENT) | (self.kind == Kind.PRODUCER)
+        services = encode((each.service for each in spans.origins), {})
+        service = services[self.rows["origin"]]
+        self.is_foreign = service != service[self.parent]
+        self.is_entry = (
+            ~self.has_parent
+            | (self.kind == Kind.CONSUMER)
+            # Middleware may record a second server span inside the first.
+            | ((self.kind == Kind.SERVER) & (self.kind[self.parent] != Kind.SERVER))
+            # Some programs record a call to a database under the database's name.
+            | (self.is_foreign & ((self.kind != Kind.CLIENT) | self._has_children()))
+        )
+        self.request = roots(np.where(self.is_entry, self.index, self.parent))
+        self.is_served = self.is_entry & self.has_parent & (self.kind != Kind.CONSUMER)
+        self.server = np.full(len(self.rows), -1)
+        self.server[self.parent[self.is_served]] = self.index[self.is_served]
+        self.series: dict[Series, int] = {}
+        self.labels: dict[Label, int] = {}
+
+    def fact(self, name: str) -> Array:
+        values = np.array([getattr(shape, name) for shape in self.spans.shapes], int)
+        return np.asarray(values[self.rows["shape"]])
+
+    def _has_children(self) -> Array:
+        counts = np.bincount(self.parent[self.has_parent], minlength=len(self.rows))
+        return counts > 0
+
+    def charges(self) -> Charges:
+        # Skew must not move a server span out of the span that waits for it.
+        slack_s = self.time_s[self.parent] - self.time_s
+        is_awaited = self.is_served & (self.is_call[self.parent] | (slack_s >= 0))
+        first_s = self.start_s[self.parent]
+        inside_s = np.clip(self.start_s, first_s, first_s + np.maximum(slack_s, 0))
+        start_s = np.where(is_awaited, inside_s, self.start_s)
+        is_child = self.has_parent & (self.kind != Kind.CONSUMER)
+        self_s = self._uncovered_s(is_child, self.parent, start_s)
+        is_below = self.is_entry & self.has_parent
+        owner = self.request[np.where(is_below, self.parent, self.index)]
+        own_s = self._uncovered_s(self.is_call | is_below, owner, start_s)
+        calls, has_failed_call = self._calls(self_s)
+        parts = [self._own(own_s, self_s, has_failed_call), calls, *self._messages()]
+        rows = np.concatenate([part.view(np.uint8) for part in parts]).view(CHARGE)
+        return Charges(
+            rows,
+            list(self.series),
+            list(self.labels),
+            self.spans.origins,
+            self._addresses(),
+        )
+
+    def _uncovered_s(self, covers: Array, owners: Array, start_s: Array) -> Array:
+        """Return the time of each span that none of the spans it owns covers."""
+        owner = owners[covers]
+        length_s = self.time_s[owner]
+        begin_s = start_s[covers] - self.start_s[owner]
+        # With the owners laid end to end, one running maximum merges all intervals.
+        offset_s = np.cumsum(self.time_s)[owner] - length_s
+        end_s = np.clip(begin_s + self.time_s[covers], 0, length_s) + offset_s
+        begin_s = np.clip(begin_s, 0, length_s) + offset_s
+        order = np.argsort(begin_s, kind="stable")
+        reach_s = np.maximum.accumulate(np.append(0, end_s[order]))[:-1]
+        gain_s = np.maximum(end_s[order] - np.maximum(begin_s[order], reach_s), 0)
+        covered_s = np.bincount(owner[order], gain_s, len(self.rows))
+        return np.maximum(self.time_s - covered_s, 0)
+
+    def _own(self, own_s: Array, self_s: Array, has_failed_call: Array) -> Array:
+        inner = np.flatnonzero(~self.is_call | self.is_entry)
+        failed = self.rows["failed"]
+        largest = _largest(self.request[inner], self_s[inner])
+        entries = self.request[inner[largest]]
+        failures = self._own_failures(failed & self.is_entry & ~has_failed_call)[
+            entries
+        ]
+        is_origin = failures >= 0
+        rows = self._rows(np.where(is_origin, failures, inner[largest]), Signal.OWN)
+        rows["start_s"], rows["failed"] = self.start_s[entries], is_origin
+        rows["time_s"] = np.where(
+            self.fact("is_blocking")[entries], np.nan, own_s[entries]
+        )
+        return rows
+
+    def _own_failures(self, is_unexplained: Array) -> Array:
+        """Return the span at which each request's own failure originated, or -1.
+
+        A request that fails without a failed call may have awaited work that outlived its
+        call, as after "202 Accepted". A failure inside that work is then the origin.
+        """
+        failures = np.where(is_unexplained, self.index, -1)
+        end_s = self.start_s + self.time_s
+        at = np.flatnonzero(self.rows["failed"] & ~self.is_call)
+        at = at[end_s[self.request[at]] > end_s[self.parent[self.request[at]]]]
+        above = self.request[at]
+        for _ in range(_MAX_DETACHED_DEPTH):
+            above = self.request[self.parent[above]]
+            is_cause = is_unexplained[above] & (self.start_s[at] <= end_s[above])
+            is_cause &= (above != self.request[at]) & ~self.rows["failed"][
+                self.request[at]
+            ]
+            failures[above[is_cause]] = -1
+            failures[self.request[at[is_cause]]] = at[is_cause]
+        return failures
+
+    def _calls(self, self_s: Array) -> tuple[Array, Array]:
+        """Return the rows of calls, and a mask of the requests that a call may have failed."""
+        failed, count = self.rows["failed"], len(self.rows)
+        is_propagated = np.zeros(count, bool)
+        is_propagated[self.parent[failed & self.has_parent]] = True
+        at = np.flatnonzero(self.is_call & ~self._are_copies())
+        signals = np.where(self.fact("is_connection")[at], 2, self.server[at] >= 0)
+        rows = np.empty(len(at), CHARGE)
+        for code, signal in enumerate((Signal.CALL, Signal.TRANSIT, Signal.CONNECTION)):
+            rows[signals == code] = self._rows(at[signals == code], signal)
+        texts = encode((label.text for label in self.labels), {})
+        _, steps = combine(self.request[at], rows["series"], texts[rows["label"]])
+        # Rows are in time order, so a step's last call shows whether retries succeeded.
+        has_failed = np.zeros(len(at), bool)
+        has_failed[steps] = failed[at]
+        is_failure = failed[at] & has_failed[steps]
+        has_failed_call = np.zeros(count, bool)
+        has_failed_call[self.request[at[is_failure]]] = True
+        is_direct = self.is_served & failed & ~self.is_call[self.parent]
+        has_failed_call[self.request[self.parent[is_direct]]] = True
+        # A rejection that the caller handles, such as "not found", is a normal response.
+        is_handled = (self.fact("is_rejected")[at] > 0) & (
+            ~failed[self.request[at]] | self.is_entry[at]
+        )
+        is_failure &= ~is_propagated[at] & ~is_handled
+        time_s = np.where(self.fact("is_blocking")[at], 0, self_s[at])
+        _, groups = combine(self.request[at], rows["series"])
+        step_s = np.bincount(steps, time_s)[steps]
+        rows = rows[_largest(groups, time_s, step_s, is_failure)]
+        rows["time_s"] = np.bincount(groups, time_s)
+        is_outer = ~self.is_call[self.parent[at]] | self.is_entry[at]
+        rows["calls"] = np.bincount(groups, is_outer)
+        rows["failed"] = np.bincount(groups, is_failure) > 0
+        return rows, has_failed_call
+
+    def _are_copies(self) -> Array:
+        """Return a mask of the `duplicate_calls`."""
+        at = np.flatnonzero((self.fact("is_query") > 0) & self.has_parent)
+        shapes, shape = self.spans.shapes, self.rows["shape"][at]
+        scopes = encode((each.scope for each in shapes), {})[shape]
+        peers = encode((each.peer for each in shapes), {})[shape]
+        firsts, groups = combine(self.parent[at], peers)
+        is_mixed = np.bincount(groups, scopes != scopes[firsts][groups])[groups] > 0
+        at = at[is_mixed]
+        start_ns = (self.start_s[at] - self.start_s[self.parent[at]]) * NS_PER_S
+        calls = map(
+            TimedCall,
+            start_ns.tolist(),
+            (start_ns + self.time_s[at] * NS_PER_S).tolist(),
+            [shapes[each].scope for each in shape[is_mixed].tolist()],
+            groups[is_mixed].tolist(),
+            at.tolist(),
+        )
+        return np.isin(self.index, np.array(list(duplicate_calls(calls)), int))
+
+    def _messages(self) -> tuple[Array, Array]:
+        at = np.flatnonzero(self.kind == Kind.PRODUCER)
+        sent = self._rows(at, Signal.QUEUE)
+        sent["start_s"] += self.time_s[at]
+        links = self.spans.links
+        linking = find(self.rows["key"], links[:, 0])
+        is_consumer = self.kind == Kind.CONSUMER
+        is_known = (linking >= 0) & is_consumer[linking]
+        consumers = np.flatnonzero(is_consumer)
+        received = self._rows(np.append(consumers, linking[is_known]), Signal.RECEIPT)
+        received["span"] = np.append(self.rows["parent"][consumers], links[is_known, 1])
+        return sent[~self.rows["failed"][at]], received
+
+    def _rows(self, at: Array, signal: Signal) -> Array:
+        """Return a row for each of the spans `at`, without a time or a failure."""
+        spans, request = self.rows, self.request[at]
+        rows = np.zeros(len(at), CHARGE)
+        for name in ("trace_high", "trace_low", "start_s"):
+            rows[name] = spans[name][at]
+        rows["span"], rows["request"] = spans["key"][at], spans["key"][request]
+        caller = spans["key"][self.request[self.parent[request]]]
+        rows["caller"] = np.where(self.has_parent[request], caller, 0)
+        rows["request_start_s"] = self.start_s[request]
+        rows["request_time_s"] = self.time_s[request]
+        rows["request_failed"] = spans["failed"][request]
+        rows["origin"] = spans["origin"][request]
+        rows["weight"], rows["calls"] = spans["weight"][request], 1
+        other = self.server[at] if signal is Signal.TRANSIT else at
+        rows["callee"] = spans["origin"][other] if signal is Signal.TRANSIT else -1
+        shape, origin = spans["shape"], spans["origin"]
+        columns = origin[request], shape[request], shape[at], origin[other]
+        firsts, groups = combine(*columns, shape[other])
+        shapes, origins = self.spans.shapes, self.spans.origins
+        distinct = list(zip(*(each[firsts].tolist() for each in columns), strict=True))
+        series = (
+            _series(origins[a], shapes[b], shapes[c], origins[d], signal)
+            for a, b, c, d in distinct
+        )
+        labels = (
+            Label(shapes[named].text, shapes[own].error)
+            for named, own in zip(shape[other[firsts]], shape[at[firsts]], strict=True)
+        )
+        rows["series"] = encode(series, self.series)[groups]
+        rows["label"] = encode(labels, self.labels)[groups]
+        return rows
+
+    def _addresses(self) -> frozenset[tuple[str, str, str, str]]:
+        at = np.flatnonzero(self.is_call & (self.server >= 0))
+        shape, origin = self.rows["shape"], self.rows["origin"]
+        columns = origin[self.request[at]], shape[at], origin[self.server[at]]
+        firsts, _ = combine(*columns)
+        shapes, origins = self.spans.shapes, self.spans.origins
+        return frozenset(
+            (
+                origins[caller].environment,
+                origins[caller].service,
+                shapes[call].peer or shapes[call].name,
+                origins[callee].service,
+            )
+            for caller, call, callee in zip(*(c[firsts] for c in columns), strict=True)
+        )
+
+
+def _series(
+    origin: Origin, entry: Shape, step: Shape, other: Origin, signal: Signal
+) -> Series:
+    resource = server = other.service
+    if signal not in (Signal.OWN, Signal.TRANSIT):
+        is_foreign = other.service != origin.service
+        resource = step.peer or (other.service if is_foreign else step.name)
+        server = step.server or resource
+    return Series(
+        origin.environment, origin.service, entry.name, signal, resource, server
+    )
+
+
+def _largest(groups: Array, *values: Array) -> Array:
+    """Return the index of the largest row of each group; the last of `values` decides first."""
+    order = np.lexsort((*values, groups))
+    return order.compress(np.diff(groups[order], append=-1) != 0)

@@ -1,0 +1,184 @@
+"""The grouping of symptoms into incidents, each with one cause."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from zerostate.trace_analysis.changes.blame import ONSET_S, Blame, Mechanism, blame
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.detection import QUIET_S
+from zerostate.trace_analysis.changes.symptoms import Effect, Symptom, symptoms
+from zerostate.trace_analysis.changes.timeline import Timeline
+
+_AFTERMATH_S: Final = 60
+"""Queues and retries make a symptom outlast its cause by up to this time."""
+
+_LEAD_S: Final = 3
+
+
+@dataclass
+class Group:
+    """The symptoms of one resource that are close in time, and the groups that they explain."""
+
+    blames: list[Blame]
+    explained: list["Group"] = field(default_factory=list)
+
+    @property
+    def server(self) -> str:
+        return self.blames[0].server
+
+    @property
+    def symptoms(self) -> list[Symptom]:
+        return [each.symptom for each in self.blames]
+
+    @property
+    def start_s(self) -> float:
+        return self.blames[0].symptom.start_s
+
+    @property
+    def end_s(self) -> float:
+        return max(each.end_s for each in self.symptoms)
+
+    def has(self, mechanism: Mechanism) -> bool:
+        return any(each.mechanism is mechanism for each in self.blames)
+
+    def with_explained(self) -> list["Group"]:
+        return [self, *(g for each in self.explained for g in each.with_explained())]
+
+
+def groups_of(timeline: Timeline) -> list[Group]:
+    """Return the groups that no other one explains, by start."""
+    by_environment = defaultdict(list)
+    for symptom in symptoms(timeline):
+        by_environment[symptom.series.environment].append(symptom)
+    tops = []
+    for environment, found in by_environment.items():
+        blames = [blame(timeline, each, _concurrent(each, found)) for each in found]
+        tops += _nest(timeline, environment, _merge(blames))
+    return sorted(tops, key=lambda group: (group.start_s, group.server))
+
+
+def _concurrent(symptom: Symptom, found: Sequence[Symptom]) -> list[Symptom]:
+    return [each for each in found if abs(each.start_s - symptom.start_s) <= ONSET_S]
+
+
+def _merge(blames: Sequence[Blame]) -> list[Group]:
+    groups: defaultdict[str, list[Group]] = defaultdict(list)
+    for each in blames:
+        own = groups[each.server]
+        if group := next((g for g in own[::-1][:2] if _continues(g, each)), None):
+            group.blames.append(each)
+        else:
+            own.append(Group([each]))
+    return [group for own in groups.values() for group in own]
+
+
+def _continues(group: Group, new: Blame) -> bool:
+    symptom = new.symptom
+    is_open = any(each.is_open and each.code == symptom.code for each in group.symptoms)
+    if symptom.start_s > group.end_s + QUIET_S and not is_open:
+        return False
+    # A lasting regression must not absorb the later incidents of its service.
+    return (
+        not group.has(Mechanism.DEPLOYMENT)
+        or new.mechanism is Mechanism.DEPLOYMENT
+        or symptom.start_s <= group.start_s + _AFTERMATH_S
+        or (
+            (new.mechanism is None and symptom.start_s >= group.end_s - ONSET_S > 0)
+            and symptom.series.signal is Signal.TRANSIT
+        )
+    )
+
+
+def _nest(timeline: Timeline, environment: str, groups: list[Group]) -> list[Group]:
+    callers = defaultdict(set)
+    for series in timeline.series:
+        if series.environment == environment and series.signal is Signal.TRANSIT:
+            callers[series.resource].add(series.service)
+
+    def waiting_for(group: Group) -> set[str]:
+        services = [each.series.service for each in group.symptoms] + [group.server]
+        for service in services:
+            services += callers[service].difference(services)
+        return set(services)
+
+    waiting = {id(group): waiting_for(group) for group in groups}
+    spans_s = {id(group): (group.start_s, group.end_s) for group in groups}
+    tops = []
+    for group in sorted(groups, key=lambda each: -each.start_s):
+        causes = [
+            cause
+            for cause in groups
+            if spans_s[id(cause)][0] - ONSET_S
+            <= group.start_s
+            <= spans_s[id(cause)][1] + ONSET_S / 2
+            and not any(cause is each for each in group.with_explained())
+            and _explains(timeline, cause, group, waiting[id(cause)])
+        ]
+        if causes:
+            min(causes, key=lambda c: abs(c.start_s - group.start_s)).explained.append(
+                group
+            )
+        else:
+            tops.append(group)
+    return tops
+
+
+def _explains(  # noqa: PLR0911  # a list of rules
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    """Return whether `group` is the consequence of a concurrent `cause`."""
+    first = group.symptoms[0]
+    if _is_silence(cause) or _is_silence(group):
+        # Whatever stopped the requests of a service says more than their absence.
+        return not _is_silence(cause) and group.start_s - cause.start_s <= ONSET_S
+    if first.series.signal is Signal.QUEUE:
+        is_queue = cause.symptoms[0].series.signal is Signal.QUEUE
+        return not is_queue and bool(waiting & set(consumers(timeline, first)))
+    if group.has(Mechanism.DEPLOYMENT) or group.end_s > cause.end_s + _AFTERMATH_S:
+        return False
+    delay_s = group.start_s - cause.start_s
+    if _spills_into(cause, group):
+        return abs(delay_s) <= ONSET_S
+    if group.server not in waiting or _spills_into(group, cause):
+        return False
+    if all(each.series.signal is Signal.QUEUE for each in cause.symptoms):
+        return abs(delay_s) <= ONSET_S and all(
+            each.effect is Effect.FAILING for each in group.symptoms
+        )
+    # Requests that wait for a slow callee occupy their service's workers and connections.
+    is_queueing = all(
+        each.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
+        for each in group.symptoms
+    )
+    return delay_s <= (_AFTERMATH_S if is_queueing else ONSET_S)
+
+
+def _is_silence(group: Group) -> bool:
+    return all(each.effect is Effect.SILENT for each in group.symptoms)
+
+
+def _spills_into(cause: Group, group: Group) -> bool:
+    """Return whether a busy service also lengthens the calls that it times, by less."""
+    own = [
+        each.added_s
+        for each in cause.symptoms
+        if each.series.signal is Signal.OWN and each.effect is Effect.SLOW
+    ]
+    return (
+        bool(own)
+        and cause.start_s <= group.start_s + _LEAD_S
+        and all(
+            each.series.service == cause.server
+            and each.effect is Effect.SLOW
+            and each.added_s <= max(own)
+            for each in group.symptoms
+        )
+    )
+
+
+def consumers(timeline: Timeline, symptom: Symptom) -> list[str]:
+    """Return the services that consumed the messages of a queue's symptom or its baseline."""
+    origins = {*symptom.rows["callee"].tolist(), *symptom.baseline["callee"].tolist()}
+    return sorted({timeline.origins[at].service for at in origins if at >= 0})

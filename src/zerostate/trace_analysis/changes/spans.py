@@ -1,0 +1,273 @@
+"""The spans of many traces as columns, reduced to the facts that attribution needs."""
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from enum import IntEnum
+from typing import Any, Final, NamedTuple, Self, TypeAlias
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.call_peers import Peer
+from zerostate.trace_analysis.call_status import Fault, status_of
+from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
+from zerostate.trace_analysis.conventions import first_of, first_text
+from zerostate.trace_analysis.service_names import qualified_name
+from zerostate.trace_analysis.statements import BLOCKING
+from zerostate.units import NS_PER_S
+
+Array: TypeAlias = np.ndarray[Any, Any]
+
+MAX_TEXT_CHARS: Final = 300
+
+ID_IN_NAME: Final = r"([/ ])(?:[0-9a-fA-F-]{16,}|[0-9]+)\b"
+"""An id in a span name, after the captured separator. Valid in Python and RE2."""
+
+ORIGIN_KEYS: Final = {
+    "namespace": ("service.namespace",),
+    "environment": ("deployment.environment.name", "deployment.environment"),
+    "version": ("service.version",),
+    "instance": ("k8s.pod.name", "service.instance.id"),
+    "host": ("k8s.node.name", "host.name"),
+    "zone": ("cloud.availability_zone",),
+}
+"""The resource attributes of each field of `Origin`, in order of precedence."""
+
+ERROR_KEYS: Final = (*keys.STATUS_KEYS, "error.type")
+"""The attributes that `Shape.of` reads only from failed spans."""
+
+SPAN: Final = np.dtype(
+    [
+        *((name, "u8") for name in ("trace_high", "trace_low", "key", "parent")),
+        *((name, "f8") for name in ("start_s", "time_s")),
+        *(("weight", "f4"), ("shape", "i4"), ("origin", "i4"), ("failed", "?")),
+    ],
+    align=True,
+)
+"""``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight."""
+
+_MAX_DEPTH_BITS: Final = 14
+_MAX_TIME_S: Final = 86_400
+_SERVER_SALT: Final = np.uint64(0x5851F42D4C957F2D)
+
+
+class Kind(IntEnum):
+    """The span kinds of OTLP."""
+
+    INTERNAL = 1
+    SERVER = 2
+    CLIENT = 3
+    PRODUCER = 4
+    CONSUMER = 5
+
+
+class Origin(NamedTuple):
+    """The process that recorded a span. `service` includes the namespace, if there is one."""
+
+    service: str
+    name: str
+    namespace: str
+    environment: str
+    version: str
+    instance: str
+    host: str
+    zone: str
+
+    @classmethod
+    def of(cls, name: str, resource: Mapping[str, object]) -> Self:
+        fields = {key: first_of(resource, each) for key, each in ORIGIN_KEYS.items()}
+        namespace = fields["namespace"]
+        return cls(
+            qualified_name(name, namespace) if namespace else name, name, **fields
+        )
+
+
+class Shape(NamedTuple):
+    """What similar spans have in common.
+
+    Attributes:
+        text: The template of a call, or else the name.
+        peer: The callee or queue, as the service graph names it.
+        server: The callee without its database name.
+        is_rejected: Whether the callee responded that the request is invalid.
+    """
+
+    name: str
+    kind: int
+    text: str
+    error: str
+    scope: str
+    peer: str = ""
+    server: str = ""
+    is_query: bool = False
+    is_connection: bool = False
+    is_blocking: bool = False
+    is_rejected: bool = False
+
+    @classmethod
+    def of(
+        cls,
+        name: str,
+        kind: int,
+        attributes: Mapping[str, object],
+        error: str | None = None,
+        scope: str = "",
+    ) -> Self:
+        """Read a span. `error` is its status message, or None if it did not fail."""
+        name = re.sub(ID_IN_NAME, r"\1?", name[:MAX_TEXT_CHARS])
+        status = status_of({} if error is None else attributes)
+        if error is not None:
+            error = error or status.text or first_text(attributes, "error.type")
+        shape = cls(
+            name, kind, name, (error or "").partition("\n")[0][:MAX_TEXT_CHARS], scope
+        )
+        if kind == Kind.PRODUCER:
+            return shape._replace(peer=queue_of(attributes))
+        if kind == Kind.CONSUMER:
+            operation = first_text(attributes, *keys.MESSAGING_OPERATION)
+            return shape._replace(is_blocking=bool(BLOCKING.fullmatch(operation)))
+        call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
+        if kind == Kind.SERVER or call is None or call.kind is CallKind.TOOL:
+            return shape
+        peer = Peer.of(attributes)
+        fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))
+        return shape._replace(
+            kind=Kind.CLIENT,
+            text=call.template[:MAX_TEXT_CHARS],
+            peer=peer.name or fallback,
+            server=peer._replace(database="").name,
+            is_query=call.kind is CallKind.QUERY,
+            is_connection=call.kind is CallKind.CONNECTION,
+            is_blocking=call.is_blocking,
+            is_rejected=status.fault is Fault.CALLER,
+        )
+
+
+class SpanRecord(NamedTuple):
+    """A span in memory. `parent_id` is empty for a root, and `links` are trace and span ids."""
+
+    trace_id: bytes
+    span_id: bytes
+    parent_id: bytes
+    start_ns: int
+    end_ns: int
+    shape: Shape
+    origin: Origin
+    failed: bool = False
+    weight: float = 1
+    links: Sequence[tuple[bytes, bytes]] = ()
+
+
+class Spans(NamedTuple):
+    """Rows of `SPAN` in time order, and the lists that they index.
+
+    Attributes:
+        parents: The index of each span's parent, or its own if there is none.
+        links: Pairs of the keys of a span and of the span that it links to.
+    """
+
+    rows: Array
+    parents: Array
+    shapes: Sequence[Shape]
+    origins: Sequence[Origin]
+    links: Array
+
+    @classmethod
+    def of(cls, records: Iterable[SpanRecord]) -> Self:
+        spans = list(records)
+        shapes: dict[Shape, int] = {}
+        origins: dict[Origin, int] = {}
+        rows = np.zeros(len(spans), SPAN)
+        traces = id_numbers([span.trace_id for span in spans], 16)
+        rows["trace_high"], rows["trace_low"] = traces.T
+        rows["key"] = keys_of([(span.trace_id, span.span_id) for span in spans])
+        rows["parent"] = keys_of([(span.trace_id, span.parent_id) for span in spans])
+        rows["start_s"] = [float(span.start_ns) / NS_PER_S for span in spans]
+        rows["time_s"] = [(span.end_ns - span.start_ns) / NS_PER_S for span in spans]
+        rows["weight"] = [span.weight for span in spans]
+        rows["failed"] = [span.failed for span in spans]
+        rows["shape"] = [shapes.setdefault(span.shape, len(shapes)) for span in spans]
+        rows["origin"] = [origins.setdefault(s.origin, len(origins)) for s in spans]
+        owners = np.repeat(rows["key"], [len(span.links) for span in spans])
+        linked = keys_of([link for span in spans for link in span.links])
+        links = np.column_stack([owners, linked])
+        return cls.of_rows(rows, list(shapes), list(origins), links)
+
+    @classmethod
+    def of_rows(
+        cls,
+        rows: Array,
+        shapes: Sequence[Shape],
+        origins: Sequence[Origin],
+        links: Array,
+    ) -> Self:
+        """Sort rows, drop the copies of a span, and resolve the parents."""
+        is_server = np.array([each.kind == Kind.SERVER for each in shapes], bool)
+        order = np.lexsort((is_server[rows["shape"]], rows["key"]))
+        key, serves = rows["key"][order], is_server[rows["shape"][order]]
+        is_repeated = np.diff(key, prepend=~key[:1]) == 0
+        # In Zipkin's model, a server span has the id of its client span.
+        is_shared = is_repeated & serves & ~np.roll(serves, 1)
+        if is_shared.any():
+            rows, shared = rows.copy(), order[is_shared]
+            rows["parent"][np.isin(rows["parent"], key[is_shared])] ^= _SERVER_SALT
+            rows["parent"][shared] = key[is_shared]
+            rows["key"][shared] ^= _SERVER_SALT
+        order = order[~is_repeated | is_shared]
+        rows = rows.take(order[np.argsort(rows["start_s"][order], kind="stable")])
+        rows["time_s"] = np.clip(rows["time_s"], 0, _MAX_TIME_S)
+        index = np.arange(len(rows))
+        parents = find(rows["key"], rows["parent"])
+        parents = np.where(parents < 0, index, parents)
+        tops = roots(parents)
+        is_cyclic = parents[tops] != tops
+        return cls(rows, np.where(is_cyclic, index, parents), shapes, origins, links)
+
+    def below(self, span_keys: Array) -> Self:
+        """Return the given spans and their descendants."""
+        is_top = np.isin(self.rows["key"], span_keys)
+        tops = roots(np.where(is_top, np.arange(len(is_top)), self.parents))
+        rows = self.rows[is_top[tops]]
+        return self.of_rows(rows, self.shapes, self.origins, self.links)
+
+
+def id_numbers(ids: Sequence[bytes], size_bytes: int) -> Array:
+    """Return ids as rows of 64-bit numbers. An empty id is 0."""
+    data = b"".join(each.rjust(size_bytes, b"\0")[-size_bytes:] for each in ids)
+    return np.frombuffer(data, ">u8").astype(np.uint64).reshape(-1, size_bytes // 8)
+
+
+def span_keys(trace_high: Array, trace_low: Array, span_ids: Array) -> Array:
+    """Return numbers that identify spans across traces. Given keys, return the span ids."""
+    mixed = trace_high * np.uint64(0x9E3779B97F4A7C15) + trace_low
+    mixed = (mixed ^ mixed >> np.uint64(31)) * np.uint64(0xBF58476D1CE4E5B9)
+    return np.asarray(mixed ^ span_ids)
+
+
+def keys_of(ids: Sequence[tuple[bytes, bytes]]) -> Array:
+    """Return the `span_keys` of pairs of a trace id and a span id."""
+    high, low = id_numbers([trace_id for trace_id, _ in ids], 16).T
+    return span_keys(high, low, id_numbers([span_id for _, span_id in ids], 8)[:, 0])
+
+
+def by_start(rows: Array) -> Array:
+    return np.asarray(rows.take(np.argsort(rows["start_s"], kind="stable")))
+
+
+def find(values: Array, wanted: Array) -> Array:
+    """Return an index in `values` of each wanted value, or -1."""
+    if not len(values):
+        return np.full(len(wanted), -1)
+    order = np.argsort(values)
+    at = order[np.minimum(np.searchsorted(values[order], wanted), len(values) - 1)]
+    return np.where(values[at] == wanted, at, -1)
+
+
+def roots(parents: Array) -> Array:
+    """Follow each index to one that is its own parent. In a cycle, it ends anywhere."""
+    for _ in range(_MAX_DEPTH_BITS):
+        above = parents[parents]
+        if np.array_equal(above, parents):
+            break
+        parents = above
+    return parents

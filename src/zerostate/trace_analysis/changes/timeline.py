@@ -1,0 +1,137 @@
+"""Charges by series and time, completed with the facts that span several traces."""
+
+from collections import defaultdict
+from functools import cached_property
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.charges import Charges, Series, Signal, encode
+from zerostate.trace_analysis.changes.spans import Array, find
+from zerostate.trace_analysis.service_names import service_names
+
+EXPORT_DELAY_S: Final = 7
+"""SDKs export every 5 s by default."""
+
+_MIN_UNCONSUMED: Final = 3
+"""Messages are overdue once this many should have been consumed, at the usual share."""
+
+
+@final
+class Timeline:
+    """Rows of `CHARGE`, sorted by series and start, with the display names of services.
+
+    A call without a server span belongs to the service that otherwise responds at its
+    address. Its time is unknown, like the wait of a message whose consumer was not recorded.
+
+    Attributes:
+        end_s: The time up to which the rows are complete.
+    """
+
+    def __init__(self, charges: Charges) -> None:
+        names = service_names((each.name, each.namespace) for each in charges.origins)
+        shown = {o.service: names[o.name, o.namespace] for o in charges.origins}
+        self.origins = [o._replace(service=shown[o.service]) for o in charges.origins]
+        self.services = frozenset(shown.values())
+        self.labels = charges.labels
+        responders = defaultdict(set)
+        for *call, service in charges.addresses:
+            responders[tuple(call)].add(service)
+
+        def resolved(each: Series) -> Series:
+            callees = responders.get(
+                (each.environment, each.service, each.resource), ()
+            )
+            if each.signal is Signal.CALL and len(callees) == 1:
+                [callee] = callees
+                each = Series(*each[:3], Signal.TRANSIT, callee, callee)
+            service, resource, server = (
+                shown.get(name, name) for name in (each.service, *each[-2:])
+            )
+            return each._replace(service=service, resource=resource, server=server)
+
+        # Sorted, so that no result depends on the order in which spans were read.
+        series = list(map(resolved, charges.series))
+        self.series = sorted(set(series))
+        self.codes = {each: code for code, each in enumerate(self.series)}
+        codes = encode(series, self.codes)[charges.rows["series"]]
+        order = np.argsort(charges.rows["start_s"], kind="stable")
+        narrow = np.uint16 if len(self.series) <= 2**16 else np.int32
+        order = order[np.argsort(codes[order].astype(narrow), kind="stable")]
+        rows = self.rows = charges.rows.take(order)
+        rows["series"] = codes[order]
+        self._bounds = np.searchsorted(codes[order], np.arange(len(self.series) + 1))
+        self.end_s = float(rows["start_s"].max(initial=0))
+        transits = self.of_signal(Signal.TRANSIT)
+        unanswered = transits[rows["callee"][transits] < 0]
+        ends_s = rows["start_s"][unanswered] + rows["time_s"][unanswered]
+        # The server span of a recent failure may yet arrive, and blame another resource.
+        rows["failed"][unanswered] &= ends_s < self.end_s - EXPORT_DELAY_S
+        rows["time_s"][unanswered] = np.nan
+        self._join_messages()
+
+    def indexes(self, code: int) -> Array:
+        return np.arange(*self._bounds[code : code + 2])
+
+    def of(self, code: int) -> Array:
+        """Return the rows of a series."""
+        return self.rows[self._bounds[code] : self._bounds[code + 1]]
+
+    def during(self, code: int, start_s: float, end_s: float) -> Array:
+        """Return the rows of a series that start in an inclusive range."""
+        rows = self.of(code)
+        first, last = np.searchsorted(rows["start_s"], (start_s, end_s + 1e-6))
+        return rows[first:last]
+
+    def of_signal(self, signal: Signal) -> Array:
+        codes = (at for at, each in enumerate(self.series) if each.signal is signal)
+        return np.concatenate([np.empty(0, int), *map(self.indexes, codes)])
+
+    def own(self, code: int) -> int:
+        """Return the series that has a row for each request of the operation of a series."""
+        environment, service, operation, *_ = self.series[code]
+        own = Series(environment, service, operation, Signal.OWN, service, service)
+        return self.codes.get(own, code)
+
+    @cached_property
+    def requests(self) -> Array:
+        """The indexes of one row per request, sorted by its key."""
+        own = self.of_signal(Signal.OWN)
+        return own[np.argsort(self.rows["request"][own])]
+
+    @cached_property
+    def _request_keys(self) -> Array:
+        return self.rows["request"][self.requests]
+
+    def find_requests(self, keys: Array) -> Array:
+        """Return the rows of the distinct requests among `keys`."""
+        keys = np.unique(keys)
+        at = np.searchsorted(self._request_keys, keys)
+        at, keys = at[at < len(self.requests)], keys[at < len(self.requests)]
+        found: Array = self.requests[at[self._request_keys[at] == keys]]
+        return self.rows.take(found)
+
+    def _join_messages(self) -> None:
+        rows, receipts = self.rows, self.of_signal(Signal.RECEIPT)
+        # Of several deliveries of a message, the first ends its wait.
+        receipts = receipts[np.argsort(rows["start_s"][receipts], kind="stable")]
+        keys, firsts = np.unique(rows["span"][receipts], return_index=True)
+        for code, series in enumerate(self.series):
+            if series.signal is not Signal.QUEUE:
+                continue
+            sent = self.of(code)
+            at = find(keys, sent["span"])
+            consumed = np.flatnonzero(at >= 0)
+            consumers = rows.take(receipts[firsts[at[consumed]]])
+            sent["time_s"] = np.nan
+            waits_s = consumers["start_s"] - sent["start_s"][consumed]
+            sent["time_s"][consumed] = np.maximum(waits_s, 0)
+            sent["callee"][consumed] = consumers["origin"]
+            if len(consumed):
+                waiting = sent[consumed[-1] + 1 :]
+                share = len(consumed) / (consumed[-1] + 1)
+                if len(waiting) * share >= _MIN_UNCONSUMED:
+                    # A consumer is reported only after it has finished.
+                    unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
+                    waits_s = self.end_s - waiting["start_s"]
+                    waiting["time_s"] = np.where(waits_s > unseen_s, waits_s, np.nan)
