@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from kit.stack.spans import T0_NS, batch, of_service, span
+from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.diagnosis.trace_sample import condition_of
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.store.analysis import SpanRange, analysis_of
+from zerostate.stack.store.analysis import SpanRange, analysis_of, sample_rank
 from zerostate.stack.store.failure_shapes import LEVELS
 
 _END_NS = T0_NS + 3600 * 10**9
@@ -114,3 +114,26 @@ def test_split_weighs_sampled_spans_and_counts_copies_once(query_store):
     assert early[:2] == pytest.approx((3, 2 * 10**6))
     assert early.mean_start_ns < late.mean_start_ns
     assert sizes == {each.trace_id: (1, each.duration_ns) for each in slow}
+
+
+def test_sample_has_the_traces_of_lowest_rank_in_the_range(query_store):
+    spans = [span(n, 1, start_ms=n) for n in range(1, 301)]
+    cases = [(1, 300, 10), (101, 120, 10), (101, 120, 20)]
+
+    async def samples(reader):
+        return [
+            await analysis_of(reader).sampled_traces(
+                SpanRange(None, T0_NS + first * 10**6, T0_NS + last * 10**6), limit
+            )
+            for first, last, limit in cases
+        ]
+
+    found = query_store([batch(of_service("web", *spans))], samples)
+
+    assert found == [
+        (
+            sorted(map(trace_id, range(first, last + 1)), key=sample_rank)[:limit],
+            last - first < limit,
+        )
+        for first, last, limit in cases
+    ]

@@ -53,7 +53,7 @@ class Statement(NamedTuple):
     """Whether it reads a table without any arguments."""
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=256)  # at most 20 MB, since the caller truncates the arguments
 def read_statement(
     statement: str, system: str, operation: str, collection: str, parameters: str
 ) -> Statement:

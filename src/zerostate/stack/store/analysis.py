@@ -31,6 +31,12 @@ TIMEOUT: Final = "analysis timeout"
 _MAX_FAILED_SPANS: Final = 10_000
 """Maximum number of failed spans that `PlainAnalysis` loads."""
 
+_MAX_SAMPLED_SPANS: Final = 100_000
+"""Maximum number of spans from whose traces `PlainAnalysis` draws a sample."""
+
+RANK_FACTORS: Final = {4: 0x85EBCA6B, 12: 0x9E3779B1}
+"""The factor of the four bytes at each offset of a trace id; see `sample_rank`."""
+
 _STEPS: Final = 12
 _COUNT: Final = MetricsFunction("count_over_time", None, (), ())
 _MEDIAN: Final = MetricsFunction(
@@ -72,6 +78,12 @@ class Population(NamedTuple):
     mean_start_ns: float = 0
 
 
+class Sample(NamedTuple):
+    trace_ids: list[bytes]
+    is_complete: bool
+    """Whether it has every trace."""
+
+
 FailedTraces: TypeAlias = tuple[pa.Table, bool]
 """A table of `failure_shapes.SCHEMA`, newest first, and whether older traces may be missing."""
 
@@ -83,6 +95,13 @@ class Analysis(Protocol):
 
     async def newest_traces(self, spans: SpanRange, limit: int) -> list[bytes]:
         """Return the ids of the newest traces that have one of `spans`."""
+
+    async def sampled_traces(self, spans: SpanRange, limit: int) -> Sample:
+        """Return a uniform sample of the traces that have one of `spans`.
+
+        It consists of the traces with the lowest `sample_rank`, so it changes little when
+        the time range moves. It is empty on timeout.
+        """
 
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         """Return the sizes of the stored traces among `trace_ids`."""
@@ -99,6 +118,14 @@ class Analysis(Protocol):
         self, spans: SpanRange, by: Expression | None
     ) -> tuple[Population, Population]:
         """Return the spans that match `by` and those that do not; both empty on timeout."""
+
+
+def sample_rank(trace_id: bytes) -> int:
+    """Return a hash that all backends can compute, and that also shuffles sequential ids."""
+    words = (
+        int.from_bytes(trace_id[at : at + 4]) * f for at, f in RANK_FACTORS.items()
+    )
+    return sum(words) % 2**32
 
 
 def report_timeout() -> None:
@@ -122,6 +149,14 @@ class PlainAnalysis:
     async def newest_traces(self, spans: SpanRange, limit: int) -> list[bytes]:
         query = replace(spans.query(limit), summarised=True)
         return [trace.trace_id for trace in await self._reader.find_traces(query)]
+
+    async def sampled_traces(self, spans: SpanRange, limit: int) -> Sample:
+        page = await self._reader.find_spans(spans.query(_MAX_SAMPLED_SPANS))
+        if page.is_partial or len(page.spans) == _MAX_SAMPLED_SPANS:
+            report_omission("sample", "only the newest spans were analysed")
+            limit = min(limit, len({row.span.trace_id for row in page.spans}) - 1)
+        ids = sorted({row.span.trace_id for row in page.spans}, key=sample_rank)
+        return Sample(ids[:limit], len(ids) <= limit)
 
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         return {

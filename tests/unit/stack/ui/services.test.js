@@ -108,8 +108,8 @@ test("query builders escape span strings", () => {
   assert.equal(equals("span.http.response.status_code", 500), "span.http.response.status_code = 500");
   assert.equal(equals("span.tier", "gold"), 'span.tier = "gold"');
   assert.match(callQuery(call("a", "b", "messaging"), true), /status = error }\) \|\| .*kind = producer && status = error } > /);
-  assert.match(callQuery({ ...call("a", "b"), peers: ["10.0.0.7:81"] }), /\) \|\| .*span.server.port = 81/);
-  assert.match(callQuery(call("a", "redis://cache:6379/2", "database")), /db.system = "redis".*database_index = 2.*"\(\?i\)cache"/);
+  assert.match(callQuery({ ...call("a", "b"), condition: "span.at = 81" }), /\) \|\| .*kind = client && span.at = 81/);
+  assert.deepEqual(conditionsOf({ service: "a", rootOperations: ["x", "y"] }, false)[1], '(name = "x" || name = "y")');
   assert.equal(spansWith(), "{ }");
   const url = new URL(tracesUrl("{ }", { startMs: 0, endMs: 1000 }), "http://localhost");
   assert.deepEqual(Object.fromEntries(url.searchParams), { traceql: "{ }", start: "1970-01-01T00:00:00.000Z", end: "1970-01-01T00:00:01.000Z" });

@@ -22,6 +22,7 @@ from zerostate.stack.api.native.operations import (
 )
 from zerostate.stack.api.params import get_param, parse_kind
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
+from zerostate.stack.diagnosis.service_requests import RootOperations, requests_in
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.call_metrics import RECEIVERS
 from zerostate.stack.store.span_metrics import (
@@ -44,6 +45,7 @@ class DurationsApi:
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
+        self._roots = RootOperations(reader)
 
     def routes(self) -> list[BaseRoute]:
         return [Route("/api/zs/durations", v3_errors(self._durations))]
@@ -54,27 +56,21 @@ class DurationsApi:
         if query.service is None:
             raise InvalidQueryError("parameter 'service' is required")
         metrics, environments = await in_environment(self._reader, query)
-        selected = _select(metrics, params)
+        roots: list[str] = []
+        if "operation" in params or get_param(params, "kind"):
+            selected = _select(metrics, params)
+        else:
+            roots = (await self._roots.of({"": list(metrics)}))[""]
+            selected = requests_in(metrics, roots)
         return await build_in_thread(
-            partial(_durations_response, query, selected, environments)
+            partial(_durations_response, query, selected, environments, roots)
         )
-
-
-def inbound_calls(metrics: Iterable[OperationMetrics]) -> list[OperationMetrics]:
-    """Return the metrics of a service's inbound calls, or of all its spans if it has none.
-
-    The fallback covers programs without callers, such as batch jobs.
-    """
-    all_metrics = list(metrics)
-    return [item for item in all_metrics if item.kind in RECEIVERS] or all_metrics
 
 
 def _select(
     metrics: Iterable[OperationMetrics], params: QueryParams
 ) -> list[OperationMetrics]:
     operation, kind = params.get("operation"), get_param(params, "kind")
-    if operation is None and kind is None:
-        return inbound_calls(metrics)
     number = None if kind is None else parse_kind(*kind)
     return [
         item
@@ -84,7 +80,10 @@ def _select(
 
 
 def _durations_response(
-    query: RedQuery, metrics: Sequence[OperationMetrics], environments: list[str]
+    query: RedQuery,
+    metrics: Sequence[OperationMetrics],
+    environments: list[str],
+    roots: list[str],
 ) -> Response:
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
     for item in metrics:
@@ -98,6 +97,7 @@ def _durations_response(
             **aggregate_red_fields(metrics, query.seconds()),
             **({"environments": environments} if environments else {}),
             "receivesCalls": any(item.kind in RECEIVERS for item in metrics),
+            **({"rootOperations": roots} if roots else {}),
             "slowest": slowest_of(metrics) if metrics else None,
             "bounds": [
                 bucket_lower_bound_ns(row * _BUCKETS_PER_ROW) / NS_PER_US

@@ -43,6 +43,7 @@ class OperationRow(RedMetrics):
 class ServiceRow(RedMetrics):
     service: str
     spans: NotRequired[RedMetrics]
+    rootOperations: NotRequired[list[str]]
     points: NotRequired[list[Point]]
 
 
@@ -52,6 +53,7 @@ class Edge(RedMetrics):
     connection: str
     atServer: Quantiles
     peers: list[str]
+    condition: NotRequired[str]
 
 
 class TimeRange(TypedDict):
@@ -71,6 +73,7 @@ class Services(TimeRange):
 
 class ServiceGraph(Services):
     calls: list[Edge]
+    statementKeys: NotRequired[list[str]]
 
 
 class Link(TypedDict):

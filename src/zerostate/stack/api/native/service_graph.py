@@ -1,7 +1,7 @@
 """Service graph endpoints, with RED metrics per service and per edge."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import final
 
@@ -10,7 +10,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
-from zerostate.stack.api.native.durations import inbound_calls
+from zerostate.stack.api.native.edge_conditions import edge_condition
 from zerostate.stack.api.native.operations import (
     RedQuery,
     aggregate_red_fields,
@@ -23,6 +23,7 @@ from zerostate.stack.api.native.operations import (
 )
 from zerostate.stack.api.native.schemas import Edge, ServiceGraph, ServiceRow, Services
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
+from zerostate.stack.diagnosis.service_requests import RootOperations, requests_in
 from zerostate.stack.store import (
     CallMetrics,
     Connection,
@@ -31,6 +32,7 @@ from zerostate.stack.store import (
 )
 from zerostate.stack.store.call_metrics import RECEIVERS
 from zerostate.stack.store.service_identity import Service, display_names
+from zerostate.trace_analysis.conventions import STATEMENT
 
 
 @final
@@ -40,6 +42,7 @@ class ServiceGraphApi:
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
+        self._roots = RootOperations(reader)
 
     def routes(self) -> list[BaseRoute]:
         return [
@@ -53,14 +56,18 @@ class ServiceGraphApi:
         )
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         spans, environments = await in_environment(self._reader, query)
+        services = {row.identity for row in spans}
+        services |= {end for edge in calls for end in _service_ends(edge) if end}
+        names = display_names(services, query.service)
+        by_service = _by_service(spans, names)
+        roots = await self._roots.of(by_service)
 
         def respond() -> Response:
-            services = [row.identity for row in spans]
-            services += [end for edge in calls for end in _service_ends(edge) if end]
-            names = display_names(services, query.service)
-            nodes = _services(query, spans, environments, names)
+            nodes = _services(query, by_service, environments, roots)
             edges = [_edge(edge, query, names) for edge in calls]
-            return json_response(ServiceGraph(**nodes, calls=edges))
+            return json_response(
+                ServiceGraph(**nodes, calls=edges, statementKeys=list(STATEMENT))
+            )
 
         return await build_in_thread(respond)
 
@@ -69,23 +76,31 @@ class ServiceGraphApi:
             request.query_params, self._reader, self._clock.wall_ns()
         )
         spans, environments = await in_environment(self._reader, query)
+        names = display_names({row.identity for row in spans}, query.service)
+        by_service = _by_service(spans, names)
+        roots = await self._roots.of(by_service)
         return await build_in_thread(
-            lambda: json_response(_services(query, spans, environments))
+            lambda: json_response(_services(query, by_service, environments, roots))
         )
+
+
+def _by_service(
+    spans: Iterable[OperationMetrics], names: Mapping[Service, str]
+) -> dict[str, list[OperationMetrics]]:
+    by_service: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
+    for row in spans:
+        by_service[names[row.identity]].append(row)
+    return dict(sorted(by_service.items()))
 
 
 def _services(
     query: RedQuery,
-    spans: Sequence[OperationMetrics],
+    by_service: Mapping[str, list[OperationMetrics]],
     environments: list[str],
-    names: Mapping[Service, str] | None = None,
+    roots: Mapping[str, list[str]],
 ) -> Services:
-    names = names or display_names((row.identity for row in spans), query.service)
-    by_service: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
-    for row in spans:
-        by_service[names[row.identity]].append(row)
     services = [
-        _service(service, rows, query) for service, rows in sorted(by_service.items())
+        _service(name, rows, query, roots[name]) for name, rows in by_service.items()
     ]
     times = time_fields(query)
     response = Services(
@@ -119,14 +134,15 @@ def _edge(edge: CallMetrics, query: RedQuery, names: Mapping[Service, str]) -> E
         **red_fields(edge.client_durations, edge.failed, query.seconds()),
         "atServer": quantiles(at_server if at_server.counts else edge.client_durations),
         "peers": list(edge.peers),
+        "condition": edge_condition(edge),
     }
 
 
 def _service(
-    service: str, spans: Iterable[OperationMetrics], query: RedQuery
+    service: str, spans: Iterable[OperationMetrics], query: RedQuery, roots: list[str]
 ) -> ServiceRow:
     """Return a service's inbound call metrics, plus its span metrics if it has no calls."""
-    measured = inbound_calls(spans)
+    measured = requests_in(spans, roots)
     received = [row for row in measured if row.kind in RECEIVERS]
     fields: ServiceRow = {
         "service": service,
@@ -134,6 +150,8 @@ def _service(
     }
     if not received:
         fields["spans"] = aggregate_red_fields(measured, query.seconds())
+    if roots:
+        fields["rootOperations"] = roots
     if query.step_minutes:
         fields["points"] = points_of(measured, query)
     return fields

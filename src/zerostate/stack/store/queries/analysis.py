@@ -14,6 +14,7 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.analysis import (
     FailedTraces,
     Population,
+    Sample,
     SpanRange,
     TraceSize,
     report_timeout,
@@ -29,6 +30,7 @@ from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.failed_spans import failed_traces_query
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
+from zerostate.stack.store.queries.trace_sample import sample_of
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S, Trace, TraceQuery
 from zerostate.stack.store.span_metrics import BUCKETS_PER_OCTAVE, nearest_rank
 from zerostate.stack.traceql.syntax import Expression, Field, Intrinsic, Type
@@ -68,6 +70,12 @@ class SqlAnalysis:
 
     async def newest_traces(self, spans: SpanRange, limit: int) -> list[bytes]:
         return await self._run(partial(_newest_traces, spans.query(limit)))
+
+    async def sampled_traces(self, spans: SpanRange, limit: int) -> Sample:
+        with suppress(QueryDeadlineError, TooManySpansError):
+            return await self._run(partial(sample_of, spans, limit))
+        report_timeout()
+        return Sample([], is_complete=False)
 
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         return await self._run(

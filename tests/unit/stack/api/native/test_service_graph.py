@@ -89,3 +89,48 @@ def test_prometheus_counts_calls_to_dead_service_with_its_namespace():
     assert f"traces_service_graph_request_total{labels} 2" in lines
     assert f"traces_service_graph_request_failed_total{labels} 1" in lines
     assert f"traces_service_graph_request_server_seconds_count{labels} 1" in lines
+
+
+def test_condition_of_an_edge_selects_its_spans():
+    named = [
+        (SpanKind.CLIENT, {"db.system": "redis", "net.peer.name": "c", "db.redis.database_index": 2}),
+        (SpanKind.CLIENT, {"db.system.name": "sqlite"}),
+        (SpanKind.CLIENT, {"url.full": "https://a+b.test/x"}),
+        (SpanKind.CLIENT, {"network.peer.address": "::1", "network.peer.port": 84}),
+        (SpanKind.CLIENT, {"peer.service": 'a"} || {'}),
+        (SpanKind.PRODUCER, {"messaging.destination": "mail"}),
+    ]  # fmt: skip
+    spans = [
+        span(1, number, kind=kind, attributes=tuple(attributes.items()))
+        for number, (kind, attributes) in enumerate(named, 1)
+    ]
+    client = query_client(batch(of_service("web", *spans)))
+    times = {"start": T0_NS, "end": T0_NS + 10**9}
+
+    counts = [
+        client.get(
+            "/api/zs/spans",
+            params=times | {"query.traceql": f"{{ {edge['condition']} }}"},
+        ).text.count('"spanId"')
+        for edge in _edges(client, T0_NS + 60 * 10**9)
+    ]
+
+    assert counts == [1] * len(named)
+
+
+def test_service_without_incoming_calls_is_measured_by_its_root_spans():
+    spans = [span(n, 1, "run", duration_ms=900) for n in (1, 2)]
+    spans += [span(1, n, "step", parent=1, error=True) for n in range(2, 12)]
+    spans.append(span(3, 1, "BRPOP", kind=SpanKind.CLIENT, duration_ms=5000))
+    client = query_client(batch(of_service("job", *spans)))
+    params = {"start": T0_NS, "end": T0_NS + 10**9, "service": "job"}
+
+    [row] = client.get("/api/zs/services", params=params).json()["services"]
+    history = client.get("/api/zs/durations", params=params).json()
+
+    assert row["rootOperations"] == history["rootOperations"] == ["run"]
+    assert (row["spans"]["calls"], row["spans"]["errors"], history["calls"]) == (
+        2,
+        0,
+        2,
+    )

@@ -6,8 +6,9 @@
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { duration, percent, plural, rate } from "../base/format.js";
-import { ofService, tracesWith } from "../base/queries.js";
+import { tracesWith } from "../base/queries.js";
 import { ESTIMATE_HINT, formatRate } from "../services/format.js";
+import { conditionsOf } from "../services/queries.js";
 import { serviceUrl } from "../services/urls.js";
 import { nameCell } from "./lists.js";
 import { byUrgency, onGrid } from "./model.js";
@@ -42,7 +43,7 @@ export function drawServices({ start, end, services }, stepMinutes, context) {
 function row(service, trend, { range, colour }) {
   const metrics = service.spans ?? service;
   const name = service.service;
-  const conditions = [ofService(name, range.environment), !service.spans && "(kind = server || kind = consumer)"];
+  const conditions = conditionsOf({ service: name, environment: range.environment, rootOperations: service.rootOperations }, !service.spans);
   const slow = `duration >= ${Math.floor(metrics.p95 * 990)}ns`;
   const top = (/** @type {(number | null)[]} */ values) => Math.max(0, ...values.map((value) => value ?? 0));
   const p95 = (/** @type {number} */ us) => duration(us * 1000);

@@ -23,7 +23,8 @@ import { fitSteps } from "./steps.js";
  *
  * @typedef {object} ServiceOnly
  * @property {string} service
- * @property {Metrics} [spans] Metrics over all spans, if the service received no requests.
+ * @property {Metrics} [spans] Metrics of `rootOperations`, or else of all spans, if the service received no requests.
+ * @property {string[]} [rootOperations]
  * @property {Point[]} [points]
  * @typedef {Metrics & ServiceOnly} Service
  *
@@ -33,13 +34,14 @@ import { fitSteps } from "./steps.js";
  * @property {string} server
  * @property {Connection} connection
  * @property {{p50: number, p95: number, p99: number}} atServer
- * @property {string[]} [peers] Addresses or names of the calls that no span received.
+ * @property {string} [condition] TraceQL condition for the spans that name the topic or a peer.
  * @typedef {Metrics & CallOnly} Call
  *
  * @typedef {object} Graph
  * @property {Steps} steps
  * @property {Service[]} services
  * @property {Call[]} calls
+ * @property {string[]} [statementKeys]
  * @property {string[]} [environments]
  *
  * @typedef {object} OperationOnly
@@ -55,6 +57,7 @@ import { fitSteps } from "./steps.js";
  * @property {number} start
  * @property {number} end
  * @property {boolean} receivesCalls Whether the metrics cover incoming requests only.
+ * @property {string[]} [rootOperations]
  * @property {Slowest | null} slowest
  * @property {string[]} [environments]
  * @property {number[]} bounds Heatmap bucket boundaries; one more than the number of rows.

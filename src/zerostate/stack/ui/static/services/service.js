@@ -87,7 +87,8 @@ function head(page, { service, operation }, range, filters) {
  */
 function drawDetails(page, scope, range, metrics) {
   if (!metrics.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
-  // Without an operation, the server counts incoming requests, or all spans if there are none.
+  // Without an operation, the server counts incoming requests, or root spans if there are none.
+  scope = { ...scope, rootOperations: metrics.rootOperations };
   const receives = scope.operation !== undefined || metrics.receivesCalls;
   const conditions = conditionsOf(scope, receives);
   const why = h("div");

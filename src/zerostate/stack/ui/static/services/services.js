@@ -90,7 +90,7 @@ function drawServices(page, range, response) {
       [...response.services.map(metricsOf), ...response.calls].some(({ estimated }) => estimated) && h("p", { class: "service-hint" }, ESTIMATE_HINT),
       samplingNotice(page.signal),
     ),
-    focus?.type === "database" && topQueries(page, range, focus.name),
+    focus?.type === "database" && topQueries(page, range, response, focus.name),
     h("section", { class: "card", "aria-label": "Tables" }, tables),
   );
 }

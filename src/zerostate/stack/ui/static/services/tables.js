@@ -112,7 +112,7 @@ export function servicesTable(services, range, steps) {
         by: ({ service }) => service,
         cell: ({ service }) => h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)),
       },
-      ...metricColumns(metricsOf, ({ service, spans }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, environment: range.environment }, !spans), ...more), range)),
+      ...metricColumns(metricsOf, ({ service, spans, rootOperations }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, rootOperations, environment: range.environment }, !spans), ...more), range)),
       .../** @type {Column<Service>[]} */ (trendColumns(steps)),
     ],
   });

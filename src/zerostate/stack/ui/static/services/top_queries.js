@@ -1,6 +1,7 @@
 // @ts-check
 // The statements that take the most time in a database.
 
+/** @import { Graph } from "./api.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getJson } from "../base/api.js";
@@ -10,11 +11,8 @@ import { asyncSection } from "../base/page.js";
 import { ofEnvironment, quoted } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
 import { formatMicros, formatRatio } from "./format.js";
-import { peerCondition, spansWith, tracesUrl } from "./queries.js";
+import { spansWith, tracesUrl } from "./queries.js";
 import { sortedTable } from "./table.js";
-
-/** The fields that identify a statement, in order of precedence. */
-const FIELDS = ["span.db.query.text", "span.db.statement", "name"];
 
 /** Longer statements are linked by prefix, which keeps the query within the length limit of a URL. */
 const MAX_LINKED_CHARS = 400;
@@ -24,13 +22,17 @@ const MAX_LINKED_CHARS = 400;
 /**
  * @param {Page} page
  * @param {TimeRange} range
+ * @param {Graph} graph
  * @param {string} database The name of a node of the service map.
  */
-export function topQueries(page, range, database) {
-  const conditions = ["kind = client", peerCondition(database, true), ofEnvironment(range.environment)];
+export function topQueries(page, range, { calls, statementKeys = [] }, database) {
+  // The fields that identify a statement, in order of precedence.
+  const fields = [...statementKeys.map((key) => `span.${key}`), "name"];
+  const edge = calls.find(({ server, connection }) => connection === "database" && server === database);
+  const conditions = ["kind = client", edge?.condition, ofEnvironment(range.environment)];
   const [start, end] = [Math.floor(range.startMs / 1000), Math.ceil(range.endMs / 1000)];
   const responses = ["count_over_time()", "sum_over_time(duration)"].map((aggregate) =>
-    getJson(buildUrl("/tempo/api/metrics/query", { q: `${spansWith(...conditions)} | ${aggregate} by (${FIELDS.join(", ")}, status)`, start, end }), page.signal),
+    getJson(buildUrl("/tempo/api/metrics/query", { q: `${spansWith(...conditions)} | ${aggregate} by (${fields.join(", ")}, status)`, start, end }), page.signal),
   );
   const link = (/** @type {Statement} */ { field, text }) => {
     const prefix = [...text].slice(0, MAX_LINKED_CHARS).join("");
@@ -45,7 +47,7 @@ export function topQueries(page, range, database) {
       param: "queries",
       first: "-total",
       noun: "statement",
-      rows: statementsOf(counts.series ?? [], durations.series ?? []),
+      rows: statementsOf(fields, counts.series ?? [], durations.series ?? []),
       columns: [
         { key: "statement", title: "Statement", cell: link },
         figure("calls", "Calls", (row) => row.calls, (calls) => number(Math.round(calls))),
@@ -60,11 +62,12 @@ export function topQueries(page, range, database) {
 }
 
 /**
+ * @param {string[]} fields
  * @param {any[]} counts Series of the Tempo API.
  * @param {any[]} durations
  * @returns {Statement[]}
  */
-function statementsOf(counts, durations) {
+function statementsOf(fields, counts, durations) {
   /** @type {Map<string, Statement>} */
   const statements = new Map();
   const label = (/** @type {any} */ series, /** @type {string} */ field) => {
@@ -72,7 +75,7 @@ function statementsOf(counts, durations) {
     return value === "nil" ? "" : (value ?? "");
   };
   const statementOf = (/** @type {any} */ series) => {
-    const field = FIELDS.find((name) => label(series, name)) ?? "name";
+    const field = fields.find((name) => label(series, name)) ?? "name";
     const text = label(series, field);
     const statement = statements.get(`${field} ${text}`) ?? { field, text, calls: 0, errors: 0, totalUs: 0 };
     statements.set(`${field} ${text}`, statement);
