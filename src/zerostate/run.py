@@ -2,7 +2,7 @@
 
 import sys
 
-from zerostate.cli.run.launcher import main
+from zerostate.cli.run.entry import main
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main(sys.argv[1:], own_python=True))

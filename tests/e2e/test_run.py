@@ -9,7 +9,8 @@ import urllib.request
 
 import pytest
 
-from zerostate.cli.run.launcher import main, resolve_command
+from zerostate.cli.run.interpreter import resolve_command
+from zerostate.cli.run.launcher import main
 from zerostate.telemetry.program.command_line import describe_program
 
 pytestmark = pytest.mark.e2e

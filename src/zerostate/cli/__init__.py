@@ -18,14 +18,25 @@ Imports create many long-lived objects. Rescanning them at the default threshold
 account for a tenth of the startup time.
 """
 
+_LIBRARY_HELP = """\
+Usage: zerostate [--version] [--help] COMMAND [ARGUMENTS]
+
+Commands:
+  run  Trace an unmodified Python program; see `zerostate run --help`.
+
+Only the library is installed. For the other commands, install an extra:
+  pip install 'zerostate[cli]'    query a tracing stack
+  pip install 'zerostate[stack]'  run one, with `zerostate up`
+  pip install 'zerostate[all]'    also run a peer of the task network"""
+
 
 def entry_point() -> None:
     arguments = sys.argv[1:]
     if arguments[:1] == ["run"]:
         # Bypasses Typer, which is slow to import and absent without the cli extra.
-        from zerostate.cli.run import launcher  # noqa: PLC0415  # see above
+        from zerostate.cli.run import entry  # noqa: PLC0415  # see above
 
-        sys.exit(launcher.main(arguments[1:]))
+        sys.exit(entry.main(arguments[1:]))
     gc.set_threshold(GC_THRESHOLD)
     try:
         from zerostate.cli.main import main  # noqa: PLC0415  # may be missing
@@ -35,6 +46,9 @@ def entry_point() -> None:
         missing = missing_package(exc, arguments)
         if missing is None:
             raise
+        if arguments in ([], ["--help"], ["-h"], ["--version"]):
+            _describe_library(is_version=arguments == ["--version"])
+            return
         print(f"error: {missing}", file=sys.stderr)
         sys.exit(_ENVIRONMENT_EXIT)
     except KeyboardInterrupt:
@@ -43,3 +57,9 @@ def entry_point() -> None:
     # Skip the full garbage collection at interpreter shutdown.
     gc.freeze()
     sys.exit(code)
+
+
+def _describe_library(*, is_version: bool) -> None:
+    from zerostate import __version__  # noqa: PLC0415  # only without the cli extra
+
+    print(f"zerostate {__version__}" if is_version else _LIBRARY_HELP)

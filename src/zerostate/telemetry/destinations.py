@@ -3,7 +3,7 @@
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from zerostate.errors import ConfigError
@@ -20,8 +20,6 @@ from zerostate.telemetry.export import (
 from zerostate.telemetry.export.batch import Target
 from zerostate.telemetry.export.destination import DEFAULT_MAX_REQUEST_BYTES
 from zerostate.telemetry.export.proxy import GRPC, find_proxy
-
-LOGS_PATH: Final = "/v1/logs"
 
 
 def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
@@ -53,7 +51,7 @@ def logs_target(config: EffectiveConfig) -> Target:
     Raises:
         ConfigError: The logs URL cannot be derived from the traces URL.
     """
-    target = _for_logs(_target(config))
+    target = _for_signal(_target(config))
     if target is None:
         raise ConfigError(
             f"logs: {config.traces_url} does not end in {TRACES_PATH}, so the logs URL"
@@ -69,27 +67,36 @@ def heartbeat_destinations(
     return [
         replace(destination, target=target)
         for destination in span_destinations
-        if (target := _for_logs(destination.target)) is not None
+        if (target := _for_signal(destination.target)) is not None
     ]
 
 
-def _for_logs(target: Target) -> Target | None:
+def metrics_destination(config: EffectiveConfig) -> DestinationConfig | None:
+    """Return the destination for metrics, unless it cannot be derived from the traces URL."""
+    spans = _otlp(config)
+    target = _for_signal(spans.target, "metrics")
+    if target is None:
+        return None
+    return replace(spans, name="metrics", target=target, spool=None)
+
+
+def _for_signal(target: Target, signal: str = "logs") -> Target | None:
     if isinstance(target, HttpTarget):
         if not target.url.endswith(TRACES_PATH):
             return None
-        logs_url = target.url.removesuffix(TRACES_PATH) + LOGS_PATH
+        url = f"{target.url.removesuffix(TRACES_PATH)}/v1/{signal}"
         # The JSON encoder only supports spans; receivers accept protobuf for every signal.
-        return replace(target, url=logs_url, is_json=False)
+        return replace(target, url=url, is_json=False)
     if target.component_type != "otlp_grpc_span_exporter":
         return None
     from zerostate.telemetry.export.otlp_grpc import (  # noqa: PLC0415  # if needed
         LOGS_METHOD,
+        METRICS_METHOD,
         GrpcTarget,
     )
 
-    return (
-        replace(target, method=LOGS_METHOD) if isinstance(target, GrpcTarget) else None
-    )
+    method = LOGS_METHOD if signal == "logs" else METRICS_METHOD
+    return replace(target, method=method) if isinstance(target, GrpcTarget) else None
 
 
 class Hop(NamedTuple):

@@ -1,5 +1,6 @@
 """Callbacks that run when a module is imported, so that patching it does not load it."""
 
+import logging
 import sys
 from collections.abc import Callable, Sequence
 from importlib.machinery import ModuleSpec
@@ -7,20 +8,31 @@ from importlib.util import find_spec
 from types import ModuleType
 from typing import Any, Final, final
 
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
+
 _Callback = Callable[[ModuleType], None]
 
-_PENDING: Final[dict[str, _Callback]] = {}
+_PENDING: Final[dict[str, list[_Callback]]] = {}
 _SEARCHING: Final[set[str]] = set()
 
 
 def when_imported(name: str, callback: _Callback) -> None:
     """Call `callback` with the module `name`, now or at the end of its import."""
     if name in sys.modules:
-        callback(sys.modules[name])
+        _call(callback, sys.modules[name])
         return
-    _PENDING[name] = callback
+    _PENDING.setdefault(name, []).append(callback)
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
+
+
+def _call(callback: _Callback, module: ModuleType) -> None:
+    try:
+        callback(module)
+    except Exception as error:  # noqa: BLE001  # a new version of the module must still import
+        logging.getLogger("zerostate.telemetry").warning(
+            "telemetry: cannot adapt %s: %r", module, error
+        )
 
 
 @final
@@ -31,6 +43,11 @@ class _Finder:
         path: Sequence[str] | None = None,  # noqa: ARG004  # the finder protocol
         target: ModuleType | None = None,  # noqa: ARG004  # likewise
     ) -> ModuleSpec | None:
+        finders: list[Any] = sys.meta_path
+        if finders[0] is not _Finder and _Finder in finders:
+            # A finder that was added later, such as pytest's, could hide an import.
+            # The caller's iteration is unaffected, because later finders stay in place.
+            finders[:] = sorted(finders, key=lambda finder: finder is not _Finder)
         if name not in _PENDING or name in _SEARCHING:
             return None
         _SEARCHING.add(name)
@@ -46,14 +63,16 @@ class _Finder:
 
 @final
 class _Loader:
-    def __init__(self, loader: Any, callback: _Callback) -> None:  # noqa: ANN401  # any loader
+    def __init__(self, loader: Any, callbacks: list[_Callback]) -> None:  # noqa: ANN401  # any loader
         self._loader = loader
-        self._callback = callback
+        self._callbacks = callbacks
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._loader, name)
 
     def exec_module(self, module: Any) -> None:  # noqa: ANN401  # `__spec__` is set by now
         module.__loader__ = module.__spec__.loader = self._loader
-        self._loader.exec_module(module)
-        self._callback(module)
+        with HIDDEN_FRAME:
+            self._loader.exec_module(module)
+        for callback in self._callbacks:
+            _call(callback, module)

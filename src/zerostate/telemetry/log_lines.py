@@ -58,6 +58,8 @@ _RESERVED: Final = frozenset(
 )
 """Field names reserved for the formatter, even on lines that do not use them."""
 
+_GET_MESSAGE: Final = logging.LogRecord.getMessage
+
 _NOT_FIELDS: Final = frozenset(
     {"event", "exc_info", "stack", "stack_info", "positional_args"}
 )
@@ -274,6 +276,13 @@ class JsonLineFormatter(logging.Formatter):
     def _message(
         self, record: logging.LogRecord, event: Mapping[str, object] | None
     ) -> str:
+        if event is None and _formats_itself(record):
+            try:
+                own = self._cleaner.describe(record.getMessage())
+            except Exception:  # noqa: BLE001  # user code; counted
+                self._cleaner.failed_values += 1
+            else:
+                return self._cleaner.text("message", own)
         message = record.msg if event is None else event.get("event", "")
         args = record.args if event is None else event.get("positional_args")
         text = self._cleaner.describe(message)
@@ -320,6 +329,10 @@ class JsonLineFormatter(logging.Formatter):
             "type": f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins."),
             "message": self._cleaner.text("exception.message", message_of(exc)),
         }
+
+
+def _formats_itself(record: logging.LogRecord) -> bool:
+    return getattr(record.getMessage, "__func__", None) is not _GET_MESSAGE
 
 
 def _has_truncated(value: JsonValue) -> bool:

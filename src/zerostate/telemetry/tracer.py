@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Self, final
 from opentelemetry.trace import Tracer, TracerProvider
 
 from zerostate.telemetry import provider as process_provider
-from zerostate.telemetry import run_file
+from zerostate.telemetry import real_time, run_file
 from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.destinations import (
     destinations,
@@ -66,6 +66,7 @@ class TelemetryHandle:
     """
 
     def __init__(self, config: EffectiveConfig) -> None:
+        real_time.protect()
         self._config = config
         self._lock = threading.Lock()
         self._is_shut_down = False

@@ -42,6 +42,17 @@ def entry(log_record, **settings):
     return json.loads(line)
 
 
+def test_message_comes_from_the_records_own_method():
+    class Braces(logging.LogRecord):
+        def getMessage(self):  # noqa: N802  # overrides
+            return self.msg.format(*self.args)
+
+    paid = Braces("shop", logging.INFO, "f.py", 1, "paid {} of {}", (3, 4), None)
+    assert entry(paid)["message"] == "paid 3 of 4"
+    paid.args = (3,)
+    assert entry(paid)["message"].startswith("paid {} of {}")
+
+
 def test_line_outside_span_has_base_fields():
     assert list(entry(record("paid %d of %s", 3, "ten")).items()) == [
         ("timestamp", "2026-11-22T09:00:00.001234Z"),

@@ -6,19 +6,16 @@ The program therefore keeps the process id, the terminal, signals and its exit c
 import argparse
 import json
 import os
-import shutil
 import signal
-import sys
-import sysconfig
 from collections.abc import Sequence
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from zerostate.cli.failures import EXIT_INPUT
-from zerostate.cli.run.settings import RunSettings, note
+from zerostate.cli.run import interpreter
+from zerostate.cli.run.messages import claim_stderr, note
+from zerostate.cli.run.settings import RunSettings
 from zerostate.errors import ConfigError
 
 DEFAULT_UI_URL: Final = "http://127.0.0.1:16686"
@@ -27,11 +24,14 @@ DISCOVERY_TIMEOUT_S: Final = 2.0
 
 MAX_ABOUT_BYTES: Final = 1 << 20
 
+_EXIT_INPUT: Final = 2
 _EXIT_NOT_EXECUTABLE: Final = 126
 _EXIT_NOT_FOUND: Final = 127
 
 _ENDPOINT: Final = "OTEL_EXPORTER_OTLP_ENDPOINT"
 _TRACES_ENDPOINT: Final = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
+_PROTOCOL: Final = "OTEL_EXPORTER_OTLP_PROTOCOL"
+_DEFAULT_RECEIVER: Final = "http://127.0.0.1:4318"
 
 _DEFAULTS: Final = {
     "OTEL_BSP_SCHEDULE_DELAY": "500",
@@ -81,18 +81,24 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def main(arguments: Sequence[str]) -> int:
+def main(arguments: Sequence[str], *, own_python: bool = False) -> int:
     """Execute the program; return an exit code only if that fails."""
+    environment = interpreter.own_environment()
+    if not own_python:
+        environment = interpreter.choose_environment()
+    if interpreter.has_other_zerostate(environment):
+        # The program will import that one, which must understand the settings.
+        return _execute([environment.python, "-m", "zerostate.run", *arguments])
     parser = _parser()
     options = parser.parse_args(arguments)
     words: list[str] = options.program
     if options.module:
-        words = [sys.executable, "-m", *options.module, *words]
+        words = ["python", "-m", *options.module, *words]
     elif words[:1] == ["--"]:
         del words[0]
     if not words:
         parser.error("expected a script, -m and a module, or a command")
-    command = resolve_command(words)
+    command = interpreter.resolve_command(words, environment)
     if command is None:
         note(f"{words[0]}: no such script or command")
         return _EXIT_NOT_FOUND
@@ -100,9 +106,13 @@ def main(arguments: Sequence[str]) -> int:
         settings = _choose_destination(options)
     except ConfigError as error:
         note(str(error))
-        return EXIT_INPUT
+        return _EXIT_INPUT
     settings._replace(root_span=options.root_span).save()
     _prepare_environment(options)
+    return _execute(command)
+
+
+def _execute(command: list[str]) -> int:
     # Python ignores these, and a program that is not Python would inherit that.
     for name in ("SIGPIPE", "SIGXFSZ"):
         if hasattr(signal, name):
@@ -114,23 +124,6 @@ def main(arguments: Sequence[str]) -> int:
         return _EXIT_NOT_EXECUTABLE
 
 
-def resolve_command(words: Sequence[str]) -> list[str] | None:
-    """Return the command line for a script or a command, or None if there is neither.
-
-    Commands of this Python environment take precedence, even if it is not activated.
-    """
-    name, *arguments = words
-    path = Path(name)
-    if path.suffix in {".py", ".pyc", ".pyw", ".pyz"}:
-        return [sys.executable, *words] if os.path.exists(path) else None  # noqa: PTH110  # never raises
-    if name in {"python", "python3"}:
-        return [sys.executable, *arguments]
-    search_path = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
-    if executable := shutil.which(name, path=search_path):
-        return [executable, *arguments]
-    return [sys.executable, *words] if os.path.exists(path) else None  # noqa: PTH110  # never raises
-
-
 def _prepare_environment(options: argparse.Namespace) -> None:
     environ = os.environ
     if options.service:
@@ -139,6 +132,8 @@ def _prepare_environment(options: argparse.Namespace) -> None:
         environ["ZEROSTATE_STACK_SAMPLING"] = str(options.stack_sampling).lower()
     for name, value in _DEFAULTS.items():
         environ.setdefault(name, value)
+    claim_stderr()
+    environ["_ZEROSTATE_RUN_PATH"] = os.pathsep.join(interpreter.library_directories())
     bootstrap = str(Path(__file__).with_name("bootstrap"))
     paths = filter(None, [bootstrap, environ.get("PYTHONPATH")])
     environ["PYTHONPATH"] = os.pathsep.join(paths)
@@ -172,8 +167,11 @@ def _choose_destination(options: argparse.Namespace) -> RunSettings:
     if receiver is None:
         note(f"no stack at {url}; the trace will be printed when the program exits")
         return RunSettings(prints_tree=True)
-    environ[_ENDPOINT] = receiver
-    environ["OTEL_EXPORTER_OTLP_PROTOCOL"] = "http/protobuf"
+    # Every exporter finds the default receiver, and the variables would send the
+    # program's own gRPC exporter to the HTTP port.
+    if receiver != _DEFAULT_RECEIVER or _PROTOCOL in environ:
+        environ[_ENDPOINT] = receiver
+        environ[_PROTOCOL] = "http/protobuf"
     return RunSettings(ui_url=url)
 
 
@@ -183,12 +181,16 @@ def find_receiver(ui_url: str) -> str | None:
     Raises:
         ConfigError: `ui_url` is invalid, or the stack does not reveal a receiver.
     """
+    from http import client  # noqa: PLC0415  # slow to import
+
     try:
         parts = urlsplit(ui_url)
-        kind = {"http": HTTPConnection, "https": HTTPSConnection}[parts.scheme]
+        kind = {"http": client.HTTPConnection, "https": client.HTTPSConnection}[
+            parts.scheme
+        ]
         host = parts.hostname or ""
         connection = kind(host, parts.port, timeout=DISCOVERY_TIMEOUT_S)
-    except (KeyError, ValueError, HTTPException) as error:
+    except (KeyError, ValueError, client.HTTPException) as error:
         raise ConfigError(f"--url: {ui_url!r} is not an http or https URL") from error
     token = os.environ.get("ZEROSTATE_TOKEN", "").strip()
     headers = {"Authorization": f"Bearer {token}"} if token else {}
@@ -201,7 +203,7 @@ def find_receiver(ui_url: str) -> str | None:
                 " pass --endpoint"
             )
         receiver = json.loads(response.read(MAX_ABOUT_BYTES))["otlpHttp"]
-    except (OSError, HTTPException, ValueError, KeyError, TypeError):
+    except (OSError, client.HTTPException, ValueError, KeyError, TypeError):
         return None
     finally:
         connection.close()

@@ -2,11 +2,8 @@
 
 import json
 import os
-import sys
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import Final, NamedTuple
-
-from zerostate._base.control_characters import escape
 
 VARIABLE: Final = "_ZEROSTATE_RUN"
 
@@ -20,6 +17,7 @@ class RunSettings(NamedTuple):
         root_span: Whether the program gets a root span; None unless it is a server.
         is_child: Whether another traced process started this one.
         exports: False if the file of ``--output`` is the only destination.
+        resumed: The root span that the process had before it called ``exec``.
     """
 
     ui_url: str = ""
@@ -28,6 +26,7 @@ class RunSettings(NamedTuple):
     is_child: bool = False
     span_file: str = ""
     exports: bool = True
+    resumed: Sequence[int] = ()
 
     @classmethod
     def load(cls) -> "RunSettings | None":
@@ -36,16 +35,3 @@ class RunSettings(NamedTuple):
 
     def save(self) -> None:
         os.environ[VARIABLE] = json.dumps(self)
-
-
-def note(text: str) -> None:
-    """Print a message of ours on standard error, which the program may have closed."""
-    write_lines([f"zerostate: {escape(text)}"])
-
-
-def write_lines(lines: list[str]) -> None:
-    # Not `sys.stderr`, which programs such as Celery redirect to their logs.
-    if sys.__stderr__ is not None:
-        with suppress(OSError, ValueError):
-            sys.__stderr__.write("".join(f"{line}\n" for line in lines))
-            sys.__stderr__.flush()

@@ -7,15 +7,14 @@ than per response, and cannot be interrupted.
 import os
 import re
 import socket
+import sys
 import threading
 from dataclasses import dataclass
 from time import monotonic
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from zerostate.telemetry.export.proxy import Proxy
-
-if TYPE_CHECKING:
-    import ssl
+from zerostate.telemetry.export.tls import TlsConfig
 
 MAX_HEAD_BYTES: Final = 32 * 1024
 """Maximum size of a response's status line and headers."""
@@ -58,7 +57,7 @@ class HttpConnection:
         self,
         host: str,
         port: int,
-        context: "ssl.SSLContext | None" = None,
+        tls: TlsConfig | None = None,
         proxy: Proxy | None = None,
     ) -> None:
         self._address = (host, port)
@@ -67,7 +66,8 @@ class HttpConnection:
         # Pass bytes: a str would make the resolver import the IDNA codec on the export
         # thread, and a fork during an import leaves the import lock held in the child.
         self._lookup = (first_host.encode("ascii"), first_port)
-        self._context = context
+        self._tls = tls
+        self._context = None if tls is None else tls.context()
         self._socket: socket.socket | None = None
         self._pending = b""
         self._has_response = False
@@ -129,6 +129,10 @@ class HttpConnection:
             raise (send_error or error) from error
 
     def _connect(self, deadline: float) -> socket.socket:
+        # gevent may have replaced the class, whose earlier instances then fail.
+        kind = getattr(sys.modules.get("ssl"), "SSLContext", None)
+        if self._tls is not None and type(self._context) is not kind:
+            self._context = self._tls.context()
         error: OSError = OSError(f"cannot resolve {self._lookup[0].decode()}")
         for family, kind, protocol, _, address in socket.getaddrinfo(
             *self._lookup, type=socket.SOCK_STREAM

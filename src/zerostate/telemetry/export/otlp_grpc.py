@@ -38,6 +38,9 @@ MAX_RESPONSE_BYTES: Final = 64 * 1024
 
 TRACES_METHOD: Final = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 LOGS_METHOD: Final = "/opentelemetry.proto.collector.logs.v1.LogsService/Export"
+METRICS_METHOD: Final = (
+    "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export"
+)
 _PORTS: Final = {"http": 4317, "https": 443}
 """Default ports: the OTLP/gRPC standard port, and the HTTPS port."""
 

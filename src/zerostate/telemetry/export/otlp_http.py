@@ -106,9 +106,9 @@ class _HttpTransport(Transport):
     def __init__(self, target: HttpTarget) -> None:
         parts = urlsplit(target.url)
         is_encrypted = parts.scheme == "https"
-        context = target.tls.context() if is_encrypted else None
+        tls = target.tls if is_encrypted else None
         proxy = find_proxy(parts.scheme, *target.server)
-        self._connection = HttpConnection(*target.server, context, proxy)
+        self._connection = HttpConnection(*target.server, tls, proxy)
         self._compress = compressor(target.compression)
         self._format = _json() if target.is_json else _PROTOBUF
         lines = {"Host": parts.netloc}

@@ -2,7 +2,6 @@
 
 import atexit
 import os
-import sys
 import threading
 import weakref
 from collections import deque
@@ -19,6 +18,7 @@ from opentelemetry.context import (
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError
+from zerostate.telemetry.export import exit_hooks
 from zerostate.telemetry.export.batch import BatchLimits, Encoded
 from zerostate.telemetry.export.delivery import DeliveryWorker
 from zerostate.telemetry.export.destination import DestinationConfig
@@ -47,9 +47,6 @@ _MAX_SPOOL_S: Final = 1.0
 
 _NEVER: Final = 1 << 62
 """Sentinel queue length that is never reached."""
-
-_FINALISER_PRIORITY: Final = 100
-"""Priority of the multiprocessing finaliser; higher priorities run first."""
 
 SpanT = TypeVar("SpanT")
 
@@ -210,18 +207,11 @@ class ExportPipeline(Generic[SpanT]):
             for thread in threads:
                 thread.start()
             self._threads = threads
-            self._register_multiprocessing_finaliser()
+            exit_hooks.register_in_worker(self._at_exit)
         except RuntimeError as error:  # thread limit or interpreter shutdown
             self._logger.warning("telemetry: cannot start exporting: %s", error)
         finally:
             self._starting.release()
-
-    def _register_multiprocessing_finaliser(self) -> None:
-        # multiprocessing children exit without running atexit handlers.
-        process = sys.modules.get("multiprocessing.process")
-        util = sys.modules.get("multiprocessing.util")
-        if process and util and process.parent_process() is not None:
-            util.Finalize(None, self._at_exit, exitpriority=_FINALISER_PRIORITY)
 
     def _run(self) -> None:
         is_running = True
@@ -437,6 +427,10 @@ def _exit_hook(pipeline: "weakref.ref[ExportPipeline[SpanT]]") -> Callable[[], N
 
 
 _PIPELINES: Final["weakref.WeakSet[ExportPipeline[Any]]"] = weakref.WeakSet()
+
+
+def all_pipelines() -> list[ExportPipeline[Any]]:
+    return list(_PIPELINES)
 
 
 def _after_fork_in_child() -> None:

@@ -1,6 +1,9 @@
 """What the interpreter's command line reveals about a program."""
 
+import os
+import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -31,6 +34,16 @@ _SERVER_SUBCOMMANDS: Final = {
     "rq": {"worker"},
 }
 
+_GENERIC_NAMES: Final = frozenset(
+    {"__main__", "api", "app", "application", "asgi", "config", "core", "main"}
+    | {"manage", "pytest", "run", "server", "src", "unittest", "wsgi"}
+    | {*_SERVER_COMMANDS, *_SERVER_SUBCOMMANDS}
+)
+"""Names that many projects share, and that therefore identify no service."""
+
+_HELPER_CODE: Final = re.compile(r"from [\w.]*\.(resource|semaphore)_tracker import ")
+_WORKER_CODE: Final = re.compile(r"from (multiprocessing|billiard)\.")
+
 _OPTIONS_WITH_VALUE: Final = ("-W", "-X", "--check-hash-based-pycs")
 
 
@@ -40,7 +53,7 @@ class Program(NamedTuple):
     Attributes:
         name: The file name of the script, or the name of the module.
         service: The default service name.
-        is_worker: Whether ``multiprocessing`` started it.
+        is_worker: Whether a process pool started it.
         is_internal: Whether it runs no application code.
     """
 
@@ -62,14 +75,16 @@ def describe_program(interpreter_arguments: Sequence[str]) -> Program:
             continue
         elif "m" in option:
             module = option.partition("m")[2] or "".join(words[:1])
+            if ".loky.backend." in f".{module}":  # the pool of joblib
+                return Program(module, "python", is_worker=True)
             return _program(module, module.partition(".")[0], words)
         elif "c" in option:
             code = "".join(words[:1])
             return Program(
                 "python -c",
                 "python",
-                is_worker="from multiprocessing." in code,
-                is_internal=code.startswith("from multiprocessing.resource_tracker "),
+                is_worker=bool(_WORKER_CODE.search(code)),
+                is_internal=bool(_HELPER_CODE.match(code)),
             )
     if not words or words[0] == "-":
         return Program("python", "python")
@@ -81,17 +96,42 @@ def _program(name: str, command: str, arguments: Sequence[str]) -> Program:
     is_server = command in _SERVER_COMMANDS or not _SERVER_SUBCOMMANDS.get(
         command, set()
     ).isdisjoint(arguments)
-    service = command
-    if is_server:
-        # The module of ``orders:app`` says more than the server's name.
-        modules = (word.partition(":") for word in arguments)
-        service = next(
-            (
-                module.partition(".")[0]
-                for module, _, attribute in modules
-                if module.replace(".", "_").isidentifier()
-                and attribute.partition("(")[0].isidentifier()
-            ),
-            command,
+    # The module of ``orders:app`` says more than the server's name.
+    service = _application(arguments) if is_server else None
+    return Program(name, service or command, is_server)
+
+
+def _application(arguments: Sequence[str]) -> str | None:
+    for previous, word in zip(["", *arguments], arguments, strict=False):
+        module, _, attribute = word.removeprefix("--app=").partition(":")
+        is_named = (
+            attribute.partition("(")[0].isidentifier()
+            or module.endswith((".asgi", ".wsgi"))
+            or previous in {"-A", "--app"}
+            or word.startswith("--app=")
         )
-    return Program(name, service, is_server)
+        if is_named and module.replace(".", "_").isidentifier():
+            return module.partition(".")[0]
+    return None
+
+
+def service_name(program: Program, script: str) -> str:
+    """Return the program's default service name, or its project's if that is generic.
+
+    Args:
+        script: The value of ``sys.argv[0]``.
+    """
+    if program.service not in _GENERIC_NAMES:
+        return program.service
+    import tomllib  # noqa: PLC0415  # only for these names
+
+    # An installed command is not inside the project, but is started from there.
+    start = Path(script).resolve().parent if script.endswith(".py") else Path.cwd()
+    for directory in (start, *start.parents):
+        with suppress(OSError, ValueError, KeyError, TypeError):
+            settings = tomllib.loads((directory / "pyproject.toml").read_text("utf-8"))
+            return str((settings.get("project") or settings["tool"]["poetry"])["name"])
+        if os.path.exists(directory / ".git"):  # noqa: PTH110  # never raises
+            break
+    names = (path.name for path in (start, start.parent))
+    return next((n for n in names if n and n not in _GENERIC_NAMES), program.service)

@@ -1,54 +1,50 @@
-"""The code of the `sys.exit` call that ends the program, which exit handlers cannot see."""
+"""The code of the `SystemExit` that ends the program, which exit handlers cannot see."""
 
 import functools
+import gc
 import sys
-import threading
 from collections.abc import Callable
-from typing import NoReturn, final
+from typing import Any
 
-from typing_extensions import override
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
 
 
 def observe_exit(on_exit: Callable[[int], None]) -> None:
-    """Call `on_exit` before the exit handlers, if `sys.exit` ends the program."""
-    original = sys.exit
-    latest = 0
+    """Call `on_exit` before the exit handlers, if a `SystemExit` ends the program.
 
-    def report() -> None:
-        # Not the finaliser's own code: its exception may be the context of a later one.
-        on_exit(latest)
-
-    @functools.wraps(original)
-    def observed_exit(status: str | int | None = None, /) -> NoReturn:
-        nonlocal latest
-        try:
-            original(status)
-        except SystemExit as error:
-            if threading.current_thread() is threading.main_thread():
-                code = error.code
-                latest = int(code or 0) if isinstance(code, int | None) else 1
-                vars(error)["_zerostate"] = _Finaliser(report)
-            raise
-
-    sys.exit = observed_exit
-
-
-@final
-class _Finaliser:
-    """Attribute of a `SystemExit` that detects whether the exception was caught.
-
-    The interpreter releases an uncaught one after the last frame has returned.
+    Python has no hook for this, and a wrapper of `sys.exit` would miss ``raise
+    SystemExit``. But the interpreter reads the exception's ``code`` after the last frame
+    has returned, so that attribute is replaced with a property that detects such a read.
     """
+    if sys.implementation.name != "cpython":
+        return
+    # The dictionary behind the read-only view of a built-in type.
+    (attributes,) = gc.get_referents(vars(SystemExit))
+    member = attributes["code"]
+    get_frame = sys._getframe  # noqa: SLF001  # documented
 
-    def __init__(self, on_exit: Callable[[], None]) -> None:
-        self._on_exit = on_exit
-
-    def __del__(self, get_frame: Callable[[int], object] = sys._getframe) -> None:  # noqa: SLF001  # bound early, to outlive the module
+    def read(error: SystemExit) -> object:
+        code: Any = member.__get__(error)
         try:
             get_frame(1)
         except ValueError:
-            self._on_exit()
+            on_exit(int(code or 0) if code is None or isinstance(code, int) else 1)
+        return code
 
-    @override
-    def __reduce__(self) -> tuple[object, ...]:
-        return tuple, ()  # process pools pickle exceptions with their attributes
+    attributes["code"] = property(read, member.__set__, member.__delete__)
+    # The interpreter caches attribute lookups. Python 3.13 renamed the function.
+    (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()  # noqa: SLF001  # documented
+    if sys.version_info < (3, 12):
+        _instantiate_on_exit()
+
+
+def _instantiate_on_exit() -> None:
+    # `sys.exit` creates the exception object only if a handler needs it.
+    original = sys.exit
+
+    @functools.wraps(original)
+    def handled_exit(status: Any = None, /) -> Any:  # noqa: ANN401  # passed on
+        with HIDDEN_FRAME:
+            original(status)
+
+    sys.exit = handled_exit

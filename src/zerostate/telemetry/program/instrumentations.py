@@ -2,12 +2,18 @@
 
 import functools
 import os
+import re
 import sys
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from importlib import import_module, metadata
 from importlib.machinery import PathFinder
-from importlib.util import find_spec
 from typing import Any, Final, final
+
+from zerostate.telemetry import real_time
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.import_hooks import when_imported
 
 _INSTRUMENTATIONS: Final = {
     "aio_pika": "aio-pika",
@@ -45,8 +51,13 @@ _INSTRUMENTATIONS: Final = {
 }
 """Suffix of the ``opentelemetry-instrumentation-`` package for each top-level module."""
 
-_DEFERRED: Final = {*_INSTRUMENTATIONS, "aiobotocore", "boto3", "starlette", "urllib3"}
-"""Instrumentations that are named after the module that they instrument."""
+_LIBRARIES: Final = {name: name for name in _INSTRUMENTATIONS} | {
+    "aio-pika": "aio_pika",
+    "mysql": "mysql.connector",
+    "mysqlclient": "MySQLdb",
+    "urllib": "urllib.request",
+}
+"""The module that an instrumentation patches, even if it is not yet on ``sys.path``."""
 
 _PREFIX: Final = "opentelemetry-instrumentation-"
 
@@ -58,30 +69,54 @@ _OPTIONS: Final[dict[str, dict[str, object]]] = {
 }
 
 
+_Guard = Callable[[], AbstractContextManager[object]]
+
+_AUTOMATIC: Final[set[str]] = set()
+"""Modules of the active instrumentations that the program does not use itself."""
+
+
+def is_automatic(scope_name: str) -> bool:
+    """Return whether spans of this scope exist only because the program is traced."""
+    return any(f"{scope_name}.".startswith(f"{name}.") for name in tuple(_AUTOMATIC))
+
+
+def disabled_instrumentations() -> set[str]:
+    disabled = os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "")
+    return {name.strip() for name in disabled.split(",")}
+
+
 def activate_instrumentations(
-    note: Callable[[str], None], *, names_missing: bool = True
+    note: Callable[[str], None],
+    *,
+    names_missing: bool = True,
+    guard: _Guard = nullcontext,
+    **options: object,
 ) -> None:
     """Activate the instrumentations that OTEL_PYTHON_DISABLED_INSTRUMENTATIONS allows.
 
+    Each waits until the program imports its library. Loading it earlier would slow down
+    every process, and import `ssl` before gevent can patch it.
+
     Args:
         note: Receives each failure, and later each imported library that is not traced.
+        guard: Returns the context in which an instrumentation is loaded.
+        options: Arguments for every instrumentation.
     """
-    disabled = os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "")
-    skipped = {name.strip() for name in disabled.split(",")}
+    skipped = disabled_instrumentations()
     if "*" in skipped:
         return
-    entries = metadata.entry_points(group="opentelemetry_instrumentor")
+    activator = _Activator(note, guard, options)
+    groups = metadata.entry_points()
+    entries = groups.select(group="opentelemetry_instrumentor")
+    activator.call(groups.select(group="opentelemetry_pre_instrument"))
     for entry in entries:
-        if entry.name in skipped:
-            continue
-        if entry.name in _DEFERRED and find_spec("wrapt"):
-            _activate_on_import(entry, note)
-        else:
-            _activate(entry, note)
+        # Outside AWS Lambda, which sets the variable, that one only logs a warning.
+        is_idle = entry.name == "aws-lambda" and "_HANDLER" not in os.environ
+        if entry.name not in skipped and not is_idle:
+            activator.schedule(entry)
+    activator.call(groups.select(group="opentelemetry_post_instrument"))
     if names_missing:
-        installed = {
-            entry.dist.name.replace("_", "-") for entry in entries if entry.dist
-        }
+        installed = set(map(_package, entries))
         missing = {
             module: _PREFIX + suffix
             for module, suffix in _INSTRUMENTATIONS.items()
@@ -90,51 +125,137 @@ def activate_instrumentations(
         sys.meta_path.insert(0, _MissingInstrumentations(missing, note))
 
 
-def _activate_on_import(
-    entry: metadata.EntryPoint, note: Callable[[str], None]
-) -> None:
-    """Defer an instrumentation, which would import its library in every process."""
-
-    def on_import(_module: object) -> None:
-        # Otherwise the program is importing the instrumentation, to apply it itself.
-        if entry.module not in sys.modules:
-            _activate(entry, note)
-
-    import_module("wrapt").register_post_import_hook(on_import, entry.name)
+def _package(entry: metadata.EntryPoint) -> str:
+    # The name of the directory, because parsing the metadata takes a millisecond.
+    name = getattr(entry.dist, "_normalized_name", None)
+    return str(name or getattr(entry.dist, "name", "")).replace("_", "-")
 
 
-def _activate(
-    entry: metadata.EntryPoint, note: Callable[[str], None], *, may_defer: bool = True
-) -> None:
-    try:
-        dependencies = import_module("opentelemetry.instrumentation.dependencies")
-        if conflict := dependencies.get_dist_dependency_conflicts(entry.dist):
-            if conflict.found or getattr(conflict, "found_any", None):
-                note(f"{entry.name} is not traced: {conflict}")
-        elif entry.name == "django" and may_defer:
-            _before_django_setup(lambda: _activate(entry, note, may_defer=False))
+def _library(entry: metadata.EntryPoint) -> str | None:
+    """Return the module that `entry` instruments, as far as its names reveal it."""
+    for name in (entry.name, _package(entry).removeprefix(_PREFIX)):
+        for candidate in (name, re.split("[-_]", name)[0]):
+            if candidate in _LIBRARIES:
+                return _LIBRARIES[candidate]
+            if candidate.isidentifier() and PathFinder.find_spec(candidate):
+                return candidate
+    return None
+
+
+@final
+class _Activator:
+    def __init__(
+        self, note: Callable[[str], None], guard: _Guard, options: dict[str, object]
+    ) -> None:
+        self._note, self._guard, self._options = note, guard, options
+        self._local = threading.local()
+
+    def call(self, hooks: Iterable[metadata.EntryPoint]) -> None:
+        for hook in hooks:
+            try:
+                hook.load()()
+            except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
+                self._note(f"{hook.value} failed: {type(error).__name__}: {error}")
+
+    def schedule(self, entry: metadata.EntryPoint) -> None:
+        activate = functools.cache(functools.partial(self._enqueue, entry))
+        library = _library(entry)
+        if library is None:
+            activate()
+        elif library == "django":
+            when_imported(library, lambda django: _before_setup(django, activate))
         else:
-            options = _OPTIONS.get(entry.name, {})
-            entry.load()().instrument(skip_dep_check=True, **options)
-    except ModuleNotFoundError:
-        pass  # the instrumented library is not installed
-    except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
-        note(f"{entry.name} is not traced: {type(error).__name__}: {error}")
+            when_imported(library, lambda _: activate())
+
+    def _enqueue(self, entry: metadata.EntryPoint) -> None:
+        # Loading one instrumentation may import the library of another, which has to
+        # wait, because the two may share a module that is still incomplete.
+        queue = vars(self._local).setdefault("queue", [])
+        spec = getattr(sys.modules.get(entry.module), "__spec__", None)
+        if not queue and getattr(spec, "_initializing", False):
+            return  # the program is importing the instrumentation, to apply it itself
+        queue.append(entry)
+        if len(queue) == 1:
+            try:
+                with self._guard():
+                    for queued in queue:
+                        self._activate(queued)
+            finally:
+                queue.clear()
+            real_time.protect()
+
+    def _activate(self, entry: metadata.EntryPoint) -> None:
+        try:
+            dependencies = import_module("opentelemetry.instrumentation.dependencies")
+            if conflict := dependencies.get_dist_dependency_conflicts(entry.dist):
+                if conflict.found or getattr(conflict, "found_any", None):
+                    self._note(f"{entry.name} is not traced: {conflict}")
+                return
+            instrumentor = entry.load()()
+            if not getattr(instrumentor, "is_instrumented_by_opentelemetry", False):
+                options = self._options | _OPTIONS.get(entry.name, {})
+                instrumentor.instrument(skip_dep_check=True, **options)
+                _yield_to_program(instrumentor, entry.module)
+        except ModuleNotFoundError:
+            pass  # the instrumented library is not installed
+        except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
+            self._note(f"{entry.name} is not traced: {type(error).__name__}: {error}")
 
 
-def _before_django_setup(activate: Callable[[], None]) -> None:
+def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  # third-party class
+    """Undo our activation when the program applies the instrumentation with its options."""
+    kind = type(instrumentor)
+    instrument = instrumentor.instrument
+    _AUTOMATIC.add(module)
+
+    def instrument_again(**options: object) -> object:
+        del instrumentor.instrument
+        _AUTOMATIC.discard(module)
+        if getattr(instrumentor, "is_instrumented_by_opentelemetry", False):
+            instrumentor.uninstrument()
+        return instrument(**options)
+
+    def for_one_object(name: str, original: Callable[..., object]) -> object:
+        def instrument_object(*args: object, **options: object) -> object:
+            if sys._getframe(1).f_globals.get("__name__") != module:  # noqa: SLF001  # documented
+                _AUTOMATIC.discard(module)
+                if name == "instrument_app":
+                    app = args[0] if args else options.get("app")
+                    _uninstrument_app(instrumentor, app)
+            return original(*args, **options)
+
+        return staticmethod(functools.wraps(original)(instrument_object))
+
+    instrumentor.instrument = instrument_again
+    for name in [name for name in vars(kind) if name.startswith("instrument_")]:
+        setattr(kind, name, for_one_object(name, getattr(instrumentor, name)))
+
+
+def _uninstrument_app(instrumentor: Any, app: Any) -> None:  # noqa: ANN401  # third-party classes
+    if not getattr(app, "_is_instrumented_by_opentelemetry", False):
+        return
+    with suppress(Exception):  # it then warns that the application is instrumented
+        # Flask's instrumentation needs this attribute, but sets it only on request.
+        for function in getattr(app, "teardown_request_funcs", {}).get(None, ()):
+            if function.__module__ == type(instrumentor).__module__:
+                vars(app).setdefault("_teardown_request", function)
+        instrumentor.uninstrument_app(app)
+
+
+def _before_setup(django: Any, activate: Callable[[], None]) -> None:  # noqa: ANN401  # a module
     # Activated before the program has chosen its settings, the instrumentation would
     # configure Django with empty ones.
-    django: Any = import_module("django")
     setup = django.setup
-    activate_once = functools.cache(activate)
 
     @functools.wraps(setup)
     def instrumented_setup(*args: object, **kwargs: object) -> None:
-        activate_once()
-        setup(*args, **kwargs)
+        activate()
+        with HIDDEN_FRAME:
+            setup(*args, **kwargs)
 
     django.setup = instrumented_setup
+    if getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False):
+        activate()
 
 
 @final
@@ -149,11 +270,11 @@ class _MissingInstrumentations:
         self, name: str, _path: Sequence[str] | None = None, _target: object = None, /
     ) -> None:
         package = self._packages.pop(name, None)
-        if package and PathFinder.find_spec(name) and not _traces_itself(name):
+        if package and PathFinder.find_spec(name) and not traces_itself(name):
             self._note(f"{name} is not traced; run: pip install {package}")
 
 
-def _traces_itself(module: str) -> bool:
+def traces_itself(module: str) -> bool:
     if module != "fastapi":
         return False
     try:

@@ -1,14 +1,13 @@
-"""The span that covers a whole script, and its propagation to threads and subprocesses."""
+"""The span that covers a whole script, and its propagation to threads."""
 
 import functools
 import os
 import socket
-import subprocess
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from types import FrameType
-from typing import Any, Final, final
+from typing import Any, final
 
 from opentelemetry import context, trace
 from opentelemetry.trace import StatusCode, TracerProvider
@@ -18,13 +17,11 @@ from zerostate.telemetry.environment import (
     child_environment,
     context_from_environment,
 )
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.program.command_line import SERVER_PACKAGES
 from zerostate.telemetry.program.exit_code import observe_exit
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.runtime_context import SPAN_KEY, get_context, set_context
-
-_POSITION_OF_ENV: Final = 10
-"""Index of ``env`` among the positional arguments of `subprocess.Popen`."""
 
 
 @final
@@ -40,6 +37,8 @@ class RootSpan:
         self._span: trace.Span = trace.INVALID_SPAN
         self._pid = os.getpid()
         self._exit_code = 0
+        self._context = context.Context()
+        self._has_left = False
 
     @property
     def trace_id(self) -> str:
@@ -47,23 +46,36 @@ class RootSpan:
         ids = self._span.get_span_context()
         return f"{ids.trace_id:032x}" if ids.trace_flags.sampled else ""
 
-    def enter(self, name: str | None, on_serving: Callable[[], None] | None) -> None:
+    def enter(
+        self,
+        name: str | None,
+        on_serving: Callable[[], None] | None,
+        resumed: Sequence[int] = (),
+        *,
+        is_serving: bool = False,
+    ) -> None:
         """Continue the trace in the environment, in a new span unless `name` is None.
 
         Args:
             on_serving: Called when the program turns out to be a server. None disables
                 the detection.
+            resumed: The result of `identity` before the process called ``exec``.
+            is_serving: Whether the program is already known to be a server.
         """
         current = context_from_environment()
         if name is not None:
             tracer = self._provider.get_tracer("zerostate.run")
             self._span = tracer.start_span(name, current)
+            if resumed and isinstance(span := self._span, RecordedSpan):
+                span.trace_id, span.span_id, span.parent_id, span.start_time = resumed
+                span.built_context = span.given_parent = None
             current = trace.set_span_in_context(self._span, current)
             observe_exit(functools.partial(setattr, self, "_exit_code"))
             _propagate_to_threads(self._span)
         if sys.version_info[:2] == (3, 12):
             # Early 3.12 releases cannot start the export threads in an exit handler.
             getattr(getattr(self._provider, "_sink", None), "_start", tuple)()
+        self._context = current
         context.attach(current)
         # For children that `subprocess` does not start, such as those of `os.system`.
         environment = child_environment({})
@@ -71,36 +83,58 @@ class RootSpan:
         if on_serving is None or SPAN_KEY not in current:
             return
 
-        def leave() -> None:
-            if threading.current_thread() is not threading.main_thread():
-                # A background server, such as a mock: the script itself continues.
-                if trace.get_current_span() is self._span:
-                    set_context(context.Context())
-            # Tasks and threads have copied the context variable, but share its value.
-            elif get_context() is current and dict.pop(current, SPAN_KEY, None):
-                for variable in CONTEXT_VARIABLES.values():
-                    os.environ.pop(variable, None)
-                if os.getpid() == self._pid and self._span.is_recording():
-                    self._span.end()
-                on_serving()
+        if is_serving:
+            self._leave(on_serving)
+        else:
+            _detect_server(functools.partial(self._leave, on_serving))
 
-        _detect_server(leave)
+    def _leave(self, on_serving: Callable[[], None]) -> None:
+        if threading.current_thread() is not threading.main_thread():
+            # A background server, such as a mock: the script itself continues.
+            if trace.get_current_span() is self._span:
+                set_context(context.Context())
+        elif get_context() is self._context and not self._has_left:
+            self._has_left = True
+            self.detach()
+            for variable in CONTEXT_VARIABLES.values():
+                os.environ.pop(variable, None)
+            if self.identity():
+                self._span.end()
+            on_serving()
 
-    def exit(self, terminated_by: str = "") -> None:
-        """End the span with the program's outcome, or all open spans after a signal."""
-        provider, span = self._provider, self._span
-        if terminated_by and isinstance(provider, RecorderProvider):
-            for interrupted in reversed(provider.open_spans.spans()):
-                interrupted.set_status(
-                    StatusCode.ERROR, f"terminated by {terminated_by}"
-                )
-                interrupted.end()
-        if os.getpid() != self._pid or not span.is_recording():
+    def detach(self) -> bool:
+        """Stop being the parent of the program's spans; return whether the span was."""
+        # Tasks and threads have copied the context variable, but share its value.
+        return dict.pop(self._context, SPAN_KEY, None) is not None
+
+    def identity(self) -> tuple[int, ...]:
+        """Return the ids and the start time; empty unless this process has the open span."""
+        span = self._span
+        if os.getpid() == self._pid and isinstance(span, RecordedSpan):
+            ids = span.trace_id, span.span_id, span.parent_id, span.start_time
+            return ids if span.is_recording() else ()
+        return ()
+
+    def end_others(self, failure: str = "") -> None:
+        """End the spans that are open when the process stops without unwinding."""
+        if isinstance(self._provider, RecorderProvider):
+            for span in reversed(self._provider.open_spans.spans()):
+                if span is not self._span:
+                    if failure:
+                        span.set_status(StatusCode.ERROR, failure)
+                    span.end()
+
+    def exit(self, *, code: int | None = None, failure: str = "") -> None:
+        """End the span with the given outcome, or else with that of the main module."""
+        span = self._span
+        if not self.identity():
             return
-        error = uncaught_exception()
-        if error is not None and isinstance(span, RecordedSpan):
+        error = uncaught_exception() if code is None else None
+        if failure:
+            span.set_status(StatusCode.ERROR, failure)
+        elif error is not None and isinstance(span, RecordedSpan):
             span.record_failure(error, records=True, sets_status=True, escaped=True)
-        elif code := self._exit_code:
+        elif code := self._exit_code if code is None else code:
             span.set_attributes({"process.exit.code": code, "error.type": "SystemExit"})
             span.set_status(StatusCode.ERROR, f"exit code {code}")
         span.end()
@@ -132,7 +166,8 @@ def _propagate_to_threads(root: trace.Span) -> None:
             def run_in_context() -> None:
                 vars(self).pop("run", None)  # a reference cycle
                 set_context(inherited)
-                run()
+                with HIDDEN_FRAME:
+                    run()
 
             vars(self)["run"] = run_in_context
         start(self)
@@ -154,13 +189,15 @@ def _detect_server(on_serving: Callable[[], None]) -> None:
 
     @functools.wraps(bind)
     def detecting_bind(self: socket.socket, address: Any) -> None:  # noqa: ANN401  # passed on
-        bind(self, address)
+        with HIDDEN_FRAME:
+            bind(self, address)
         if _is_called_by_server(sys._getframe(1)):  # noqa: SLF001  # documented
             on_serving()
 
     @functools.wraps(accept)
     def detecting_accept(self: socket.socket) -> tuple[socket.socket, Any]:
-        connection = accept(self)
+        with HIDDEN_FRAME:
+            connection = accept(self)
         if self.family in {socket.AF_INET, socket.AF_INET6}:
             on_serving()
         return connection
@@ -179,26 +216,3 @@ def _is_called_by_server(frame: FrameType | None) -> bool:
             return True
         frame = frame.f_back
     return False
-
-
-def propagate_to_subprocesses(marker: str) -> None:
-    """Pass the current span to each subprocess whose environment has `marker`.
-
-    An environment that the program built from scratch is left as it is.
-    """
-    initialise = subprocess.Popen.__init__
-
-    @functools.wraps(initialise)
-    def propagating(self: Any, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401  # passed on
-        environ = os.environ if kwargs.get("env") is None else kwargs["env"]
-        if (
-            len(args) <= _POSITION_OF_ENV
-            and marker in environ
-            # A program that propagates by itself knows better.
-            and environ.get("TRACEPARENT") == os.environ.get("TRACEPARENT")
-            and trace.get_current_span().get_span_context().is_valid
-        ):
-            kwargs["env"] = child_environment(environ)
-        initialise(self, *args, **kwargs)
-
-    subprocess.Popen.__init__ = propagating  # type: ignore[method-assign]  # the only hook

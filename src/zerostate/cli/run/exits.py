@@ -1,0 +1,134 @@
+"""The end of tracing in a process of ``zerostate run``, however the process ends."""
+
+import atexit
+import json
+import os
+import signal
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+from types import FrameType
+from typing import Final, final
+
+from zerostate.cli.run.messages import note, write_lines
+from zerostate.cli.run.settings import VARIABLE, RunSettings
+from zerostate.telemetry import TelemetryHandle, run_file
+from zerostate.telemetry.export import exit_hooks
+from zerostate.telemetry.export.pipeline import all_pipelines
+from zerostate.telemetry.program import processes
+from zerostate.telemetry.program.root_span import RootSpan, uncaught_exception
+
+EXIT_TIMEOUT_S: Final = 5.0
+"""Maximum time that exporting may delay the exit, as in the library."""
+
+
+@final
+class Exits:
+    """Handlers that end the root span, flush, and tell the user where the trace is."""
+
+    def __init__(
+        self,
+        settings: RunSettings,
+        telemetry: TelemetryHandle,
+        root: RootSpan,
+        isolation: AbstractContextManager[object],
+        collect_metrics: Callable[[], None],
+    ) -> None:
+        self._settings, self._telemetry = settings, telemetry
+        self._root, self._isolation = root, isolation
+        self._pid = os.getpid()
+        self._is_serving = self._is_detached = False
+        self._finished_pid = 0
+        self._timeout_s = (
+            EXIT_TIMEOUT_S if settings.exports else run_file.EXIT_TIMEOUT_S
+        )
+        self._collect_metrics = collect_metrics
+        atexit.register(self._exit)
+        for name in ("SIGTERM", "SIGHUP"):
+            number = getattr(signal, name, None)
+            if number and signal.getsignal(number) == signal.SIG_DFL:
+                signal.signal(number, self._terminate)
+        processes.before_immediate_exit(self._exit_immediately)
+        processes.around_exec(self._replacing, VARIABLE)
+        exit_hooks.is_exit_intercepted = True
+
+    @property
+    def _is_main_process(self) -> bool:
+        return not self._settings.is_child and os.getpid() == self._pid
+
+    def report_serving(self) -> None:
+        self._is_serving = True
+        if self._is_main_process and self._settings.ui_url:
+            note(f"traces: {self._settings.ui_url}/search")
+
+    def detach_root_span(self) -> None:
+        """Let the program's spans have the parents that they have without the tracer."""
+        self._is_detached |= self._root.detach()
+
+    def _exit(self) -> None:
+        self._finish()
+        if type(uncaught_exception()) is KeyboardInterrupt:
+            # CPython exits by SIGINT only if the last source string that it executed
+            # raised this. Our imports execute others, for dataclasses and named tuples.
+            with suppress(KeyboardInterrupt):
+                exec("raise KeyboardInterrupt")  # noqa: S102  # a constant
+
+    def _exit_immediately(self, code: int) -> None:
+        self._root.end_others(f"exit code {code}" if code else "")
+        self._finish(code=code)
+
+    def _terminate(self, number: int, _frame: FrameType | None) -> None:
+        # Restored first, so that a second signal ends the process at once.
+        signal.signal(number, signal.SIG_DFL)
+        try:
+            failure = f"terminated by {signal.Signals(number).name}"
+            self._root.end_others(failure)
+            self._finish(failure=failure)
+        finally:
+            os.kill(os.getpid(), number)
+            os._exit(128 + number)  # process 1 of a container ignores the signal
+
+    @contextmanager
+    def _replacing(self, is_traced: bool) -> Iterator[Mapping[str, str]]:  # a callback
+        """Prepare for ``exec``, and yield the settings of the new program."""
+        self._root.end_others()
+        successor = self._settings._replace(is_child=not self._is_main_process)
+        if is_traced:
+            # It continues the root span, whose status then reflects its outcome.
+            successor = successor._replace(resumed=self._root.identity())
+            self._collect_metrics()
+            for pipeline in all_pipelines():
+                pipeline.force_flush(self._timeout_s)
+        else:
+            self._finish(code=0)
+            span_file = successor.span_file if successor.is_child else ""
+            successor = successor._replace(resumed=(), span_file=span_file)
+        yield {VARIABLE: json.dumps(successor)}
+
+    def _finish(self, *, code: int | None = None, failure: str = "") -> None:
+        if self._finished_pid == os.getpid():
+            self._telemetry.shutdown(self._timeout_s)  # waits for the first call
+            return
+        self._finished_pid = os.getpid()
+        self._root.exit(code=code, failure=failure)
+        self._collect_metrics()
+        is_flushed = self._telemetry.shutdown(self._timeout_s)
+        # Those of metrics, and of a program that has called `init_tracer`.
+        for pipeline in all_pipelines():
+            pipeline.exit()
+        if self._is_main_process:
+            with self._isolation:
+                self._report(is_flushed=is_flushed)
+
+    def _report(self, *, is_flushed: bool) -> None:
+        write_lines([])  # messages that were withheld
+        trace_id = "" if self._is_serving else self._root.trace_id
+        url = self._settings.ui_url
+        if self._settings.prints_tree:
+            from zerostate.cli.run.printing import take_traces  # noqa: PLC0415  # rarely needed
+
+            write_lines(take_traces(Path(self._settings.span_file), trace_id))
+        elif trace_id and is_flushed and self._settings.exports:
+            note(f"trace: {url}/trace/{trace_id}" if url else f"trace id: {trace_id}")
+            if self._is_detached and url:
+                note(f"the program's own traces: {url}/search")

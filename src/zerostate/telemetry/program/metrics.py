@@ -1,0 +1,233 @@
+"""The program's metrics: aggregated by the SDK's meter provider, exported like spans.
+
+The SDK's exporter would need protobuf and requests in the program's environment, and
+would report its failures through the program's logs.
+"""
+
+import atexit
+import functools
+import os
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from importlib import import_module
+from logging import Logger
+from struct import pack
+from types import ModuleType
+from typing import Any, Final, final
+
+from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLedger
+from zerostate.telemetry.export.batch import Encoded
+from zerostate.telemetry.import_hooks import when_imported
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.wire import delimited, key_values, text_bytes
+
+DEFAULT_INTERVAL_MS: Final = 60_000
+"""The default of OTEL_METRIC_EXPORT_INTERVAL in the specification."""
+
+_CUMULATIVE: Final = b"\x10\x02"
+_INT64: Final = range(-(1 << 63), 1 << 63)
+
+_Redact = Callable[[Mapping[str, Any]], Mapping[str, Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Limits:
+    max_queue_spans: int = 4096
+    max_batch_spans: int = 512
+    delay_s: float = 1.0
+
+
+@final
+class MetricExport:
+    """Exporter of the instruments of the API's proxy provider, started by the first one.
+
+    The global provider is left unset, so the program can still set its own, and the API
+    then redirects every instrument to that.
+    """
+
+    def __init__(
+        self, recorder: RecorderProvider, destination: DestinationConfig, logger: Logger
+    ) -> None:
+        self._recorder, self._destination, self._logger = recorder, destination, logger
+        self._redact: _Redact = recorder.get_tracer(__name__).core.redactor.attributes
+        self._instruments: list[tuple[Any, Any]] = []
+        self._ledger = SpanLedger("metrics")
+        self._pipeline: ExportPipeline[bytes] | None = None
+        self._provider: Any = None
+        self._reader: Any = None
+        self._thread_pid = 0
+        when_imported("opentelemetry.metrics", self._patch)
+
+    def _patch(self, api: ModuleType) -> None:
+        def binding(create: Callable[..., object]) -> Callable[..., object]:
+            @functools.wraps(create)
+            def create_and_bind(meter: Any, *args: object, **kwargs: object) -> object:  # noqa: ANN401  # private class
+                instrument = create(meter, *args, **kwargs)
+                if meter._real_meter is None:  # noqa: SLF001  # else the program has a provider
+                    self._add(meter, instrument)
+                return instrument
+
+            return create_and_bind
+
+        internal = api.get_meter.__globals__
+        meter_class = internal["_ProxyMeter"]
+        for name, method in list(vars(meter_class).items()):
+            if name.startswith("create_"):
+                setattr(meter_class, name, binding(method))
+        # For programs that expect the SDK's provider, as under opentelemetry-instrument.
+        proxy = vars(internal["_PROXY_METER_PROVIDER"])
+        proxy["force_flush"] = proxy["shutdown"] = self._flush
+
+    def _add(self, meter: object, instrument: object) -> None:
+        try:
+            if self._pipeline is None:
+                self._start()
+            self._bind(meter, instrument)
+        except ModuleNotFoundError:
+            if not self._instruments:
+                self._logger.warning(
+                    "metrics are not exported; run: pip install opentelemetry-sdk"
+                )
+        except Exception as error:  # noqa: BLE001  # such as an invalid name, which the proxy accepts
+            self._logger.warning("a metric is not exported: %s", error)
+        self._instruments.append((meter, instrument))
+
+    def _bind(self, meter: Any, instrument: Any) -> None:  # noqa: ANN401  # private classes
+        scope = meter.name, meter.version, meter.schema_url
+        instrument.on_meter_set(self._provider.get_meter(*scope))
+
+    def _start(self) -> None:
+        self._create_provider()
+        self._pipeline = ExportPipeline(
+            self._encode, [self._destination], _Limits(), self._ledger, self._logger
+        )
+        # It would run before the exit handler that collects the final values.
+        atexit.unregister(self._pipeline._at_exit)  # noqa: SLF001  # see above
+        self._start_thread()
+        # A forked child gets its thread with its first span, like the other threads.
+        open_spans = self._recorder.open_spans
+        previous = open_spans.on_first_span
+
+        def on_first_span() -> None:
+            if previous is not None:
+                previous()
+            self._start_thread()
+
+        open_spans.on_first_span = on_first_span
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._after_fork)
+
+    def _create_provider(self) -> None:
+        sdk = import_module("opentelemetry.sdk.metrics")
+        readers = import_module("opentelemetry.sdk.metrics.export")
+        self._reader = readers.InMemoryMetricReader()
+        self._provider = sdk.MeterProvider(
+            [self._reader],
+            resource=self._recorder.resource,
+            exemplar_filter=sdk.AlwaysOffExemplarFilter(),
+            shutdown_on_exit=False,
+        )
+
+    def _after_fork(self) -> None:
+        # The child would otherwise report the parent's measurements as its own.
+        self._create_provider()
+        for meter, instrument in self._instruments:
+            if meter._real_meter is None:  # noqa: SLF001  # as above
+                with suppress(Exception):  # reported in the parent
+                    self._bind(meter, instrument)
+
+    def _start_thread(self) -> None:
+        if self._thread_pid != os.getpid():
+            self._thread_pid = os.getpid()
+            thread = threading.Thread(
+                target=self._run, name="zerostate-metrics", daemon=True
+            )
+            with suppress(RuntimeError):  # thread limit or interpreter shutdown
+                thread.start()
+
+    def _run(self) -> None:
+        text = os.environ.get("OTEL_METRIC_EXPORT_INTERVAL", "").strip()
+        interval_ms = (int(text) if text.isdecimal() else 0) or DEFAULT_INTERVAL_MS
+        timer = threading.Event()
+        while not timer.wait(min(interval_ms / 1000, threading.TIMEOUT_MAX)):
+            self.collect()
+
+    def _flush(self, timeout_millis: float = 10_000) -> bool:
+        self.collect()
+        pipeline = self._pipeline
+        return pipeline is None or pipeline.force_flush(timeout_millis / 1000)
+
+    def collect(self) -> None:
+        """Queue the current value of every metric."""
+        if self._pipeline is None:
+            return
+        try:
+            for encoded in _scope_metrics(
+                self._reader.get_metrics_data(), self._redact
+            ):
+                self._ledger.started()
+                self._ledger.ended()
+                self._pipeline.put(encoded)
+        except Exception as error:  # noqa: BLE001  # thread entry point; logged
+            self._logger.warning("cannot collect metrics: %s", error)
+
+    def _encode(self, metrics: Sequence[bytes]) -> Encoded:
+        attributes = self._redact(self._recorder.resource_attributes)
+        resource = delimited(b"\x0a", key_values(b"\x0a", attributes))
+        return Encoded(delimited(b"\x0a", resource + b"".join(metrics)))
+
+
+def _scope_metrics(data: Any, redact: _Redact) -> Iterator[bytes]:  # noqa: ANN401  # the SDK's MetricsData
+    """Yield each metric as a ``ResourceMetrics.scope_metrics`` field (metrics.proto)."""
+    for block in data.resource_metrics if data else ():
+        for group in block.scope_metrics:
+            scope = _text(b"\x0a", group.scope.name) + _text(
+                b"\x12", group.scope.version
+            )
+            for metric in group.metrics:
+                body = (
+                    _text(b"\x0a", metric.name)
+                    + _text(b"\x12", metric.description)
+                    + _text(b"\x1a", metric.unit)
+                    + _data(metric.data, redact)
+                )
+                fields = delimited(b"\x0a", scope) + delimited(b"\x12", body)
+                yield delimited(b"\x12", fields)
+
+
+def _data(data: Any, redact: _Redact) -> bytes:  # noqa: ANN401  # the SDK's Sum, Gauge or Histogram
+    kind = type(data).__name__
+    points = b"".join(
+        delimited(b"\x0a", _point(point, redact(point.attributes or {}), kind))
+        for point in data.data_points
+    )
+    if kind == "Gauge":
+        return delimited(b"\x2a", points)
+    if kind == "Sum":
+        is_monotonic = b"\x18\x01" if data.is_monotonic else b""
+        return delimited(b"\x3a", points + _CUMULATIVE + is_monotonic)
+    return delimited(b"\x4a", points + _CUMULATIVE)
+
+
+def _point(point: Any, attributes: Mapping[str, Any], kind: str) -> bytes:  # noqa: ANN401  # one of their points
+    start_ns = point.start_time_unix_nano or 0
+    times = pack("<BQBQ", 0x11, start_ns, 0x19, point.time_unix_nano)
+    if kind != "Histogram":
+        is_integer = isinstance(point.value, int) and point.value in _INT64
+        layout = ("<Bq", 0x31) if is_integer else ("<Bd", 0x21)
+        return times + pack(*layout, point.value) + key_values(b"\x3a", attributes)
+    counts, bounds = point.bucket_counts, point.explicit_bounds
+    return (
+        times
+        + pack("<BQBd", 0x21, point.count, 0x29, point.sum)
+        + delimited(b"\x32", pack(f"<{len(counts)}Q", *counts))
+        + delimited(b"\x3a", pack(f"<{len(bounds)}d", *bounds))
+        + key_values(b"\x4a", attributes)
+        + pack("<BdBd", 0x59, point.min, 0x61, point.max)
+    )
+
+
+def _text(tag: bytes, text: str | None) -> bytes:
+    return delimited(tag, text_bytes(text)) if text else b""

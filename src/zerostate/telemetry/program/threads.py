@@ -1,0 +1,72 @@
+"""Concealment of the tracer's threads from a program that inspects its own."""
+
+import functools
+import os
+import re
+import sys
+import threading
+import warnings
+from typing import Any, Final
+
+from zerostate.telemetry.import_hooks import when_imported
+
+_FORK_WARNING: Final = (
+    "ignore",
+    re.compile(r"This process \(pid=\d+\) is multi-threaded"),
+    DeprecationWarning,
+    None,
+    0,
+)
+
+_all_threads: Final = threading.enumerate
+
+
+def _is_ours(thread: threading.Thread) -> bool:
+    return thread.name.startswith("zerostate-")
+
+
+def hide_threads() -> None:
+    """Omit our threads from `threading.enumerate`, its count and the warning about fork.
+
+    A program that joins every thread, or waits until only one is left, would never end.
+    gevent also patches less if it finds a second thread.
+    """
+
+    @functools.wraps(_all_threads)
+    def program_threads() -> list[threading.Thread]:
+        return [thread for thread in _all_threads() if not _is_ours(thread)]
+
+    @functools.wraps(threading.active_count)
+    def count() -> int:
+        return len(program_threads())
+
+    vars(threading).update(enumerate=program_threads, active_count=count)
+    when_imported("gevent.monkey", lambda _: _survive_patching())
+    if sys.version_info >= (3, 12) and hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=_filter_fork_warning)
+
+
+def _survive_patching() -> None:
+    # gevent changes the result of `get_ident` in threads that are already running, and
+    # `threading` then prints a KeyError when they end.
+    kind: Any = threading.Thread
+    original = kind._delete  # noqa: SLF001  # see above
+
+    def delete(thread: threading.Thread) -> None:
+        if _is_ours(thread):
+            vars(threading)["_active"].pop(thread.ident, None)
+        else:
+            original(thread)
+
+    kind._delete = delete  # noqa: SLF001  # see above
+
+
+def _filter_fork_warning() -> None:
+    """Suppress the warning if only our threads cause it. The child replaces their locks."""
+    # Not `filterwarnings`, which makes Python repeat warnings that it shows only once.
+    filters: Any = getattr(warnings, "_get_filters", lambda: warnings.filters)()
+    if _FORK_WARNING in filters:
+        filters.remove(_FORK_WARNING)
+    ours = {thread.ident for thread in _all_threads() if _is_ours(thread)}
+    if ours and len(sys._current_frames().keys() - ours) == 1:  # noqa: SLF001  # includes threads of `_thread`
+        filters.insert(0, _FORK_WARNING)

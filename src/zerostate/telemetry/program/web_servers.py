@@ -1,0 +1,102 @@
+"""Request spans for ASGI and WSGI applications whose framework has no instrumentation."""
+
+import functools
+import sys
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from importlib import import_module
+from types import ModuleType
+from typing import Any, Final
+
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.import_hooks import when_imported
+from zerostate.telemetry.program.instrumentations import (
+    disabled_instrumentations,
+    traces_itself,
+)
+
+_SERVERS: Final = (
+    ("cheroot.wsgi", "Server.__init__", "wsgi_app", "wsgi"),
+    ("daphne.server", "Server.__init__", "application", "asgi"),
+    ("gevent.pywsgi", "WSGIServer.__init__", "application", "wsgi"),
+    ("gunicorn.workers.base", "Worker.load_wsgi", "wsgi", "wsgi"),
+    ("hypercorn.app_wrappers", "ASGIWrapper.__init__", "app", "asgi"),
+    ("hypercorn.app_wrappers", "WSGIWrapper.__init__", "app", "wsgi"),
+    ("uvicorn.config", "Config.load", "loaded_app", "asgi"),
+    ("waitress.server", "BaseWSGIServer.__init__", "application", "wsgi"),
+    ("werkzeug.serving", "BaseWSGIServer.__init__", "app", "wsgi"),
+    ("wsgiref.simple_server", "WSGIServer.set_app", "application", "wsgi"),
+)
+"""A module, its method that stores the application, the attribute and the interface."""
+
+_PACKAGE: Final = "opentelemetry.instrumentation"
+
+
+def trace_web_servers(
+    note: Callable[[str], None], guard: Callable[[], AbstractContextManager[object]]
+) -> None:
+    """Wrap the applications of known servers in OpenTelemetry's generic middleware."""
+    note = functools.cache(note)
+    loaded_here: set[str] = set()
+
+    def middleware(interface: str) -> Any:  # noqa: ANN401  # third-party class
+        name = f"{_PACKAGE}.{interface}"
+        # Every instrumentation of a framework imports the middleware's package.
+        is_traced = name in sys.modules and name not in loaded_here
+        is_traced |= "fastapi" in sys.modules and traces_itself("fastapi")
+        if is_traced or {"*", interface} & disabled_instrumentations():
+            return None
+        try:
+            with guard():
+                wrapper = import_module(name).OpenTelemetryMiddleware
+        except ModuleNotFoundError:
+            package = name.replace(".", "-")
+            note(f"requests are not traced; run: pip install {package}")
+            return None
+        except Exception as error:  # noqa: BLE001  # third-party code; the server must still run
+            note(f"requests are not traced: {name}: {error!r}")
+            return None
+        loaded_here.add(name)
+        return wrapper
+
+    for module_name, method, attribute, interface in _SERVERS:
+        hook = functools.partial(_patch, middleware, method, attribute, interface)
+        when_imported(module_name, hook)
+
+
+def _patch(
+    middleware: Callable[[str], Any],
+    method: str,
+    attribute: str,
+    default: str,
+    module: ModuleType,
+) -> None:
+    class_name, _, name = method.partition(".")
+    owner = getattr(module, class_name, None)
+    if (original := getattr(owner, name, None)) is None:
+        return
+
+    @functools.wraps(original)
+    def load_and_wrap(self: object, *args: object, **kwargs: object) -> None:
+        with HIDDEN_FRAME:
+            original(self, *args, **kwargs)
+        application = getattr(self, attribute, None)
+        interface = _interface(self, default)
+        # One server may build on another, as gunicorn does on gevent's.
+        is_wrapped = type(application).__module__.startswith(_PACKAGE)
+        if application is None or interface is None or is_wrapped:
+            return
+        if wrap := middleware(interface):
+            setattr(self, attribute, wrap(application))
+
+    setattr(owner, name, load_and_wrap)
+
+
+def _interface(server: object, default: str) -> str | None:
+    """Return the application's interface; gunicorn's depends on the class of worker."""
+    modules = " ".join(kind.__module__ for kind in type(server).__mro__)
+    if "gunicorn" not in modules:
+        return default
+    if any(name in modules for name in ("aiohttp", "tornado", "uvicorn")):
+        return None
+    return "asgi" if "asgi" in modules else default

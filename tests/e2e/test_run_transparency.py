@@ -1,0 +1,223 @@
+"""``zerostate run`` neither changes a program nor loses its spans, in any environment."""
+
+import os
+import re
+import ssl
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
+    ExportMetricsServiceRequest,
+)
+
+from kit.export.certificates import make_certificates
+from kit.export.receiver import Receiver
+
+pytestmark = pytest.mark.e2e
+
+ZEROSTATE = Path(sys.executable).with_name("zerostate")
+
+SPAN = "from opentelemetry import trace\nspan = trace.get_tracer('job').start_span\n"
+
+
+def run(directory, files, *arguments, **variables):
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+    environ = {"PATH": os.defpath, "TMPDIR": str(directory), **variables}
+    return subprocess.run(
+        [ZEROSTATE, "run", *(arguments or ("--tree", "job.py"))],
+        cwd=directory,
+        env=environ,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+def test_program_keeps_its_modules_threads_and_child_environments(tmp_path):
+    source = f"""{SPAN}
+import email, os, platform, subprocess, sys, threading
+print(email.MINE, platform.MINE, threading.active_count(), len(threading.enumerate()))
+os.putenv("SHAPE", "round")
+with trace.use_span(step := span("step"), end_on_exit=True):
+    shown = subprocess.getoutput("echo $SHAPE $TRACEPARENT")
+    print(shown.split()[0], f"{{step.get_span_context().span_id:016x}}" in shown)
+    print(subprocess.call("true", env=os.environb))
+if not (pid := os.fork()):
+    span("forked").end()
+    os._exit(0)
+os.waitpid(pid, 0)
+raise SystemExit(4)
+"""
+    files = {"job.py": source, "email.py": "MINE = 1", "lib/platform.py": "MINE = 2"}
+    done = run(tmp_path, files, PYTHONPATH="lib", PYTHONWARNINGS="default")
+
+    assert (done.stdout, done.returncode) == ("1 2 1 1\nround True\n0\n", 4)
+    assert re.match(
+        r"\nTrace .* 3 spans\njob.py .*exit code 4\n├─ step .*\n└─ forked ", done.stderr
+    )
+
+
+def test_exec_continues_the_root_span_until_an_immediate_exit(tmp_path):
+    launcher = f"""{SPAN}
+import os, sys
+span("before").end()
+os.execv(sys.executable, [sys.executable, "tool.py"])
+"""
+    tool = f"{SPAN}import os\nstill_open = span('after')\nos._exit(5)"
+    done = run(tmp_path, {"job.py": launcher, "tool.py": tool})
+
+    assert done.returncode == 5
+    assert re.search(
+        r"3 spans\ntool.py .*exit code 5\n├─ before .*\n└─ after .*code 5", done.stderr
+    )
+    assert not list(tmp_path.glob("zerostate-run-*"))
+
+
+@pytest.mark.slow
+def test_exec_of_an_untraced_program_prints_the_trace_first(tmp_path):
+    done = run(tmp_path, {"job.py": "import os; os.execlp('echo', 'echo', 'done')"})
+
+    assert done.stdout == "done\n"
+    assert "1 span\njob.py " in done.stderr
+    assert not list(tmp_path.glob("zerostate-run-*"))
+
+
+def test_program_with_its_own_sdk_sees_only_its_spans_and_metrics(tmp_path):
+    source = f"""{SPAN}
+import flask
+from opentelemetry import metrics
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+orders = metrics.get_meter("job").create_counter("orders")
+provider, exporter, reader = TracerProvider(), InMemorySpanExporter(), InMemoryMetricReader()
+provider.add_span_processor(SimpleSpanProcessor(exporter))
+trace.set_tracer_provider(provider)
+metrics.set_meter_provider(MeterProvider([reader]))
+span("mine").end()
+orders.add(1)
+print(trace.get_tracer_provider() is provider, "orders" in reader.get_metrics_data().to_json())
+for path in ("/automatic", "/manual"):
+    app = flask.Flask("job")
+    app.add_url_rule(path, "view", lambda: "")
+    if path == "/manual":
+        from opentelemetry.instrumentation.flask import FlaskInstrumentor
+        FlaskInstrumentor().instrument_app(app)
+    app.test_client().get(path)
+print([(s.name, s.parent) for s in exporter.get_finished_spans()])
+"""
+    with Receiver() as receiver:
+        url = f"http://127.0.0.1:{receiver.port}"
+        done = run(tmp_path, {"job.py": source}, "--endpoint", url, "job.py")
+
+    assert done.stdout == "True True\n[('mine', None), ('GET /manual', None)]\n"
+    assert re.fullmatch(r"zerostate: trace id: \w+\n", done.stderr)
+    spans = b"".join(r.payload for r in receiver.requests if r.path == "/v1/traces")
+    for name in (b"\x04mine", b"GET /automatic", b"GET /manual"):
+        assert spans.count(name) == 1
+
+
+def test_forked_worker_reports_only_its_own_measurements(tmp_path):
+    source = """
+import os
+from opentelemetry import metrics
+orders = metrics.get_meter("job").create_counter("orders")
+orders.add(10, {"password": "hunter2"})
+if not (pid := os.fork()):
+    orders.add(1)
+    os._exit(0)
+os.waitpid(pid, 0)
+"""
+    with Receiver() as receiver:
+        url = f"http://127.0.0.1:{receiver.port}"
+        run(tmp_path, {"job.py": source}, "--endpoint", url, "job.py")
+
+    payloads = [r.payload for r in receiver.requests if r.path == "/v1/metrics"]
+    metrics = [
+        ExportMetricsServiceRequest.FromString(payload)
+        .resource_metrics[0]
+        .scope_metrics[0]
+        .metrics[0]
+        for payload in payloads
+    ]
+    assert [[p.as_int for p in m.sum.data_points] for m in metrics] == [[1], [10]]
+    assert b"hunter2" not in b"".join(payloads)
+
+
+def test_active_environment_is_used_and_not_shadowed(tmp_path):
+    project = tmp_path / "env"
+    venv.create(project, symlinks=True)
+    (packages,) = project.glob("lib/*/site-packages")
+    (packages / "wrapt.py").write_text("MINE = True")
+    source = """
+import importlib.util, sys, wrapt, wsgiref.simple_server as server
+print(sys.prefix, wrapt.MINE, importlib.util.find_spec("flask"))
+server.make_server("127.0.0.1", 0, print).server_close()
+"""
+    done = run(tmp_path, {"job.py": source}, VIRTUAL_ENV=str(project))
+
+    assert done.stdout == f"{project} True None\n"
+    assert "1 span\njob.py " in done.stderr
+    assert "pip install opentelemetry-instrumentation-wsgi" in done.stderr
+
+
+def test_instrumentation_that_starts_python_does_not_recurse(tmp_path):
+    plugin = """
+import os, subprocess, sys
+class Instrumentor:
+    def instrument(self, **options):
+        print("loaded", flush=True)
+        if "NESTED" not in os.environ:
+            subprocess.run([sys.executable, "-c", ""], env={**os.environ, "NESTED": "1"})
+"""
+    files = {
+        "job.py": "",
+        "lib/sitecustomize.py": "print('hook', flush=True)",
+        "lib/plugin.py": plugin,
+        "lib/tool-1.dist-info/METADATA": "Metadata-Version: 2.1\nName: tool\n",
+        "lib/tool-1.dist-info/entry_points.txt": "[opentelemetry_instrumentor]\n"
+        "tool = plugin:Instrumentor",
+    }
+    done = run(tmp_path, files, PYTHONPATH="lib")
+
+    # The hook runs in the launcher, the program and the nested Python.
+    assert done.stdout.split() == ["hook", "hook", "loaded", "hook"]
+
+
+@pytest.mark.slow
+def test_script_patched_by_gevent_exports_over_tls_without_errors(tmp_path):
+    source = f"from gevent import monkey; monkey.patch_all()\n{SPAN}span('green').end()"
+    certificates = make_certificates(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificates.server, certificates.server_key)
+    with Receiver(context=context) as receiver:
+        done = run(
+            tmp_path,
+            {"job.py": source},
+            *("--endpoint", f"https://127.0.0.1:{receiver.port}", "job.py"),
+            OTEL_EXPORTER_OTLP_CERTIFICATE=str(certificates.ca),
+        )
+
+    assert all(line.startswith("zerostate: ") for line in done.stderr.splitlines())
+    assert any(b"green" in request.payload for request in receiver.requests)
+
+
+@pytest.mark.parametrize(
+    ("option", "expected"), [("--help", "  run  Trace"), ("--version", "zerostate 0.")]
+)
+def test_help_and_version_work_without_the_cli_extra(option, expected):
+    code = (
+        "import sys; sys.modules['typer'] = None\n"
+        "from zerostate.cli import entry_point; entry_point()"
+    )
+    output = subprocess.check_output([sys.executable, "-c", code, option], text=True)
+
+    assert expected in output

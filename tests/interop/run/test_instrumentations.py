@@ -1,0 +1,206 @@
+"""Differential test: ``zerostate run`` records what ``opentelemetry-instrument`` records."""
+
+from collections import Counter
+
+import pytest
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
+    ExportMetricsServiceRequest,
+)
+
+from interop.run.environments import ZEROSTATE, install, received_spans, run_in
+from interop.run.workloads import WORKLOADS
+from kit.export.receiver import Receiver
+
+pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(900)]
+
+REFERENCE = ["opentelemetry-instrument"]
+OURS = [ZEROSTATE, "run", "--no-root-span", "--no-stack-sampling"]
+
+OWN_METRICS = """
+from opentelemetry import metrics, trace
+meter = metrics.get_meter("shop", "1.2")
+meter.create_counter("orders", "{order}", "Orders.").add(3, {"paid": True})
+meter.create_up_down_counter("stock").add(-2)
+meter.create_histogram("basket", explicit_bucket_boundaries_advisory=[1, 9]).record(4.5)
+meter.create_gauge("load").set(0.25)
+meter.create_observable_gauge("queue", [lambda _: [metrics.Observation(7)]])
+"""
+
+
+@pytest.fixture(scope="module")
+def environment():
+    return install("instrumentations")
+
+
+def record(environment, directory, launcher, source, **variables):
+    (directory / "job.py").write_text(source)
+    (directory / "settings.py").write_text(
+        "ROOT_URLCONF, ALLOWED_HOSTS, SECRET_KEY = 'job', ['*'], 'x'"
+    )
+    variables |= {"DJANGO_SETTINGS_MODULE": "settings", "PYTHONPATH": str(directory)}
+    with Receiver() as receiver:
+        (directory / "otel.yaml").write_text(CONFIG_FILE.format(port=receiver.port))
+        command = [*launcher, "python", "job.py"]
+        done = run_in(environment, directory, command, receiver, **variables)
+    assert done.returncode == 0, done.stderr
+    return receiver
+
+
+def span_shapes(receiver):
+    spans = received_spans(receiver)
+    names = {span.span_id: span.name for _, span in spans}
+    return Counter(
+        (
+            scope,
+            span.name,
+            span.kind,
+            span.status.code,
+            names.get(span.parent_span_id),
+            tuple(sorted(pair.key for pair in span.attributes)),
+        )
+        for scope, span in spans
+    )
+
+
+def received_metrics(receiver):
+    """Return the latest report of each metric, by scope and name."""
+    parse = ExportMetricsServiceRequest.FromString
+    return {
+        (scope.scope.name, scope.scope.version, metric.name): metric
+        for request in receiver.requests
+        if request.path == "/v1/metrics"
+        for block in parse(request.payload).resource_metrics
+        for scope in block.scope_metrics
+        for metric in scope.metrics
+    }
+
+
+def points(metric):
+    return getattr(metric, metric.WhichOneof("data")).data_points
+
+
+def metric_shapes(receiver):
+    return {
+        key: (
+            metric.WhichOneof("data"),
+            metric.unit,
+            sorted(sorted(pair.key for pair in p.attributes) for p in points(metric)),
+        )
+        for key, metric in received_metrics(receiver).items()
+    }
+
+
+@pytest.mark.parametrize("name", WORKLOADS)
+def test_spans_and_metrics_match_the_reference(name, environment, tmp_path):
+    expected = record(environment, tmp_path, REFERENCE, WORKLOADS[name])
+    actual = record(environment, tmp_path, OURS, WORKLOADS[name])
+
+    assert any(name in scope for scope, _ in received_spans(expected))
+    assert span_shapes(actual) == span_shapes(expected)
+    assert metric_shapes(actual) == metric_shapes(expected)
+
+
+def test_metric_encoding_matches_the_reference(environment, tmp_path):
+    expected, actual = (
+        received_metrics(record(environment, tmp_path, launcher, OWN_METRICS))
+        for launcher in (REFERENCE, OURS)
+    )
+    for metric in (*expected.values(), *actual.values()):
+        for point in points(metric):
+            assert point.start_time_unix_nano <= point.time_unix_nano != 0
+            point.start_time_unix_nano = point.time_unix_nano = 0
+
+    assert len(expected) == 5
+    assert actual == expected
+
+
+CONFIG_FILE = """
+file_format: "1.0"
+tracer_provider:
+  processors:
+    - batch:
+        exporter:
+          otlp_http:
+            endpoint: http://127.0.0.1:{port}/v1/traces
+  limits:
+    attribute_count_limit: 1
+meter_provider:
+  readers:
+    - periodic:
+        exporter:
+          otlp_http:
+            endpoint: http://127.0.0.1:{port}/v1/metrics
+"""
+
+
+def test_configuration_file_is_applied_like_the_reference(environment, tmp_path):
+    source = WORKLOADS["requests"]
+    expected, actual = (
+        record(environment, tmp_path, launcher, source, OTEL_CONFIG_FILE="otel.yaml")
+        for launcher in (REFERENCE, OURS)
+    )
+
+    assert [len(span.attributes) for _, span in received_spans(expected)] == [1]
+    assert span_shapes(actual) == span_shapes(expected)
+    assert metric_shapes(actual) == metric_shapes(expected) != {}
+
+
+APPLICATIONS = """
+def wsgi(environ, start_response):
+    start_response("200 OK", [])
+    return [b"ok"]
+async def asgi(scope, receive, send):
+    if scope["type"] == "http":
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body", "body": b"ok"})
+def __getattr__(name):
+    if name == "flask":
+        import flask
+        app = flask.Flask("shop")
+    elif name == "fastapi":
+        import fastapi
+        app = fastapi.FastAPI()
+    elif name == "bottle":
+        import bottle
+        app = bottle.Bottle()
+    else:
+        raise AttributeError(name)
+    app.get("/")(lambda: "ok")
+    return app
+"""
+
+SERVE = """
+import socket, subprocess, sys
+listener = socket.create_server(("127.0.0.1", 0))
+server = subprocess.Popen({command!r}.format(listener.fileno()).split(),
+                          pass_fds=[listener.fileno()])
+try:
+    client = socket.create_connection(listener.getsockname(), timeout=120)
+    client.sendall(b"GET / HTTP/1.1\\r\\nHost: shop\\r\\nConnection: close\\r\\n\\r\\n")
+    assert b" 200 " in client.makefile("rb").read()
+finally:
+    server.terminate()
+server.wait()
+"""
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "gunicorn -b fd://{} shop:wsgi",
+        "gunicorn -b fd://{} shop:bottle",
+        "gunicorn -b fd://{} shop:flask",
+        "gunicorn -b fd://{} -k uvicorn.workers.UvicornWorker shop:asgi",
+        "uvicorn --fd {} shop:asgi",
+        "uvicorn --fd {} shop:fastapi",
+        "hypercorn -b fd://{} shop:asgi",
+        "hypercorn -b fd://{} shop:wsgi",
+    ],
+)
+def test_any_application_gets_one_server_span(command, environment, tmp_path):
+    (tmp_path / "shop.py").write_text(APPLICATIONS)
+    receiver = record(environment, tmp_path, OURS, SERVE.format(command=command))
+
+    spans = [span for _, span in received_spans(receiver)]
+    requests = [span for span in spans if span.name in {"GET", "GET /"}]
+    assert [span.kind for span in requests] == [spans[0].SPAN_KIND_SERVER]
