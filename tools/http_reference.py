@@ -19,7 +19,7 @@ from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
 from zerostate.stack.api.native.status import status_route
 from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
-from zerostate.stack.app.stack import _ui_app
+from zerostate.stack.app.ui_app import ui_app
 from zerostate.stack.collector.otlp_http import otlp_http_app
 from zerostate.stack.diagnosis import schemas as diagnosis_schemas
 from zerostate.stack.ui import ui_routes
@@ -68,11 +68,11 @@ def endpoints() -> dict[str, Json]:
         *pipeline_stats_routes(stub, stub, stub),
         *PrometheusApi(stub).routes(),
     ]
-    ui_app: Any = _ui_app(stub, stub, None, stack_routes)
-    while not hasattr(ui_app, "routes"):
-        ui_app = ui_app._app  # noqa: SLF001  # unwraps a middleware
+    app: Any = ui_app(stub, stub, None, stack_routes)
+    while not hasattr(app, "routes"):
+        app = app._app  # noqa: SLF001  # unwraps a middleware
     ports = {
-        "UI": dict(flatten(ui_app.routes)),
+        "UI": dict(flatten(app.routes)),
         "OTLP/HTTP": dict(flatten(otlp_http_app(stub).routes)),
     }
     methods = ports["UI"] | ports["OTLP/HTTP"]

@@ -218,9 +218,9 @@ def backup(
 ) -> int:
     """Back up a stack's data, even while it is running.
 
-    Copies traces, logs, tokens, alert state and retention options. Use 'zerostate up
-    --read-only --data DIR' to open the backup without modifying it. If traces are in
-    ClickHouse, only tokens and alert state are copied.
+    Copies traces, logs, tokens, alert and triage state, and retention options. Use
+    'zerostate up --read-only --data DIR' to open the backup without modifying it. If
+    traces are in ClickHouse, only tokens and the alert and triage state are copied.
 
     Exit code: 0 complete, 3 incomplete because of damaged files. The intact data is
     still copied.
@@ -232,13 +232,19 @@ def backup(
     from zerostate.stack.config.settings import default_data_dir
     from zerostate.stack.deletion.intents import intent_files
     from zerostate.stack.store.segments.write.backup import back_up
+    from zerostate.stack.triage.store import TRIAGE_FILE
 
     source = data or default_data_dir()
     with json_errors(as_json=as_json):
         result = back_up(
             source,
             to.absolute(),
-            (TOKENS_FILE, RETENTION_FILE, *(p.name for p in intent_files(source))),
+            (
+                TOKENS_FILE,
+                RETENTION_FILE,
+                TRIAGE_FILE,
+                *(p.name for p in intent_files(source)),
+            ),
             databases={STATE_FILE_NAME: copy_alert_state},
         )
     print_notes(

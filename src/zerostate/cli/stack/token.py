@@ -72,6 +72,10 @@ def add(
     delete: Annotated[
         bool, typer.Option("--delete", help="Allow deleting traces and logs.")
     ] = False,
+    triage: Annotated[
+        bool,
+        typer.Option("--triage", help="Allow resolving and ignoring error groups."),
+    ] = False,
     expires: Annotated[
         str | None,
         typer.Option(
@@ -90,13 +94,19 @@ def add(
     """
     from zerostate.stack.access.token_file import add_token
 
-    chosen: dict[Permission, bool] = {"read": read, "write": write, "delete": delete}
+    chosen: dict[Permission, bool] = {
+        "read": read,
+        "write": write,
+        "delete": delete,
+        "triage": triage,
+    }
     permissions = [permission for permission, is_set in chosen.items() if is_set]
     with json_errors(as_json=as_json):
         if not permissions:
             raise ConfigError(
                 "no permission specified; use --read to query traces, --write to send "
-                "spans, --delete to delete data, or several of them"
+                "spans, --delete to delete data, --triage to resolve errors, or several "
+                "of them"
             )
         expiry = None if expires is None else _parse_expiry(expires)
         directory = _directory(data)
@@ -117,6 +127,8 @@ def add(
         print_notes(["To query, enter it in the web UI or set ZEROSTATE_TOKEN."])
     if delete:
         print_notes(["To delete data with the CLI, set ZEROSTATE_TOKEN."])
+    if triage and not read:
+        print_notes(["To triage in the web UI or the CLI, a token also needs --read."])
     return EXIT_OK
 
 

@@ -1,4 +1,4 @@
-"""The audit log of sign-ins, authentication failures, queries and deletions."""
+"""The audit log of sign-ins, authentication failures, queries, deletions and triage."""
 
 import asyncio
 import logging
@@ -17,7 +17,7 @@ from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.access.audit_file import append_entry, open_for_append
 from zerostate.units import NS_PER_S
 
-Event = Literal["sign_in", "auth_failure", "query", "deletion"]
+Event = Literal["sign_in", "auth_failure", "query", "deletion", "triage"]
 Fields = Mapping[str, object]
 
 FILE_NAMES: Final[Mapping[Event, str]] = {
@@ -25,6 +25,7 @@ FILE_NAMES: Final[Mapping[Event, str]] = {
     "auth_failure": "failures.jsonl",
     "query": "queries.jsonl",
     "deletion": "deletions.jsonl",
+    "triage": "triage.jsonl",
 }
 """Each kind of event has its own file, so a flood of one cannot displace another."""
 
@@ -65,7 +66,7 @@ class AuditLog:
 
     The first occurrence of an event is written immediately. Its repeats are written as
     one entry with a ``repeats`` count by `flush`. A write error drops the entry and is
-    logged, except for deletions.
+    logged, except for changes.
     """
 
     def __init__(self, directory: Path, clock: Clock | None = None) -> None:
@@ -125,15 +126,15 @@ class AuditLog:
             self._flush("query")
         self._record("query", (*actor.items(), method, path, repr(stable)), fields)
 
-    def deletion(self, fields: Fields) -> None:
-        """Record a deletion durably.
+    def change(self, event: Event, fields: Fields) -> None:
+        """Record a deletion or a triage decision durably.
 
         Raises:
             StoreUnavailableError: The entry was not written.
         """
-        path = self._directory / FILE_NAMES["deletion"]
+        path = self._directory / FILE_NAMES[event]
         try:
-            append_entry(path, self._entry("deletion", fields), sync=True)
+            append_entry(path, self._entry(event, fields), sync=True)
         except OSError as error:
             raise StoreUnavailableError(
                 f"cannot write the audit log {path}: {error.strerror}"
@@ -193,7 +194,7 @@ class AuditLog:
 
 
 def attach(scope: Scope, log: AuditLog, actor: Fields) -> None:
-    """Enable `record_deletion` for a request that `actor` made."""
+    """Enable `record_deletion` and `record_triage` for a request that `actor` made."""
     scope[_TRAIL_KEY] = (log, actor)
 
 
@@ -203,6 +204,15 @@ def record_deletion(scope: Scope, **fields: object) -> None:
     Raises:
         StoreUnavailableError: The entry was not written.
     """
+    _record_change(scope, "deletion", fields)
+
+
+def record_triage(scope: Scope, **fields: object) -> None:
+    """Like `record_deletion`, for a triage decision. Pass no text from the request."""
+    _record_change(scope, "triage", fields)
+
+
+def _record_change(scope: Scope, event: Event, fields: Fields) -> None:
     if trail := scope.get(_TRAIL_KEY):
         log, actor = trail
-        log.deletion({**actor, **fields})
+        log.change(event, {**actor, **fields})

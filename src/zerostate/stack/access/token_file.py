@@ -16,6 +16,7 @@ from zerostate.stack.access.tokens import (
     FORMAT_VERSION,
     READ_WRITE,
     TOKENS_FILE,
+    TRIAGE_KEY,
     Permission,
     Token,
     digest_of,
@@ -111,15 +112,18 @@ def _locked(data_dir: Path) -> Iterator[Path]:
 def _write(path: Path, tokens: Iterable[Token]) -> None:
     lists: dict[str, list[object]] = {"tokens": []}
     for token in tokens:
-        entry = {
+        permissions = token.permissions - {"triage"}
+        entry: dict[str, object] = {
             "name": token.name,
-            "permissions": sorted(token.permissions),
+            "permissions": sorted(permissions),
             "digest": token.digest,
             "created": token.created,
         }
         if token.expires:
             entry["expires"] = token.expiry_text
-        is_extended = token.expires or token.permissions - READ_WRITE
+        if "triage" in token.permissions:
+            entry[TRIAGE_KEY] = True
+        is_extended = token.expires or permissions - READ_WRITE
         lists.setdefault(EXTENDED_KEY if is_extended else "tokens", []).append(entry)
     document = {"version": FORMAT_VERSION, **lists}
     # Replace the file atomically, so that a stack never reads a partial one.

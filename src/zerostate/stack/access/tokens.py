@@ -16,9 +16,9 @@ from zerostate.errors import ConfigError
 from zerostate.stack.access.file_watcher import FileWatcher
 from zerostate.units import NS_PER_S
 
-Permission = Literal["read", "write", "delete"]
+Permission = Literal["read", "write", "delete", "triage"]
 """``read`` grants access to the web UI and its APIs; ``write`` allows sending spans;
-``delete`` allows deleting traces and logs."""
+``delete`` allows deleting traces and logs; ``triage`` allows changing the triage store."""
 
 PERMISSIONS: Final[tuple[Permission, ...]] = get_args(Permission)
 
@@ -31,6 +31,10 @@ FORMAT_VERSION: Final = 1
 EXTENDED_KEY: Final = "extended_tokens"
 """The file's list of tokens that expire or may delete. Released versions ignore it. In
 ``tokens``, they would ignore the expiry, and reject the file for the unknown permission."""
+
+TRIAGE_KEY: Final = "may_triage"
+"""A token's flag for the triage permission. Released versions ignore it, whereas they
+would reject the file for an unknown name in ``permissions``."""
 
 _MAX_FILE_BYTES: Final = 8 << 20
 """Enough for the maximum number of tokens with the longest names."""
@@ -95,10 +99,10 @@ def _digest_of_session(session: str) -> str:
 
 
 def full_access_token(secret: str) -> Token:
-    """Return an in-memory token with read and write permission."""
+    """Return an in-memory token with every permission except to delete."""
     return Token(
         name="(not stored)",
-        permissions=READ_WRITE,
+        permissions=READ_WRITE | {"triage"},
         digest=digest_of(secret),
     )
 
@@ -144,7 +148,7 @@ class Tokens:
         return self._by_digest.get(_digest_of_session(session))
 
     def add_temporary(self) -> str:
-        """Add an in-memory read-write token, and return its secret."""
+        """Add an in-memory `full_access_token`, and return its secret."""
         secret = new_secret()
         token = full_access_token(secret)
         self._temporary += (token,)
@@ -197,6 +201,8 @@ def _token(entry: object, path: Path) -> Token:
             "created": str(created),
             **optional,
         } if all(permission in PERMISSIONS for permission in permissions):
+            if optional.get(TRIAGE_KEY) is True:
+                permissions.append("triage")
             return Token(
                 name=name,
                 permissions=frozenset(permissions),

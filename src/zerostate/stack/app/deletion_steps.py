@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
 
 from starlette.routing import BaseRoute
 
@@ -16,6 +17,7 @@ from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.running import Maintenance, RunningSpans
 from zerostate.stack.store import Store
 from zerostate.stack.store.segments.write.catalog_file import CATALOG
+from zerostate.stack.triage.store import TriageStore
 
 
 def deletion_service(  # one argument for each place
@@ -28,6 +30,7 @@ def deletion_service(  # one argument for each place
     alerting: Alerting | None,
     prometheus: PrometheusApi,
     pipelines: Pipelines,
+    triage: TriageStore,
 ) -> tuple[Deleter | None, list[BaseRoute]]:
     """Restore the pending deletions, and return their runner and the API routes.
 
@@ -65,10 +68,21 @@ def deletion_service(  # one argument for each place
     def unsearched_files() -> list[str]:
         return [*store.eraser.unsearched_files(), *unused_files(config, alerting)]
 
-    steps: list[Step] = [clear_memory, erase_running, erase_alerts, erase_queues]
+    steps: list[Step] = [
+        clear_memory,
+        erase_running,
+        partial(_erase_triage, triage),
+        erase_alerts,
+        erase_queues,
+    ]
     deleter = Deleter(directory, store.eraser, tombstones, steps, running.clock)
     writable = None if config.read_only else deleter
     return writable, DeletionsApi(store, running, writable, unsearched_files).routes()
+
+
+async def _erase_triage(triage: TriageStore, intent: Intent) -> None:
+    if not intent.passes:
+        await triage.erase_text()
 
 
 def unused_files(config: StackConfig, alerting: Alerting | None) -> Iterator[str]:

@@ -15,30 +15,19 @@ from functools import cache, partial
 from typing import Final, final
 
 import uvloop
-from starlette.applications import Starlette
-from starlette.requests import Request
-from starlette.responses import PlainTextResponse, Response
-from starlette.routing import BaseRoute
 from starlette.types import ASGIApp
 
 from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
-from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
+from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
-from zerostate.stack.api.native.error_origin import ErrorOriginApi
-from zerostate.stack.api.native.logs import LogsApi
-from zerostate.stack.api.native.metrics import MetricsApi
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
 from zerostate.stack.api.native.status import status_route
 from zerostate.stack.api.native.trace_import import ImportApi
-from zerostate.stack.api.partial_results import PartialResults, damage_warnings
 from zerostate.stack.api.prometheus.exposition import unsuffixed
 from zerostate.stack.api.prometheus.self_metrics import SelfMetrics, metric_store_lines
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
-from zerostate.stack.api.query_limits import QueryLimits
-from zerostate.stack.api.routes import query_routes
-from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.app.deletion_steps import deletion_service
 from zerostate.stack.app.listeners import Listeners, open_listeners
 from zerostate.stack.app.receivers import Receivers
@@ -47,12 +36,11 @@ from zerostate.stack.app.saved_retention import (
     save_retention,
     with_saved_retention,
 )
+from zerostate.stack.app.ui_app import ui_app
 from zerostate.stack.collector import (
     Ingest,
     Ledger,
     WatchedWriter,
-    health_route,
-    readiness_route,
 )
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
@@ -68,7 +56,6 @@ from zerostate.stack.running import (
     Maintenance,
     RunningIntake,
     RunningSpans,
-    live_reader,
 )
 from zerostate.stack.server.cancel_on_disconnect import CancelOnDisconnect
 from zerostate.stack.server.cpu_limiter import reduce_switch_interval
@@ -80,7 +67,8 @@ from zerostate.stack.server.sd_notify import SystemdNotifier
 from zerostate.stack.store import ProtobufWriter, Store, open_store
 from zerostate.stack.store.factory import SharedStore, damaged_files
 from zerostate.stack.store.segments.write.segment_store import READ_ONLY
-from zerostate.stack.ui import AccessGuard, ui_routes
+from zerostate.stack.triage.store import TriageStore
+from zerostate.stack.ui import AccessGuard
 
 DRAIN_DEADLINE_S: Final = 10.0
 """Maximum time from the first stop signal to process exit."""
@@ -168,6 +156,7 @@ class _Stack:
         )
         # A read-only stack is healthy, but its receivers are not ready.
         is_read_only = self._config.read_only
+        triage = TriageStore(self._config.data_dir, is_read_only=is_read_only)
         shared = store if isinstance(store, SharedStore) else None
         problem = (lambda: "") if is_read_only else partial(_problem, writer, shared)
         refuse_loops(
@@ -231,6 +220,7 @@ class _Stack:
             alerting=alerting,
             prometheus=prometheus,
             pipelines=pipelines,
+            triage=triage,
         )
         stack_routes = [
             status_route(self._config, urls, problem),
@@ -239,15 +229,7 @@ class _Stack:
             *prometheus.routes(),
             *deletion_routes,
         ]
-        page = RequestLimit(
-            CancelOnDisconnect(_ui_app(store, problem, alerting, stack_routes, running))
-        )
-        guard = AccessGuard(
-            page,
-            host=listeners.page.port.host,
-            tokens=tokens if listeners.page.port.protection == "token" else None,
-            audit=self._audit,
-        )
+        page = ui_app(store, problem, alerting, stack_routes, running)
         ingest.auth_failures.on_failure = self._audit and self._audit.export_failure
         descriptors = DescriptorBudget.of_process()
         asyncio.get_running_loop().set_exception_handler(descriptors.handle_loop_error)
@@ -259,13 +241,8 @@ class _Stack:
             problem=(lambda: READ_ONLY) if is_read_only else problem,
             max_connections=descriptors.for_connections,
         )
-        proxied = BehindProxy(
-            guard,
-            self._config.public_url,
-            self._config.trusted_proxies,
-            self._config.user_header,
-        )
-        servers = [listeners.page.web_server(proxied, _REQUESTS_DRAIN_S, descriptors)]
+        guarded = self._guarded(page, listeners, tokens)
+        servers = [listeners.page.web_server(guarded, _REQUESTS_DRAIN_S, descriptors)]
         if sampling and listeners.sampling:
             app = sampling.app(listeners.sampling.port, tokens, self._audit)
             servers.append(
@@ -301,6 +278,18 @@ class _Stack:
             await upkeep.save()
             if alerting:
                 alerting.close()
+
+    def _guarded(self, page: ASGIApp, listeners: Listeners, tokens: Tokens) -> ASGIApp:
+        guard = AccessGuard(
+            RequestLimit(CancelOnDisconnect(page)),
+            host=listeners.page.port.host,
+            tokens=tokens if listeners.page.port.protection == "token" else None,
+            audit=self._audit,
+        )
+        config = self._config
+        return BehindProxy(
+            guard, config.public_url, config.trusted_proxies, config.user_header
+        )
 
     def _urls(self, store: Store, listeners: Listeners, tokens: Tokens) -> StackUrls:
         needs_token = any(port.protection == "token" for port in listeners.ports)
@@ -396,45 +385,3 @@ def _self_metric_lines(
 
 def _problem(writer: WatchedWriter, shared: SharedStore | None) -> str:
     return writer.problem() or (shared.server_problem() if shared else "")
-
-
-def _ui_app(
-    store: Store,
-    problem: Callable[[], str],
-    alerting: Alerting | None,
-    stack_routes: list[BaseRoute],
-    running: RunningSpans | None = None,
-) -> ASGIApp:
-    running = RunningSpans() if running is None else running
-
-    def warnings() -> dict[str, str]:
-        return damage_warnings(damaged_files(store))
-
-    app = Starlette(
-        routes=[
-            *stack_routes,
-            health_route(
-                problem, alerting.firing_count if alerting else None, warnings
-            ),
-            readiness_route(problem),
-            *AlertsApi(
-                alerting, store.reader, lambda: store.counters.oldest_ns
-            ).routes(),
-            *ErrorOriginApi(store.logs, live_reader(store.reader, running)).routes(),
-            *MetricsApi(store.metrics).routes(),
-            *LogsApi(store.logs, store.reader).routes(),
-            *query_routes(store.reader, logs=store.logs, running=running),
-            *tempo_routes(store.reader),
-            *ui_routes(),
-        ],
-        exception_handlers={404: _not_found},
-    )
-    return QueryLimits(PartialResults(app, warnings))
-
-
-async def _not_found(request: Request, _error: Exception) -> Response:
-    return PlainTextResponse(
-        f"Not found: {request.url.path}. Search traces at /search. Send spans to the "
-        "OTLP port (4318 by default; see --otlp-http).\n",
-        404,
-    )

@@ -33,6 +33,9 @@ WRITING_PATHS: Final = frozenset({"/api/zs/import"})
 
 DELETION_PREFIX: Final = "/api/zs/delete"
 
+TRIAGE_PREFIX: Final = "/api/zs/triage/"
+"""Below this path, every method but GET and HEAD needs the triage permission."""
+
 _AUDITED_PREFIXES: Final = ("/api/", "/tempo/api/")
 
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip")
@@ -229,6 +232,8 @@ class AccessGuard:
             return self._permission
         if path.startswith(DELETION_PREFIX):
             return "delete"
+        if path.startswith(TRIAGE_PREFIX) and request.method not in {"GET", "HEAD"}:
+            return "triage"
         return "write" if path in WRITING_PATHS else "read"
 
     def _admit(self, request: Request, identity: dict[str, str]) -> None:

@@ -130,7 +130,7 @@ def test_flood_of_failures_is_counted_in_few_entries(log, tmp_path):
 
 def test_rotation_bounds_size_and_displaces_no_other_events(log, tmp_path, monkeypatch):
     monkeypatch.setattr(audit_file, "MAX_FILE_BYTES", 500)
-    log.deletion({"traces": 1})
+    log.change("deletion", {"traces": 1})
     for number in range(100):
         log.failure({"peer": f"192.0.2.{number}"}, "invalid token")
     files = sorted(tmp_path.glob("failures.jsonl*"), reverse=True)
@@ -147,7 +147,7 @@ def test_write_error_is_counted_and_fails_only_deletions(log, tmp_path, caplog):
     log.sign_in({"user": "a"})
     log.sign_in({"user": "b"})
     with pytest.raises(StoreUnavailableError, match="cannot write the audit log"):
-        log.deletion({})
+        log.change("deletion", {})
     assert len(caplog.records) == 1
     tmp_path.mkdir()
     log.sign_in({"user": "c"})

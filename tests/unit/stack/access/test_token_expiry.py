@@ -62,7 +62,8 @@ def test_malformed_expiry_is_an_error(tmp_path):
 
 def test_temporary_token_cannot_delete():
     tokens = Tokens(None)
-    assert tokens.find(tokens.add_temporary()).permissions == {"read", "write"}
+    permissions = tokens.find(tokens.add_temporary()).permissions
+    assert permissions == {"read", "write", "triage"}
 
 
 def test_token_add_accepts_lifetime_or_date(tmp_path, capsys):

@@ -42,7 +42,7 @@ def test_temporary_token_has_all_permissions_and_is_not_stored(tmp_path):
 
     secret = tokens.add_temporary()
 
-    assert tokens.find(secret).permissions == {"read", "write"}
+    assert tokens.find(secret).permissions == {"read", "write", "triage"}
     assert (
         TokenAuthenticator(tokens).deny({"authorization": f"Bearer {secret}"}) is None
     )

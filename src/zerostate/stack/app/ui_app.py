@@ -1,0 +1,71 @@
+"""The application on the UI port: the query APIs and the web UI."""
+
+from collections.abc import Callable
+
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.routing import BaseRoute
+from starlette.types import ASGIApp
+
+from zerostate.stack.alerts import Alerting, AlertsApi
+from zerostate.stack.api.native.error_origin import ErrorOriginApi
+from zerostate.stack.api.native.logs import LogsApi
+from zerostate.stack.api.native.metrics import MetricsApi
+from zerostate.stack.api.partial_results import PartialResults, damage_warnings
+from zerostate.stack.api.query_limits import QueryLimits
+from zerostate.stack.api.routes import query_routes
+from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.collector import (
+    health_route,
+    readiness_route,
+)
+from zerostate.stack.running import (
+    RunningSpans,
+    live_reader,
+)
+from zerostate.stack.store import Store
+from zerostate.stack.store.factory import damaged_files
+from zerostate.stack.ui import ui_routes
+
+
+def ui_app(
+    store: Store,
+    problem: Callable[[], str],
+    alerting: Alerting | None,
+    stack_routes: list[BaseRoute],
+    running: RunningSpans | None = None,
+) -> ASGIApp:
+    running = RunningSpans() if running is None else running
+
+    def warnings() -> dict[str, str]:
+        return damage_warnings(damaged_files(store))
+
+    app = Starlette(
+        routes=[
+            *stack_routes,
+            health_route(
+                problem, alerting.firing_count if alerting else None, warnings
+            ),
+            readiness_route(problem),
+            *AlertsApi(
+                alerting, store.reader, lambda: store.counters.oldest_ns
+            ).routes(),
+            *ErrorOriginApi(store.logs, live_reader(store.reader, running)).routes(),
+            *MetricsApi(store.metrics).routes(),
+            *LogsApi(store.logs, store.reader).routes(),
+            *query_routes(store.reader, logs=store.logs, running=running),
+            *tempo_routes(store.reader),
+            *ui_routes(),
+        ],
+        exception_handlers={404: _not_found},
+    )
+    return QueryLimits(PartialResults(app, warnings))
+
+
+async def _not_found(request: Request, _error: Exception) -> Response:
+    return PlainTextResponse(
+        f"Not found: {request.url.path}. Search traces at /search. Send spans to the "
+        "OTLP port (4318 by default; see --otlp-http).\n",
+        404,
+    )

@@ -1,0 +1,1 @@
+"""Decisions that operators make about errors and notifications, and their storage."""
