@@ -9,6 +9,7 @@ from typing import Any, Final, Literal, TypeAlias, final
 
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.metrics.v1.metrics_pb2 import (
+    AGGREGATION_TEMPORALITY_CUMULATIVE,
     AGGREGATION_TEMPORALITY_DELTA,
     MetricsData,
 )
@@ -34,6 +35,7 @@ MetricType: TypeAlias = Literal[
 ]
 
 DELTA: Final = AGGREGATION_TEMPORALITY_DELTA
+CUMULATIVE: Final = AGGREGATION_TEMPORALITY_CUMULATIVE
 
 NO_RECORDED_VALUE: Final = 1
 """The data point flag of a staleness marker."""

@@ -23,7 +23,8 @@ from zerostate.stack.api.params import (
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.store.attribute_text import attribute_text
-from zerostate.stack.store.metrics.charts import Chart, ChartQuery, Group
+from zerostate.stack.store.metrics.charts import Chart, ChartQuery
+from zerostate.stack.store.metrics.groups import Group
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.service_identity import plain_names
 from zerostate.units import NS_PER_S
@@ -154,7 +155,7 @@ def _chart_response(
         "startTimeUnixNano": str(query.start_ns),
         "stepNanos": query.step_ns,
         "groups": [],
-        "warnings": warnings,
+        "warnings": [*warnings, *(chart.warnings if chart else ())],
     }
     if chart:
         content |= {

@@ -9,6 +9,7 @@ import pyarrow as pa
 from sqlglot import exp
 
 from zerostate.stack.otlp.metric_points import (
+    CUMULATIVE,
     DELTA,
     NO_RECORDED_VALUE,
     MetricPoint,
@@ -29,6 +30,7 @@ from zerostate.stack.store.metrics.contract import (
     EXEMPLARS,
     MAX_LISTED_METRICS,
     MAX_QUERY_SERIES,
+    NEIGHBOURS,
     POINTS,
     MetricInfo,
     Samples,
@@ -82,8 +84,8 @@ _POINTS: Final = (
     _SERIES_ID,
     _nanoseconds("Time"),
     _nanoseconds("StartTime"),
-    "Value + Sum",
-    "toFloat64(Count)",
+    "if(IsRecorded, Value + Sum, nan)",
+    "if(IsRecorded, toFloat64(Count), nan)",
     # The exporter stores absent extremes as zeros.
     "if(Min = 0 AND Max = 0, nan, Min)",
     "if(Max = 0 OR Max < Min, nan, Max)",
@@ -134,7 +136,7 @@ class MetricTables:
             f"SELECT ServiceName, ResourceAttributes['{NAMESPACE_KEY}'], "  # noqa: S608  # escaped by `_source`
             f"coalesce({_ENVIRONMENT}, ''), MetricName, Type, AggregationTemporality, "
             "IsMonotonic, MetricUnit, argMax(MetricDescription, Time), count(), "
-            f"{_nanoseconds('max(Time)')} FROM {source} GROUP BY ALL "
+            f"{_nanoseconds('max(Time)')} FROM {source} WHERE IsRecorded GROUP BY ALL "
             f"ORDER BY ServiceName, MetricName LIMIT {MAX_LISTED_METRICS + 1}"
         )
         return [
@@ -155,7 +157,8 @@ class MetricTables:
             f"SELECT {_SERIES_ID} AS series, any(Type), any(AggregationTemporality), "  # noqa: S608  # escaped by `_source`
             "any(IsMonotonic), any(MetricUnit), any(ResourceAttributes), "
             "any(Attributes), any(ExplicitBounds), sum(1 + length(BucketCounts) + "
-            "length(PositiveBucketCounts) + length(NegativeBucketCounts)) "
+            "length(PositiveBucketCounts) + length(NegativeBucketCounts)), "
+            "any(HasWholeSeconds) "
             f"FROM {source} GROUP BY series LIMIT {MAX_QUERY_SERIES + 1}",
             deadline_s,
         )
@@ -169,6 +172,7 @@ class MetricTables:
                 row[6],
                 tuple(row[7]) if row[1] == "histogram" else None,
                 row[8],
+                bool(row[9]),
             )
             for row in rows
         ]
@@ -208,13 +212,28 @@ class MetricTables:
             "MetricDescription, ResourceAttributes, ScopeName, ScopeVersion, "
             "ScopeAttributes, Attributes, toDateTime64(TimeUnix, 9) AS Time, "
             "toDateTime64(StartTimeUnix, 9) AS StartTime, "
+            f"bitAnd(Flags, {NO_RECORDED_VALUE}) = 0 AS IsRecorded, "
+            "NOT startsWith(toTypeName(TimeUnix), 'DateTime64') AS HasWholeSeconds, "
             "CAST(Exemplars.TimeUnix, 'Array(DateTime64(9))') AS ExemplarTimes, "
             "Exemplars.Value AS ExemplarValues, Exemplars.TraceId AS ExemplarTraces, "
             f"Exemplars.SpanId AS ExemplarSpans, {_with_defaults(COLUMNS[metric_type])} "
             f"FROM {self._schema.table(table_name(metric_type))} WHERE {condition}"
             for metric_type in self._types()
         ]
-        return f"({' UNION ALL '.join(parts)})" if parts else ""
+        if not parts:
+            return ""
+        source = f"({' UNION ALL '.join(parts)})"
+        if not selection.around:
+            return source
+        offset = f"{_nanoseconds('Time')} - {selection.around[0]}"
+        named = (
+            f"{_SERIES_ID} IN {list(selection.series)}" if selection.series else "true"
+        )
+        return (
+            f"(SELECT * FROM {source} WHERE {named} ORDER BY abs({offset}) "  # noqa: S608  # integers
+            f"LIMIT {NEIGHBOURS} BY {_SERIES_ID}, {offset} < 0, "
+            f"if(AggregationTemporality = {CUMULATIVE}, {_nanoseconds('StartTime')}, 0))"
+        )
 
     def _types(self) -> list[str]:
         """Return the metric types whose tables exist."""
@@ -230,7 +249,9 @@ class MetricTables:
 
     def _insert(self, bodies: list[bytes]) -> Sequence[Outcome]:
         """Insert into each table in turn. Queries ignore the duplicates of a retry."""
-        if len(self._types()) < len(COLUMNS):
+        requests = list(map(decode_points, bodies))
+        needed = {point.header.type for points in requests for point in points}
+        if not needed.issubset(self._types()):
             create_tables(self._client, self._schema, metric_statements, self._keep_s)
         oldest_ns = {
             metric_type: min_start_ns(max_age.seconds())
@@ -238,7 +259,7 @@ class MetricTables:
         }
         by_type: dict[str, list[MetricPoint]] = {}
         outcomes: list[Outcome] = []
-        for points in map(decode_points, bodies):
+        for points in requests:
             expired = 0
             for point in points:
                 if point.message.time_unix_nano < oldest_ns[point.header.type]:
@@ -272,8 +293,10 @@ def _condition(selection: Selection) -> str:
         # The first term uses the indexes, and the second is exact.
         f"TimeUnix BETWEEN toDateTime({start_s}) AND toDateTime({end_s})",
         f"{_nanoseconds('TimeUnix')} BETWEEN {selection.start_ns} AND {selection.end_ns}",
-        f"bitAnd(Flags, {NO_RECORDED_VALUE}) = 0",
     ]
+    if selection.around:
+        first_ns, last_ns = selection.around
+        terms.append(f"{_nanoseconds('TimeUnix')} NOT BETWEEN {first_ns} AND {last_ns}")
     if names := set(selection.services):
         names |= {""} if UNKNOWN_SERVICE in names else set()
         terms.append(exp.column("ServiceName").isin(*sorted(names)).sql("clickhouse"))

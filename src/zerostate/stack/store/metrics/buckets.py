@@ -185,3 +185,61 @@ def quantiles(
         values = edges[cells // 2] + widths[cells] * share
         results.append((values, cells >= lowest_overflow))
     return results
+
+
+def quantile_limits(
+    histograms: dict[Layout, Floats],
+    ratio: float,
+    moments: tuple[Floats, Floats],
+    extremes: tuple[Floats, Floats],
+) -> tuple[Floats, Floats]:
+    """Return the lowest and highest quantile per step that the exact mean allows.
+
+    Args:
+        histograms: As for `quantiles`.
+        moments: The count and the mean of each step.
+        extremes: The minimum and the maximum of each step; NaN where they are unknown.
+
+    Returns:
+        The limits, which are NaN where nothing is known.
+    """
+    (count, mean), (low, high) = moments, extremes
+    floors, ceilings = [], []
+    for layout in histograms:
+        floors.append(np.fmax(layout.lower, low[:, None]))
+        ceilings.append(np.fmin(layout.upper, high[:, None]))
+        if layout.has_overflow:
+            # Without a minimum, only a negative bound suggests negative values.
+            assumed = 0 if layout.upper[0] >= 0 else -np.inf
+            floors[-1][:, 0] = np.where(np.isnan(low), assumed, low)
+            ceilings[-1][:, -1] = np.where(np.isnan(high), np.inf, high)
+    counts = np.hstack(list(histograms.values()))
+    # The mean also covers the histograms that have no buckets.
+    total = np.where(np.isclose(counts.sum(axis=1), count), count * mean, np.nan)
+    return (
+        -_highest_quantile(-np.hstack(ceilings), counts, -total, 1 - ratio),
+        _highest_quantile(np.hstack(floors), counts, total, ratio),
+    )
+
+
+def _highest_quantile(
+    floors: Floats, counts: Floats, total: Floats, ratio: float
+) -> Floats:
+    """Return the quantile if all of the `total` above the buckets' `floors` raised it.
+
+    This is Markov's inequality, applied within the bucket of the quantile.
+    """
+    excess = total - np.where(counts > 0, floors * counts, 0).sum(axis=1)
+    order = floors.argsort(axis=1, kind="stable")
+    floors, counts = (np.take_along_axis(of, order, 1) for of in (floors, counts))
+    cumulative, steps = counts.cumsum(axis=1), np.arange(len(counts))
+    ranks = cumulative[:, -1] * ratio
+    # At the edge between two buckets, the higher one gives the safe limit.
+    buckets = (cumulative > ranks[:, None] * (1 + 1e-9)).argmax(axis=1)
+    raised = np.maximum(
+        cumulative[steps, buckets] - ranks, counts[steps, buckets].clip(max=1)
+    )
+    # A negative excess means that the sum and the buckets contradict each other.
+    is_consistent = excess >= -1e-9 * np.abs(total)
+    limits = floors[steps, buckets] + excess.clip(min=0) / raised
+    return np.where(is_consistent, limits, np.nan)

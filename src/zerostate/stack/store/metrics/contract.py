@@ -18,6 +18,9 @@ MAX_QUERY_VALUES: Final = 10_000_000
 
 MAX_LISTED_METRICS: Final = 20_000
 
+NEIGHBOURS: Final = 3
+"""Points per run on each side of `Selection.around`; enough to estimate an interval."""
+
 Kind: TypeAlias = Literal["gauge", "counter", "up_down_counter", "histogram"]
 """The interpretation of a metric, which does not depend on its temporality or buckets."""
 
@@ -47,6 +50,7 @@ class Series(NamedTuple):
     Attributes:
         bounds: The bucket bounds of an explicit histogram; None for other types.
         value_count: The number of data points plus the number of their buckets.
+        has_whole_seconds: Whether the backend truncates its timestamps to seconds.
     """
 
     id: int
@@ -57,6 +61,7 @@ class Series(NamedTuple):
     attributes: Mapping[str, str]
     bounds: tuple[float, ...] | None
     value_count: int
+    has_whole_seconds: bool = False
 
 
 class Selection(NamedTuple):
@@ -65,6 +70,10 @@ class Selection(NamedTuple):
     Attributes:
         services: The accepted values of ``service.name``.
         origin_ns: The start of the first step, for exemplars.
+        around: If set, the points in this closed range are omitted, and only the nearest
+            `NEIGHBOURS` on each side are selected. That limit applies per series, and per
+            start time of a cumulative one.
+        series: If not empty, the ids of the only series to select.
     """
 
     services: tuple[str, ...]
@@ -73,6 +82,8 @@ class Selection(NamedTuple):
     end_ns: int
     origin_ns: int
     step_ns: int
+    around: tuple[int, int] | None = None
+    series: tuple[int, ...] = ()
 
 
 POINTS: Final = pa.schema(
@@ -93,7 +104,8 @@ POINTS: Final = pa.schema(
     ]
 )
 """Loaded data points. A histogram's ``value`` is its sum, and ``buckets`` are its explicit
-or positive buckets. Fields that a point lacks are null."""
+or positive buckets. Fields that a point lacks are null. A staleness marker has NaN as its
+``value`` and ``count``."""
 
 EXEMPLARS: Final = pa.schema(
     [
@@ -113,6 +125,20 @@ class Samples:
     points: pa.Table = field(default_factory=POINTS.empty_table)
     exemplars: pa.Table = field(default_factory=EXEMPLARS.empty_table)
 
+    def union(self, other: "Samples") -> "Samples":
+        """Combine the samples of disjoint selections, or raise like `check_size`."""
+        by_id = {series.id: series for series in self.series}
+        for series in other.series:
+            earlier = by_id[series.id].value_count if series.id in by_id else 0
+            by_id[series.id] = series._replace(value_count=series.value_count + earlier)
+        merged = list(by_id.values())
+        check_size(merged)
+        return Samples(
+            merged,
+            pa.concat_tables((self.points, other.points)),
+            pa.concat_tables((self.exemplars, other.exemplars)),
+        )
+
 
 def check_size(series: Sequence[Series]) -> None:
     """Raise `InvalidQueryError` if `series` exceed the limits of a query."""
@@ -128,7 +154,7 @@ def check_size(series: Sequence[Series]) -> None:
 class MetricBackend(Protocol):
     """Storage of data points. Methods may raise `StoreUnavailableError`.
 
-    Queries omit staleness markers, and may raise `QueryDeadlineError`.
+    Queries may raise `QueryDeadlineError`.
     """
 
     async def write_protobuf(self, body: bytes) -> Accepted:
@@ -139,8 +165,8 @@ class MetricBackend(Protocol):
     ) -> list[MetricInfo]:
         """Return the metrics of `services`, or of all if empty, with points in the range.
 
-        A metric may be listed once per temporality and histogram type. Returns at most
-        `MAX_LISTED_METRICS` + 1 entries.
+        Staleness markers do not count. A metric may be listed once per temporality and
+        histogram type. Returns at most `MAX_LISTED_METRICS` + 1 entries.
         """
 
     async def samples(self, selection: Selection) -> Samples:

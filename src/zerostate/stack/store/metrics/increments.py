@@ -3,21 +3,14 @@
 from typing import Final, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from zerostate.stack.store.metrics.buckets import Floats, Integers, Mask
+from zerostate.stack.store.metrics.streams import SAME_EXPORT_NS
 from zerostate.units import NS_PER_S
 
-LOOKBACK_NS: Final = 300 * NS_PER_S
-"""The longest supported export interval, and Prometheus's default lookback.
-
-Points are loaded this far beyond both ends of a chart.
-"""
-
-DEFAULT_INTERVAL_NS: Final = 60 * NS_PER_S
-"""The export interval that is assumed for a single point: the SDKs' default."""
-
-_SAME_EXPORT_NS: Final = NS_PER_S
-"""Points of one resource whose timestamps are closer belong to one export."""
+EXPORT: Final = np.dtype([("start_ns", np.int64), ("time_ns", np.int64)])
+"""An export of a process, which its start time identifies."""
 
 
 class Increments(NamedTuple):
@@ -34,8 +27,13 @@ class Increments(NamedTuple):
     amounts: Floats
 
 
-def delta_increments(starts: Integers, times: Integers, values: Floats) -> Increments:
-    """Return the increments of delta points that are sorted by time and start time."""
+def delta_increments(
+    starts: Integers, times: Integers, values: Floats, max_gap_ns: int
+) -> Increments:
+    """Return the increments of delta points that are sorted by time and start time.
+
+    A point without a start time begins at its predecessor, if that is within `max_gap_ns`.
+    """
     is_new = np.ones(len(times), bool)
     is_new[1:] = (
         (np.diff(times) != 0)
@@ -45,7 +43,7 @@ def delta_increments(starts: Integers, times: Integers, values: Floats) -> Incre
     rows = np.flatnonzero(is_new)
     starts, times = starts[rows], times[rows]
     previous = np.concatenate(([0], times[:-1]))
-    is_adjacent = (previous < times) & (times - previous <= LOOKBACK_NS)
+    is_adjacent = (previous < times) & (times - previous <= max_gap_ns)
     assumed = np.where(is_adjacent, previous, times - NS_PER_S)
     starts = np.where((starts > 0) & (starts < times), starts, assumed)
     return Increments(rows, starts, times, values[rows])
@@ -56,37 +54,36 @@ def cumulative_increments(
     times: Integers,
     values: Floats,
     *,
-    loaded_from_ns: int,
-    exports_ns: Integers,
+    observed_from_ns: int,
+    exports: npt.NDArray[np.void],
 ) -> Increments:
-    """Return the increments of cumulative points that are sorted by time.
+    """Return the increments of cumulative points that are sorted by time, then by value.
 
     Points with different start times are independent runs: the lives of a restarted
     process, or forked workers with the same resource. A decrease within a run is a reset.
 
     Args:
         values: One row per point. The first column is monotonic.
-        loaded_from_ns: The time before which no points were loaded.
-        exports_ns: The sorted times of all loaded points of this metric and resource.
+        observed_from_ns: The earliest start time from which a first point counts.
+        exports: The sorted `EXPORT` of all loaded points of this metric and resource.
     """
-    if (starts >= times).all():
-        starts = np.zeros_like(starts)
     rows = np.argsort(starts, kind="stable")
-    is_new = (np.diff(starts[rows]) != 0) | (np.diff(times[rows]) != 0)
-    rows = rows[np.concatenate(([True], is_new))]
+    is_last = (np.diff(starts[rows]) != 0) | (np.diff(times[rows]) != 0)
+    rows = rows[np.append(is_last, True)]
     starts, times, values = starts[rows], times[rows], values[rows]
     is_first = np.concatenate(([True], np.diff(starts) != 0))
     amounts = np.diff(values, axis=0, prepend=0)
     is_from_zero = is_first | (amounts[:, 0] < 0)
     amounts[is_from_zero] = values[is_from_zero]
     # The first point of a run that started earlier is only a baseline...
-    from_ns = np.where(starts >= max(1, loaded_from_ns), starts, times)
-    # ...unless the previous export lacked the series, which is then new.
-    first = times.argmin()
-    if before := exports_ns.searchsorted(times[first] - _SAME_EXPORT_NS, "right"):
-        is_recent = times[first] - exports_ns[before - 1] <= LOOKBACK_NS
-        if is_recent and 0 < starts[first] < times[first]:
-            from_ns[first] = max(starts[first], exports_ns[before - 1])
+    from_ns = np.where(starts >= max(1, observed_from_ns), starts, times)
+    # ...unless an earlier export of the same process lacked the series, which is then new.
+    firsts = np.flatnonzero(is_first & (starts > 0) & (starts < times))
+    keys = np.empty(len(firsts), EXPORT)
+    keys["start_ns"], keys["time_ns"] = starts[firsts], times[firsts] - SAME_EXPORT_NS
+    before = exports.searchsorted(keys, "right") - 1
+    is_new = (before >= 0) & (exports["start_ns"][before] == starts[firsts])
+    from_ns[firsts[is_new]] = exports["time_ns"][before[is_new]]
     from_ns = np.where(is_first, from_ns, np.roll(times, 1))
     kept = from_ns < times
     return Increments(rows[kept], from_ns[kept], times[kept], amounts[kept])
@@ -131,17 +128,3 @@ class Overlaps(NamedTuple):
         """Return the intersections of the intervals in the mask `is_kept`."""
         kept = is_kept[self.intervals]
         return Overlaps(self.intervals[kept], self.steps[kept], self.shares[kept])
-
-
-def export_interval_ns(times: Integers) -> int:
-    """Estimate the export interval of a series from its sorted timestamps."""
-    gaps = np.diff(times)
-    gaps = gaps[gaps > 0]
-    if not len(gaps):
-        return DEFAULT_INTERVAL_NS
-    return min(int(np.median(gaps)), LOOKBACK_NS)
-
-
-def is_pending(times: Integers, now_ns: int) -> bool:
-    """Return whether the next point of a series is still expected, allowing for delays."""
-    return bool(now_ns - times[-1] < export_interval_ns(times) * 1.5)

@@ -5,6 +5,8 @@ import logging
 from collections import Counter
 from typing import Final, NamedTuple, final
 
+import pyarrow.compute as pc
+
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.store.metrics.admission import Admission
 from zerostate.stack.store.metrics.charts import (
@@ -18,12 +20,20 @@ from zerostate.stack.store.metrics.contract import (
     Kind,
     MetricBackend,
     MetricInfo,
+    Samples,
 )
+from zerostate.stack.store.metrics.streams import MAX_INTERVAL_NS
 from zerostate.stack.store.records import Accepted
 from zerostate.stack.store.service_identity import display_names, plain_names
 
 _MAX_CONCURRENT_CHARTS: Final = 2
 """Limits the memory of loaded data points; see `MAX_QUERY_VALUES`."""
+
+_HORIZON_NS: Final = 3 * MAX_INTERVAL_NS
+"""How far from a chart the neighbouring points of every series are sought."""
+
+_MAX_NAMED_SERIES: Final = 5_000
+"""Series ids per query, which stays below ClickHouse's default ``max_query_size``."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -114,6 +124,54 @@ class MetricStore:
             QueryDeadlineError: The query timed out.
         """
         async with self._chart_slots:
-            samples = await self._backend.samples(query.selection)
+            samples = await self._load(query)
             now_ns = self._clock.wall_ns()
             return await asyncio.to_thread(evaluate, query, samples, now_ns)
+
+    async def _load(self, query: ChartQuery) -> Samples:
+        """Load the points in the chart, and those outside on which its values depend."""
+        inner = query.selection
+        outer = inner._replace(
+            start_ns=max(0, inner.start_ns - _HORIZON_NS),
+            end_ns=inner.end_ns + _HORIZON_NS,
+            around=(inner.start_ns, inner.end_ns),
+        )
+        samples = await self._backend.samples(inner)
+        samples = samples.union(await self._backend.samples(outer))
+        runs = await asyncio.to_thread(
+            _resumed, samples, query.start_ns, outer.start_ns
+        )
+        if not runs:
+            return samples
+        ids = tuple({series for series, _ in runs})
+        earlier = outer._replace(
+            start_ns=min(start_ns for _, start_ns in runs),
+            around=(outer.start_ns, outer.end_ns),
+            series=ids if len(ids) <= _MAX_NAMED_SERIES else (),
+        )
+        return samples.union(await self._backend.samples(earlier))
+
+
+def _resumed(samples: Samples, start_ns: int, loaded_ns: int) -> list[tuple[int, int]]:
+    """Return the series and start time of each run that may have returned after a long gap.
+
+    Such a run started before `loaded_ns`, but has no loaded point until after `start_ns`.
+    """
+    cumulative = {
+        series.id
+        for series in samples.series
+        if series.kind in {"counter", "histogram"} and not series.is_delta
+    }
+    started = pc.field("start_time_ns")
+    runs = (
+        samples.points.select(["series", "start_time_ns", "time_ns"])
+        .filter((started > 0) & (started < loaded_ns))
+        .group_by(["series", "start_time_ns"])
+        .aggregate([("time_ns", "min")])
+        .filter(pc.field("time_ns_min") > start_ns)
+    )
+    return [
+        (run["series"], run["start_time_ns"])
+        for run in runs.to_pylist()
+        if run["series"] in cumulative
+    ]

@@ -10,12 +10,13 @@ import pyarrow as pa
 from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import Attributes
-from zerostate.stack.otlp.metric_points import DELTA, NO_RECORDED_VALUE
+from zerostate.stack.otlp.metric_points import CUMULATIVE, DELTA, NO_RECORDED_VALUE
 from zerostate.stack.store.attribute_text import attribute_text
 from zerostate.stack.store.metrics.contract import (
     EXEMPLARS,
     MAX_LISTED_METRICS,
     MAX_QUERY_SERIES,
+    NEIGHBOURS,
     POINTS,
     MetricInfo,
     Samples,
@@ -38,10 +39,12 @@ from zerostate.stack.store.service_identity import Service
 
 _METRIC: Final = '"type", temporality, is_monotonic, unit'
 
+_IS_RECORDED: Final = f"flags & {NO_RECORDED_VALUE} = 0"
+
 _METRICS: Final = f"""
     SELECT service, namespace, environment, name, {_METRIC},
         arg_max(description, time_ns), count(*), max(time_ns)
-    FROM {SPANS} GROUP BY ALL ORDER BY ALL LIMIT {MAX_LISTED_METRICS + 1}
+    FROM {SPANS} WHERE {_IS_RECORDED} GROUP BY ALL ORDER BY ALL LIMIT {MAX_LISTED_METRICS + 1}
 """  # noqa: S608  # constants
 
 _SERIES: Final = f"""
@@ -80,10 +83,16 @@ class _Snapshot:
         segments = [of for of in self._segments if _may_match(selection, of)]
         if not segments:
             return None
-        terms = [
-            exp.column("time_ns").between(selection.start_ns, selection.end_ns),
-            exp.condition(f"flags & {NO_RECORDED_VALUE} = 0", "duckdb"),
+        terms: list[exp.Expr] = [
+            exp.column("time_ns").between(selection.start_ns, selection.end_ns)
         ]
+        if selection.series:
+            terms.append(exp.column("series").isin(*selection.series))
+        if selection.around:
+            terms.append(exp.column("time_ns").between(*selection.around).not_())
+            query = query.replace(
+                f"FROM {SPANS}", f"FROM {_neighbours(selection.around[0])}"
+            )
         if selection.services:
             terms.append(exp.column("service").isin(*selection.services))
         if selection.name:
@@ -99,7 +108,21 @@ class _Snapshot:
         return list(zip(*(column.to_pylist() for column in columns), strict=True))
 
 
+def _neighbours(pivot_ns: int) -> str:
+    return f"""(
+        SELECT * FROM {SPANS} QUALIFY row_number() OVER (
+            PARTITION BY series, time_ns < {pivot_ns},
+                CASE WHEN temporality = {CUMULATIVE} THEN start_time_ns END
+            ORDER BY abs(CAST(time_ns AS BIGINT) - {pivot_ns})
+        ) <= {NEIGHBOURS}
+    )"""  # noqa: S608  # integers
+
+
 def _may_match(selection: Selection, segment: Segment) -> bool:
+    if (around := selection.around) and (
+        around[0] <= segment.first_start_ns <= segment.last_start_ns <= around[1]
+    ):
+        return False
     return (
         segment.last_start_ns >= selection.start_ns
         and segment.first_start_ns <= selection.end_ns
@@ -155,7 +178,12 @@ def _samples(selection: Selection, snapshot: _Snapshot) -> Samples:
     check_size(series)
     if not series:
         return Samples()
-    columns = ", ".join(f'"{name}"' for name in POINTS.names)
+    columns = ", ".join(
+        f'CASE WHEN {_IS_RECORDED} THEN "{name}" ELSE CAST(\'nan\' AS DOUBLE) END AS "{name}"'
+        if name in {"value", "count"}
+        else f'"{name}"'
+        for name in POINTS.names
+    )
     points = snapshot.table(selection, f"SELECT {columns} FROM {SPANS}")  # noqa: S608  # constants
     exemplars = snapshot.table(selection, _exemplars_query(selection))
     assert points is not None  # noqa: S101  # the series are from the same segments

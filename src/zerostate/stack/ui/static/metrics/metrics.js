@@ -82,13 +82,16 @@ async function defaultService(names, { startMs, endMs, environment }, signal) {
  * @param {AbortSignal} signal
  */
 async function getFittedChart(metric, groupBy, range, signal) {
-  const whole = stepsOf(range, CHART_POINTS);
-  const chart = await getChart(metric, groupBy, whole, signal);
-  const firstSteps = chart.groups.flatMap(({ values }) => Object.values(values).map((line) => line.findIndex((value) => value !== null)));
-  const first = Math.min(...firstSteps.filter((step) => step >= 0));
-  // The preceding step has the export from which the first rate is computed.
-  const steps = fitSteps(whole, whole.startMs + (first - 1) * whole.stepMin * 60_000);
-  return { steps, chart: steps === whole ? chart : await getChart(metric, groupBy, steps, signal) };
+  let steps = stepsOf(range, CHART_POINTS);
+  for (;;) {
+    const chart = await getChart(metric, groupBy, steps, signal);
+    const firstSteps = chart.groups.flatMap(({ values }) => Object.values(values).map((line) => line.findIndex((value) => value !== null)));
+    const first = Math.min(...firstSteps.filter((step) => step >= 0));
+    // Each round locates the first value to within a step, and the steps get shorter.
+    const fitted = fitSteps(steps, steps.startMs + first * steps.stepMin * 60_000);
+    if (fitted.startMs <= steps.startMs) return { steps, chart };
+    steps = fitted;
+  }
 }
 
 /**
