@@ -61,6 +61,9 @@ class Memtable:
         self.staged: list[Any] = []
         """The columns that the next `publish` makes visible."""
 
+        self.moved_ns: dict[int, int] = {}
+        """For unfinished spans from earlier memtables, when they first moved, by identity."""
+
         self._converted_count = 0
         self._converted: list[_Converted] = []
         self._convert_lock = Lock()
@@ -84,6 +87,14 @@ class Memtable:
             self._memory_bytes += columns.memory_bytes
         self.published += self.staged
         self.staged = []
+
+    def with_only(self, parts: list[Any]) -> "Memtable":
+        """Return a memtable of the same WAL entries that has only the records in `parts`."""
+        other = Memtable(self._signal)
+        other.staged, other.undecodable = parts, self.undecodable
+        other.publish((), self.logged)
+        other.body_bytes = self.body_bytes
+        return other
 
     def discard_staged(self) -> None:
         """Discard the staged requests after a failed WAL append."""

@@ -62,11 +62,13 @@ class SegmentSet:
                 for segment in version.segments
             }
 
-    def add_memtable(self, memtable: Memtable) -> None:
+    def add_memtable(self, memtable: Memtable, full: Memtable | None = None) -> None:
+        """Activate `memtable`, and atomically replace the active one with `full` if given."""
         with self._changed:
-            self.current = replace(
-                self.current, memtables=(*self.current.memtables, memtable)
-            )
+            earlier = self.current.memtables
+            if full:
+                earlier = (*earlier[:-1], full)
+            self.current = replace(self.current, memtables=(*earlier, memtable))
 
     def replace(
         self, old: Sequence[Segment | Memtable], new: Segment | None = None

@@ -31,6 +31,7 @@ from zerostate.stack.store.segments.write.retention_clock import (
 )
 from zerostate.stack.store.segments.write.scrub import scrub
 from zerostate.stack.store.segments.write.signal import DATA_POINTS, Signal
+from zerostate.stack.store.segments.write.unfinished import split_unfinished
 from zerostate.stack.store.span_window import SpanWindow
 from zerostate.units import NS_PER_S
 
@@ -328,17 +329,41 @@ class SegmentStore:
             return self._rotate()
         return memtable
 
-    def _rotate(self) -> Memtable:
+    def _rotate(self, *, seals_all: bool = False) -> Memtable:
         full, new = self.segment_set.current.memtables[-1], Memtable(self._signal)
-        self.segment_set.add_memtable(new)
+        if self._signal.has_copies and not seals_all:
+            full = self._move_unfinished(full, new)
+        self.segment_set.add_memtable(new, full)
         self._rotations += 1
         self._sealing.submit(self._seal, full)
         return new
 
+    def _move_unfinished(self, full: Memtable, new: Memtable) -> Memtable:
+        """Move the unfinished spans of `full` to `new`, and return what remains of `full`."""
+        now_ns = self._time.now().store_ns
+        if not (
+            split := split_unfinished(full, self._bounds, now_ns, self._max_age_ns)
+        ):
+            return full
+        try:
+            logged = self.catalog.append([split.body])
+        except StoreUnavailableError:
+            # On a full disk, the seal must proceed to free space.
+            return full
+        new.decode([split.body])
+        new.publish([split.body], logged)
+        new.moved_ns, self._first_write_ns = split.moved_ns, now_ns
+        write_acknowledged(self.files.directory, logged[-1])
+        return full.with_only(split.sealed)
+
+    @property
+    def _max_age_ns(self) -> float:
+        return min(_SEAL_AFTER_NS, self._bounds.keep_s * NS_PER_S / 10)
+
     def _rotate_if_used(self) -> tuple[Memtable, ...]:
         """Return the memtables that await a seal, after rotating the active one."""
         if self.segment_set.current.memtables[-1].logged:
-            self._rotate()
+            self._rotate(seals_all=True)
         return self.segment_set.current.memtables[:-1]
 
     def _rotate_if_old(self) -> None:
@@ -346,7 +371,7 @@ class SegmentStore:
         age_ns = self._time.now().store_ns - self._first_write_ns
         if (
             version.memtables[-1].logged
-            and age_ns >= min(_SEAL_AFTER_NS, self._bounds.keep_s * NS_PER_S / 10)
+            and age_ns >= self._max_age_ns
             and len(version.memtables) < _MAX_MEMTABLES
             and not self.compactor.failures.error
         ):
