@@ -19,7 +19,7 @@ from zerostate.stack.alerts.evaluation import (
     update_alerts,
 )
 from zerostate.stack.alerts.measurement import Measurement
-from zerostate.stack.alerts.orphans import orphaned_alerts
+from zerostate.stack.alerts.orphans import orphaned_alerts, unaffected_notifications
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.sender import Post, Sender
 from zerostate.stack.alerts.state_store import AlertStateStore
@@ -131,7 +131,7 @@ class Alerting:
         Raises:
             QueryError: A query failed.
             StoreUnavailableError: The write failed, or a notification about such an
-                alert has not been delivered yet.
+                alert awaits a webhook that works. If that fails, it is discarded.
         """
         state = self.state_store
         async with self._evaluation_lock:
@@ -153,22 +153,44 @@ class Alerting:
                             if alerts[key].state is State.FIRING
                         ],
                     )
-            known = {
-                frozenset(alert.labels.items())
-                for alerts in state.alerts.values()
-                for alert in alerts.values()
-            }
+            queued = await self._orphaned_notifications()
+            if queued and self.watched.rules.webhook:
+                if not self.sender.problem:
+                    raise StoreUnavailableError(
+                        "waiting for the webhook to accept the notifications about "
+                        "erased alerts"
+                    )
+                _log.warning(
+                    "alerts: discarded %d notifications about deleted data, because the "
+                    "webhook is failing; its receiver may still show their alerts",
+                    len(queued),
+                )
             async with self._write_lock:
-                for number, notification in list(state.notifications.items()):
-                    if frozenset(notification.labels.items()) in known:
-                        continue
-                    if self.watched.rules.webhook:
-                        raise StoreUnavailableError(
-                            "waiting for the webhook to accept the notifications about "
-                            "erased alerts"
-                        )
+                for number in queued:
                     await asyncio.to_thread(state.acknowledge, number)
                 await asyncio.to_thread(state.vacuum)
+
+    async def _orphaned_notifications(self) -> list[int]:
+        """Return the queued notifications about past alerts whose spans may be deleted."""
+        state = self.state_store
+        current = [
+            alert.labels
+            for alerts in state.alerts.values()
+            for alert in alerts.values()
+        ]
+        known = {frozenset(labels.items()) for labels in current}
+        orphans = {
+            number: notification
+            for number, notification in list(state.notifications.items())
+            if frozenset(notification.labels.items()) not in known
+        }
+        if self.watched.rules.webhook:
+            for group, rule in self.watched.rules.rules():
+                for number in await unaffected_notifications(
+                    group, rule, orphans, self._reader_of(rule)
+                ):
+                    del orphans[number]
+        return list(orphans)
 
     def _reader_of(self, rule: Rule) -> Reader:
         if rule.state is None:

@@ -2,14 +2,18 @@
 
 import json
 from collections import defaultdict
+from collections.abc import Mapping
+from typing import TypeVar
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.alerts.evaluation import Alerts
+from zerostate.stack.alerts.evaluation import NAME_LABEL, Alerts, Notification
 from zerostate.stack.alerts.expression import grouping, label_name, label_strings
 from zerostate.stack.alerts.measurement import SILENCE_NS
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.store import Reader, SeriesQuery
 from zerostate.stack.traceql.syntax import Series
+
+_Key = TypeVar("_Key")
 
 
 async def orphaned_alerts(
@@ -20,15 +24,42 @@ async def orphaned_alerts(
     Raises:
         QueryDeadlineError: A query timed out.
     """
+    sources = {key: (alert.seen_ns, json.loads(key)) for key, alert in alerts.items()}
+    return await _orphans(group, rule, sources, reader)
+
+
+async def unaffected_notifications(
+    group: Group, rule: Rule, notifications: Mapping[int, Notification], reader: Reader
+) -> set[int]:
+    """Return the notifications of `rule` whose group has spans in the window that fired it.
+
+    Raises:
+        QueryDeadlineError: A query timed out.
+    """
+    sources = {
+        number: (notification.starts_ns, dict(notification.labels))
+        for number, notification in notifications.items()
+        if notification.labels.get(NAME_LABEL) == rule.name
+    }
+    return sources.keys() - await _orphans(group, rule, sources, reader)
+
+
+async def _orphans(
+    group: Group,
+    rule: Rule,
+    sources: Mapping[_Key, tuple[int, dict[str, str]]],
+    reader: Reader,
+) -> set[_Key]:
+    """Return the keys whose labels no span has in the evaluation at the given time."""
     leaves = [
         leaf for leaf in dict.fromkeys(rule.expression.leaves()) if grouping(leaf)
     ]
     range_ns = rule.range_ns + SILENCE_NS * rule.expression.holds_for_silent_group()
-    by_window: defaultdict[int, dict[str, dict[str, str]]] = defaultdict(dict)
-    for key, alert in alerts.items():
-        if leaves and (labels := json.loads(key)):
-            by_window[alert.seen_ns - group.offset_ns][key] = labels
-    orphans: set[str] = set()
+    by_window: defaultdict[int, dict[_Key, dict[str, str]]] = defaultdict(dict)
+    for key, (time_ns, labels) in sources.items():
+        if leaves and labels:
+            by_window[time_ns - group.offset_ns][key] = labels
+    orphans: set[_Key] = set()
     for end_ns, candidates in by_window.items():
         keys = set(candidates)
         for leaf in leaves:

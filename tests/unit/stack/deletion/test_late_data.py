@@ -181,3 +181,21 @@ def test_alerts_about_deleted_spans_are_resolved_and_erased(tmp_path):
     assert stack.webhook.received[2:] == [("resolved", MARKER)]
     assert files_with(tmp_path) == []
     stack.close()
+
+
+def test_failing_webhook_loses_only_notifications_about_deleted_spans(tmp_path):
+    stack = Stack(tmp_path, RULES.replace("for: 3m", "for: 0s"))
+    stack.webhook.is_up = False
+    stack.evaluate(**{MARKER: 1.0, "ann": 1.0})
+    stack.clock.advance(3600)
+    stack.evaluate(**{MARKER: 1.0, "ann": 0.0})
+    stack.deliver()
+    del stack.reader.values[MARKER]
+
+    stack.loop.run(stack.alerting.erase_orphaned())
+
+    assert files_with(tmp_path) == []
+    stack.webhook.is_up = True
+    stack.deliver()
+    assert stack.webhook.received == [("firing", "ann"), ("resolved", "ann")]
+    stack.close()
