@@ -20,7 +20,7 @@ from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.layout import Layout
 from zerostate.stack.store.clickhouse.schema import engine_of, span_statements
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
-from zerostate.stack.store.erasure import Deletion, KeySet
+from zerostate.stack.store.erasure import Deletion, DeletionDeniedError, KeySet
 from zerostate.stack.store.logs import LogQuery
 from zerostate.stack.store.omissions import collect_omissions
 from zerostate.stack.store.span_metrics import MINUTE_NS
@@ -227,7 +227,7 @@ def test_errors_of_read_only_user_name_the_remedy(connect, run):
     run(write(connect(create_views=False), call(1)))
     eraser = connect("reader", create_views=False).eraser
 
-    with pytest.raises(StoreUnavailableError, match="requires a user with the ALTER"):
+    with pytest.raises(DeletionDeniedError, match="the ALTER DELETE"):
         run(eraser.erase(Deletion(KeySet([trace_id(1)]))))
 
 

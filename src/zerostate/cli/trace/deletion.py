@@ -13,7 +13,7 @@ from zerostate.cli.output import json_errors, print_json, print_notes, print_tex
 from zerostate.cli.query import open_query
 from zerostate.cli.responses import parse_response
 from zerostate.cli.trace import search
-from zerostate.errors import ConfigError, QueryError
+from zerostate.errors import ConfigError, InvalidQueryError, QueryError
 from zerostate.stack.api.native.schemas import DeletionPreview, DeletionStatus
 
 Signal = Literal["traces", "logs"]
@@ -125,6 +125,9 @@ async def _delete(url: str, signal: Signal, keys: list[str]) -> DeletionStatus:
             try:
                 status = _status(await query.request(f"/api/zs/delete/{name}"))
             except QueryError as error:
+                if isinstance(error, InvalidQueryError) and name in str(error):
+                    # The stack has abandoned the deletion.
+                    raise
                 raise QueryError(
                     f"{error}; deletion {name} is recorded, and continues whenever "
                     "the stack runs"

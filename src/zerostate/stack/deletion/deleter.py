@@ -13,7 +13,7 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ZeroStateError
 from zerostate.stack.deletion.intents import Intent, intent_files, read_intent
 from zerostate.stack.deletion.tombstones import Tombstones
-from zerostate.stack.store.erasure import Deletion, Eraser, KeySet
+from zerostate.stack.store.erasure import Deletion, DeletionDeniedError, Eraser, KeySet
 from zerostate.units import NS_PER_S
 
 PASSES_S: Final = (0, 600, 24 * 3600)
@@ -37,7 +37,8 @@ class Progress:
     """The in-memory state of an intent.
 
     Attributes:
-        completed: Set once the first pass has ended.
+        completed: Set once the first pass has ended, or the deletion was abandoned.
+        denial: The error for which the deletion was abandoned.
         problem: The reason why the last attempt failed, or an empty string.
     """
 
@@ -48,6 +49,7 @@ class Progress:
     steps_done: int = 0
     failures: int = 0
     retry_ns: int = 0
+    denial: DeletionDeniedError | None = None
 
     @property
     def due_ns(self) -> int:
@@ -81,7 +83,7 @@ class Deleter:
         self._clock = clock or SystemClock()
         self._submitted = asyncio.Event()
         self.progress: Final[dict[str, Progress]] = {}
-        """The deletions that have passes left, by id."""
+        """The deletions that have passes left or were abandoned, by id."""
         for intent in map(read_intent, intent_files(directory)):
             self.progress[intent.id] = Progress(intent)
             if intent.passes:
@@ -119,18 +121,30 @@ class Deleter:
 
     async def run_due(self) -> float:
         """Attempt each pass that is due, and return the seconds until the next call."""
-        for progress in sorted(self.progress.values(), key=lambda p: p.due_ns):
+        for progress in sorted(self._active(), key=lambda p: p.due_ns):
             if progress.due_ns <= self._clock.wall_ns():
                 await self._attempt(progress)
         now_ns = self._clock.wall_ns()
-        delays_s = ((p.due_ns - now_ns) / NS_PER_S for p in self.progress.values())
+        delays_s = ((p.due_ns - now_ns) / NS_PER_S for p in self._active())
         return max(0, min([_MAX_IDLE_S, *delays_s]))
 
-    async def _attempt(self, progress: Progress) -> None:
+    def _active(self) -> list[Progress]:
+        return [progress for progress in self.progress.values() if not progress.denial]
+
+    async def _run_steps(self, progress: Progress) -> None:
         try:
             for step in self._steps[progress.steps_done :]:
                 await step(progress.intent)
                 progress.steps_done += 1
+        except DeletionDeniedError as error:
+            await asyncio.to_thread(progress.intent.remove, self._directory)
+            _log.error("deletion %s is abandoned: %s", progress.intent.id, error)
+            progress.denial = error
+            self._update_tombstones()
+
+    async def _attempt(self, progress: Progress) -> None:
+        try:
+            await self._run_steps(progress)
         except Exception as error:  # noqa: BLE001  # task entry point: a bug must not stop the stack
             if (problem := str(error) or repr(error)) != progress.problem:
                 _log.warning(
@@ -146,7 +160,8 @@ class Deleter:
             return
         progress.problem, progress.steps_done, progress.failures = "", 0, 0
         if not progress.completed.is_set():
-            _log.info("deletion %s is complete", progress.intent.id)
+            if not progress.denial:
+                _log.info("deletion %s is complete", progress.intent.id)
             progress.completed.set()
             progress.on_completed()
 
@@ -175,6 +190,5 @@ class Deleter:
 
     def _update_tombstones(self) -> None:
         self._tombstones.traces = KeySet(
-            bytes(progress.intent.deletion.traces)
-            for progress in self.progress.values()
+            bytes(progress.intent.deletion.traces) for progress in self._active()
         )

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from zerostate.errors import InvalidQueryError
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.logs import LogQuery, StoredLog
 
@@ -17,6 +18,10 @@ SAMPLE_SIZE: Final = 10
 """Number of matches that a preview shows."""
 
 _KEY: Final = np.dtype(f"S{KEY_BYTES}")
+
+
+class DeletionDeniedError(InvalidQueryError):
+    """The store's credentials do not permit a deletion, so a retry would fail too."""
 
 
 @final
@@ -96,6 +101,9 @@ class Eraser(Protocol):
             QueryDeadlineError: The query timed out.
         """
 
+    async def authorise(self, deletion: Deletion) -> None:
+        """Raise `DeletionDeniedError` if `erase` is known to lack privileges."""
+
     async def locate(self, deletion: Deletion) -> frozenset[int]:
         """Prepare for `erase`, and return the minutes whose aggregates must be rebuilt.
 
@@ -106,6 +114,9 @@ class Eraser(Protocol):
         """Remove the data from all results and files. Idempotent; not for concurrent use.
 
         After an error or a crash, any part of the data may remain until the next call.
+
+        Raises:
+            DeletionDeniedError: The store lacks privileges.
         """
 
     def unsearched_files(self) -> list[str]:

@@ -36,7 +36,12 @@ from zerostate.stack.deletion.deleter import Progress
 from zerostate.stack.deletion.preview import matching_traces
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogQuery, Store, TraceQuery
-from zerostate.stack.store.erasure import SAMPLE_SIZE, Deletion, KeySet
+from zerostate.stack.store.erasure import (
+    SAMPLE_SIZE,
+    Deletion,
+    DeletionDeniedError,
+    KeySet,
+)
 from zerostate.stack.store.records import END_OF_TIME_NS
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import SpansetExpression
@@ -183,6 +188,7 @@ class DeletionsApi:
             raise InvalidQueryError(
                 "cannot delete data: the stack is running with --read-only"
             )
+        await self._store.eraser.authorise(deletion)
         intent = self._deleter.new_intent(deletion)
 
         def audit(outcome: str) -> None:
@@ -194,7 +200,7 @@ class DeletionsApi:
                 logs=len(deletion.logs),
             )
 
-        def audit_end(outcome: str = "completed") -> None:
+        def audit_end(outcome: str) -> None:
             try:
                 audit(outcome)
             except StoreUnavailableError as error:
@@ -202,7 +208,9 @@ class DeletionsApi:
 
         audit("started")
         try:
-            progress = await self._deleter.submit(intent, audit_end)
+            progress: Progress = await self._deleter.submit(
+                intent, lambda: audit_end("failed" if progress.denial else "completed")
+            )
         except StoreUnavailableError:
             audit_end("failed")
             raise
@@ -219,6 +227,11 @@ class DeletionsApi:
     async def _report(self, progress: Progress) -> Response:
         with suppress(TimeoutError):
             await asyncio.wait_for(progress.completed.wait(), WAIT_S)
+        if progress.denial:
+            raise DeletionDeniedError(
+                f"deletion {progress.intent.id} was abandoned, and some of its data may "
+                f"remain: {progress.denial}"
+            )
         is_complete = progress.completed.is_set()
         return json_response(
             DeletionStatus(

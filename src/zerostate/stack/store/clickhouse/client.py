@@ -29,8 +29,8 @@ _TOO_COMPLEX: Final = (167, 168, 306)
 _TIMEOUT_EXCEEDED: Final = 159
 """ClickHouse's error code for a query that exceeded ``max_execution_time``."""
 
-_DENIED: Final = (164, 497)
-"""The error codes READONLY and ACCESS_DENIED."""
+_DENIED: Final = (164, 392, 497)
+"""The error codes READONLY, QUERY_IS_PROHIBITED and ACCESS_DENIED."""
 
 STATEMENT_TIMEOUT_S: Final = 600
 """Timeout of DDL and of background work. Progress headers keep the socket alive."""
@@ -57,6 +57,12 @@ _INSERT_SETTINGS: Final = _WRITE_SETTINGS | {
     # written. Many small parts would overwhelm its merges.
     "async_insert": 1,
     "wait_for_async_insert": 1,
+}
+_STATEMENT_SETTINGS: Final = _WRITE_SETTINGS | {
+    # Replicated tables drop a block that equals a recent one, even if that was deleted.
+    "insert_deduplicate": 0,
+    "deduplicate_insert": "disable",
+    "deduplicate_insert_select": "disable",
 }
 _CONDITION_CACHE: Final = "use_query_condition_cache"
 _ARROW_STRINGS: Final = "output_format_arrow_string_as_string"
@@ -147,9 +153,18 @@ class Client:
         Raises:
             StoreUnavailableError: The server is unreachable or the statement failed.
         """
-        settings = _settings(monotonic() + STATEMENT_TIMEOUT_S) | _WRITE_SETTINGS
+        settings = _settings(monotonic() + STATEMENT_TIMEOUT_S) | _STATEMENT_SETTINGS
         with self._translate_errors():
             self._client.command(statement, settings=self._allowed(settings))
+
+    def is_granted(self, privileges: str) -> bool:
+        """Return whether the user has `privileges`, such as ``INSERT ON db.spans``.
+
+        Raises:
+            StoreUnavailableError: The server is unreachable, or too old to tell.
+        """
+        with self._translate_errors():
+            return str(self._client.command(f"CHECK GRANT {privileges}")) != "0"
 
     def insert(self, table: str, rows: pa.Table) -> None:
         """Insert `rows` into `table` and wait until they are stored.

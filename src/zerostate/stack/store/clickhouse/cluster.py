@@ -1,6 +1,6 @@
-"""DDL for replicated, sharded tables, which operators apply before the stack starts.
+"""DDL for replicated tables, which operators apply before the stack starts.
 
-python -m zerostate.stack.store.clickhouse.cluster CLUSTER DATABASE KEEP_DAYS
+python -m zerostate.stack.store.clickhouse.cluster [--no-shards] CLUSTER DATABASE KEEP_DAYS
 """
 
 import argparse
@@ -13,9 +13,11 @@ from zerostate.stack.store.clickhouse.schema import log_statements, span_stateme
 from zerostate.stack.store.clickhouse.views import view_statements
 
 
-def cluster_statements(cluster: str, database: str, keep_s: float) -> Iterator[str]:
+def cluster_statements(
+    cluster: str, database: str, keep_s: float, *, is_unsharded: bool = False
+) -> Iterator[str]:
     """Yield the DDL of all tables and views. Existing ones are left unchanged."""
-    layout = Layout(database, cluster)
+    layout = Layout(database, cluster, is_unsharded)
     yield from span_statements(layout, keep_s)
     yield from log_statements(layout, keep_s)
     yield from metric_statements(layout, keep_s)
@@ -31,11 +33,18 @@ def main() -> None:
     parser.add_argument("cluster", help="a cluster in the servers' remote_servers")
     parser.add_argument("database")
     parser.add_argument("keep_days", type=float, help="the TTL in days")
+    parser.add_argument(
+        "--no-shards",
+        action="store_true",
+        help="replicate the tables of a single shard, without Distributed tables",
+    )
     args = parser.parse_args()
     if not args.keep_days > 0:
         parser.error(f"keep_days must be positive, got {args.keep_days}")
     keep_s = args.keep_days * 24 * 3600
-    for statement in cluster_statements(args.cluster, args.database, keep_s):
+    for statement in cluster_statements(
+        args.cluster, args.database, keep_s, is_unsharded=args.no_shards
+    ):
         sys.stdout.write(f"{statement};\n\n")
 
 

@@ -9,12 +9,13 @@ so they contain only ids and hashes.
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from threading import Event
 from time import monotonic
 from typing import Any, Final, TypeVar, final
 
 from sqlglot import exp
 
-from zerostate.errors import StoreUnavailableError
+from zerostate.errors import ZeroStateError
 from zerostate.stack.store.clickhouse import metric_schema
 from zerostate.stack.store.clickhouse.client import (
     STATEMENT_TIMEOUT_S,
@@ -22,16 +23,16 @@ from zerostate.stack.store.clickhouse.client import (
     Client,
 )
 from zerostate.stack.store.clickhouse.intervals import around, started_in
-from zerostate.stack.store.clickhouse.layout import Layout, quoted
+from zerostate.stack.store.clickhouse.layout import quoted
 from zerostate.stack.store.clickhouse.logs import LogsTable
 from zerostate.stack.store.clickhouse.metrics import MINUTE
+from zerostate.stack.store.clickhouse.mutations import Mutations
 from zerostate.stack.store.clickhouse.rollups import Rollups
 from zerostate.stack.store.clickhouse.schema import (
     LOGS,
     TRACE_TIMES,
     TRACES,
     Schema,
-    engine_of,
 )
 from zerostate.stack.store.clickhouse.views import (
     ATTRIBUTE_KEYS,
@@ -43,7 +44,12 @@ from zerostate.stack.store.clickhouse.views import (
     Views,
     derived_queries,
 )
-from zerostate.stack.store.erasure import SAMPLE_SIZE, Deletion, LogMatches
+from zerostate.stack.store.erasure import (
+    SAMPLE_SIZE,
+    Deletion,
+    DeletionDeniedError,
+    LogMatches,
+)
 from zerostate.stack.store.logs import LogQuery
 from zerostate.stack.store.span_metrics import MINUTE_NS
 
@@ -67,6 +73,11 @@ _LISTINGS: Final = {
 
 _EXEMPLAR_IDS: Final = "Exemplars.TraceId"
 
+_REQUIREMENTS: Final = (
+    "deleting requires a ClickHouse user with readonly = 0, the ALTER DELETE and INSERT "
+    "privileges, and SELECT on system.mutations"
+)
+
 _Value = TypeVar("_Value")
 
 
@@ -85,6 +96,7 @@ class ClickHouseEraser:
         self._schema = schema
         self._views = views
         self._logs = logs
+        self._cancelled = Event()
 
     async def find_logs(self, query: LogQuery, limit: int) -> LogMatches:
         counts = await asyncio.to_thread(self._count_logs, query, limit)
@@ -94,17 +106,53 @@ class ClickHouseEraser:
     async def locate(self, deletion: Deletion) -> frozenset[int]:
         return await asyncio.to_thread(self._minutes_of, deletion)
 
+    async def authorise(self, deletion: Deletion) -> None:
+        try:
+            await asyncio.to_thread(self._check_privileges, deletion)
+        except AccessDeniedError as error:
+            raise DeletionDeniedError(f"{_REQUIREMENTS}: {error}") from error
+        except ZeroStateError:
+            # The server is unreachable or too old to tell; `erase` will find out.
+            return
+
     async def erase(self, deletion: Deletion) -> None:
+        self._cancelled = Event()
         try:
             await asyncio.to_thread(self._erase, deletion)
         except AccessDeniedError as error:
-            raise AccessDeniedError(
-                "deleting requires a user with the ALTER DELETE and INSERT privileges "
-                f"and readonly = 0: {error}"
-            ) from error
+            raise DeletionDeniedError(f"{_REQUIREMENTS}: {error}") from error
+        finally:
+            # After a cancellation, the thread would otherwise delay the stack's exit.
+            self._cancelled.set()
 
     def unsearched_files(self) -> list[str]:
         return []
+
+    def _check_privileges(self, deletion: Deletion) -> None:
+        rewritten = (
+            *map(metric_schema.table_name, metric_schema.COLUMNS),
+            *_LISTINGS,
+            SPAN_METRICS,
+            SERVICE_GRAPH,
+        )
+        tables = (
+            (TRACES, TRACE_TIMES, LINKS, LOGS, *rewritten, MINUTES)
+            if deletion.traces
+            else (LOGS,)
+        )
+        mutations = None
+        for table in filter(self._columns, tables):
+            mutations = self._mutations(table)
+            needed = [f"ALTER DELETE ON {mutations.target}"] * (table != MINUTES)
+            if table in {*rewritten, MINUTES}:
+                needed.append(f"INSERT ON {self._schema.table(table)}")
+            if not self._client.is_granted(privileges := ", ".join(needed)):
+                raise AccessDeniedError(f"this user lacks {privileges}")
+        if mutations:
+            mutations.pending()
+
+    def _mutations(self, table: str) -> Mutations:
+        return Mutations(self._client, self._schema.database, table, self._cancelled)
 
     def _count_logs(self, query: LogQuery, limit: int) -> dict[bytes, int]:
         if not self._columns(LOGS):
@@ -151,8 +199,10 @@ class ClickHouseEraser:
         """Delete the rows whose `key` expression is among `values`."""
         if values and self._columns(table):
             source = f"{self._schema.table(table)} WHERE {where}"
-            batches = _batches(self._stored(key, source, values))
-            self._mutate(table, [f"{where} AND {key} IN {batch}" for batch in batches])
+            if remaining := self._remaining(table, key, source, values):
+                self._mutations(table).delete(
+                    [f"{where} AND {key} IN {batch}" for batch in _batches(remaining)]
+                )
 
     def _delete_exemplars(self, table: str, ids: Sequence[str]) -> None:
         """Replace data points with copies that lack the exemplars of the traces `ids`.
@@ -166,7 +216,9 @@ class ClickHouseEraser:
         points, id_column = self._schema.table(table), quoted(_EXEMPLAR_IDS)
         source = f"{points} ARRAY JOIN {id_column} AS id WHERE true"
         # The list occurs in the statement once for each column of an exemplar.
-        for batch in _batches(self._stored("id", source, ids), _BATCH_KEYS // 8):
+        for batch in _batches(
+            self._remaining(table, "id", source, ids), _BATCH_KEYS // 8
+        ):
             values = [
                 f"arrayFilter((value, id) -> id NOT IN {batch}, {quoted(name)}, {id_column})"
                 if name.startswith("Exemplars.")
@@ -181,7 +233,16 @@ class ClickHouseEraser:
                 "parallel_distributed_insert_select = 0 "
                 f"SELECT {', '.join(values)} FROM {points} WHERE {affected}"
             )
-            self._mutate(table, [affected])
+            self._mutations(table).delete([affected])
+
+    def _remaining(
+        self, table: str, key: str, source: str, values: Sequence[object]
+    ) -> list[object]:
+        """Like `_stored`, after the mutations that an earlier attempt may have left running."""
+        stored = self._stored(key, source, values)
+        if stored and self._mutations(table).wait():
+            return self._stored(key, source, stored)
+        return stored
 
     def _stored(self, key: str, source: str, values: Sequence[object]) -> list[object]:
         """Return those `values` that `key` has in `source`, a table with a condition."""
@@ -192,30 +253,6 @@ class ClickHouseEraser:
                 f"SELECT DISTINCT {key} FROM {source} AND {key} IN {batch}"
             )
         ]
-
-    def _mutate(self, table: str, conditions: Sequence[str]) -> None:
-        """Delete the rows that match any of `conditions`, and verify the result."""
-        if not conditions:
-            return
-        engine = engine_of(self._client, self._schema.database, table)
-        target = rows = self._schema.table(table)
-        if engine.cluster:
-            on_cluster = Layout(self._schema.database, engine.cluster).on_cluster
-            target = ".".join(map(quoted, engine.local)) + on_cluster
-        for number, condition in enumerate(conditions, 1):
-            # Mutations complete in order, and pending ones share the rewrite of a part.
-            wait = 2 if number == len(conditions) else 0
-            self._client.run(
-                f"ALTER TABLE {target} DELETE WHERE {condition} "
-                f"SETTINGS mutations_sync = {wait}"
-            )
-        if any(
-            self._rows(f"SELECT 1 FROM {rows} WHERE {c} LIMIT 1") for c in conditions
-        ):
-            raise StoreUnavailableError(
-                f"ClickHouse table {table} still has matching rows: a replica lags, or "
-                "another writer inserts them"
-            )
 
     def _prune_listings(self, day: int) -> None:
         """Delete the span names and attribute keys that no span of `day` has any more."""

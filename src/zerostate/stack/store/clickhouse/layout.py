@@ -1,4 +1,4 @@
-"""DDL for a single server, or for a cluster with replicated, sharded tables."""
+"""DDL for a single server, or for a cluster with replicated and optionally sharded tables."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -29,10 +29,20 @@ def quoted(name: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The place of new tables: a database on one server, or on every node of `cluster`."""
+    """The place of new tables: a database on one server, or on every node of `cluster`.
+
+    Attributes:
+        is_unsharded: Whether tables are replicated without a Distributed table. Without
+            `cluster`, the database must replicate its DDL by itself.
+    """
 
     database: str
     cluster: str = ""
+    is_unsharded: bool = False
+
+    @property
+    def is_distributed(self) -> bool:
+        return bool(self.cluster) and not self.is_unsharded
 
     @property
     def on_cluster(self) -> str:
@@ -40,7 +50,7 @@ class Layout:
 
     def local(self, name: str) -> str:
         """Return the qualified name of the table that stores the rows of `name`."""
-        return f"{quoted(self.database)}.{name}{LOCAL_SUFFIX if self.cluster else ''}"
+        return f"{quoted(self.database)}.{name}{LOCAL_SUFFIX * self.is_distributed}"
 
     def create_database(self) -> str:
         return f"CREATE DATABASE IF NOT EXISTS {quoted(self.database)}{self.on_cluster}"
@@ -48,12 +58,12 @@ class Layout:
     def create_table(self, table: Table) -> Iterator[str]:
         local, columns = self.local(table.name), ",\n    ".join(table.columns)
         arguments = filter(None, (_REPLICA if self.cluster else "", table.version))
-        engine = f"{'Replicated' if self.cluster else ''}{table.engine}"
+        engine = "Replicated" * bool(self.cluster or self.is_unsharded) + table.engine
         yield (
             f"CREATE TABLE IF NOT EXISTS {local}{self.on_cluster} (\n    {columns}\n)\n"
             f"ENGINE = {engine}({', '.join(arguments)})\n{table.clauses}"
         )
-        if self.cluster:
+        if self.is_distributed:
             database = quoted(self.database)
             yield (
                 f"CREATE TABLE IF NOT EXISTS {database}.{table.name}{self.on_cluster}\n"

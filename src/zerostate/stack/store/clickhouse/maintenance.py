@@ -49,7 +49,7 @@ class Maintenance:
     def create_views(self) -> None:
         """Create the views if they are missing, and warn if that is impossible. Blocks."""
         is_first, self._created_s = self._created_s == -inf, monotonic()
-        reason = "the span table is not a plain MergeTree table"
+        reason = "the span table is Distributed or replicated, so they need cluster DDL"
         try:
             if not self._views.exist:
                 self._views.create()

@@ -81,7 +81,7 @@ _BY_TRACE: Final = "cityHash64(TraceId)"
 
 _DISTRIBUTED: Final = re.compile(r"Distributed\('(.+?)', '(.+?)', '(.+?)'")
 _EVENT_TIME_TTL: Final = re.compile(
-    r" TTL (?:to\w+\()?Timestamp(?:Time)?\)? \+ toInterval(\w+)\((\d+)\)(?: SETTINGS |$)"
+    r" TTL (?:to\w+\()?Time(?:stamp|stampTime|Unix)\)? \+ toInterval(\w+)\((\d+)\)(?: SETTINGS |$)"
 )
 """Matches the exporter's TTL, but not one that moves rows or has a condition."""
 
@@ -95,13 +95,14 @@ class Engine(NamedTuple):
     """The storage of a table.
 
     Attributes:
-        is_standalone: Whether it is a MergeTree table that is not replicated.
+        is_replicated: Whether its engine is one of ``Replicated*``. The ``Shared*`` engines
+            of ClickHouse Cloud are not: it converts plain DDL to them.
         cluster: The cluster of a Distributed table.
         max_age_s: The age of a row's timestamp at which the TTL deletes it.
         local: The database and name of the table behind a Distributed table.
     """
 
-    is_standalone: bool = False
+    is_replicated: bool = False
     cluster: str = ""
     max_age_s: float = math.inf
     local: tuple[str, ...] = ()
@@ -140,7 +141,7 @@ def prepare(client: Client, database: str, keep_s: float) -> Schema:
     columns = _columns(client, database)
     if not columns[TRACES]:
         try:
-            for statement in span_statements(Layout(database), keep_s):
+            for statement in span_statements(_new_layout(client, database), keep_s):
                 client.run(statement)
         except AccessDeniedError as error:
             raise AccessDeniedError(
@@ -176,7 +177,27 @@ def engine_of(client: Client, database: str, table: str) -> Engine:
         return Engine(False, cluster, engine_of(client, *local).max_age_s, tuple(local))
     ttl = _EVENT_TIME_TTL.search(text)
     max_age_s = _UNITS_S.get(ttl[1], math.inf) * int(ttl[2]) if ttl else math.inf
-    return Engine(text.startswith("MergeTree"), "", max_age_s)
+    return Engine(text.startswith("Replicated"), "", max_age_s)
+
+
+def layout_of(client: Client, database: str) -> Layout | None:
+    """Return the layout that matches the span table, or None if only the operator knows it."""
+    engine = engine_of(client, database, TRACES)
+    if not engine.is_replicated:
+        return Layout(database, engine.cluster)
+    layout = _new_layout(client, database)
+    return layout if layout.is_unsharded else None
+
+
+def _new_layout(client: Client, database: str) -> Layout:
+    """Return the layout of new tables, which are replicated if `database` replicates DDL."""
+    query = (
+        select("engine")
+        .from_("system.databases")
+        .where(exp.column("name").eq(database))
+    )
+    is_replicated = client.rows(query.sql("clickhouse")) == [("Replicated",)]
+    return Layout(database, is_unsharded=is_replicated)
 
 
 @final
@@ -201,13 +222,19 @@ def create_tables(
     statements: Callable[[Layout, float], Iterator[str]],
     keep_s: float,
 ) -> None:
-    """Create missing tables with a TTL of `keep_s`, on the cluster of the span table.
+    """Create missing tables with a TTL of `keep_s`, on the servers of the span table.
 
     Raises:
-        StoreUnavailableError: A statement failed.
+        StoreUnavailableError: A statement failed, or those servers are unknown.
     """
+    if (layout := layout_of(client, schema.database)) is None:
+        raise StoreUnavailableError(
+            f"table {TRACES} is replicated, but new tables would exist on only one "
+            "replica; apply the DDL that `python -m "
+            "zerostate.stack.store.clickhouse.cluster --no-shards` prints"
+        )
     try:
-        for statement in statements(Layout(schema.database, schema.cluster), keep_s):
+        for statement in statements(layout, keep_s):
             client.run(statement)
     except StoreUnavailableError as error:
         if not schema.cluster:

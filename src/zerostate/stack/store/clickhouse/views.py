@@ -17,7 +17,7 @@ from zerostate.stack.store.clickhouse.fields import LISTS, MAPS
 from zerostate.stack.store.clickhouse.intervals import Intervals, started_in
 from zerostate.stack.store.clickhouse.layout import Layout, Table
 from zerostate.stack.store.clickhouse.metrics import MINUTE
-from zerostate.stack.store.clickhouse.schema import TRACES, Schema, engine_of
+from zerostate.stack.store.clickhouse.schema import TRACES, Schema, engine_of, layout_of
 from zerostate.stack.store.span_metrics import MINUTE_NS
 
 MINUTES: Final = "zerostate_minutes"
@@ -192,14 +192,10 @@ class Views:
         self.are_complete = self.exist and _COMPLETE in self._backfilled()
 
     def create(self) -> None:
-        """Create what is missing, unless the span table is Distributed or replicated.
-
-        Those need DDL on every node, which is left to the operator.
-        """
-        engine = engine_of(self._client, self._schema.database, TRACES)
-        if not engine.is_standalone:
+        """Create what is missing, unless that needs ``ON CLUSTER``, which operators run."""
+        layout = layout_of(self._client, self._schema.database)
+        if layout is None or layout.cluster:
             return
-        layout = Layout(self._schema.database)
         for statement in view_statements(layout, self._schema.columns):
             self._client.run(statement)
         self.inspect()

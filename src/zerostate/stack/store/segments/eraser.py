@@ -67,6 +67,9 @@ class SegmentEraser:
         find = partial(_find_logs, query=query, limit=limit)
         return await self._logs.run_query(LogSnapshot, find, LogMatches({}, ()))
 
+    async def authorise(self, deletion: Deletion) -> None:
+        """Do nothing: the stack owns its files."""
+
     async def locate(self, deletion: Deletion) -> frozenset[int]:  # noqa: ARG002  # rollups belong to segments
         for store in self._stores():
             await store.flush()

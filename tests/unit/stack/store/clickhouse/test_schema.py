@@ -1,6 +1,7 @@
 import pytest
 
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.store.clickhouse.cluster import cluster_statements
 from zerostate.stack.store.clickhouse.rows import span_columns
 from zerostate.stack.store.clickhouse.schema import (
     ATTRIBUTES,
@@ -9,6 +10,7 @@ from zerostate.stack.store.clickhouse.schema import (
     log_statements,
     prepare,
 )
+from zerostate.stack.store.clickhouse.views import Views
 
 DAY_S = 24 * 3600
 COLUMNS = dict.fromkeys(span_columns(frozenset()), "String") | {
@@ -19,11 +21,15 @@ COLUMNS = dict.fromkeys(span_columns(frozenset()), "String") | {
 class FakeClient:
     """A fake client with one table, which any DDL statement creates."""
 
-    def __init__(self, columns):
+    def __init__(self, columns, engine="MergeTree", database_engine="Atomic"):
+        self.engines = {"system.tables": engine, "system.databases": database_engine}
         self.columns = columns
         self.statements = []
 
-    def rows(self, _query):
+    def rows(self, query):
+        for source, engine in self.engines.items():
+            if source in query:
+                return [(engine,)]
         return [(TRACES, name, kind) for name, kind in self.columns.items()]
 
     def run(self, statement):
@@ -73,3 +79,57 @@ def test_new_tables_use_retention_as_ttl(keep_s, ttl):
 def test_incompatible_table_is_rejected(columns, message):
     with pytest.raises(StoreUnavailableError, match=message):
         prepare(FakeClient(columns), "traces", DAY_S)
+
+
+@pytest.mark.parametrize(
+    ("engine", "database_engine", "created"),
+    [
+        ("SharedMergeTree('/path', '{replica}')", "Shared", "MergeTree()"),
+        (
+            "ReplicatedMergeTree('/path', '{replica}')",
+            "Replicated",
+            "ReplicatedMergeTree()",
+        ),
+    ],
+)
+def test_tables_and_views_are_created_where_ddl_replicates(
+    engine, database_engine, created, monkeypatch
+):
+    client = FakeClient(COLUMNS, engine, database_engine)
+    schema = prepare(client, "traces", DAY_S)
+    monkeypatch.setattr(Views, "inspect", lambda _: None)
+
+    create_tables(client, schema, log_statements, DAY_S)
+    Views(client, schema).create()
+
+    assert f"ENGINE = {created}" in client.statements[0]
+    assert "MATERIALIZED VIEW" in client.statements[-1]
+    assert not any("ON CLUSTER" in statement for statement in client.statements)
+
+
+def test_span_table_is_replicated_in_a_replicated_database():
+    client = FakeClient({}, database_engine="Replicated")
+
+    prepare(client, "traces", DAY_S)
+
+    assert "ENGINE = ReplicatedMergeTree()" in client.statements[1]
+
+
+def test_nothing_is_created_on_only_one_replica():
+    client = FakeClient(COLUMNS, "ReplicatedMergeTree('/path', '{replica}')")
+    schema = prepare(client, "traces", DAY_S)
+
+    Views(client, schema).create()
+    with pytest.raises(StoreUnavailableError, match="--no-shards"):
+        create_tables(client, schema, log_statements, DAY_S)
+
+    assert client.statements == []
+
+
+def test_ddl_without_shards_replicates_every_table_under_its_plain_name():
+    statements = list(cluster_statements("main", "traces", DAY_S, is_unsharded=True))
+
+    assert all('ON CLUSTER "main"' in statement for statement in statements)
+    assert not any("_local" in text or "Distributed" in text for text in statements)
+    tables = [text for text in statements if text.startswith("CREATE TABLE")]
+    assert all("ENGINE = Replicated" in text and "{replica}" in text for text in tables)
