@@ -89,17 +89,43 @@ def _quantile(ratio, bounds, counts):
     return bounds[-1]
 
 
-def _extremes(members, start_ns):
-    """Return the range of the points whose interval has observations in the step."""
-    reported = []
+def _observed(members, start_ns):
+    """Return the points whose interval has observations in the step, with their shares."""
+    observed = []
     for points in members:
         before_ns, before = int(points[0]["startTimeUnixNano"]), 0
         for point in points:
             at_ns, count = int(point["timeUnixNano"]), int(point["count"])
-            if count > before and before_ns < start_ns + MINUTE_NS and at_ns > start_ns:
-                reported += [point["min"], point["max"]]
+            common_ns = min(at_ns, start_ns + MINUTE_NS) - max(before_ns, start_ns)
+            if count > before and common_ns > 0:
+                observed.append((point, common_ns / (at_ns - before_ns)))
             before_ns, before = at_ns, count
-    return min(reported), max(reported)
+    return observed
+
+
+def _highest(ratio, floors, counts, total, weight):
+    """Return the quantile if the values above it use up the whole `total`."""
+    excess = total - sum(f * count for f, count in zip(floors, counts, strict=True))
+    above = -ratio * sum(counts)
+    for floor, count in zip(floors, counts, strict=True):
+        above += count
+        if above > 1e-9:
+            return floor + excess / max(above, weight)
+    raise AssertionError
+
+
+def _percentile(ratio, bounds, counts, total, observed):
+    """Interpolate, and limit the result to what the extremes and the sum allow."""
+    low = min(point["min"] for point, _ in observed)
+    high = max(point["max"] for point, _ in observed)
+    weight = min(share for _, share in observed)
+    estimate = min(max(_quantile(ratio, bounds, counts), low), high)
+    if sum(counts[:-1]) < ratio * sum(counts):
+        return estimate
+    floors = [low, *(max(bound, low) for bound in bounds)]
+    negated = [-high, *(-min(bound, high) for bound in reversed(bounds))]
+    lowest = -_highest(1 - ratio, negated, counts[::-1], -total, weight)
+    return min(max(estimate, lowest), _highest(ratio, floors, counts, total, weight))
 
 
 def _expected(kind, members, start_ns):
@@ -121,12 +147,13 @@ def _expected(kind, members, start_ns):
         _increase(members, start_ns, lambda point, i=i: int(point["bucketCounts"][i]))
         for i in range(len(bounds) + 1)
     ]
-    low, high = _extremes(members, start_ns)
+    total = _increase(members, start_ns, lambda point: point["sum"])
+    observed = _observed(members, start_ns)
     return {
         "count": count,
-        "avg": _increase(members, start_ns, lambda point: point["sum"]) / count,
+        "avg": total / count,
         **{
-            f"p{percent}": min(max(_quantile(percent / 100, bounds, counts), low), high)
+            f"p{percent}": _percentile(percent / 100, bounds, counts, total, observed)
             for percent in (50, 95, 99)
         },
     }

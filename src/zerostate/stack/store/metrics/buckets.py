@@ -192,6 +192,7 @@ def quantile_limits(
     ratio: float,
     moments: tuple[Floats, Floats],
     extremes: tuple[Floats, Floats],
+    weights: Floats,
 ) -> tuple[Floats, Floats]:
     """Return the lowest and highest quantile per step that the exact mean allows.
 
@@ -199,6 +200,7 @@ def quantile_limits(
         histograms: As for `quantiles`.
         moments: The count and the mean of each step.
         extremes: The minimum and the maximum of each step; NaN where they are unknown.
+        weights: The least that one observation adds to the counts of each step.
 
     Returns:
         The limits, which are NaN where nothing is known.
@@ -217,13 +219,13 @@ def quantile_limits(
     # The mean also covers the histograms that have no buckets.
     total = np.where(np.isclose(counts.sum(axis=1), count), count * mean, np.nan)
     return (
-        -_highest_quantile(-np.hstack(ceilings), counts, -total, 1 - ratio),
-        _highest_quantile(np.hstack(floors), counts, total, ratio),
+        -_highest_quantile(-np.hstack(ceilings), counts, -total, 1 - ratio, weights),
+        _highest_quantile(np.hstack(floors), counts, total, ratio, weights),
     )
 
 
 def _highest_quantile(
-    floors: Floats, counts: Floats, total: Floats, ratio: float
+    floors: Floats, counts: Floats, total: Floats, ratio: float, weights: Floats
 ) -> Floats:
     """Return the quantile if all of the `total` above the buckets' `floors` raised it.
 
@@ -236,9 +238,7 @@ def _highest_quantile(
     ranks = cumulative[:, -1] * ratio
     # At the edge between two buckets, the higher one gives the safe limit.
     buckets = (cumulative > ranks[:, None] * (1 + 1e-9)).argmax(axis=1)
-    raised = np.maximum(
-        cumulative[steps, buckets] - ranks, counts[steps, buckets].clip(max=1)
-    )
+    raised = np.maximum(cumulative[steps, buckets] - ranks, weights)
     # A negative excess means that the sum and the buckets contradict each other.
     is_consistent = excess >= -1e-9 * np.abs(total)
     limits = floors[steps, buckets] + excess.clip(min=0) / raised

@@ -127,6 +127,7 @@ class Rates:
         step_count = len(self._edges) - 1
         histograms: dict[Layout, Floats] = {}
         low, high = np.full(step_count, np.inf), np.full(step_count, -np.inf)
+        weights = np.ones(step_count)
         for stream, layout, buckets in _buckets(streams):
             increments = self._increments(stream, buckets)
             overlaps = Overlaps.of(increments, self._edges)
@@ -134,6 +135,7 @@ class Rates:
             if layout not in histograms:
                 histograms[layout] = np.zeros((step_count, len(layout.lower)))
             overlaps.add_to(histograms[layout], increments.amounts[:, 1:])
+            np.minimum.at(weights, overlaps.steps, overlaps.shares)
             rows = increments.rows[overlaps.intervals]
             # NaN, for a point without extremes, propagates and disables the clamping.
             np.minimum.at(low, overlaps.steps, stream.column("min")[rows])
@@ -147,7 +149,7 @@ class Rates:
         for name, (values, is_bound) in zip(QUANTILES, estimates, strict=True):
             clamped = np.fmin(np.fmax(values, low), high)
             floor, ceiling = quantile_limits(
-                histograms, QUANTILES[name], (count, mean), (low, high)
+                histograms, QUANTILES[name], (count, mean), (low, high), weights
             )
             limited = np.where(
                 is_bound, clamped, np.fmin(np.fmax(clamped, floor), ceiling)
