@@ -119,8 +119,9 @@ class Stream:
             times = times[
                 np.isin(starts, self.starts[rows]) | ~np.isin(starts, self.starts)
             ]
-        ends: Integers = np.append(times, np.iinfo(np.int64).max)
-        return ends[times.searchsorted(self.times[rows], "right")]
+        following = times.searchsorted(self.times[rows], "right")
+        ends: Integers = np.append(times, np.iinfo(np.int64).max)[following]
+        return ends
 
     def writers(self) -> Iterator[Integers]:
         """Yield the rows of each concurrent writer, including the runs that replaced it."""
