@@ -1,5 +1,6 @@
 """``zerostate run`` neither changes a program nor loses its spans, in any environment."""
 
+import json
 import os
 import re
 import ssl
@@ -208,6 +209,28 @@ def test_script_patched_by_gevent_exports_over_tls_without_errors(tmp_path):
 
     assert all(line.startswith("zerostate: ") for line in done.stderr.splitlines())
     assert any(b"green" in request.payload for request in receiver.requests)
+
+
+@pytest.mark.slow
+def test_capspans_captures_what_it_captures_without_the_tracer(tmp_path):
+    source = f"""{SPAN}
+import flask
+def test_capture(capspans):
+    span("mine").end()
+    flask.Flask("job").test_client().get("/")
+    assert [(s.name, s.parent) for s in capspans.spans] == [("mine", None)]
+"""
+    done = run(tmp_path, {"test_job.py": source}, "--output", "run.jsonl", "pytest")
+
+    assert done.returncode == 0, done.stdout
+    names = {
+        span["name"]
+        for line in (tmp_path / "run.jsonl").read_text().splitlines()
+        for block in json.loads(line)["resourceSpans"]
+        for scope in block["scopeSpans"]
+        for span in scope["spans"]
+    }
+    assert names >= {"pytest", "mine", "GET /"}
 
 
 @pytest.mark.parametrize(

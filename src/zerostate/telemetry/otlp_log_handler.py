@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from struct import Struct
+from time import time_ns
 from typing import Final, NamedTuple, final
 
 from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, get_value
@@ -16,6 +17,7 @@ from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLe
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.log_lines import JsonLineFormatter, JsonValue
+from zerostate.telemetry.real_time import has_freezer
 from zerostate.telemetry.recorder.wire import (
     any_value,
     delimited,
@@ -153,11 +155,11 @@ def _entry(record: logging.LogRecord, line: Mapping[str, JsonValue]) -> LogEntry
     }
     if isinstance(exception := line.get("exception"), Mapping):
         attributes |= {f"exception.{key}": value for key, value in exception.items()}
-    time_ns = int(record.created * NS_PER_S)
+    created_ns = time_ns() if has_freezer() else int(record.created * NS_PER_S)
     return LogEntry(
         scope=(record.name, ""),
-        time_ns=time_ns,
-        observed_time_ns=time_ns,
+        time_ns=created_ns,
+        observed_time_ns=created_ns,
         severity=next((n for level, n in _SEVERITIES if record.levelno >= level), 1),
         severity_text=record.levelname,
         body=str(line.get("message", "")),

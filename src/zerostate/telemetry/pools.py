@@ -19,6 +19,7 @@ from typing_extensions import override
 
 from zerostate.telemetry.bound_ids import bound_ids, replace_ids, unbind
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.import_hooks import when_imported
 from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.telemetry.provider import is_off
@@ -116,7 +117,8 @@ class _Job:
         ids_token = replace_ids(self._ids)
         suppression_token = SUPPRESSED.set(self._is_suppressed)
         try:
-            return self._function(*args, **kwargs)
+            with HIDDEN_FRAME:
+                return self._function(*args, **kwargs)
         finally:
             SUPPRESSED.reset(suppression_token)
             unbind(ids_token)

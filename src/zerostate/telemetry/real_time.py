@@ -24,8 +24,12 @@ _PACKAGES: Final = ("zerostate.telemetry", "opentelemetry.instrumentation")
 def protect() -> None:
     """Protect the modules that are loaded now, or when a freezer is imported."""
     _register()
-    if any(name in sys.modules for name in _FREEZERS):
+    if has_freezer():
         _substitute()
+
+
+def has_freezer() -> bool:
+    return not sys.modules.keys().isdisjoint(_FREEZERS)
 
 
 @functools.cache

@@ -23,6 +23,7 @@ from zerostate.telemetry import (
 from zerostate.telemetry import provider as process_provider
 from zerostate.telemetry.effective import UNKNOWN_SERVICE, resolve
 from zerostate.telemetry.environment import child_environment
+from zerostate.telemetry.program.instrumentations import is_automatic
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.tracer import DEFAULT_TIMEOUT_S
 from zerostate.testing.captured_spans import CapturedSpans
@@ -154,6 +155,8 @@ class TracingSession(SpanProcessor):
     def on_end(self, span: ReadableSpan) -> None:
         if (captured := self._captured) is None:
             return
+        if (scope := span.instrumentation_scope) and is_automatic(scope.name):
+            return  # the test would not see it without the tracer
         test_id = self._test_span.get_span_context().span_id
         if span.parent is not None and span.parent.span_id == test_id:
             # Assertions must see the same tree with and without export.

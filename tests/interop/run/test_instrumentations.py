@@ -191,6 +191,7 @@ server.wait()
         "gunicorn -b fd://{} shop:bottle",
         "gunicorn -b fd://{} shop:flask",
         "gunicorn -b fd://{} -k uvicorn.workers.UvicornWorker shop:asgi",
+        "gunicorn -b fd://{} -k asgi shop:asgi",
         "uvicorn --fd {} shop:asgi",
         "uvicorn --fd {} shop:fastapi",
         "hypercorn -b fd://{} shop:asgi",

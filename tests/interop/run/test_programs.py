@@ -160,7 +160,7 @@ python -c 'raise SystemExit(7)'
 """
 
 TRACEBACKS = """
-import os, socket, subprocess, threading, traceback
+import concurrent.futures, os, socket, subprocess, threading, traceback
 for call in (
     lambda: subprocess.run(["no-such-program"]),
     lambda: os.execvp("no-such-program", ["x"]),
@@ -170,6 +170,8 @@ for call in (
         call()
     except Exception:
         traceback.print_exc()
+with concurrent.futures.ThreadPoolExecutor() as pool:
+    traceback.print_exception(pool.submit(lambda: 1 / 0).exception())
 threading.Thread(target=lambda: 1 / 0, name="divide").start()
 for thread in threading.enumerate():
     if thread is not threading.current_thread():

@@ -7,6 +7,7 @@ would report its failures through the program's logs.
 import atexit
 import functools
 import os
+import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -105,6 +106,8 @@ class MetricExport:
         )
         # It would run before the exit handler that collects the final values.
         atexit.unregister(self._pipeline._at_exit)  # noqa: SLF001  # see above
+        if sys.version_info[:2] == (3, 12):
+            self._pipeline._start()  # noqa: SLF001  # early releases cannot start threads at exit
         self._start_thread()
         # A forked child gets its thread with its first span, like the other threads.
         open_spans = self._recorder.open_spans

@@ -20,6 +20,7 @@ _SERVERS: Final = (
     ("daphne.server", "Server.__init__", "application", "asgi"),
     ("gevent.pywsgi", "WSGIServer.__init__", "application", "wsgi"),
     ("gunicorn.workers.base", "Worker.load_wsgi", "wsgi", "wsgi"),
+    ("gunicorn.workers.gasgi", "ASGIWorker.load_wsgi", "asgi", "asgi"),
     ("hypercorn.app_wrappers", "ASGIWrapper.__init__", "app", "asgi"),
     ("hypercorn.app_wrappers", "WSGIWrapper.__init__", "app", "wsgi"),
     ("uvicorn.config", "Config.load", "loaded_app", "asgi"),
@@ -62,13 +63,29 @@ def trace_web_servers(
     for module_name, method, attribute, interface in _SERVERS:
         hook = functools.partial(_patch, middleware, method, attribute, interface)
         when_imported(module_name, hook)
+    for interface in ("asgi", "wsgi"):
+        hook = functools.partial(_patch_granian, middleware, interface)
+        when_imported(f"granian.{interface}", hook)
+
+
+def _patch_granian(
+    middleware: Callable[[str], Any], interface: str, module: ModuleType
+) -> None:
+    # It stores the application only in a closure.
+    original = module._callback_wrapper  # noqa: SLF001  # the only hook
+
+    def wrap_first(application: object, *args: object, **kwargs: object) -> object:
+        wrap = middleware(interface)
+        return original(wrap(application) if wrap else application, *args, **kwargs)
+
+    vars(module)["_callback_wrapper"] = wrap_first
 
 
 def _patch(
     middleware: Callable[[str], Any],
     method: str,
     attribute: str,
-    default: str,
+    interface: str,
     module: ModuleType,
 ) -> None:
     class_name, _, name = method.partition(".")
@@ -81,10 +98,9 @@ def _patch(
         with HIDDEN_FRAME:
             original(self, *args, **kwargs)
         application = getattr(self, attribute, None)
-        interface = _interface(self, default)
         # One server may build on another, as gunicorn does on gevent's.
         is_wrapped = type(application).__module__.startswith(_PACKAGE)
-        if application is None or interface is None or is_wrapped:
+        if application is None or is_wrapped or _is_other_worker(self):
             return
         if wrap := middleware(interface):
             setattr(self, attribute, wrap(application))
@@ -92,11 +108,8 @@ def _patch(
     setattr(owner, name, load_and_wrap)
 
 
-def _interface(server: object, default: str) -> str | None:
-    """Return the application's interface; gunicorn's depends on the class of worker."""
+def _is_other_worker(server: object) -> bool:
+    """Return whether this is a gunicorn worker whose ``wsgi`` is no WSGI application."""
     modules = " ".join(kind.__module__ for kind in type(server).__mro__)
-    if "gunicorn" not in modules:
-        return default
-    if any(name in modules for name in ("aiohttp", "tornado", "uvicorn")):
-        return None
-    return "asgi" if "asgi" in modules else default
+    others = ("aiohttp", "tornado", "uvicorn")
+    return "gunicorn" in modules and any(name in modules for name in others)
