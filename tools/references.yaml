@@ -97,6 +97,8 @@ variables:
     OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT: ["", "Overrides the previous limit for span attributes."]
   Under zerostate run:
     OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: ["", "Comma-separated names of instrumentations that are not activated."]
+    OTEL_CONFIG_FILE: ["", "Configuration file of the OpenTelemetry SDK; needs `opentelemetry-configuration`."]
+    OTEL_METRIC_EXPORT_INTERVAL: ["`60000`", "Milliseconds between exports of metrics."]
   Under opentelemetry-instrument:
     OTEL_PYTHON_CONFIGURATOR: ["`zerostate`", "Configurator that starts tracing."]
     OTEL_METRICS_EXPORTER: ["", "Metric exporters, which the OpenTelemetry SDK runs."]
