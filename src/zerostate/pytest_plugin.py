@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 if TYPE_CHECKING:
+    from argparse import Namespace
+
     import pluggy
 
     from zerostate.testing import CapturedSpans
     from zerostate.testing.session import TracingSession
 
 _SESSION: Final = pytest.StashKey["TracingSession"]()
-_IS_RECORDING: Final = pytest.StashKey[bool]()
 _NOTES: Final = pytest.StashKey[list[str]]()
 
 _OUTPUT_VARIABLE: Final = "_ZEROSTATE_OUTPUT"
@@ -47,56 +48,48 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 # Before pytest-django sets up Django, and before conftest.py opens a connection.
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    _start_output(early_config, early_config.known_args_namespace.zerostate_output)
+    options = early_config.known_args_namespace
+    if options.zerostate_output or os.environ.get(_OUTPUT_VARIABLE):
+        _start(early_config, options)
 
 
-def _start_output(config: pytest.Config, path: str | None) -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    # The earlier hook is not called if conftest.py loads this plugin.
+    if _NOTES not in config.stash:
+        _start(config, config.option)
+
+
+def _start(config: pytest.Config, options: "Namespace") -> None:
+    endpoint, path = options.zerostate_endpoint, options.zerostate_output
+    exports = bool(endpoint or options.zerostate)
     inherited = os.environ.get(_OUTPUT_VARIABLE)
-    if not (path or inherited) or _IS_RECORDING in config.stash:
+    if not (exports or path or inherited):
         return
-    config.stash[_IS_RECORDING] = True
     from zerostate.errors import ConfigError  # noqa: PLC0415  # only on use
-    from zerostate.telemetry import is_tracing_enabled, run_file  # noqa: PLC0415  # likewise
-    from zerostate.telemetry.program import instrumentations  # noqa: PLC0415  # likewise
+    from zerostate.telemetry.run_file import create_run_file  # noqa: PLC0415  # likewise
 
-    is_worker = bool(inherited) and "PYTEST_XDIST_WORKER" in os.environ
-    if path and not is_worker:
-        patch = pytest.MonkeyPatch()
-        try:
-            patch.setenv(_OUTPUT_VARIABLE, run_file.create_run_file(path))
-        except ConfigError as error:
-            raise pytest.UsageError(f"--zerostate-output: {error}") from error
-        config.add_cleanup(patch.undo)
-    if not is_tracing_enabled():  # otherwise a wrapper has activated them
-        notes = config.stash[_NOTES] = []
-        instrumentations.activate_instrumentations(notes.append)
+    notes = config.stash[_NOTES] = []
+    patch = pytest.MonkeyPatch()
+    config.add_cleanup(patch.undo)
+    try:
+        if path and not (inherited and "PYTEST_XDIST_WORKER" in os.environ):
+            patch.setenv(_OUTPUT_VARIABLE, create_run_file(path))
+        session = _session(config)
+        session.start_export(
+            endpoint, config.rootpath.name or "pytest", exports=exports
+        )
+    except ConfigError as error:
+        raise pytest.UsageError(f"--zerostate: {error}") from error
+    if path or inherited:
+        session.instrument(notes.append, exports=exports)
+    if endpoint:
+        # For an application that configures its own provider, and for subprocesses.
+        patch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:  # noqa: ANN401  # public only in new versions
     for note in config.stash.get(_NOTES, ()):
         terminalreporter.write_line(f"zerostate: {note}")
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    endpoint = config.getoption("zerostate_endpoint")
-    exports = bool(endpoint or config.getoption("zerostate"))
-    # The earlier hook is not called if conftest.py loads this plugin.
-    _start_output(config, config.getoption("zerostate_output"))
-    if not (exports or _IS_RECORDING in config.stash):
-        return
-    from zerostate.errors import ConfigError  # noqa: PLC0415  # only on use
-
-    try:
-        _session(config).start_export(
-            endpoint, config.rootpath.name or "pytest", exports=exports
-        )
-    except ConfigError as error:
-        raise pytest.UsageError(f"--zerostate: {error}") from error
-    if endpoint:
-        # For an application that configures its own provider, and for subprocesses.
-        patch = pytest.MonkeyPatch()
-        patch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
-        config.add_cleanup(patch.undo)
 
 
 @pytest.fixture

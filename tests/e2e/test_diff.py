@@ -4,10 +4,13 @@ import json
 import os
 import subprocess
 import sys
+import unittest
 
 import pytest
+from django.test.runner import RemoteTestResult
 
 from zerostate.cli.main import main
+from zerostate.telemetry.program import unittest_spans
 
 pytestmark = pytest.mark.e2e
 
@@ -20,6 +23,10 @@ def query(table, count):
         attributes = {"db.statement": f"SELECT name FROM {table} WHERE id = ?"}
         tracer = trace.get_tracer("shop")
         tracer.start_span("SELECT", kind=trace.SpanKind.CLIENT, attributes=attributes).end()
+
+if "SDK" in os.environ:
+    from opentelemetry.sdk.trace import TracerProvider
+    trace.set_tracer_provider(TracerProvider())
 
 COUNT = int(os.environ["COUNT"])
 
@@ -48,13 +55,20 @@ RUN = ["-m", "zerostate.run", "--output", "{}"]
 
 
 @pytest.mark.parametrize(
-    "arguments",
+    ("arguments", "variables"),
     [
-        pytest.param([*PYTEST, "--zerostate-output", "{}"], id="plugin"),
-        pytest.param([*RUN, *PYTEST], id="run pytest", marks=pytest.mark.slow),
+        pytest.param([*PYTEST, "--zerostate-output", "{}"], {}, id="plugin"),
+        pytest.param(
+            [*PYTEST, "--zerostate-output", "{}"],
+            {"SDK": "1"},
+            id="own provider",
+            marks=pytest.mark.slow,
+        ),
+        pytest.param([*RUN, "-m", "unittest"], {}, id="unittest"),
+        pytest.param([*RUN, *PYTEST], {}, id="run pytest", marks=pytest.mark.slow),
     ],
 )
-def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments):
+def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments, variables):
     (tmp_path / "test_shop.py").write_text(SUITE)
     environ = {
         k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "PYTEST_"))
@@ -65,7 +79,7 @@ def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments):
         result = subprocess.run(
             [sys.executable, *(word.format(f"{count}.jsonl") for word in arguments)],
             cwd=tmp_path,
-            env=environ | {"COUNT": count},
+            env=environ | variables | {"COUNT": count},
             capture_output=True,
             check=False,
         )
@@ -83,3 +97,13 @@ def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments):
     assert regressions.pop("fails_later")[0] == "new_error"
     assert not regressions
     assert (report["compared"], len(report["added"])) == (3, 1)
+
+
+def test_outcomes_of_a_worker_of_the_parallel_django_runner_are_counted():
+    class Skipped(unittest.TestCase):
+        def runTest(self):  # noqa: N802  # unittest's default name
+            self.skipTest("not yet")
+
+    result = RemoteTestResult()
+    Skipped().run(result)
+    assert unittest_spans._outcome_counts(result) == (0, 1)

@@ -1,10 +1,10 @@
 """Tracing state of a pytest session: span capture, and export of one trace per test."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from copy import copy
-from typing import Any, final
+from typing import Any, Final, final
 from weakref import WeakSet
 
 from opentelemetry import context, trace
@@ -17,13 +17,18 @@ from zerostate.telemetry import (
     TelemetryConfig,
     TelemetryHandle,
     init_tracer,
+    real_time,
     record_error,
     run_file,
 )
 from zerostate.telemetry import provider as process_provider
 from zerostate.telemetry.effective import UNKNOWN_SERVICE, resolve
 from zerostate.telemetry.environment import child_environment
-from zerostate.telemetry.program.instrumentations import is_automatic
+from zerostate.telemetry.program.instrumentations import (
+    activate_instrumentations,
+    is_automatic,
+)
+from zerostate.telemetry.program.own_providers import allow_own_providers
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.tracer import DEFAULT_TIMEOUT_S
 from zerostate.testing.captured_spans import CapturedSpans
@@ -33,6 +38,9 @@ from zerostate.trace_analysis.runs.executions import (
     TEST_NAME,
     TEST_STATUS,
 )
+
+_RUN_VARIABLE: Final = "_ZEROSTATE_RUN"
+"""Set in every process of ``zerostate run``."""
 
 
 @final
@@ -71,6 +79,15 @@ class TracingSession(SpanProcessor):
         self._exporter = (
             init_tracer(config) if is_off else TelemetryHandle(resolve(config))
         )
+
+    def instrument(self, note: Callable[[str], None], *, exports: bool) -> None:
+        """Trace libraries as ``zerostate run`` does, unless a wrapper already does."""
+        provider: Any = trace.get_tracer_provider()
+        exporter = self._exporter
+        if exporter and getattr(provider, "current", None) is exporter.provider:
+            real_time.protect()
+            activate_instrumentations(note, tracer_provider=provider)
+            allow_own_providers(exporter, note, is_exported=exports)
 
     def close(self) -> None:
         process_provider.install_listeners.remove(self._observe)
@@ -207,9 +224,13 @@ class TracingSession(SpanProcessor):
 def _outside_the_run_span(test: Span) -> Iterator[None]:
     """Keep a test and its subprocesses out of the root span of ``zerostate run``."""
     with ExitStack() as stack:
-        parent = os.environ.get("TRACEPARENT", "")
-        if f"-{trace.get_current_span().get_span_context().span_id:016x}-" in parent:
+        if os.environ.get(_RUN_VARIABLE):
             stack.callback(context.detach, context.attach(Context()))
-            stack.callback(os.environ.__setitem__, "TRACEPARENT", parent)
-            os.environ.update(child_environment({}, trace.set_span_in_context(test)))
+            inherited = child_environment({}, trace.set_span_in_context(test))
+            for name in inherited:
+                if name in os.environ:
+                    stack.callback(os.environ.__setitem__, name, os.environ[name])
+                else:
+                    stack.callback(os.environ.pop, name, None)
+            os.environ.update(inherited)
         yield

@@ -8,6 +8,7 @@ import zlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -68,6 +69,13 @@ async def compare_runs(
             f"the runs have no test or endpoint in common: {before} has"
             f" {result.removed[0].name!r}, and {after} has {result.added[0].name!r}"
         )
+    if find_spec("numpy") is None:
+        result.notes.append("Times were not compared; run: pip install numpy")
+        return result
+    from zerostate.trace_analysis.runs.timing import time_changes  # noqa: PLC0415  # optional
+
+    for operation, change in time_changes(runs, old, new):
+        result.changes[operation].append(change)
     return result
 
 

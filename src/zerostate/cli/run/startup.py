@@ -14,9 +14,14 @@ from zerostate.cli.run.exits import Exits
 from zerostate.cli.run.messages import note
 from zerostate.cli.run.settings import VARIABLE, RunSettings
 from zerostate.errors import ConfigError
-from zerostate.telemetry import TelemetryConfig, TelemetryHandle, init_tracer
+from zerostate.telemetry import TelemetryConfig, TelemetryHandle, init_tracer, run_file
 from zerostate.telemetry.export import DestinationConfig, FileTarget
-from zerostate.telemetry.program import own_providers, processes, threads
+from zerostate.telemetry.program import (
+    own_providers,
+    processes,
+    threads,
+    unittest_spans,
+)
 from zerostate.telemetry.program.command_line import (
     Program,
     describe_program,
@@ -70,6 +75,8 @@ def start(isolation: AbstractContextManager[object]) -> None:
         trace_web_servers(note, guard)
         processes.propagate_to_subprocesses(VARIABLE)
         threads.hide_threads()
+        if run_file.VARIABLE in environ:
+            unittest_spans.trace_unittest()
         _enter_root_span(root, program, settings, exits)
         own_providers.when_spans_are_observed(exits.detach_root_span)
         own_providers.allow_own_providers(telemetry, note, is_exported=is_exported)

@@ -116,8 +116,7 @@ def read_run(traces: Iterable[Sequence[RunSpan]]) -> Run:
     requests: list[Execution] = []
     scripts: list[Execution] = []
     bodies = []
-    for spans in traces:
-        test = next((s for s in spans if TEST_NAME in s.span.attributes), None)
+    for test, spans in _with_tests(traces):
         if test is None:
             bodies.append(spans)
             for execution, is_request in _entries(spans):
@@ -130,6 +129,40 @@ def read_run(traces: Iterable[Sequence[RunSpan]]) -> Run:
     # Beside tests, a script is the test runner, whose set-up depends on its workers.
     executions = [*(tests or scripts), *requests]
     return Run(sorted(executions, key=lambda each: each.start_ns), bodies)
+
+
+def _with_tests(
+    traces: Iterable[Sequence[RunSpan]],
+) -> list[tuple[RunSpan | None, list[RunSpan]]]:
+    """Return each trace with its test, merged with those that start in that test.
+
+    The pytest plugin cannot change the trace id of a span that the SDK records.
+    """
+    found = [
+        (next((s for s in spans if TEST_NAME in s.span.attributes), None), [*spans])
+        for spans in traces
+    ]
+    result = []
+    latest: dict[str, tuple[RunSpan, list[RunSpan]]] = {}
+    tops = ((test or min(spans, key=_start_ns), test, spans) for test, spans in found)
+    for top, test, spans in sorted(tops, key=lambda item: _start_ns(item[0])):
+        process = _process(top)
+        owner = latest.get(process)
+        if test is None and owner and _start_ns(top) <= owner[0].span.timed.end_ns:
+            owner[1].extend(spans)
+            continue
+        result.append((test, spans))
+        if test is not None and process:
+            latest[process] = test, spans
+    return result
+
+
+def _start_ns(each: RunSpan) -> int:
+    return each.span.timed.start_ns
+
+
+def _process(each: RunSpan) -> str:
+    return first_text(each.resource, "service.instance.id", "process.pid")
 
 
 def _body(test: RunSpan, spans: Sequence[RunSpan]) -> list[RunSpan]:
@@ -180,7 +213,7 @@ def _entries(spans: Sequence[RunSpan]) -> Iterator[tuple[Execution, bool]]:
 
 def _execution(operation: Operation, top: RunSpan) -> Execution:
     timed = top.span.timed
-    process = first_text(top.resource, "service.instance.id", "process.pid")
+    process = _process(top)
     return Execution(
         operation, timed.span_id, process, timed.start_ns, top.span.is_failed
     )

@@ -198,6 +198,7 @@ def test_time_is_reported_and_attributed_but_never_fails(diff):
     assert code == 0
     assert "  new finding, Slow query" in out
     assert "  new finding, N+1 query" in out
+    assert "  slower, 6 ms → 3.6 s: call sqlite" in out
     assert kinds(diff, before, [unit("t", *[AUTHOR] * 6, call_ms=4)]) == []
 
 

@@ -1,0 +1,53 @@
+"""One trace per test of a `unittest` runner, such as Django's, in a recorded run."""
+
+import functools
+import os
+from typing import Any, Final
+
+from opentelemetry import trace
+from opentelemetry.context import Context
+
+from zerostate.telemetry.import_hooks import when_imported
+
+_STATUS: Final = "test.case.result.status"
+
+
+def trace_unittest() -> None:
+    when_imported("unittest.case", _wrap)
+
+
+def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
+    run = module.TestCase.run
+
+    @functools.wraps(run)
+    def traced(self: Any, result: Any = None) -> object:  # noqa: ANN401  # any runner's
+        # pytest runs these tests too, and our plugin traces them.
+        if "PYTEST_CURRENT_TEST" in os.environ:
+            return run(self, result)
+        before = _outcome_counts(result)
+        with trace.get_tracer("zerostate.run").start_as_current_span(
+            self.id(), Context(), attributes={"test.case.name": self.id()}
+        ) as span:
+            returned = run(self, result)
+            failed, skipped = map(int.__gt__, _outcome_counts(result), before)
+            span.set_attribute(_STATUS, "skipped" if skipped else "pass")
+            if failed:
+                span.set_attribute(_STATUS, "fail")
+                span.set_status(trace.StatusCode.ERROR, "the test failed")
+            return returned
+
+    module.TestCase.run = traced
+
+
+def _outcome_counts(result: object) -> tuple[int, int]:
+    """Return the failures and skips that a runner has recorded so far."""
+
+    def items(name: str) -> list[Any]:
+        value = getattr(result, name, None)
+        return value if type(value) is list else []
+
+    # The workers of Django's parallel runner keep only a list of events.
+    events = [event[0] for event in items("events") if type(event) is tuple]
+    failed = sum(name in {"addError", "addFailure", "addSubTest"} for name in events)
+    failed += len(items("errors")) + len(items("failures"))
+    return failed, len(items("skipped")) + events.count("addSkip")
