@@ -105,6 +105,8 @@ parameters:
 
 # Fields of the types in zerostate.stack.api.native.schemas and stack.diagnosis.schemas.
 fields:
+  jobSummary: where the time of the trace's first job went
+  jobTasks: number of that job's tasks
   p50: median duration in µs, estimated from a histogram
   p95: 95th percentile in µs, estimated
   p99: 99th percentile in µs, estimated
@@ -189,7 +191,7 @@ sections:
       summary: The `origin` of a trace's error, or null.
       returns: Diagnosis
     /api/zs/traces/{trace_id}/findings:
-      summary: The `findings` of a trace. A trace of more than 20,000 spans is not `analysed`.
+      summary: The `findings` of a trace. A trace of more than 20,000 spans is not `analysed`, unless it is a job; that then has only its `jobSummary`.
       returns: TraceFindings
     /api/zs/findings:
       summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result.
@@ -264,11 +266,14 @@ sections:
     /api/zs/tasks/{trace_id}:
       summary: One task, checked against its signed receipts and payments.
       query: task
+    /api/zs/tasks/{trace_id}/spans:
+      summary: The spans of a trace's tasks in OTLP JSON, in pages of whole tasks.
+      query: pageToken
     /api/zs/jobs:
       summary: The `jobs` that ran in the time range, newest first.
       query: start end since
     /api/zs/jobs/{trace_id}:
-      summary: One job, with its `executors` and `tasks`.
+      summary: One job, with its `executors`, its `tasks`, and its time by `phases` and as a `summary`.
       query: job
     /api/zs/network:
       summary: The `peers` and their `connections`.

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import secrets
 import shutil
 import signal
 import time
@@ -18,7 +19,7 @@ from kit.node.job_network import (
     write_inputs,
 )
 from kit.node.task_world import TASKS
-from kit.processes.nodes import WAIT_S, running
+from kit.processes.nodes import WAIT_S, running, zerostate
 from zerostate.client import Client
 from zerostate.errors import InputFileError, ManifestError, PriceError, TaskFailedError
 from zerostate.testing import SpanRecorder
@@ -138,6 +139,20 @@ def test_client_tasks_continue_the_current_trace(network):
     assert sorted(children) == ["job.run", "task.run"]
     with pytest.raises(RuntimeError, match="after shutdown"):
         client.submit(WORD_COUNT)
+
+
+@pytest.mark.parametrize("command", ["submit", "map"])
+def test_command_continues_the_callers_trace(network, tmp_path, command):
+    trace_id = secrets.token_hex(16)
+    parent = f"00-{trace_id}-{'1' * 16}-01"
+    write_inputs(tmp_path, 1)
+    words = network.map_command(tmp_path)
+    if command == "submit":
+        words = ("task", "submit", WORD_COUNT, "--node", network.node, "--json")
+    assert (
+        json.loads(zerostate(*words, cwd=tmp_path, TRACEPARENT=parent)[1])["trace_id"]
+        == trace_id
+    )
 
 
 def test_client_reports_failures(network):

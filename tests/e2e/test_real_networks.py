@@ -4,6 +4,7 @@ import hashlib
 import json
 import random
 import tempfile
+import time
 from pathlib import Path
 
 import pytest
@@ -70,6 +71,28 @@ def test_three_commands_per_host_finish_a_task_across_two_nats(internet):
     hub.run("node", "revoke", "bob")
     wait_until(lambda: not bob.peers())
     assert bob.peer_id not in alice.peers()
+
+
+def test_executor_rejoins_a_job_after_its_address_changes(internet, record_property):
+    _, alice, bob = start_group(internet)
+    (alice.home / "in").mkdir()
+    for number in range(2000):
+        (alice.home / "in" / str(number)).write_text(str(number))
+    alice.start("task", "map", SHA256_MODULE, "in", "--output-dir", "out")
+
+    def accepted():
+        return bob.log.read_text().count("accepted task")
+
+    wait_until(lambda: accepted() > 3, 300)
+    prefix = bob.ip.rpartition(".")[0]
+    bob.namespace.configure(
+        f"ip address flush dev eth0; ip address add {prefix}.99/24 dev eth0;"
+        f"ip route add default via {prefix}.1"
+    )
+    changed_s, before = time.monotonic(), accepted()
+    # Requests that had already arrived may still be accepted.
+    wait_until(lambda: accepted() > before + 4)
+    record_property("rejoin_s", time.monotonic() - changed_s)
 
 
 def test_running_and_queued_tasks_outlast_a_partition(internet):

@@ -24,6 +24,8 @@ from zerostate.jobs.control import ControlClient, ControlError, Progress
 from zerostate.jobs.node_lookup import control_socket
 from zerostate.jobs.reports import Response, SpotCheck, object_field, spot_check_of
 from zerostate.jobs.span import MAX_JOB_S, REQUEST_TIMEOUT_S, JobSpan
+from zerostate.semconv import spans
+from zerostate.semconv.task_phases import PHASES
 
 MAX_QUEUED: Final = 8
 """Maximum number of submitted tasks that no executor has accepted yet.
@@ -56,6 +58,11 @@ _HOPELESS_CODES: Final = frozenset(
     {"invalid_module", "invalid_query", "spot_check_dispute"}
 )
 """Failures that stop a job. Each further dispute would leave an honest executor unpaid."""
+
+_INTERRUPTION_CODES: Final = frozenset(
+    {"cancelled", "task_interrupted", "task_not_found"}
+)
+"""Failures that neither the module nor an executor caused. The next attempt is no retry."""
 
 _Result = TypeVar("_Result")
 
@@ -129,6 +136,8 @@ class Part:
     on_reserve: Callable[[str, int], None] = field(default=lambda _id, _amount: None)
     """Called with the task id and the reserved amount before each submission."""
     on_retry: Callable[[Attempt], None] = field(default=lambda _attempt: None)
+    failed_on: list[str] = field(default_factory=list)
+    """Executors of the failed attempts, which the node then avoids."""
     is_stopping: bool = False
     """Whether a cancellation arrived too late to stop the current attempt."""
     is_hopeless: bool = False
@@ -155,7 +164,8 @@ class JobRunner:
         undecided_reason: The reason of the last undecided check.
         mismatches: Number of results that failed a spot check, by executor.
         running: Number of tasks that an executor has accepted and not finished.
-        retried: Number of attempts that were followed by another.
+        compiling: Ids of those whose executor is compiling the module.
+        retried: Number of failed attempts that were followed by another.
     """
 
     def __init__(
@@ -178,6 +188,7 @@ class JobRunner:
         self.check_cost = 0
         self.undecided_reason = ""
         self.running = 0
+        self.compiling: Final = set[str]()
         self.retried = 0
 
     @property
@@ -236,7 +247,10 @@ class JobRunner:
                 retries -= 1
             part.on_retry(attempt)
             part.number, part.committed = part.number + 1, 0
-            self.retried += 1
+            if code not in _INTERRUPTION_CODES:
+                self.retried += 1
+                if not is_starved and (executor := attempt.task.get("executor")):
+                    part.failed_on.append(str(executor))
 
     def _count(self, part: Part, attempt: Attempt) -> None:
         if attempt.task_id not in part.counted:
@@ -307,6 +321,7 @@ class JobRunner:
         finally:
             work.cancel()
             self.running -= is_running
+            self.compiling.discard(part.task_id)
             on_stage("ended")
 
     async def _is_too_late_to_cancel(self, part: Part) -> bool:
@@ -322,6 +337,7 @@ class JobRunner:
         """Submit the current attempt unless it exists, and wait for its final outcome."""
         task_id = part.task_id
         params = {**part.params, "task_id": task_id, "attempt": part.number}
+        params["failed_on"] = part.failed_on
         if part.fuel < part.manifest.limits.fuel:
             limits = {**part.manifest.limits.model_dump(), "fuel": part.fuel}
             fields = object_field(part.params, "manifest") or {}
@@ -330,8 +346,12 @@ class JobRunner:
             params["trace_headers"] = await part.span.headers()
         is_new: bool | None = None
 
-        def on_progress(stage: str, _text: str, data: Response) -> None:
+        def on_progress(stage: str, text: str, data: Response) -> None:
             nonlocal is_new
+            if text == PHASES[spans.EXECUTION_COMPILE.name]:
+                self.compiling.add(task_id)
+            else:
+                self.compiling.discard(task_id)
             if is_new is None:
                 is_new = data.get("is_new") is True
             on_stage(stage if is_new or stage == "task.accepted" else "attached")

@@ -74,6 +74,9 @@ class JobSpan:
         if self._request is None:
             return
         with suppress(ZeroStateError):
+            await (
+                self.headers()
+            )  # a node that has restarted needs a span for the totals
             params = {"job_id": self._params["job_id"], **totals}
             await self._node.call("job_end", params, timeout_s=REQUEST_TIMEOUT_S)
             await self._request

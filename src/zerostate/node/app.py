@@ -30,6 +30,7 @@ from zerostate.node.group.service import Group
 from zerostate.node.layers import Layers
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
 from zerostate.node.spans import SpanReturns, peer_resource
+from zerostate.node.spans.journal import JOURNAL_NAME
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
 from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
@@ -199,6 +200,10 @@ async def open_layers(
     provider = spans.provider
     payment_tracer = PaymentTracer(provider)
     async with AsyncExitStack() as stack:
+        # Entered first, so that it records the spans that the shutdown ends.
+        await stack.enter_async_context(
+            spans.journal(config.data_dir / JOURNAL_NAME, config.export_delay_s)
+        )
         peers = await stack.enter_async_context(
             open_peer_node(
                 config.p2p_config,

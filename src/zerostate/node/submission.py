@@ -79,6 +79,8 @@ class TaskSubmission:
     """Probability that the result is re-executed before payment."""
     spot_check_by: SpotCheckBy | None = None
     """Where it is re-executed; None selects the node's setting."""
+    failed_on: frozenset[str] = frozenset()
+    """Executors that have failed this input. A job's task waits for another, if any."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -73,14 +73,19 @@ class NodeTracer(LayerTracer):
         super().__init__("node", provider)
 
     def trace_task(
-        self, task_id: TaskId, *, within: TraceCarrier | None = None
+        self,
+        task_id: TaskId,
+        *,
+        within: TraceCarrier | None = None,
+        part: JobPart | None = None,
     ) -> AbstractContextManager[Span]:
         """Start the root span of a task, from guild formation to payment.
 
         `within` is the span of its job or caller or, after a restart, its original span.
         """
         context = Context() if within is None else within.extract()
-        return self.span(spans.TASK_RUN, {attr.TASK_ID: task_id}, context=context)
+        attributes = {attr.TASK_ID: task_id, **_job_attributes(part)}
+        return self.span(spans.TASK_RUN, attributes, context=context)
 
     @contextmanager
     def trace_job(
@@ -104,6 +109,17 @@ class NodeTracer(LayerTracer):
         return self.span(
             spans.TASK_RESULT, {attr.TASK_ID: task_id, attr.PEER_ID: executor}
         )
+
+    @contextmanager
+    def trace_late_result(
+        self, task_id: TaskId, executor: PeerId, within: TraceCarrier
+    ) -> Iterator["TaskSpanRecorder"]:
+        """Trace a result that is taken after the task's span, `within`, has ended."""
+        with (
+            self.trace_task(task_id, within=within) as root,
+            self.trace_result(task_id, executor=executor),
+        ):
+            yield TaskSpanRecorder(root)
 
     def trace_rerun(self, task_id: TaskId) -> AbstractContextManager[Span]:
         """Start the span in which the requester waits for other executors' results."""
@@ -140,6 +156,13 @@ class NodeTracer(LayerTracer):
             spans.TASK_TRANSFER_OUTPUT,
             {attr.TASK_ID: result.task_id, attr.TRANSFER_SIZE: result.ByteSize()},
         )
+
+
+def _job_attributes(part: JobPart | None) -> dict[str, str | int]:
+    if part is None:
+        return {}
+    label = {attr.TASK_LABEL: part.label} if part.label else {}
+    return {attr.JOB_ID: part.job_id, attr.TASK_ATTEMPT: part.attempt, **label}
 
 
 def link_check(rerun: RerunSpan, checked: TaskId) -> None:
@@ -205,11 +228,7 @@ class TaskSpanRecorder:
         return _attached(set_span_in_context(self._span))
 
     def job(self, part: JobPart | None) -> None:
-        if part is not None:
-            self._span.set_attribute(attr.JOB_ID, part.job_id)
-            self._span.set_attribute(attr.TASK_ATTEMPT, part.attempt)
-            if part.label:
-                self._span.set_attribute(attr.TASK_LABEL, part.label)
+        self._span.set_attributes(_job_attributes(part))
 
     def outcome(self, executor: PeerId | None, price: int | None) -> None:
         if executor is not None:

@@ -11,7 +11,7 @@ import ifaddr
 
 from zerostate.p2p.address import parse_peer_address
 
-INTERFACE_CACHE_S: Final = 5
+INTERFACE_CACHE_S: Final = 1
 """Maximum age of the cached interface list, which every guild announcement reads."""
 
 Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface

@@ -12,6 +12,7 @@ from zerostate.ids import PeerId
 from zerostate.p2p.address import parse_peer_address
 from zerostate.p2p.config import P2PConfig
 from zerostate.p2p.context import PeerContext
+from zerostate.p2p.interfaces import local_interfaces
 
 MAX_PERSISTENT_PEERS: Final = 256
 """Maximum peers to stay connected to; further ones are rejected."""
@@ -25,6 +26,9 @@ STABLE_SESSION_S: Final = 10.0
 A peer that accepts and closes immediately (because it is full or denies this peer) is
 dialled with increasing backoff.
 """
+
+INTERFACE_POLL_S: Final = 1.0
+"""Interval at which a waiting redial checks whether this host's addresses have changed."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -69,15 +73,24 @@ class Redialler:
         presence = self._context.presence
         backoff = redial_backoff(self._context.config)
         while True:
+            interfaces = local_interfaces()
             if await self._dial(peer_id):
                 connected_at = trio.current_time()
                 await presence.wait_lost(peer_id)
                 if trio.current_time() - connected_at >= STABLE_SESSION_S:
                     backoff.reset()
                 self._context.counts["redial.losses"] += 1
-            with trio.move_on_after(backoff.next_s()):
-                # The peer may connect to us in the meantime.
-                await presence.wait_here(peer_id)
+            until_s = trio.current_time() + backoff.next_s()
+            while trio.current_time() < until_s:
+                if interfaces != (interfaces := local_interfaces()):
+                    backoff.reset()  # the failures occurred on another network
+                    break
+                with trio.move_on_at(
+                    min(until_s, trio.current_time() + INTERFACE_POLL_S)
+                ):
+                    # The peer may connect to us in the meantime.
+                    await presence.wait_here(peer_id)
+                    break
 
     async def _dial(self, peer_id: PeerId) -> bool:
         async with self._slots:

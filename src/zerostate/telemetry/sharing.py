@@ -4,6 +4,7 @@ The recorder's hot path is not involved: programs that exchange no spans pay not
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from copy import copy
 from typing import Any, Final, NamedTuple, cast, final
 
@@ -23,12 +24,17 @@ from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
 
 _SHARED_RESOURCE_KEYS: Final = ("service.name", "service.version")
 
+BlockWrapper = Callable[[AbstractContextManager[Span]], AbstractContextManager[Span]]
+
 
 @final
 class ObservedProvider(TracerProvider):
     """Provider that passes each sampled span to `on_start`, live and unredacted.
 
     A span processor would cost more than the span itself, because it receives a copy.
+
+    Attributes:
+        wrappers: By span name, functions that wrap the blocks of a `LayerTracer`.
     """
 
     def __init__(
@@ -36,6 +42,7 @@ class ObservedProvider(TracerProvider):
     ) -> None:
         self._provider = provider
         self._on_start = on_start
+        self.wrappers: Final[dict[str, BlockWrapper]] = {}
 
     @override
     def get_tracer(self, *args: Any, **kwargs: Any) -> Tracer:
@@ -129,6 +136,12 @@ class ForwardedSpan(NamedTuple):
 def exports(provider: RecorderProvider) -> bool:
     """Return whether `provider` has a destination."""
     return provider.get_tracer(__name__).core.put is not None
+
+
+def export_encoder(provider: RecorderProvider) -> SpanEncoder:
+    """Return a new encoder with the resource and the sanitiser of `provider`'s exports."""
+    sanitiser = provider.get_tracer(__name__).core.redactor.sanitiser
+    return SpanEncoder(provider.resource_attributes, sanitise=sanitiser)
 
 
 def forward_spans(provider: RecorderProvider, spans: Iterable[ForwardedSpan]) -> None:

@@ -26,6 +26,7 @@ from zerostate.telemetry.outcome import (
     record_error,
 )
 from zerostate.telemetry.provider import span_if_off
+from zerostate.telemetry.sharing import ObservedProvider
 from zerostate.telemetry.span_context_manager import (
     NoOpSpanContextManager,
     SpanContextManager,
@@ -54,6 +55,9 @@ class LayerTracer:
 
     def __init__(self, layer: str, provider: TracerProvider | None = None) -> None:
         self._provider = provider
+        self._wrappers = (
+            provider.wrappers if isinstance(provider, ObservedProvider) else {}
+        )
         self._tracer = trace.get_tracer(f"zerostate.{layer}", tracer_provider=provider)
 
     def span(
@@ -92,7 +96,7 @@ class LayerTracer:
                 block = open_block(current)
                 if block is not None and block.adopt(name, attributes):
                     return nullcontext(current)
-        return SpanContextManager(
+        manager = SpanContextManager(
             self._tracer,
             name,
             kind=SpanKind[spec.kind],
@@ -100,3 +104,5 @@ class LayerTracer:
             context=context,
             links=links,
         )
+        wrap = self._wrappers.get(name)
+        return manager if wrap is None else wrap(manager)

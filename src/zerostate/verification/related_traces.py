@@ -3,17 +3,23 @@
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, final
 
+from zerostate.errors import QueryError
 from zerostate.evidence.channel import ChannelStateEvidence
+from zerostate.semconv import attributes as attr
+from zerostate.semconv import spans
 from zerostate.verification.attempts import last_attempt, without_bystanders
 from zerostate.verification.claims import read_claims
 from zerostate.verification.evidence import extract_evidence
-from zerostate.verification.reruns import split_reruns
+from zerostate.verification.reruns import Rerun, split_reruns
 from zerostate.verification.settlement import Settlement, settlement_of
+from zerostate.verification.span_selection import is_finished, is_unsuccessful, last_run
 from zerostate.verification.task_split import split_tasks
 from zerostate.verification.traces import Trace
 from zerostate.verification.verdict import TraceVerdict, judge
+
+NOT_CHARGED: Final = "not charged"
 
 _BY_SEVERITY: Final = (
     "forged",
@@ -22,7 +28,10 @@ _BY_SEVERITY: Final = (
     "unpaid",
     "no evidence",
     "verified",
+    NOT_CHARGED,
 )
+
+ChainLookup = Callable[[ChannelStateEvidence, Settlement], Settlement]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,8 +44,7 @@ class StoredTaskTraces:
 
 def verify_task_traces(
     traces: StoredTaskTraces,
-    chain_lookup: Callable[[ChannelStateEvidence, Settlement], Settlement]
-    | None = None,
+    chain_lookup: ChainLookup | None = None,
 ) -> TraceVerdict:
     """Verify a task's trace against the evidence that it carries.
 
@@ -50,18 +58,69 @@ def verify_task_traces(
     Raises:
         QueryError: The trace exceeds the evidence limit.
     """
-    if tasks := split_tasks(traces.trace):
-        parts = [replace(traces, trace=task) for task in tasks.values()]
-        verdicts = [_verify(part, None).verdict for part in parts]
-        worst = parts[verdicts.index(min(verdicts, key=_BY_SEVERITY.index))]
-        counts = tuple(Counter(verdicts).items())
-        return replace(_verify(worst, chain_lookup), task_verdicts=counts)
-    return _verify(traces, chain_lookup)
+    if not (tasks := split_tasks(traces.trace)):
+        return _verify(traces, chain_lookup)
+    tally = TaskTally()
+    for task in tasks.values():
+        tally.add(task)
+    return tally.verdict(traces.settlements, chain_lookup)
+
+
+@final
+class TaskTally:
+    """The verdicts of a trace's tasks, which are added one at a time.
+
+    A task that was cancelled or failed before its requester had a receipt claims no
+    work and no payment. It is `NOT_CHARGED`, which is less severe than any verdict.
+    """
+
+    def __init__(self) -> None:
+        self._verdicts: Final = Counter[str]()
+        self._reruns: Final = Counter[Rerun]()
+        self._worst: tuple[tuple[int, int], Trace] | None = None
+
+    def add(self, task: Trace) -> None:
+        result = _verify(StoredTaskTraces(task), None)
+        verdict: str = result.verdict
+        if verdict in {"no evidence", "unpaid"} and _is_not_charged(task, result):
+            verdict = NOT_CHARGED
+        self._verdicts[verdict] += 1
+        self._reruns[result.rerun] += result.rerun != "none"
+        order = _BY_SEVERITY.index(verdict), task.spans[0].start_ns
+        if self._worst is None or order < self._worst[0]:
+            self._worst = order, task
+
+    def verdict(
+        self, settlements: tuple[Trace, ...], chain_lookup: ChainLookup | None
+    ) -> TraceVerdict:
+        """Return the verdict of the first task with the most severe one, with the counts.
+
+        Raises:
+            QueryError: No task was added.
+        """
+        if self._worst is None:
+            raise QueryError("the trace is too large, and contains no tasks")
+        return replace(
+            _verify(StoredTaskTraces(self._worst[1], settlements), chain_lookup),
+            task_verdicts=tuple(self._verdicts.items()),
+            task_reruns=tuple((+self._reruns).items()),
+        )
+
+
+def _is_not_charged(task: Trace, result: TraceVerdict) -> bool:
+    run = last_run(task)
+    is_claimed = any(
+        (span.name == spans.TASK_RUN.name and attr.TASK_PRICE in span.attributes)
+        or span.name == spans.PAYMENT_FLOW.name
+        for span in task.spans
+    )
+    has_failed = run is not None and is_finished(run) and is_unsuccessful(run)
+    return has_failed and not is_claimed and not result.evidence.states
 
 
 def _verify(
     traces: StoredTaskTraces,
-    chain_lookup: Callable[[ChannelStateEvidence, Settlement], Settlement] | None,
+    chain_lookup: ChainLookup | None,
 ) -> TraceVerdict:
     trace, rerun = split_reruns(traces.trace)
     trace = without_bystanders(trace)

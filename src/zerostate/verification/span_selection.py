@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from zerostate.semconv import attributes as attr
+from zerostate.semconv import spans
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -16,6 +17,13 @@ def is_unsuccessful(span: TraceSpan) -> bool:
     """Return whether the span failed, was cancelled or never ended, and so needs no evidence."""
     is_cancelled = span.attributes.get(attr.CANCELLED) is True
     return span.status == "ERROR" or is_cancelled or not is_finished(span)
+
+
+def last_run(task: Trace) -> TraceSpan | None:
+    """Return a task's latest ``task.run``; a restart or a late result adds one."""
+    return next(
+        (s for s in reversed(task.spans) if s.name == spans.TASK_RUN.name), None
+    )
 
 
 def without_subtrees(trace: Trace, is_root: Callable[[TraceSpan], bool]) -> Trace:

@@ -54,8 +54,11 @@ class TraceVerdict:
 
     rerun: Rerun = "none"
 
-    task_verdicts: tuple[tuple[Verdict, int], ...] = ()
-    """The number of tasks with each verdict; empty unless the trace has several."""
+    task_verdicts: tuple[tuple[str, int], ...] = ()
+    """The number of tasks with each verdict, or not charged; empty for a single task."""
+
+    task_reruns: tuple[tuple[Rerun, int], ...] = ()
+    """The number of those tasks with each outcome of a spot check."""
 
 
 def judge(

@@ -1,4 +1,4 @@
-"""A peer running released code and a current peer pay each other for tasks."""
+"""A peer running released code and a current peer pay each other for tasks and jobs."""
 
 import json
 import shutil
@@ -18,21 +18,24 @@ from zerostate.clock import SystemClock
 
 pytestmark = pytest.mark.e2e
 
-COMMIT = "14f290e9"
+
+@pytest.fixture(params=["09cf0318", pytest.param("14f290e9", marks=pytest.mark.slow)])
+def commit(request):
+    return request.param
 
 
 @pytest.fixture
-def installation(tmp_path):
-    command = ["git", "cat-file", "-e", f"{COMMIT}^{{commit}}"]
+def installation(commit, tmp_path):
+    command = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
     if not shutil.which("git") or subprocess.call(command, cwd=ROOT) != 0:
-        cannot_run("history", f"commit {COMMIT} is not in this checkout's Git history")
+        cannot_run("history", f"commit {commit} is not in this checkout's Git history")
     return import_tool("released_install").Installation(
-        COMMIT, tmp_path / "release", tmp_path
+        commit, tmp_path / "release", tmp_path
     )
 
 
 def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
-    installation, tmp_path
+    commit, installation, tmp_path
 ):
     def run_current(*arguments):
         code, output, errors = zerostate(*arguments, "--json", cwd=tmp_path)
@@ -56,7 +59,7 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
 
     # Only the fixture's genesis file and funded keys are used: the peers run on the real
     # clock, so they need a new chain and new channels.
-    fixture = Released(ROOT / "tests/data/released" / COMMIT, tmp_path / "fixture")
+    fixture = Released(ROOT / "tests/data/released" / commit, tmp_path / "fixture")
     fixture.clock = SystemClock()
     (fixture.directory / "chain/chain.db").unlink()
     (tmp_path / "input").write_text("one two three\n")
@@ -73,12 +76,13 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
         poll_until_status(bob["ops"], "/readyz", 200)
 
         cli = {"alice": installation.zerostate, "bob": run_current}
+        payments = {}
         for payer, payee in (("alice", "bob"), ("bob", "alice")):
             report = cli[payer](
                 *("task", "submit", TASKS / "word_count.wasm", "--input", "input"),
                 *("--node", payer),
             )
-            payment = report["payment"]
+            payment = payments[payer] = report["payment"]
             task_dir = tmp_path / payer / "tasks" / report["task"]["id"]
             assert (task_dir / "output").read_text() == "1 3 14\n"
             verified = cli[payee]("task", "verify", task_dir / "receipt")
@@ -90,20 +94,26 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
             assert (channel["role"], channel["phase"]) == ("payee", "open")
             assert channel["paid"] == payment["amount"] > 0
 
-        # A released executor ignores shared ranges, and runs a job one task at a time.
+        # An executor of 14f290e9 ignores shared ranges, and runs a job one task at a time.
         (tmp_path / "shared").write_bytes(bytes(100_000))
         (tmp_path / "other").write_text("four\n")
-        summary = run_current(
-            *("task", "map", TASKS / "word_count.wasm", "input", "other"),
-            *("--file", "shared", "--output-dir", "outputs", "--node", "bob"),
-            *("--spot-check", "1"),
-        )
-        assert summary["spot_checks"] == {"confirmed": 2}
-        assert (tmp_path / "outputs" / "other").read_text() == "1 1 5\n"
-        channel = run_current(
-            "channel", "show", payment["channel_id"], "--node", "alice"
-        )
-        assert channel["paid"] == payment["amount"] + summary["cost"]
+        for payer, payee in (("alice", "bob"), ("bob", "alice")):
+            if (commit, payer) == ("14f290e9", "alice"):
+                continue  # it has no jobs
+            summary = cli[payer](
+                *("task", "map", TASKS / "word_count.wasm", "input", "other"),
+                *("--file", "shared", "--output-dir", f"{payer}-out", "--node", payer),
+                *("--spot-check", "1"),
+            )
+            assert summary["spot_checks"] == {"confirmed": 2}
+            assert (tmp_path / f"{payer}-out" / "other").read_text() == "1 1 5\n"
+            payment = payments[payer]
+            channel = cli[payee](
+                "channel", "show", payment["channel_id"], "--node", payee
+            )
+            assert channel["paid"] == payment["amount"] + summary["cost"]
+        if commit != "14f290e9":
+            return
 
         # It cannot parse a longer wall time limit, so the requester passes it over.
         (tmp_path / "long.json").write_text('{"limits": {"wall_s": 601}}')

@@ -15,6 +15,8 @@ from zerostate.cli.output import run_async
 
 WORD_COUNT = TASKS / "word_count.wasm"
 
+WORKERS = {"bob": 1, "carol": 2}
+
 
 class JobNetwork:
     """The requester "alice", who dials the executors "bob" and "carol"."""
@@ -25,7 +27,7 @@ class JobNetwork:
         self.processes = {}
         self._stack = stack
         self._receiver = stack.enter_context(Receiver())
-        for name, workers in (("bob", 1), ("carol", 2)):
+        for name, workers in WORKERS.items():
             self._launch(name, capabilities=["wasm"], workers=workers)
         self.executors = {name: ready_line(p) for name, p in self.processes.items()}
         self.start_requester()
@@ -49,6 +51,15 @@ class JobNetwork:
         for name in alive:
             self.call("alice", "connect", address=self.executors[name]["addresses"][0])
 
+    def restart(self, name):
+        """Start a peer again. An executor keeps its address, which alice redials."""
+        if name == "alice":
+            self.start_requester()
+            return
+        listen = [self.executors[name]["addresses"][0].partition("/p2p/")[0]]
+        self._launch(name, capabilities=["wasm"], workers=WORKERS[name], listen=listen)
+        ready_line(self.processes[name])
+
     def call(self, name, method, **params):
         call = call_node(self.directory / name, method, params, timeout_s=30)
         return run_async(call, as_json=False)
@@ -59,15 +70,16 @@ class JobNetwork:
     def paid(self):
         return sum(channel["paid"] for channel in self.channels())
 
-    def spans(self, trace_id):
-        """Return the trace's spans, once each."""
+    def exported(self):
+        """Return the OTLP requests of all peers."""
         for name in self.processes:
             if self.processes[name].poll() is None:
                 self.call(name, "flush")
-        exports = [
-            ExportTraceServiceRequest.FromString(request.payload)
-            for request in self._receiver.requests
-        ]
+        return [request.payload for request in self._receiver.requests]
+
+    def spans(self, trace_id):
+        """Return the trace's spans, once each."""
+        exports = map(ExportTraceServiceRequest.FromString, self.exported())
         spans = {
             span.span_id: span
             for export in exports

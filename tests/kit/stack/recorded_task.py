@@ -16,8 +16,7 @@ from kit.stack.client import AppClient
 from kit.stack.temp_store import temporary_store
 from zerostate.cli.trace.verification import (
     VerifiedTrace,
-    fetch_task_traces,
-    verify_fetched_traces,
+    prepare_verification,
 )
 from zerostate.evidence.channel import (
     ChannelTerms,
@@ -205,11 +204,9 @@ class TaskRecording:
 
         async def read():
             async with stack_client(batch) as client:
-                return await fetch_task_traces(client, self.trace_id)
+                return await prepare_verification(client, self.trace_id, chain)
 
-        return VerifiedTrace(
-            verify_fetched_traces(asyncio.run(read()), chain=chain), chain
-        )
+        return VerifiedTrace(asyncio.run(read())(), chain)
 
 
 async def record_task_trace(

@@ -176,3 +176,17 @@ async def test_redials_are_marked_as_background(autojump_clock):
 
 def unknown_peer_id():
     return Identity(b"n" * 32).peer_id
+
+
+async def test_change_of_local_address_ends_the_backoff(
+    autojump_clock, nursery, monkeypatch
+):
+    net = Net(nursery)
+    net.redial.keep(address(1))
+    await trio.sleep(600)
+    count = len(net.dials)
+
+    monkeypatch.setattr("zerostate.p2p.redial.local_interfaces", lambda: ("new",))
+    await trio.sleep(3)
+
+    assert len(net.dials) >= count + 2

@@ -1,6 +1,7 @@
 """Task submission and status requests to a running node."""
 
 import math
+import os
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -96,6 +97,10 @@ def submit(
             "manifest": fields,
             "files": options.file_params(),
         }
+        if os.environ.get("TRACEPARENT"):
+            from zerostate.telemetry.environment import carrier_from_environment
+
+            task["trace_headers"] = carrier_from_environment().headers()
         with shareable_input(options.input) as path:
             task["input_path"] = path
             response = await call_node(

@@ -40,6 +40,7 @@ from zerostate.jobs.program import Program
 from zerostate.jobs.reports import object_field
 from zerostate.jobs.runner import JobRunner, Part, connect
 from zerostate.jobs.span import JobSpan
+from zerostate.telemetry.environment import carrier_from_environment
 
 MAX_ACTIVE: Final = 96
 """Maximum number of inputs in progress. A node assigns at most 64 tasks concurrently."""
@@ -122,7 +123,8 @@ class _Job:
         self._runner: Final = runner
         self._program: Final = program
         self._directory: Final = directory
-        ids = {"job_id": directory.job_id, "trace_headers": directory.trace_headers}
+        parent = directory.trace_headers or carrier_from_environment().headers()
+        ids = {"job_id": directory.job_id, "trace_headers": parent}
         self._span: Final = JobSpan(client, {**span_params, **ids}, self._on_start)
         self._active: Final[set[asyncio.Task[None]]] = set()
         self._failures: Final[list[dict[str, object]]] = []
@@ -261,10 +263,12 @@ class _Job:
         with _progress_display(total) as (show, interval_s):
             while True:
                 await asyncio.sleep(interval_s)
-                failed = len(self._failures)
+                failed, compiling = len(self._failures), len(self._runner.compiling)
                 show(
                     self.completed + failed,
-                    f"{self._runner.running} running, {failed} failed,"
+                    f"{compiling} compiling, "
+                    * bool(compiling)
+                    + f"{self._runner.running - compiling} running, {failed} failed,"
                     f" cost {self._runner.cost:,}",
                 )
 

@@ -28,7 +28,13 @@ async def fetch_trace_findings(
 def trace_finding_lines(response: TraceFindings | None) -> list[str]:
     if response and not response["analysed"]:
         return ["This trace is too large to analyse for findings."]
-    return list(map(finding_text, response["findings"])) if response else []
+    if not response:
+        return []
+    summary = response.get("jobSummary")
+    return [
+        *([one_line(summary)] if summary else []),
+        *map(finding_text, response["findings"]),
+    ]
 
 
 def critical_path_lines(trace: Trace) -> list[str]:

@@ -1,6 +1,7 @@
 """``zerostate trace show``: print a stored trace as a tree."""
 
 import dataclasses
+from typing import Final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines
@@ -18,6 +19,9 @@ from zerostate.cli.tree import path_shares
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Logs
 
+MAX_PRINTED_TASKS: Final = 1000
+"""Size of a job above which only its summary is printed; a task has about 50 spans."""
+
 
 async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
     """Print a trace and its linked traces, and return the exit code.
@@ -30,10 +34,19 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
     """
     prefix = trace_prefix(trace_id)
     async with open_query(url) as query:
+        findings = await fetch_trace_findings(query, prefix)
+        if findings and findings.get("jobTasks", 0) > MAX_PRINTED_TASKS and not as_json:
+            note = (
+                f"The job has {findings['jobTasks']:,} tasks, too many to print."
+                f" View them at {query.base_url}/job/{findings['traceId']}"
+            )
+            print_lines(
+                (line, False) for line in (*trace_finding_lines(findings), note)
+            )
+            return EXIT_OK
         trace = await query.trace(prefix, with_running=True)
         linked = await query.linked_traces(trace.trace_id)
         origin = await fetch_error_origin(query, trace)
-        findings = await fetch_trace_findings(query, trace.trace_id)
         trace_url = query.trace_url(trace.trace_id)
         has_logs = not as_json and await _has_logs(query, trace.trace_id)
     if as_json:
@@ -46,6 +59,7 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
             {
                 "trace_id": trace.trace_id,
                 "error_origin": origin,
+                "job_summary": findings and findings.get("jobSummary"),
                 "findings": findings["findings"]
                 if findings and findings["analysed"]
                 else None,

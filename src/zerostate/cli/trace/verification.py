@@ -2,11 +2,11 @@
 
 import asyncio
 import tempfile
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from zerostate.cli.failures import (
     EXIT_CONFLICTING,
@@ -17,7 +17,12 @@ from zerostate.cli.failures import (
     EXIT_UNPAID,
     one_line,
 )
-from zerostate.cli.query import QueryClient, open_query, trace_prefix
+from zerostate.cli.query import (
+    QueryClient,
+    ResponseTooLargeError,
+    open_query,
+    trace_prefix,
+)
 from zerostate.errors import (
     ChainUnreachableError,
     InvalidQueryError,
@@ -27,11 +32,17 @@ from zerostate.evidence.channel import ChannelStateEvidence, ChannelTerms
 from zerostate.evidence.ethereum import ZERO_ADDRESS, EthKey
 from zerostate.ids import ChannelId
 from zerostate.semconv import spans
-from zerostate.verification.related_traces import StoredTaskTraces, verify_task_traces
+from zerostate.verification.related_traces import (
+    StoredTaskTraces,
+    TaskTally,
+    verify_task_traces,
+)
 from zerostate.verification.reruns import RERUN_TEXT
 from zerostate.verification.rows import Row
 from zerostate.verification.settlement import OnChainState, Settlement
-from zerostate.verification.traces import Trace
+from zerostate.verification.span_selection import is_finished
+from zerostate.verification.task_split import split_tasks
+from zerostate.verification.traces import Trace, parse_trace
 from zerostate.verification.verdict import TraceVerdict, Verdict
 
 if TYPE_CHECKING:
@@ -89,6 +100,7 @@ class VerifiedTrace:
             "trace_id": result.trace_id,
             "verdict": result.verdict,
             "task_verdicts": dict(result.task_verdicts),
+            "task_reruns": dict(result.task_reruns),
             "rerun": result.rerun,
             "reasons": list(result.reasons),
             "rows": [asdict(row) for row in result.rows],
@@ -108,7 +120,10 @@ class VerifiedTrace:
         if result.verdict == "verified" and result.payment is None:
             verdict = "verified: signed as claimed, with nothing to pay"
         yield "", False
-        if result.receipt is not None:
+        if result.task_reruns:
+            counts = ", ".join(f"{n} {name}" for name, n in result.task_reruns)
+            yield f"Spot checks of all tasks: {counts}.", False
+        if result.receipt and (result.rerun != "none" or not result.task_reruns):
             yield RERUN_TEXT[result.rerun], result.rerun == "contradicted"
         yield f"The trace is {verdict}.", result.verdict != "verified"
         for reason in result.reasons:
@@ -147,24 +162,31 @@ def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> Verifi
         ChainError: The chain is unreachable or lacks the channel contract.
     """
     prefix = trace_prefix(trace_id)
-    traces = asyncio.run(_read(prefix, url))
-    return VerifiedTrace(verify_fetched_traces(traces, chain=chain), chain)
+
+    async def read() -> Callable[[], TraceVerdict]:
+        async with open_query(url) as query:
+            return await prepare_verification(query, prefix, chain)
+
+    return VerifiedTrace(asyncio.run(read())(), chain)
 
 
-def verify_fetched_traces(
-    traces: StoredTaskTraces, *, chain: str | None = None
-) -> TraceVerdict:
-    return verify_task_traces(
-        traces, None if chain is None else partial(_with_chain_state, chain)
-    )
+async def prepare_verification(
+    query: QueryClient, trace_id: str, chain: str | None
+) -> Callable[[], TraceVerdict]:
+    """Fetch a trace and its settlements; a large one is verified page by page.
 
-
-async def fetch_task_traces(query: QueryClient, trace_id: str) -> StoredTaskTraces:
-    trace = await query.trace(trace_id)
-    settlements = [
-        settlement async for settlement in _settlements(query, trace.trace_id)
-    ]
-    return StoredTaskTraces(trace, tuple(settlements))
+    Returns:
+        The last step, which may query the chain and must therefore run outside asyncio.
+    """
+    lookup = None if chain is None else partial(_with_chain_state, chain)
+    try:
+        trace = await query.trace(trace_id)
+    except ResponseTooLargeError:
+        tally = await _verify_pages(query, trace_id)
+        settlements = tuple([found async for found in _settlements(query, trace_id)])
+        return partial(tally.verdict, settlements, lookup)
+    settlements = tuple([found async for found in _settlements(query, trace.trace_id)])
+    return partial(verify_task_traces, StoredTaskTraces(trace, settlements), lookup)
 
 
 def query_chain(
@@ -224,9 +246,18 @@ async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace
                 continue
 
 
-async def _read(trace_id: str, url: str) -> StoredTaskTraces:
-    async with open_query(url) as query:
-        return await fetch_task_traces(query, trace_id)
+async def _verify_pages(query: QueryClient, trace_id: str) -> TaskTally:
+    tally, token = TaskTally(), "0"
+    while token:
+        path = f"/api/zs/tasks/{trace_id}/spans"
+        document = await query.request(path, {"pageToken": token})
+        page = parse_trace(document, trace_id)
+        page = replace(page, spans=tuple(filter(is_finished, page.spans)))
+        for task in split_tasks(page).values() or [page]:
+            if task.spans:
+                tally.add(task)
+        token = cast("dict[str, str]", document).get("nextPageToken", "")
+    return tally
 
 
 def _with_chain_state(

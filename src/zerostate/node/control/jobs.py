@@ -16,7 +16,11 @@ from zerostate.ids import TaskId, parse_task_id
 from zerostate.node.control.record import TaskRecord
 from zerostate.node.control.server import Method, Params, identifier, integer, text
 from zerostate.node.control.task_request import submission_of, trace_headers
-from zerostate.node.control.tasks import TaskCommands, result_or_raise
+from zerostate.node.control.tasks import (
+    STATUS_INTERVAL_S,
+    TaskCommands,
+    result_or_raise,
+)
 from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
 from zerostate.node.submission import JobPart, TaskSubmission
@@ -91,8 +95,8 @@ class JobCommands:
 
         The parameters are ``job_id``, ``label``, ``attempt`` and those of
         `submission_of`. The only stages are ``task.submitted``, whose ``is_new`` is false
-        for an existing task, and ``task.accepted``. The response is that of
-        ``task_result``. The task continues if the client disconnects.
+        for an existing task, ``task.accepted``, and ``task.now`` with the phase of a long
+        task. The response is that of ``task_result``. The task continues if the client disconnects.
 
         Raises:
             TaskNotFoundError: The id was used by a paid task whose record has expired.
@@ -117,6 +121,12 @@ class JobCommands:
             await task.changed.wait()
         if _is_accepted(task):
             await progress("task.accepted", task_id)
+        reported = None
+        while not await self._tasks.has_ended(task_id, STATUS_INTERVAL_S):
+            phase = (self._tasks.remote_progress(task_id) or {}).get("phase")
+            if phase != reported:
+                await progress("task.now", str(phase or "waiting"))
+                reported = phase
         await task.wait_ended()
         return result_or_raise(task)
 

@@ -58,7 +58,7 @@ class Commands:
 
     def methods(self) -> dict[str, Method]:
         layers, trace_url = self._layers, self._telemetry.trace_url
-        tracer = NodeTracer(self._telemetry.provider)
+        tracer = NodeTracer(layers.spans.provider)
         return {
             "info": self.info,
             "connect": self.connect,

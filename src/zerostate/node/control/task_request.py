@@ -34,6 +34,9 @@ def submission_of(params: Params) -> TaskSubmission:
     files = params.get("files") or {}
     if not isinstance(files, dict):
         raise InvalidQueryError("files: must be a JSON object")
+    failed_on = params.get("failed_on") or []
+    if not isinstance(failed_on, list):
+        raise InvalidQueryError("failed_on: must be a list of peer ids")
     return TaskSubmission(
         module_path=Path(text(params, "module_path")),
         input_path=_path(params, "input_path"),
@@ -48,6 +51,7 @@ def submission_of(params: Params) -> TaskSubmission:
         waits_for_absent=params.get("queue_s") is not None,
         spot_check_ratio=_ratio(params, "spot_check_ratio"),
         spot_check_by=_spot_check_by(params.get("spot_check_by")),
+        failed_on=frozenset(map(str, failed_on)),
     )
 
 

@@ -175,7 +175,7 @@ class TaskCommands:
             "state": task.state if ahead is None else "queued",
             "tasks_ahead": ahead,
             "transfer": self._requester.transfer(task_id),
-            "progress": self._progress(task_id),
+            "progress": self.remote_progress(task_id),
             "stages": [
                 {
                     "stage": stage.stage,
@@ -207,7 +207,7 @@ class TaskCommands:
             "executing": [] if executing is None else list(executing.summaries()),
         }
 
-    def _progress(self, task_id: TaskId) -> dict[str, object] | None:
+    def remote_progress(self, task_id: TaskId) -> dict[str, object] | None:
         running = self._running.get(task_id)
         if running is None or running.accepted_ns is None:
             return None
@@ -421,7 +421,7 @@ class TaskCommands:
                 status = format_position(ahead)
             if status not in (None, last):
                 await progress("task.now", status, {"tasks_ahead": ahead})
-            elif status is None and (remote := self._progress(task_id)):
+            elif status is None and (remote := self.remote_progress(task_id)):
                 await progress("task.now", str(remote["phase"]), {"progress": remote})
             last = status
             with trio.move_on_after(STATUS_INTERVAL_S):

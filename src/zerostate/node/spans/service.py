@@ -3,7 +3,14 @@
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, final
 from weakref import WeakValueDictionary
 
@@ -17,6 +24,7 @@ from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.capture import Capture, Captures, Sharing
 from zerostate.node.spans.collector import Collector, RunningSpan, running_spans
+from zerostate.node.spans.journal import JOURNALLED_NAMES, SpanJournal
 from zerostate.node.spans.tasks import CollectedTasks, Parent
 from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.background import Supervisor, open_background, start_clean
@@ -125,6 +133,19 @@ class SpanReturns(SpanExchange):
     @override
     def stats(self) -> Mapping[str, int]:
         return self._counts
+
+    def journal(
+        self, path: Path, interval_s: float
+    ) -> AbstractAsyncContextManager[None]:
+        """Journal the spans of this peer's tasks for the duration of the block."""
+        recorder, provider = self._recorder, self.provider
+        if not (
+            recorder and exports(recorder) and isinstance(provider, ObservedProvider)
+        ):
+            return nullcontext()
+        journal = SpanJournal(path, recorder)
+        provider.wrappers.update(dict.fromkeys(JOURNALLED_NAMES, journal.recording))
+        return journal.serve(interval_s)
 
     def running(self, task_id: str) -> tuple[RunningSpan, ...]:
         """Return the open spans that peers last reported for a task, parents first."""

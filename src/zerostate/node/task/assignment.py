@@ -1,6 +1,7 @@
 """Task assignment: offers a task to bidders in rank order, then awaits the result."""
 
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final, final
@@ -17,6 +18,7 @@ from zerostate.errors import (
     StoreUnavailableError,
     TaskDeadlineError,
     TaskEndedError,
+    TaskInterruptedError,
     ZeroStateError,
 )
 from zerostate.execution.signed_manifest import seal_manifest
@@ -61,6 +63,12 @@ MIN_WORTH_WAITING_S: Final = 10.0
 MAX_RELEASED_WALL_S: Final = 600
 """Maximum ``wall_s`` that executors of earlier releases can parse. They accept a longer
 task, and fail it after the transfer."""
+
+WAKE_INTERVAL_S: Final = 1.0
+
+MIN_ABSENCE_S: Final = 4.0
+"""Time between two wake-ups from which this process was suspended. Peers disconnect it
+after 4.5 s of silence by default."""
 
 _DUPLICATE_CODES: Final = (ExecutorBusyError.code, TaskEndedError.code)
 
@@ -188,30 +196,50 @@ class Assignments:
         Raises:
             PeerLostError: The executor disconnected.
             TaskDeadlineError: The deadline expired.
+            TaskInterruptedError: The connection was lost while this node was suspended.
         """
-        is_lost = False
+        is_lost = was_absent = False
+        clock, returned_s = self._parts.clock, -math.inf
+        awake_ns = clock.wall_ns()
+
+        def wake() -> None:
+            # The wall clock, because the monotonic one stops while a machine sleeps.
+            nonlocal awake_ns, returned_s
+            previous_ns, awake_ns = awake_ns, clock.wall_ns()
+            if awake_ns - previous_ns > MIN_ABSENCE_S * NS_PER_S:
+                returned_s = assignment.last_progress_s = trio.current_time()
+
         started_s = assignment.last_progress_s = trio.current_time()
         async with trio.open_nursery() as nursery:
 
             async def watch() -> None:
-                nonlocal is_lost
+                nonlocal is_lost, was_absent
                 while not is_lost:
                     await self._parts.peers.wait_lost(assignment.executor)
                     is_lost = True  # in case the deadline expires during the wait
+                    wake()
+                    was_absent = trio.current_time() - returned_s < 2 * MIN_ABSENCE_S
                     worked_s = trio.current_time() - started_s
                     is_lost = not await self._resumes(assignment, worked_s)
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(watch)
             while not assignment.ended.is_set():
+                wake()
                 until_s = assignment.last_progress_s + deadline_s
                 if trio.current_time() >= until_s:
                     break
-                with trio.move_on_at(until_s):
+                with trio.move_on_at(
+                    min(until_s, trio.current_time() + WAKE_INTERVAL_S)
+                ):
                     await assignment.ended.wait()
             nursery.cancel_scope.cancel()
         if assignment.result is not None:
             return assignment.result
+        if is_lost and was_absent:
+            raise TaskInterruptedError(
+                f"this node was suspended, and lost its connection to {assignment.executor}"
+            )
         if is_lost:
             raise PeerLostError(
                 f"executor {assignment.executor} disconnected during the task"

@@ -38,6 +38,12 @@ IDLE_S: Final = 2.0
 RECRUIT_INTERVAL_S: Final = 15.0
 """Interval between announcements, which recruit new and restarted executors."""
 
+REJOIN_INTERVAL_S: Final = 2.0
+"""Interval between announcements while an executor that has had a task is missing."""
+
+FAULT_BACKOFF: Final = (1.0, 60.0)
+"""Initial and maximum pause, in seconds, for an executor that failed an accepted task."""
+
 POLL_INTERVAL_S: Final = 0.5
 """Interval at which waiting tasks check for reconnected executors."""
 
@@ -56,8 +62,15 @@ class _Executor:
     failures: int = 0
     """Consecutive tasks that the executor declined or failed to complete."""
 
+    faults: int = 0
+    """Consecutive tasks that it accepted and then failed. It gets one task at a time."""
+
     not_before_s: float = 0.0
     failed_task: TaskId | None = None
+
+    def is_free(self, now_s: float) -> bool:
+        workers = 1 if self.faults else max(1, self.workers)
+        return len(self.tasks) < workers and now_s >= self.not_before_s
 
 
 @final
@@ -97,6 +110,7 @@ class ExecutorPool:
         manifest: Manifest,
         *,
         passed_over: Collection[PeerId],
+        failed_on: Collection[str] = (),
         timeout_s: float,
         deadline_s: float,
         on_wait: Callable[[str], Awaitable[None]],
@@ -107,6 +121,7 @@ class ExecutorPool:
             task_id: The task that holds the lease.
             manifest: The task's terms.
             passed_over: Executors that have rejected the task.
+            failed_on: Executors that have failed its input; see `_for_retry`.
             timeout_s: How long to wait while there is no suitable executor at all.
             deadline_s: Time on the trio clock until which to wait for a busy one.
             on_wait: Called with the reason before each wait for a busy executor.
@@ -122,10 +137,11 @@ class ExecutorPool:
                 guild = await self._guild(absent_until_s)
                 changed, now_s = self._changed, trio.current_time()
                 candidates = self._candidates(guild, manifest, passed_over)
+                if failed_on:
+                    candidates = self._for_retry(candidates, failed_on)
                 for peer_id in candidates:
                     executor = self._executors.setdefault(peer_id, _Executor())
-                    is_free = len(executor.tasks) < max(1, executor.workers)
-                    if is_free and now_s >= executor.not_before_s:
+                    if executor.is_free(now_s):
                         executor.tasks.add(task_id)
                         return guild, peer_id
                 if candidates:
@@ -146,6 +162,21 @@ class ExecutorPool:
         finally:
             self._waiting -= 1
             self._used_s = trio.current_time()
+
+    def _for_retry(
+        self, candidates: list[PeerId], failed_on: Collection[str]
+    ) -> list[PeerId]:
+        """Return the candidates that are least likely to fail an input again.
+
+        A broken executor is always free, so a retry must wait for a busy, healthy one.
+        """
+
+        def risk(peer_id: PeerId) -> tuple[bool, bool]:
+            executor = self._executors.get(peer_id)
+            return bool(executor and executor.faults), peer_id in failed_on
+
+        lowest = min(map(risk, candidates), default=None)
+        return [peer_id for peer_id in candidates if risk(peer_id) == lowest]
 
     def set_workers(self, peer_id: PeerId, workers: int) -> None:
         """Record the number of workers that an executor reported; 0 means unknown."""
@@ -177,6 +208,18 @@ class ExecutorPool:
         else:
             executor.failures = 0
         self._wake()
+
+    def finish(self, task_id: TaskId, peer_id: PeerId, *, has_failed: bool) -> None:
+        """End the lease of an accepted task, and pause an executor that `has_failed` it."""
+        executor = self._executors.get(peer_id)
+        if executor is None or task_id not in executor.tasks:
+            return
+        self.release(task_id, peer_id, has_failed=has_failed)
+        if has_failed:
+            pause_s = Backoff(*FAULT_BACKOFF).delay_s(executor.faults)
+            executor.not_before_s = trio.current_time() + pause_s
+            executor.failed_task = None
+        executor.faults = executor.faults + 1 if has_failed else 0
 
     def resume(self, task_id: TaskId) -> None:
         """End the backoff of the executor that declined a task and now has a free worker."""
@@ -256,6 +299,7 @@ class ExecutorPool:
                     if trio.current_time() >= self._recruit_at_s:
                         self._recruit_at_s = trio.current_time() + RECRUIT_INTERVAL_S
                         nursery.start_soon(self._recruit, guild_id)
+                    self._recruit_missing()
                     with trio.move_on_after(POLL_INTERVAL_S):
                         view = await guilds.wait_changed(guild_id, version=view.version)
                         self._wake()
@@ -270,6 +314,18 @@ class ExecutorPool:
             await self._parts.guilds.recruit(guild_id)
         except (GuildError, P2PError) as exc:
             _logger.info("failed to announce %s: %s", guild_id, exc)
+
+    def _recruit_missing(self) -> None:
+        """Announce more often while an executor is away, since it leaves the guild.
+
+        The creator may list it as a member for much longer, so it counts as missing
+        until it has accepted another task.
+        """
+        connected = self._parts.peers.connected()
+        for peer_id, executor in self._executors.items():
+            if peer_id not in connected or executor.failures:
+                soon_s = trio.current_time() + REJOIN_INTERVAL_S
+                self._recruit_at_s = min(self._recruit_at_s, soon_s)
 
     def _recruit_soon(self) -> None:
         self._recruit_at_s = min(self._recruit_at_s, trio.current_time() + IDLE_S)

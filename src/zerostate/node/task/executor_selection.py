@@ -210,7 +210,7 @@ class ExecutorSelector:
                 hired.assignment.executor,
                 hired.assignment.has_failed,
             )
-            pool.release(task.report.task_id, executor, has_failed=has_failed)
+            pool.finish(task.report.task_id, executor, has_failed=has_failed)
         self.queue.call()
 
     def _on_free_worker(self, task_id: TaskId) -> None:
@@ -292,6 +292,7 @@ class ExecutorSelector:
                     task.report.task_id,
                     task.files.manifest,
                     passed_over=search.excluded.union(search.refused),
+                    failed_on=task.submission.failed_on,
                     timeout_s=timeout_s,
                     deadline_s=entry.deadline_s,
                     on_wait=partial(entry.report_queued, ExecutorBusyError.code),

@@ -8,6 +8,7 @@ from zerostate.errors import (
     PeerLostError,
     SpotCheckError,
     TaskDeadlineError,
+    TaskInterruptedError,
     ZeroStateError,
 )
 from zerostate.node.task.assignment import Assignments
@@ -34,7 +35,12 @@ async def find_another(
     executor = failed.assignment.executor
     # Exclude the creator and the failed executor.
     members = 1 if failed.guild is None else max(1, len(failed.guild.members) - 2)
-    submission = replace(task.submission, members=members, waits_for_absent=True)
+    failed_on = task.submission.failed_on
+    if failed.assignment.has_failed:
+        failed_on = failed_on | {executor}
+    submission = replace(
+        task.submission, members=members, waits_for_absent=True, failed_on=failed_on
+    )
     retry = replace(task, submission=submission)
     assignment = assignments.allow_late_result(failed.assignment)
     if isinstance(cause, SpotCheckError):
@@ -67,7 +73,9 @@ async def find_another(
         return AcceptedTask(failed.guild, assignment)
     if replacement is not None:
         return replacement
-    is_specific = isinstance(cause, SpotCheckError | TaskDeadlineError)
+    is_specific = isinstance(
+        cause, SpotCheckError | TaskDeadlineError | TaskInterruptedError
+    )
     kind = type(cause) if is_specific else PeerLostError
     raise kind(f"{cause}, and no other executor accepted it: {failure}")
 
@@ -77,4 +85,6 @@ def _stage(cause: ZeroStateError, executor: str) -> tuple[str, str]:
         return "task.rejected", f"{cause}; searching for another executor"
     if isinstance(cause, TaskDeadlineError):
         return "task.lost", f"{executor} timed out; task requeued"
+    if isinstance(cause, TaskInterruptedError):
+        return "task.lost", f"{cause}; task requeued"
     return "task.lost", f"{executor} disconnected; searching for another executor"

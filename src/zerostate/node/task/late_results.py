@@ -6,7 +6,8 @@ the work. Such results are still stored and paid, unless they need a spot check.
 
 import logging
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, final
 
 import trio
@@ -30,12 +31,17 @@ from zerostate.node.storage.archive import (
     STDOUT_NAME,
     TaskArchive,
 )
-from zerostate.node.storage.pending_tasks import PendingTask, PendingTaskStore
+from zerostate.node.storage.pending_tasks import (
+    ExpectedTask,
+    PendingTask,
+    PendingTaskStore,
+)
 from zerostate.node.task.check_records import load_checks
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.proof import TaskProofs, verify_result
 from zerostate.node.task.report import TaskReport
 from zerostate.node.task.transfer import PROBE_INTERVAL_S, OutputAssembler
+from zerostate.node.tracing import NodeTracer, record_received_receipt
 from zerostate.telemetry import TraceCarrier
 
 MAX_BUFFERED_OUTPUTS: Final = 4
@@ -69,7 +75,10 @@ class LateResults:
         proofs: TaskProofs,
         debts: Debts,
         is_suspect: Callable[[PeerId], bool] = lambda _executor: False,
+        *,
+        tracer: NodeTracer | None = None,
     ) -> None:
+        self._tracer: Final = tracer or NodeTracer()
         self.on_late_result: LateResultCallback = _ignore_report
         self._pending: Final = pending
         self._archive: Final = archive
@@ -114,15 +123,29 @@ class LateResults:
                 return False
             report = _report_of(task_id, pending)
             within = TraceCarrier(pending.traceparent)
-            try:
+            with self._taking(report, expected, within):
                 await self._proofs.take(result, expected, report, within=within)
-            except ZeroStateError as exc:
-                report.fail(exc)
             if result.receipt and report.kept_in is None:
                 raise StoreUnavailableError("failed to store the result; resend it")
             _logger.info("received a late result for %s: %s", task_id, report.outcome)
             await self._end(report)
             return True
+
+    @contextmanager
+    def _taking(
+        self, report: TaskReport, expected: ExpectedTask, within: TraceCarrier
+    ) -> Iterator[None]:
+        """Record the block in the task's trace, and its failure in `report`."""
+        task_id, executor = expected.task_id, expected.executor
+        try:
+            with self._tracer.trace_late_result(task_id, executor, within) as notes:
+                try:
+                    yield
+                finally:
+                    notes.outcome(executor, report.owed and report.owed.due)
+                    notes.check_cost([check.receipt.price for check in report.checks])
+        except ZeroStateError as exc:
+            report.fail(exc)
 
     def is_running(self, task_id: TaskId) -> bool:
         """Return whether the task's executor has recently reported that it still has it."""
@@ -187,13 +210,12 @@ class LateResults:
             stderr=await self._read_archived(task_id, STDERR_NAME),
             stdout=await self._read_archived(task_id, STDOUT_NAME),
         )
-        try:
+        within = TraceCarrier(pending.traceparent)
+        with self._taking(report, pending.expected, within):
+            record_received_receipt(receipt)
             verify_result(result, pending.expected, report)
-        except ZeroStateError as exc:
-            report.fail(exc)
         if report.owed is not None:
             # If it was already paid, the payment attempt detects that.
-            within = TraceCarrier(pending.traceparent)
             await self._debts.renew(report.owed, within)
         await self._end(report)
         return True

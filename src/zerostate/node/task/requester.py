@@ -23,7 +23,13 @@ from zerostate.ids import TaskId, new_task_id
 from zerostate.node.progress import BufferedProgress, Progress
 from zerostate.node.storage.disk import STDIN_NAME
 from zerostate.node.storage.pending_tasks import PendingTask, split_files
-from zerostate.node.submission import StoredFiles, TaskFiles, TaskSubmission, read_files
+from zerostate.node.submission import (
+    JobPart,
+    StoredFiles,
+    TaskFiles,
+    TaskSubmission,
+    read_files,
+)
 from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.assignment_state import Assignment
 from zerostate.node.task.check_records import Ballot, load_checks
@@ -99,6 +105,7 @@ class Requester:
             self._proofs,
             parts.debts,
             parts.history.is_suspect,
+            tracer=parts.tracer,
         )
         self._assignments = Assignments(parts, self.late.take)
         self._selector = ExecutorSelector(parts, self._assignments)
@@ -154,7 +161,9 @@ class Requester:
             return submission, files
 
         within = TraceCarrier.from_headers(submission.trace_headers)
-        await self._run_traced(load, progress, report, keep, within=within)
+        await self._run_traced(
+            load, progress, report, keep, within=within, part=submission.job
+        )
         return report
 
     async def run_again(
@@ -224,11 +233,14 @@ class Requester:
         keep: SaveReport,
         *,
         within: TraceCarrier | None = None,
+        part: JobPart | None = None,
         grace_s: float = 0.0,
         ballot: Ballot | None = None,
     ) -> None:
         try:
-            with self._parts.tracer.trace_task(report.task_id, within=within) as span:
+            with self._parts.tracer.trace_task(
+                report.task_id, within=within, part=part
+            ) as span:
                 trace_id = TraceCarrier.inject().trace_id
                 self._parts.traces.pin(
                     self._parts.peers.peer_id, report.task_id, trace_id
@@ -365,6 +377,9 @@ class Requester:
                     assignment.taken.set()
         except SpotCheckDisputeError:
             raise  # either executor may be honest, so their histories do not change
+        except TaskInterruptedError:  # this node was absent, not the executor
+            assignment.needs_replacement = True
+            raise
         except ZeroStateError as exc:
             # The client of a job retries a timeout itself.
             is_late = isinstance(exc, TaskDeadlineError) and not task.submission.job

@@ -239,10 +239,11 @@ class Payer:
     ) -> Payment:
         """Return a co-signed payment, and record it in the task's trace.
 
-        The trace lacks the payment if another task in the same batch completed it.
+        The trace may lack it: another task, a resynchronisation or an earlier process
+        may have completed the payment.
         """
         tracer = self._party.tracer
-        if span is None and decode_state(previous.state).update.others:
+        if span is None:
             with tracer.trace_payment(
                 previous.channel_id, amount, previous.nonce, previous.task_id
             ) as own:
@@ -263,7 +264,10 @@ class Payer:
         row = await self._ledger.store.payment(update.task_id)
         interim, paid = (row.interim, row.paid) if row else (False, Minor(0))
         try:
-            return await self._transact(state, update, paid=paid, interim=interim)
+            # The span belongs to the update's task, not to the one that it is blocking.
+            within = TraceCarrier((row and row.trace_context) or "")
+            with self._party.tracer.told_within(within):
+                return await self._transact(state, update, paid=paid, interim=interim)
         except RemoteError as exc:
             raise PaymentError(
                 f"{state.channel_id} is blocked because the payee rejects nonce "

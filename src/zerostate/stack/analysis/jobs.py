@@ -1,17 +1,18 @@
 """Summary of a job from its requester's spans: inputs, executors, stragglers and cost."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
-from itertools import pairwise
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import median_low
-from typing import Final, Literal
+from typing import Final
 
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.stack.otlp import AnyValue, StatusCode
-from zerostate.stack.store import StoredSpan
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.stack.analysis.job_spans import Execution, JobSpan, JobTask, tasks_of
+from zerostate.stack.analysis.job_time import (
+    Interval,
+    attribute_time,
+    summarise,
+)
 from zerostate.units import NS_PER_S
 
 STRAGGLER_RATIO: Final = 3
@@ -25,87 +26,6 @@ MIN_COMPLETED: Final = 3
 
 IDLE_TIMEOUT_NS: Final = 60 * NS_PER_S
 """Inactivity after which a job without a ``job.run`` span is considered interrupted."""
-
-State = Literal["running", "unfinished", "cancelled", "failed", "completed"]
-
-
-@dataclass(frozen=True, slots=True)
-class JobSpan:
-    """A ``job.run``, ``task.run`` or ``task.result`` span."""
-
-    name: str
-    trace_id: bytes
-    start_ns: int
-    duration_ns: int
-    state: State
-    attributes: Mapping[str, AnyValue]
-    error_message: str
-    requester: Mapping[str, str]
-
-    @classmethod
-    def of(cls, row: StoredSpan) -> "JobSpan":
-        span, attributes = row.span, dict(row.span.attributes)
-        state: State = "completed"
-        if attributes.get(STATE_ATTRIBUTE) == SpanState.ABANDONED:
-            state = "unfinished"
-        elif STATE_ATTRIBUTE in attributes:
-            state = "running"
-        elif attributes.get(attr.CANCELLED) in (True, "true"):
-            state = "cancelled"
-        elif span.status.code == StatusCode.ERROR:
-            state = "failed"
-        peer_id = dict(row.origin.resource.attributes).get(attr.PEER_ID, "")
-        return cls(
-            span.name,
-            span.trace_id,
-            span.start_ns,
-            span.duration_ns,
-            state,
-            attributes,
-            span.status.message,
-            {"peerId": str(peer_id), "service": row.origin.service_name},
-        )
-
-    @property
-    def end_ns(self) -> int:
-        return self.start_ns + self.duration_ns
-
-    def text(self, key: str) -> str:
-        return str(self.attributes.get(key) or "")
-
-    def count(self, key: str) -> int | None:
-        # ClickHouse may return an attribute as a string.
-        text = str(self.attributes.get(key))
-        return int(text) if text.isdecimal() and len(text) < 20 else None  # noqa: PLR2004  # digits of an int64
-
-
-@dataclass(slots=True)
-class _Task:
-    run: JobSpan
-    """The latest ``task.run``; a restart of the node adds one with the same task id."""
-    start_ns: int
-    executions: list[JobSpan] = field(default_factory=list)
-    """A ``task.result`` span for each executor that accepted the task."""
-    is_retried: bool = False
-
-    @property
-    def state(self) -> str:
-        if self.is_retried and self.run.state != "completed":
-            return "retried"
-        has_result = self.executions and self.executions[-1].state == "completed"
-        if self.run.state == "failed" and has_result and self.price:
-            return "unpaid"
-        is_queued = self.run.state == "running" and not self.executions
-        return "queued" if is_queued else self.run.state
-
-    @property
-    def executor(self) -> str:
-        last = self.executions[-1].text(attr.PEER_ID) if self.executions else ""
-        return last or self.run.text(attr.TASK_EXECUTOR)
-
-    @property
-    def price(self) -> int:
-        return self.run.count(attr.TASK_PRICE) or 0
 
 
 def job_summaries(runs: Iterable[JobSpan]) -> list[dict[str, object]]:
@@ -142,12 +62,15 @@ def _summary(runs: Sequence[JobSpan]) -> dict[str, object]:
 
 
 def job_details(
-    rows: Iterable[JobSpan], job_id: str | None, now_ns: int
+    rows: Iterable[JobSpan],
+    job_id: str | None,
+    now_ns: int,
+    services: Mapping[str, str],
 ) -> dict[str, object] | None:
     """Return the tasks and executors of a job, by default the trace's first, or None.
 
     The totals of a finished job are those that its client reported. Until then they are
-    computed from the tasks.
+    computed from the tasks. `services` names the executors that share their spans.
     """
     ordered = sorted(rows, key=lambda span: span.start_ns)
     job_ids = (span.text(attr.JOB_ID) for span in ordered)
@@ -156,10 +79,11 @@ def job_details(
     if not own:
         return None
     runs = [span for span in own if span.name == spans.JOB_RUN.name]
-    tasks = _tasks(own, ordered)
+    tasks = tasks_of(own, ordered)
+    own += (task.run for task in tasks)
     start_ns, end_ns = own[0].start_ns, max(span.end_ns for span in own)
     summary = _summary(runs) if runs else _without_runs(own, end_ns, now_ns)
-    states = Counter(task.state for task in tasks if not task.is_retried)
+    states = Counter(task.state for task in tasks if not task.is_superseded)
     checks_cost = sum(task.run.count(attr.RERUN_COST) or 0 for task in tasks)
     cost = str(sum(task.price for task in tasks) + checks_cost)
     if summary["completed"] is None:
@@ -170,8 +94,16 @@ def job_details(
     limit_ns = None
     if median_ns is not None:
         limit_ns = max(median_ns * STRAGGLER_RATIO, median_ns + MIN_STRAGGLER_EXCESS_NS)
+    stragglers = _stragglers(executions, limit_ns, services)
+    times = attribute_time(_intervals(runs, tasks))
+    waits_ns = [task.wait_ns for task in tasks if task.executions]
     return {
         **summary,
+        "summary": summarise(times, services, median_low(waits_ns or [0])),
+        "phases": [
+            {"phase": phase, "executor": peer_id or None, "durationNano": time_ns}
+            for (phase, peer_id), time_ns in times.most_common()
+        ],
         "cost": summary["cost"] or cost,
         "tasksCost": cost,
         "checksCost": str(checks_cost),
@@ -182,8 +114,8 @@ def job_details(
         "extentNano": end_ns - start_ns,
         "medianNano": median_ns,
         "stragglerNano": limit_ns,
-        "executors": _executors(tasks, limit_ns),
-        "tasks": [_task_entry(task, start_ns, limit_ns) for task in tasks],
+        "executors": _executors(tasks, stragglers, services),
+        "tasks": [_task_entry(task, start_ns, stragglers) for task in tasks],
     }
 
 
@@ -198,50 +130,57 @@ def _without_runs(
     }
 
 
-def _tasks(own: Iterable[JobSpan], ordered: Iterable[JobSpan]) -> list[_Task]:
-    tasks: dict[str, _Task] = {}
-    for span in own:
-        if span.name == spans.TASK_RUN.name:
-            task_id = span.text(attr.TASK_ID)
-            tasks.setdefault(task_id, _Task(span, span.start_ns)).run = span
-    for span in ordered:
-        task = tasks.get(span.text(attr.TASK_ID))
-        if task and span.name == spans.TASK_RESULT.name:
-            task.executions.append(span)
-    _mark_retries(tasks.values())
-    return list(tasks.values())
-
-
-def _mark_retries(tasks: Iterable[_Task]) -> None:
-    """Mark one task as retried for each task with its label and the next attempt number.
-
-    Labels need not be unique: the Python client's inputs may repeat, or have no name.
-    """
-    attempts: defaultdict[tuple[str, int], list[_Task]] = defaultdict(list)
+def _intervals(runs: Iterable[JobSpan], tasks: Iterable[JobTask]) -> Iterator[Interval]:
+    """Yield the job's activities. Each outer span has the time that its parts leave."""
+    yield from (Interval(("idle", ""), run.start_ns, run.end_ns) for run in runs)
     for task in tasks:
-        number = task.run.count(attr.TASK_ATTEMPT) or 1
-        attempts[task.run.text(attr.TASK_LABEL), number].append(task)
-    for earlier, later in pairwise(sorted(attempts)):
-        if earlier[0] == later[0]:
-            candidates = sorted(attempts[earlier], key=_retry_order)
-            for task in candidates[: len(attempts[later])]:
-                task.is_retried = True
+        yield from (Interval(("queued", ""), s.start_ns, s.end_ns) for s in task.runs)
+        yield from (
+            Interval(("paying", ""), s.start_ns, s.end_ns) for s in task.payments
+        )
+        for execution in task.executions:
+            yield from execution.intervals
 
 
-def _retry_order(task: _Task) -> int:
-    return ("unfinished", "failed", "cancelled", "running", "completed").index(
-        task.run.state
-    )
+def _stragglers(
+    executions: Sequence[Execution], limit_ns: int | None, services: Mapping[str, str]
+) -> set[int]:
+    """Return the `id` of each execution that ran for longer than the limit.
+
+    An executor that shares no spans may have been compiling until its first result.
+    """
+    warm_ns: dict[str, int] = {}
+    for execution in executions:
+        if execution.state == "completed":
+            end_ns = execution.span.end_ns
+            warm_ns[execution.executor] = min(
+                end_ns, warm_ns.get(execution.executor, end_ns)
+            )
+
+    def run_ns(execution: Execution) -> int:
+        if execution.executor in services:
+            return execution.run_ns
+        end_ns = execution.span.end_ns
+        return min(execution.run_ns, end_ns - warm_ns.get(execution.executor, end_ns))
+
+    return {id(e) for e in executions if limit_ns is not None and run_ns(e) > limit_ns}
 
 
-def _executors(tasks: Iterable[_Task], limit_ns: int | None) -> list[dict[str, object]]:
-    executions: defaultdict[str, list[JobSpan]] = defaultdict(list)
+def _executors(
+    tasks: Iterable[JobTask], stragglers: set[int], services: Mapping[str, str]
+) -> list[dict[str, object]]:
+    executions: defaultdict[str, list[Execution]] = defaultdict(list)
     costs = Counter[str]()
     for task in tasks:
         if task.executor:
             costs[task.executor] += task.price
         for execution in task.executions:
-            executions[execution.text(attr.PEER_ID)].append(execution)
+            if execution.is_resumed and execution.state == "completed":
+                # It supersedes the span that was interrupted, or that received the result.
+                own = executions[execution.executor]
+                while own and any(own[-1] is other for other in task.executions):
+                    own.pop()
+            executions[execution.executor].append(execution)
     entries: list[dict[str, object]] = []
     for peer_id in sorted(executions.keys() | costs.keys()):
         own = executions[peer_id]
@@ -249,10 +188,11 @@ def _executors(tasks: Iterable[_Task], limit_ns: int | None) -> list[dict[str, o
         entries.append(
             {
                 "peerId": peer_id,
+                **({"service": services[peer_id]} if peer_id in services else {}),
                 "completed": states["completed"],
                 "failed": states["failed"],
                 "running": states["running"],
-                "stragglers": sum(_is_straggler(span, limit_ns) for span in own),
+                "stragglers": sum(id(execution) in stragglers for execution in own),
                 "medianNano": _median_ns(own, 1),
                 "cost": str(costs[peer_id]),
             }
@@ -260,40 +200,42 @@ def _executors(tasks: Iterable[_Task], limit_ns: int | None) -> list[dict[str, o
     return entries
 
 
-def _task_entry(task: _Task, origin_ns: int, limit_ns: int | None) -> dict[str, object]:
-    run = task.run
-    accepted_ns = task.executions[0].start_ns if task.executions else run.end_ns
+def _task_entry(
+    task: JobTask, origin_ns: int, stragglers: set[int]
+) -> dict[str, object]:
+    run, state = task.run, task.state
     error = {"type": run.text(attr.ERROR_TYPE), "message": run.error_message}
     return {
         "taskId": run.text(attr.TASK_ID),
-        "label": run.text(attr.TASK_LABEL),
-        "attempt": run.count(attr.TASK_ATTEMPT) or 1,
-        "state": task.state,
-        "error": error if run.state == "failed" else None,
+        "label": task.first.text(attr.TASK_LABEL),
+        "attempt": task.first.count(attr.TASK_ATTEMPT) or 1,
+        "state": state,
+        "error": error if run.state == "failed" and state != "completed" else None,
         "executor": task.executor or None,
         "price": _amount(run.count(attr.TASK_PRICE)),
-        "waitNano": max(0, accepted_ns - task.start_ns),
-        "runNano": sum(span.duration_ns for span in task.executions) or None,
-        "isStraggler": any(_is_straggler(span, limit_ns) for span in task.executions),
+        "waitNano": task.wait_ns,
+        "runNano": sum(execution.run_ns for execution in task.executions) or None,
+        "isStraggler": any(
+            id(execution) in stragglers for execution in task.executions
+        ),
         "executions": [
             {
-                "executor": span.text(attr.PEER_ID),
-                "state": span.state,
-                "offsetNano": span.start_ns - origin_ns,
-                "durationNano": span.duration_ns,
-                "isStraggler": _is_straggler(span, limit_ns),
+                "executor": execution.executor,
+                "state": execution.span.state,
+                "offsetNano": execution.span.start_ns - origin_ns,
+                "durationNano": execution.span.duration_ns,
+                "compileNano": execution.time_ns("compiling"),
+                "isStraggler": id(execution) in stragglers,
             }
-            for span in task.executions
+            for execution in task.executions
         ],
     }
 
 
-def _is_straggler(execution: JobSpan, limit_ns: int | None) -> bool:
-    return limit_ns is not None and execution.duration_ns > limit_ns
-
-
-def _median_ns(executions: Iterable[JobSpan], min_count: int) -> int | None:
-    times_ns = [span.duration_ns for span in executions if span.state == "completed"]
+def _median_ns(executions: Iterable[Execution], min_count: int) -> int | None:
+    times_ns = [
+        e.run_ns for e in executions if e.span.state == "completed" and not e.is_resumed
+    ]
     return median_low(times_ns) if len(times_ns) >= min_count else None
 
 

@@ -52,7 +52,7 @@ def query_routes(
         *CriticalPathApi(live).routes(),
         *DurationsApi(reader, clock).routes(),
         *ErrorGroupsApi(reader, logs, clock).routes(),
-        *FindingsApi(reader, live, clock).routes(),
+        *FindingsApi(reader, live, clock, JobsApi(reader, clock, running)).routes(),
         *JobsApi(reader, clock, running).routes(),
         *LinksApi(reader).routes(),
         *OutlinesApi(live).routes(),

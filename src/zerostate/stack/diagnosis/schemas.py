@@ -90,6 +90,8 @@ class TraceFindings(TypedDict):
     traceId: str
     findings: list[Finding]
     analysed: bool
+    jobSummary: NotRequired[str]
+    jobTasks: NotRequired[int]
 
 
 class RankedFinding(Finding):

@@ -69,7 +69,11 @@ class LiveReader:
         entries = [e for e in self._running.of_trace(trace_id) if e.key[1] in wanted]
         # A finished span may start earlier or later than its placeholder.
         bounds_ns = (0, END_OF_TIME_NS) if entries else starts_ns
-        stored = await self._paged.trace_part(trace_id, span_ids, bounds_ns)
+        if hasattr(self._stored, "trace_part"):
+            stored = await self._paged.trace_part(trace_id, span_ids, bounds_ns)
+        else:
+            whole = await self._stored.trace(trace_id) or Trace(trace_id, ())
+            stored = tuple(row for row in whole.spans if row.span.span_id in wanted)
         return *stored, *await self._rows(entries, (r.span.span_id for r in stored))
 
     async def spans(self, trace_id: bytes, span_id: bytes) -> tuple[StoredSpan, ...]:

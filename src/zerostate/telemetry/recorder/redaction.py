@@ -30,15 +30,15 @@ class Redactor:
     """
 
     def __init__(self, sanitiser: "Sanitiser | None") -> None:
-        self._sanitiser: Final = sanitiser
+        self.sanitiser: Final = sanitiser
         self._unchanged: Final[set[str]] = set()
         self._scopes: Final[WeakKeyDictionary[Scope, Scope]] = WeakKeyDictionary()
 
     def text(self, text: str) -> str:
         """Redact secrets in a name, key or status description."""
-        if self._sanitiser is None or text in self._unchanged:
+        if self.sanitiser is None or text in self._unchanged:
             return text
-        cleaned = self._sanitiser.clean_text(text)
+        cleaned = self.sanitiser.clean_text(text)
         if cleaned != text:
             return cleaned
         if len(text) <= MAX_TEXT_CHARS:
@@ -50,11 +50,11 @@ class Redactor:
     def attributes(self, attributes: Mapping[str, AnyValue]) -> dict[str, AnyValue]:
         """Return a redacted copy of `attributes`, including the list of truncated keys."""
         copy = dict(attributes)
-        if self._sanitiser is None:
+        if self.sanitiser is None:
             return copy
         redacted: dict[str, AnyValue] = {}
         for key, value in copy.items():
-            cleaned = None if value is None else self._sanitiser(key, value)
+            cleaned = None if value is None else self.sanitiser(key, value)
             if cleaned is not None or value is None:
                 redacted[self.text(key)] = cleaned
         if cut := [
@@ -64,7 +64,7 @@ class Redactor:
         return redacted
 
     def scope(self, scope: Scope) -> Scope:
-        if self._sanitiser is None:
+        if self.sanitiser is None:
             return scope
         redacted = self._scopes.get(scope)
         if redacted is None:
@@ -89,7 +89,7 @@ class Redactor:
             originals: The corresponding mappings before redaction.
         """
         copies = [dict(attributes or {}) for attributes in written]
-        if self._sanitiser is None or copies == originals:
+        if self.sanitiser is None or copies == originals:
             return copies
         sources = {}
         for attributes in originals:

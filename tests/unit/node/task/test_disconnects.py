@@ -5,7 +5,7 @@ import trio
 
 from kit.node.assignments import open_assignments
 from kit.node.executor_world import open_executor
-from zerostate.errors import NotAMemberError, PeerLostError
+from zerostate.errors import NotAMemberError, PeerLostError, TaskInterruptedError
 from zerostate.node.task.transfer import DISCONNECT_GRACE_S, PROBE_INTERVAL_S
 
 
@@ -85,3 +85,17 @@ async def test_requester_waits_for_as_long_as_the_executor_had_worked(
                 await waiting
             assert trio.current_time() - lost_at_s == pytest.approx(lost_after_s, abs=1)
         nursery.cancel_scope.cancel()
+
+
+async def test_disconnect_during_own_suspension_is_an_interruption(autojump_clock):
+    async def suspend():
+        await trio.sleep(2)
+        harness.assignments._parts.clock.advance(60)
+        await harness.world.host("b").vanish()
+
+    async with open_assignments() as harness, trio.open_nursery() as nursery:
+        harness.does("b", harness.accept)
+        assignment = await harness.assign("b")
+        nursery.start_soon(suspend)
+        with pytest.raises(TaskInterruptedError, match="suspended"):
+            await harness.assignments.wait_for_result(assignment, 5000)

@@ -149,3 +149,36 @@ async def test_task_waits_out_an_outage_for_its_queue_timeout(
         with nullcontext() if is_accepted else pytest.raises(GuildNotFormedError):
             await pool.find(queue_s=queue_s, job=job)
         assert trio.current_time() >= min(75, queue_s)
+
+
+def finish(pool, accepted, task, *, has_failed):
+    with pool.selector.at_work(accepted, task):
+        accepted.assignment.has_failed = has_failed
+        pool.selector.free_worker(accepted, task)
+
+
+async def test_retry_waits_for_a_busy_executor_instead_of_the_failing_one(
+    autojump_clock,
+):
+    async def finish_healthy():
+        await trio.sleep(100)
+        finish(pool, *healthy, has_failed=False)
+
+    async with open_pool(one=WASM, other=WASM) as pool, trio.open_nursery() as nursery:
+        healthy, broken = await pool.find(), await pool.find()
+        finish(pool, *broken, has_failed=True)
+        nursery.start_soon(finish_healthy)
+        failed_on = frozenset({broken[0].assignment.executor})
+        retry, _ = await pool.find(queue_s=200, failed_on=failed_on)
+    assert retry.assignment.executor == healthy[0].assignment.executor
+
+
+async def test_failing_executor_is_paused_until_it_recovers(autojump_clock):
+    async with open_pool(only=WASM) as pool:
+        pool.behaviour["only"], waits_s = 4, []
+        for has_failed in (True, True, True, False, False):
+            started_s = trio.current_time()
+            found = await pool.find(failed_on=frozenset({id_of("only")}))
+            waits_s.append(trio.current_time() - started_s)
+            finish(pool, *found, has_failed=has_failed)
+    assert waits_s[1:] == pytest.approx([1, 2, 4, 0], abs=0.6)

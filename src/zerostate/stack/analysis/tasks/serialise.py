@@ -4,15 +4,14 @@ from collections.abc import Iterable
 from dataclasses import asdict
 
 from zerostate.errors import TraceNotFoundError
-from zerostate.semconv import spans
 from zerostate.stack.analysis.tasks.convert import read_trace
-from zerostate.stack.analysis.tasks.summary import first, summary_of
+from zerostate.stack.analysis.tasks.summary import summary_of
 from zerostate.stack.analysis.tasks.timeline import timeline_of
 from zerostate.stack.store import Trace
 from zerostate.verification.field_comparison import compare_fields
 from zerostate.verification.related_traces import StoredTaskTraces, verify_task_traces
 from zerostate.verification.settlement import Settlement
-from zerostate.verification.span_selection import is_finished
+from zerostate.verification.span_selection import is_finished, last_run
 from zerostate.verification.task_split import split_tasks
 from zerostate.verification.traces import Trace as TaskTrace
 from zerostate.verification.verdict import TraceVerdict
@@ -42,7 +41,7 @@ def task_summaries(
 
 
 def _has_ended(task: TaskTrace) -> bool:
-    root = first(task, spans.TASK_RUN)
+    root = last_run(task)
     return root is not None and is_finished(root)
 
 

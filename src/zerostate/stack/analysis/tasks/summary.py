@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Final, Literal
 
+from zerostate.evidence.receipt import OUTCOME_OK
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.model import SpanSpec
@@ -11,7 +12,7 @@ from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 from zerostate.verification.field_comparison import judgement_of
 from zerostate.verification.reruns import RERUN_TEXT
-from zerostate.verification.span_selection import is_finished
+from zerostate.verification.span_selection import is_finished, last_run
 from zerostate.verification.traces import Trace, TraceSpan
 from zerostate.verification.verdict import TraceVerdict
 
@@ -31,8 +32,10 @@ IDLE_TIMEOUT_NS: Final = 900 * NS_PER_S
 
 def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> dict[str, object]:
     """Return the fields shown in the task list."""
-    root = first(trace, spans.TASK_RUN)
-    start_ns = root.start_ns if root else min(span.start_ns for span in trace.spans)
+    root = last_run(trace)
+    start_ns = (
+        first(trace, spans.TASK_RUN) or min(trace.spans, key=lambda span: span.start_ns)
+    ).start_ns
     services = services_of(trace)
     receipt = verdict.receipt.receipt if verdict.receipt else None
     executor = executor_of(trace) or (receipt.executor if receipt else None)
@@ -41,6 +44,7 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> dict[str, ob
         requester = receipt.requester
     state = _state(trace, root, verdict, now_ns)
     is_open = root is not None and not is_finished(root)
+    elapsed_ns = root and str(root.start_ns + root.duration_ns - start_ns)
     progress = None
     if state not in {"done", "paid"}:
         progress = progress_of(trace, executor, is_running=state == "running")
@@ -56,10 +60,10 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> dict[str, ob
         ),
         "state": state,
         "progress": progress,
-        "error": _error(root),
+        "error": None if state == "paid" else _error(root),
         "startTimeUnixNano": str(start_ns),
-        "durationNano": str(root.duration_ns) if root and not is_open else None,
-        "elapsedNano": str(root.duration_ns) if root and is_open else None,
+        "durationNano": elapsed_ns if not is_open else None,
+        "elapsedNano": elapsed_ns if is_open else None,
         "requester": peer(requester, services),
         "executor": peer(executor, services),
         "price": None if receipt is None else str(receipt.price),
@@ -128,6 +132,12 @@ def _state(
     if not is_finished(root):
         is_abandoned = root.attributes[STATE_ATTRIBUTE] == SpanState.ABANDONED
         return "unfinished" if is_abandoned else "running"
+    if (
+        verdict.payment
+        and verdict.receipt
+        and verdict.receipt.receipt.outcome == OUTCOME_OK
+    ):
+        return "paid"  # also if the first attempt to pay failed the root span
     if root.attributes.get(attr.CANCELLED) is True:
         return "cancelled"
     if root.status == "ERROR":

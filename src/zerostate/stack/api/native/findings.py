@@ -7,6 +7,8 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
+from zerostate.semconv import spans
+from zerostate.stack.api.native.jobs import JobsApi
 from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
@@ -18,7 +20,10 @@ from zerostate.stack.store import Reader
 class FindingsApi:
     """The findings routes. `live` also returns the spans that are still running."""
 
-    def __init__(self, reader: Reader, live: Reader, clock: Clock) -> None:
+    def __init__(
+        self, reader: Reader, live: Reader, clock: Clock, jobs: JobsApi
+    ) -> None:
+        self._jobs = jobs
         self._reader = reader
         self._live = live
         self._clock = clock
@@ -34,7 +39,13 @@ class FindingsApi:
         trace_id = await find_trace_id(
             self._live, "traceId", request.path_params["trace_id"]
         )
-        return json_response(await findings_of_trace(self._live, trace_id, self._clock))
+        body = await findings_of_trace(self._live, trace_id, self._clock)
+        names = (await self._live.outline_table(trace_id))["name"]
+        is_job = spans.JOB_RUN.name in names.unique().to_pylist()
+        if is_job and (job := await self._jobs.details(trace_id)):
+            body["analysed"] = True
+            body["jobSummary"], body["jobTasks"] = job["summary"], len(job["tasks"])
+        return json_response(body)
 
     async def _ranked(self, request: Request) -> Response:
         params = request.query_params

@@ -1,7 +1,8 @@
-"""Job endpoints. They read only the requester's summary spans, never a job's whole trace."""
+"""Job endpoints. They read only a few spans of each task, never a job's whole trace."""
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Any, Final, cast, final
 
 from starlette.requests import Request
@@ -12,7 +13,8 @@ from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.stack.analysis.jobs import JobSpan, job_details, job_summaries
+from zerostate.stack.analysis.job_spans import PHASES, JobSpan
+from zerostate.stack.analysis.jobs import job_details, job_summaries
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
@@ -20,19 +22,30 @@ from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.running.readers import decode_rows
 from zerostate.stack.running.table import Entry
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
+from zerostate.stack.store.result_memory import attempt
 from zerostate.stack.traceql.parser import parse
 from zerostate.stack.traceql.syntax import SpansetExpression
 
 MAX_RUNS: Final = 100
 """Maximum number of finished ``job.run`` spans in the list, newest first."""
 
-MAX_SPANS: Final = 20_000
-"""Maximum number of spans read for one job, newest first; a task has two."""
+MAX_SPANS: Final = 100_000
+"""Maximum number of spans read for one job, newest first; a task has three or four."""
+
+PAGE_SPANS: Final = 20_000
+
+MIN_PHASE: Final = "50ms"
+"""Duration below which a compilation, transfer or spot check counts as execution."""
 
 MAX_NAMED_EXECUTORS: Final = 100
 """Maximum number of executors whose service names are looked up; twice a guild's size."""
 
-_NAMES: Final = (spans.JOB_RUN.name, spans.TASK_RUN.name, spans.TASK_RESULT.name)
+_NAMES: Final = (
+    spans.JOB_RUN.name,
+    spans.TASK_RUN.name,
+    spans.TASK_RESULT.name,
+    spans.PAYMENT_FLOW.name,
+)
 
 
 @final
@@ -56,40 +69,55 @@ class JobsApi:
     async def _job(self, request: Request) -> Response:
         live = live_reader(self._reader, self._running)
         trace_id = await find_trace_id(live, "traceId", request.path_params["trace_id"])
-        names = " || ".join(f'name = "{name}"' for name in _NAMES)
+        job = await self.details(trace_id, request.query_params.get("job"))
+        if job is None:
+            raise TraceNotFoundError("trace contains no such job")
+        return await build_in_thread(lambda: json_response(job))
+
+    async def details(
+        self, trace_id: bytes, job_id: str | None = None
+    ) -> dict[str, Any] | None:
+        """Return `job_details`, and whether spans may be missing as ``partial``."""
+        names, phases = (
+            " || ".join(f'name = "{name}"' for name in group)
+            for group in (_NAMES, PHASES)
+        )
+        selection = f"{names} || (({phases}) && duration >= {MIN_PHASE})"
         rows, is_partial = await _find(
             self._reader,
             TraceQuery(
-                traceql=spanset(f'{{ trace:id = "{trace_id.hex()}" && ({names}) }}'),
+                traceql=spanset(
+                    f'{{ trace:id = "{trace_id.hex()}" && ({selection}) }}'
+                ),
                 limit=MAX_SPANS,
             ),
             self._running.of_trace(trace_id),
-            _NAMES,
+            (*_NAMES, *PHASES),
             self._running.clock.wall_ns(),
         )
-        job_id, now_ns = request.query_params.get("job"), self._clock.wall_ns()
-        job = await asyncio.to_thread(job_details, rows, job_id, now_ns)
-        if job is None:
-            raise TraceNotFoundError("trace contains no such job")
-        executors = cast("list[dict[str, Any]]", job["executors"])
-        await self._add_services(trace_id, executors[:MAX_NAMED_EXECUTORS])
-        return await build_in_thread(
-            lambda: json_response({**job, "partial": is_partial})
-        )
+        services = await self._services(trace_id, rows)
+        now_ns = self._clock.wall_ns()
+        job = await asyncio.to_thread(job_details, rows, job_id, now_ns, services)
+        return job and {**job, "partial": is_partial}
 
-    async def _add_services(
-        self, trace_id: bytes, executors: Iterable[dict[str, Any]]
-    ) -> None:
-        """Add the service name of each executor that has a span in the trace."""
-        for executor in executors:
-            if executor["peerId"].isalnum():
+    async def _services(
+        self, trace_id: bytes, rows: Sequence[JobSpan]
+    ) -> dict[str, str]:
+        """Return the service name of each executor that has a span in the trace."""
+        services = {row.requester["peerId"]: row.requester["service"] for row in rows}
+        executors = {
+            row.text(attr.PEER_ID) or row.text(attr.TASK_EXECUTOR) for row in rows
+        }
+        for peer_id in sorted(executors - services.keys())[:MAX_NAMED_EXECUTORS]:
+            if peer_id.isalnum():
                 condition = (
                     f'{{ trace:id = "{trace_id.hex()}"'
-                    f' && resource.{attr.PEER_ID} = "{executor["peerId"]}" }}'
+                    f' && resource.{attr.PEER_ID} = "{peer_id}" }}'
                 )
                 query = TraceQuery(traceql=spanset(condition), limit=1)
                 for row in (await self._reader.find_spans(query)).spans:
-                    executor["service"] = row.origin.service_name
+                    services[peer_id] = row.origin.service_name
+        return services
 
 
 async def job_runs(
@@ -118,8 +146,22 @@ async def _find(
     now_ns: int,
 ) -> tuple[list[JobSpan], bool]:
     """Return the result of `query` and the unfinished `entries` that have one of `names`."""
-    page = await reader.find_spans(query)
-    finished = {(row.span.trace_id, row.span.span_id) for row in page.spans}
+
+    def convert(stored: Iterable[StoredSpan]) -> list[JobSpan]:
+        return [JobSpan.of(row) for row in stored if row.span.name in names]
+
+    rows: list[JobSpan] = []
+    finished: set[tuple[bytes, bytes]] = set()
+    after, is_partial, has_more = None, False, True
+    while has_more and len(rows) < query.limit:
+        limit = min(PAGE_SPANS, query.limit - len(rows))
+        with attempt(keep=False):
+            page = await reader.find_spans(replace(query, limit=limit, after=after))
+            finished.update((row.span.trace_id, row.span.span_id) for row in page.spans)
+            rows += await asyncio.to_thread(convert, page.spans)
+        is_partial |= page.is_partial
+        if has_more := len(page.spans) == limit:
+            after = page.spans[-1].span.start_ns, page.spans[-1].span.span_id
     # Decode only likely matches: the table holds the spans of all programs.
     likely = [
         entry
@@ -127,8 +169,5 @@ async def _find(
         if entry.key not in finished
         and any(name.encode() in entry.payload for name in names)
     ]
-    rows: list[StoredSpan] = [*page.spans, *await decode_rows(likely, now_ns)]
-    converted = await asyncio.to_thread(
-        lambda: [JobSpan.of(row) for row in rows if row.span.name in names]
-    )
-    return converted, page.is_partial or len(page.spans) == query.limit
+    rows += convert(await decode_rows(likely, now_ns))
+    return rows, is_partial or has_more

@@ -13,10 +13,17 @@ from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
+from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
 from zerostate.stack.api.native.jobs import job_runs, spanset
+from zerostate.stack.api.native.task_spans import BUCKETS, load_tasks, page_pattern
 from zerostate.stack.api.paging import page_fields, parse_page_token
 from zerostate.stack.api.params import get_param, parse_bool, parse_int
-from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
+from zerostate.stack.api.responses import (
+    build_in_thread,
+    json_response,
+    lazy_response,
+    v3_errors,
+)
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import RunningSpans
@@ -31,6 +38,9 @@ DEFAULT_TASKS: Final = 50
 
 MAX_SETTLEMENTS: Final = 8
 """Maximum settlement traces read; the payer and the payee record one each."""
+
+MAX_WHOLE_SPANS: Final = 5000
+"""Size of a trace above which only the selected task is loaded."""
 
 _TASK_SPAN_NAMES: Final = frozenset(
     spec.name
@@ -58,6 +68,7 @@ class TasksApi:
         return [
             Route("/api/zs/tasks", v3_errors(self._list)),
             Route("/api/zs/tasks/{trace_id}", v3_errors(self._task)),
+            Route("/api/zs/tasks/{trace_id}/spans", v3_errors(self._spans)),
         ]
 
     async def _list(self, request: Request) -> Response:
@@ -170,11 +181,45 @@ class TasksApi:
                     seen.add(span.trace_id)
                     yield span.trace_id
 
+    async def _spans(self, request: Request) -> Response:
+        trace_id = await find_trace_id(
+            self._reader, "traceId", request.path_params["trace_id"]
+        )
+        token = get_param(request.query_params, "pageToken")
+        outline = await self._reader.outline_table(trace_id)
+        if not len(outline):
+            raise TraceNotFoundError("No traces found")
+        first = 0 if token is None else parse_int(*token, 0, BUCKETS - 1)
+        pattern, following = page_pattern(first, len(outline))
+        trace = await load_tasks(self._reader, trace_id, outline, pattern)
+        fields = {} if following is None else {"nextPageToken": str(following)}
+        return await build_in_thread(
+            lambda: lazy_response({**traces_to_otlp([trace]), **fields})
+        )
+
+    async def _trace_with(self, trace_id: bytes, task_id: str | None) -> Trace | None:
+        """Load a trace or, if it is large, only one task: by default the first."""
+        outline = await self._reader.outline_table(trace_id)
+        index = outline["name"].index(spans.TASK_RUN.name).as_py()
+        if len(outline) <= MAX_WHOLE_SPANS or index < 0:
+            return await self._reader.trace(trace_id)
+        if task_id is None:
+            for row in await self._reader.spans(
+                trace_id, outline["stored_id"][index].as_py()
+            ):
+                task_id = str(dict(row.span.attributes).get(attr.TASK_ID))
+        if not (task_id or "").replace("-", "").isalnum():
+            raise TraceNotFoundError("trace contains no such task")
+        entries = self._running.of_trace(trace_id) if self._running else ()
+        running = [e.key[1] for e in entries if str(task_id).encode() in e.payload]
+        return await load_tasks(self._reader, trace_id, outline, str(task_id), running)
+
     async def _task(self, request: Request) -> Response:
         trace_id = await find_trace_id(
             self._reader, "traceId", request.path_params["trace_id"]
         )
-        trace = await self._reader.trace(trace_id)
+        task_id = request.query_params.get("task") or None
+        trace = await self._trace_with(trace_id, task_id)
         if trace is None:
             raise TraceNotFoundError("No traces found")
         if not _TASK_SPAN_NAMES & _names(trace):
@@ -186,7 +231,6 @@ class TasksApi:
         )
 
         settlements: tuple[Trace, ...] = ()
-        task_id = request.query_params.get("task") or None
         task = await asyncio.to_thread(select_task, trace, task_id)
         channel_id = await asyncio.to_thread(channel_of, task)
         if channel_id is not None:

@@ -109,6 +109,77 @@ def test_task_whose_payment_failed_counts_as_completed(stack):
     assert (job["completed"], job["tasks"][0]["state"]) == (1, "unpaid")
 
 
+def test_unpaid_task_is_completed_by_a_later_payment(stack):
+    run, result = task(10, "a", "bob")
+    failed = task(10, "a", "bob", error=True)[0].status
+    flow = span(1, 50, "payment.flow", parent=10, attributes=result.attributes)
+    stack.export(of_peer("alice", replace(run, status=failed), result, flow))
+
+    job = stack.client.get(JOB).json()
+
+    assert fields(job["tasks"], "state", "error") == [("completed", None)]
+
+
+@pytest.mark.parametrize(("error", "failed"), [("exit_code", 0), ("worker_lost", 1)])
+def test_signed_failure_counts_against_executor_only_if_its_own(stack, error, failed):
+    run, result = task(10, "a", "bob", error=True)
+    more = ((attr.ERROR_TYPE, error), (attr.RECEIPT_SHA256, "ab"))
+    stack.export(
+        of_peer("alice", run, replace(result, attributes=result.attributes + more))
+    )
+
+    job = stack.client.get(JOB).json()
+
+    assert (job["failed"], job["executors"][0]["failed"]) == (1, failed)
+
+
+def test_compilation_is_named_and_makes_no_straggler(stack):
+    quick = [
+        s for n in (7000, 7200, 7400) for s in task(n, str(n), "bob-id", run_ms=200)
+    ]
+    stack.export(
+        of_peer("alice", job_run(), *task(10, "a", "bob-id", run_ms=6990), *quick)
+    )
+    compiling = span(1, 60, "execution.wasm.compile", start_ms=2010, duration_ms=6790)
+    stack.export(of_peer("bob", compiling))
+
+    job = stack.client.get(JOB).json()
+    findings = stack.client.get(f"/api/zs/traces/{trace_id(1).hex()}/findings").json()
+
+    assert fields(job["tasks"][:1], "runNano", "isStraggler") == [(200 * MS_NS, False)]
+    assert (
+        job["summary"]
+        == findings["jobSummary"]
+        == (
+            "Job time: 71% compiling on bob; 21% in the queue, with no executor at work."
+            " The median task waited 2 s in the queue."
+        )
+    )
+    assert sum(phase["durationNano"] for phase in job["phases"]) == 9600 * MS_NS
+
+
+def test_concurrent_executors_share_the_time(stack):
+    slow, fast = (
+        task(10, "a", "bob", run_ms=60_000),
+        task(11, "b", "carl", run_ms=30_000),
+    )
+    stack.export(of_peer("alice", *slow, *fast))
+
+    summary = stack.client.get(JOB).json()["summary"]
+
+    assert summary.startswith("Job time: 97% executing on bob (73%), carl (24%).")
+
+
+def test_job_is_read_in_pages(stack, monkeypatch):
+    stack.export(
+        of_peer("alice", *(s for n in range(10, 15) for s in task(n, str(n), "bob")))
+    )
+    whole = stack.client.get(JOB).json()
+    monkeypatch.setattr(jobs, "PAGE_SPANS", 3)
+
+    assert stack.client.get(JOB).json() == whole
+
+
 def test_job_is_selected_by_id(stack):
     other = [job_run(2, "job-2", 1), *task(11, "b", "bob", job="job-2")]
     stack.export(of_peer("alice", job_run(), *task(10, "a", "bob"), *other))

@@ -55,7 +55,8 @@ export function traceFindings(traceId, signal) {
   // Fetch after the first paint, so that a large trace is not delayed.
   afterPaint()
     .then(() => getJson(`/api/zs/traces/${traceId}/findings`, signal))
-    .then(({ findings, analysed }) => {
+    .then(({ findings, analysed, jobSummary }) => {
+      if (jobSummary) section.append(h("p", {}, jobSummary, " ", h("a", { href: `/job/${traceId}`, "data-nav": true }, "View job")));
       if (!analysed) section.append(h("p", { class: "hint" }, "This trace is too large to analyse for findings."));
       else if (findings.length) section.append(...list(findings, MAX_IN_TRACE));
     })

@@ -119,9 +119,10 @@ import { getJson } from "../base/api.js";
  * @property {number} waitNano
  * @property {number | null} runNano
  * @property {boolean} isStraggler
- * @property {{executor: string, state: string, offsetNano: number, durationNano: number, isStraggler: boolean}[]} executions
+ * @property {{executor: string, state: string, offsetNano: number, durationNano: number, compileNano: number, isStraggler: boolean}[]} executions
  *
  * @typedef {object} JobDetails
+ * @property {string} summary Where the time went.
  * @property {string} tasksCost
  * @property {string} checksCost
  * @property {number} running

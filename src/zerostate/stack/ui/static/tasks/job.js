@@ -92,6 +92,7 @@ function head(job) {
       h("strong", {}, groupDigits(job.cost ?? "0")),
       budget,
     ),
+    job.summary && h("p", { "data-testid": "summary" }, job.summary),
     job.partial && h("p", {}, "The search reached its limit: the earliest tasks are missing from the figures below."),
     job.checksCost !== "0" && h("p", {}, `Spot checks by other executors cost ${groupDigits(job.checksCost)}, which the figures below do not include.`),
     job.tasksCost !== job.cost && h("p", {}, `The tasks in this trace account for a cost of ${groupDigits(job.tasksCost)}.`),
@@ -127,7 +128,7 @@ function executorsCard(job) {
     ];
   });
   const ticks = Array.from({ length: AXIS_TICKS + 1 }, (_, index) => h("span", {}, index ? duration((job.extentNano * index) / AXIS_TICKS) : "0 s"));
-  const legend = ["completed", "running", "straggler", "failed"].map((name) => h("span", { class: `job-key ${name}` }, name));
+  const legend = ["compiling", "completed", "running", "straggler", "failed"].map((name) => h("span", { class: `job-key ${name}` }, name));
   return h(
     "section",
     { class: "card", "data-testid": "executors" },
@@ -156,15 +157,16 @@ function timeline(job, peerId) {
   const percent = (/** @type {number} */ ns) => `${(100 * ns) / Math.max(1, job.extentNano)}%`;
   // Exceptions are drawn last, so that their neighbours do not cover them.
   const isException = (/** @type {(typeof executions)[number]} */ { state, isStraggler }) => Number(isStraggler || state !== "completed");
-  const bars = executions.sort((a, b) => isException(a) - isException(b)).map(({ task, state, isStraggler, offsetNano, durationNano, lane }) =>
+  const bars = executions.sort((a, b) => isException(a) - isException(b)).map(({ task, state, isStraggler, offsetNano, durationNano, compileNano, lane }) =>
     svg(
       "a",
       { href: urlOf(job, task), tabindex: -1 },
       svg(
         "rect",
-        { class: isStraggler && state !== "failed" ? "straggler" : state, x: percent(offsetNano), width: percent(durationNano), y: lane * lanePx + 1, height: lanePx * 0.8 },
-        svg("title", {}, `${labelOf(task)}: ${duration(durationNano)}, ${state}`),
+        { class: isStraggler && state !== "failed" ? "straggler" : state, x: percent(offsetNano + compileNano), width: percent(durationNano - compileNano), y: lane * lanePx + 1, height: lanePx * 0.8 },
+        svg("title", {}, `${labelOf(task)}: ${duration(durationNano - compileNano)}, ${state}`),
       ),
+      ...(compileNano ? [svg("rect", { class: "compiling", x: percent(offsetNano), width: percent(compileNano), y: lane * lanePx + 1, height: lanePx * 0.8 }, svg("title", {}, `${labelOf(task)}: ${duration(compileNano)}, compiling`))] : []),
     ),
   );
   // The task table has the same data in accessible form.
