@@ -194,11 +194,11 @@ def _slow_queries(tree: SpanTree) -> Iterator[Finding]:
     for calls in _grouped(slow, lambda i: (tree.entries[i], tree.calls[i].template)):
         calls.sort(key=tree.duration_ns, reverse=True)
         attributes = tree.spans[calls[0]].attributes
-        system = first_text(attributes, *keys.DB_SYSTEM) or "the database"
+        system = first_text(attributes, *keys.DB_SYSTEM, *keys.PEER_KEYS["service"])
         is_running = attributes.get(STATE_ATTRIBUTE) == SpanState.RUNNING
         evidence = (
             f"{'Has been waiting' if is_running else 'Waited'}"
-            f" {format_duration(tree.duration_ns(calls[0]))} for {system[:40]}"
+            f" {format_duration(tree.duration_ns(calls[0]))} for {system[:40] or 'the database'}"
         )
         if len(calls) > 1:
             evidence += f", in the slowest of {len(calls):,} slow executions"

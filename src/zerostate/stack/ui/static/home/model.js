@@ -15,7 +15,7 @@ import { quoted, spanFilter } from "../base/queries.js";
  * @property {number} p95
  *
  * @typedef {Metrics & {start: number}} Point `start` is in microseconds since the Unix epoch.
- * @typedef {Metrics & {service: string, spans?: Metrics, points: Point[]}} Service `spans` aggregates all of a service's spans and is present only if it received no requests.
+ * @typedef {Metrics & {service: string, spans?: Metrics, rootOperations?: string[], points: Point[]}} Service `spans` aggregates the root operations of a service, or else all its spans, and is present only if it received no requests.
  * @typedef {Metrics & {service: string, operation: string, kind: string, slowest?: {duration: number}}} Operation
  */
 
