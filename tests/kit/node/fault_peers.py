@@ -103,7 +103,8 @@ def use_virtual_time(monkeypatch):
     async def open_runner(_config, identity, *, tracer, **_others):
         yield VirtualRunner(identity, tracer)
 
-    async def run_inline(function, *arguments, **_options):
+    async def run_inline(function, *arguments, limiter=None, abandon_on_cancel=False):
+        del limiter, abandon_on_cancel
         await trio.lowlevel.checkpoint_if_cancelled()
         try:
             return function(*arguments)

@@ -153,7 +153,9 @@ class SpanJournal:
 
     async def _flush(self) -> bool:
         return await trio.to_thread.run_sync(
-            self._provider.force_flush, FLUSH_TIMEOUT_MS, cancellable=True
+            self._provider.force_flush,
+            FLUSH_TIMEOUT_MS,
+            abandon_on_cancel=True,  # type: ignore[call-arg]  # missing from the stubs
         )
 
     def _append(self, span: RecordedSpan, *, is_open: bool) -> bytes:
