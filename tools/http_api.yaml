@@ -124,7 +124,7 @@ fields:
   duration: in µs
   kind: span kind in lower case
   points: non-empty steps; only with `step`
-  ServiceRow.spans: metrics of all spans; only for a service without incoming calls
+  ServiceRow.spans: metrics of `rootOperations`, or else of all spans; only for a service without incoming calls
   connection: "`request`, `messaging`, `database` or `external`"
   atServer: durations measured by the server
   direction: "`in` or `out`"
@@ -137,6 +137,12 @@ fields:
   restatesSelection: "`true` if the attribute is redundant with the selection"
   OperationChange.selection: null if there were no calls
   OperationChange.baseline: null if there were no calls
+  RankedFinding.affected: number of the `analysed` requests that have the finding
+  RankedFinding.count: number of affected requests in the whole time range
+  RankedFinding.precision: "of `count`: `exact`, `estimated` from a uniform sample, or `lower_bound`"
+  Edge.condition: TraceQL condition for the spans that name the topic or one of up to 3 `peers`; may be empty
+  rootOperations: the operations by which a service without incoming calls is measured
+  statementKeys: the attributes that hold a database statement, in order of precedence
   ErrorOrigin.service: the service at fault
   droppedSpans: by reason
   refusedRequests: by reason

@@ -10,7 +10,7 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import format_age, format_count
 from zerostate.cli.trace.findings import finding_text
-from zerostate.stack.diagnosis.schemas import ErrorGroups, RankedFindings
+from zerostate.stack.diagnosis.schemas import ErrorGroups, RankedFinding, RankedFindings
 from zerostate.units import NS_PER_S
 
 _PRECISION = {"estimated": "about ", "lower_bound": "at least "}
@@ -79,11 +79,19 @@ def error_lines(response: ErrorGroups) -> Iterator[str]:
         yield f"The search stopped after {traces}; older errors may be missing."
 
 
+def _affected(finding: RankedFinding) -> str:
+    share = f"{finding['affected']:,} of {finding['analysed']:,} analysed"
+    if "count" not in finding:
+        return share
+    mark = _PRECISION.get(finding.get("precision", ""), "")
+    return f"{mark}{format_count(finding['count'], 'request')} ({share})"
+
+
 def ranking_lines(response: RankedFindings) -> Iterator[str]:
     for finding in response["findings"]:
         yield finding_text(finding)
         yield "  " + one_line(
-            f"{finding['affected']:,} of {finding['analysed']:,} analysed;"
+            f"{_affected(finding)};"
             f" trace {finding['traceId']}, span {', '.join(finding['spanIds'][:1])}"
         )
     sample = f"a sample of {format_count(response['analysedTraces'], 'trace')}"

@@ -28,14 +28,16 @@ from zerostate.stack.diagnosis.trace_sample import (
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, Trace
-from zerostate.stack.store.analysis import TraceSize, analysis_of
+from zerostate.stack.store.analysis import Sample, TraceSize, analysis_of
 from zerostate.stack.store.result_memory import ResultTooLargeError
 from zerostate.stack.store.service_identity import Service
 from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.findings import SLOW_QUERY_NS
 
-RECENT_TRACES: Final = 200
-PREVIEW_TRACES: Final = 40
+SAMPLED_TRACES: Final = 200
+
+RECENT_TRACES: Final = 40
+"""The newest traces, which show a new problem long before a sample of the range does."""
 
 MAX_SLOWEST_TRACES: Final = 40
 """Maximum number of operations whose slowest trace is analysed, by total time."""
@@ -117,30 +119,36 @@ class FindingRanker:
         in_service = " || ".join(
             f"({window.of_service(each)})" for each in sorted(services)
         )
-        recent_ids = await self._analysis.newest_traces(
-            window.spans(
-                # Traces of only client spans are background noise, such as polling.
-                condition_of("kind != client"),
-                condition_of(in_service) if service else None,
-            ),
-            PREVIEW_TRACES if window.is_preview else RECENT_TRACES,
+        spans = window.spans(
+            # Traces of only client spans are background noise, such as polling.
+            condition_of("kind != client"),
+            condition_of(in_service) if service else None,
         )
-        slowest_ids = [] if window.is_preview else _slowest(rows, set(recent_ids))
-        sizes = await self._analysis.sizes(recent_ids + slowest_ids)
-        recent, slowest = [
+        sample, other_ids = Sample([], is_complete=False), []
+        if not window.is_preview:
+            sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
+        known = set(sample.trace_ids)
+        if not sample.is_complete:
+            newest = await self._analysis.newest_traces(spans, RECENT_TRACES)
+            other_ids = [key for key in newest if key not in known]
+        if not window.is_preview:
+            other_ids = _slowest(rows, {*known, *other_ids}) + other_ids
+        sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
+        sampled, others = [
             await self._digests.results(
                 within_budget(ids, sizes, MAX_READ_SPANS), self._digest
             )
-            for ids in (recent_ids, slowest_ids)
+            for ids in (sample.trace_ids, other_ids)
         ]
         # Rollups have whole minutes, and so exceed the window.
         inside = [
             each
-            for each in slowest.values()
+            for each in others.values()
             if each.first_ns < window.end_ns and each.last_ns >= window.start_ns
         ]
+        is_exact = sample.is_complete and len(sampled) == len(known)
         findings = await asyncio.to_thread(
-            _aggregate, window, rows, list(recent.values()), inside
+            _aggregate, window, rows, list(sampled.values()), inside, is_exact=is_exact
         )
         if not window.is_preview:
             findings += await self._latency.findings(window, service, rows)
@@ -149,7 +157,7 @@ class FindingRanker:
         )
         return {
             "findings": findings[:MAX_FINDINGS],
-            "analysedTraces": len(recent) + len(inside),
+            "analysedTraces": len(sampled) + len(inside),
             "preview": window.is_preview,
         }
 
@@ -167,20 +175,23 @@ def _digest_of(trace: Trace, now_ns: int) -> tuple[_Digest, float]:
     with CPU_LIMITER:
         analysed = AnalysedTrace.of(trace)
         findings = analysed.findings(now_ns)
+    # A request counts once per problem, with the first and costliest of its findings.
+    entries = analysed.tree.entries
+    distinct = {(entries[f.spans[0]], f.kind, f.subject): f for f in reversed(findings)}
     starts = [row.span.start_ns for row in analysed.rows]
     digest = _Digest(
         min(starts),
         max(starts),
         Counter(
             (analysed.services[index], analysed.rows[index].span.name)
-            for index in set(analysed.tree.entries.values())
+            for index in set(entries.values())
         ),
         [
             (
-                analysed.services[analysed.tree.entries[finding.spans[0]]],
+                analysed.services[entry],
                 analysed.finding_json(finding),
             )
-            for finding in findings
+            for (entry, _, _), finding in distinct.items()
         ],
     )
     has_orphans = any(
@@ -208,44 +219,53 @@ def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]
 def _aggregate(
     window: Window,
     rows: Sequence[OperationMetrics],
-    recent: Sequence[_Digest],
-    slowest: Sequence[_Digest],
+    sample: Sequence[_Digest],
+    others: Sequence[_Digest],
+    *,
+    is_exact: bool,
 ) -> list[RankedFinding]:
-    """Group findings across traces. Only `recent` is extrapolated: `slowest` is biased."""
+    """Group findings across traces. Only `sample` is extrapolated: `others` are biased.
+
+    `is_exact` means that `sample` has every stored trace.
+    """
     calls: defaultdict[tuple[Service, str], float] = defaultdict(float)
     for row in rows:
         calls[row.identity, row.operation] += row.durations.weight
     services = {service for service, _ in calls}
+    weighted = {row.identity for row in rows if row.durations.is_estimate}
     requests: Counter[tuple[Service, str, bool]] = Counter()
     groups: defaultdict[_Key, list[tuple[Finding, bool]]] = defaultdict(list)
-    for position, digest in enumerate([*recent, *slowest]):
-        is_recent = position < len(recent)
+    for position, digest in enumerate([*sample, *others]):
+        is_sampled = position < len(sample)
         for entry, count in digest.requests.items():
-            requests[*entry, is_recent] += count
+            requests[*entry, is_sampled] += count
         for service, finding in digest.findings:
             if service in services:
                 key = service, finding["operation"], finding["kind"], finding["subject"]
-                groups[key].append((finding, is_recent))
+                groups[key].append((finding, is_sampled))
     ranked: list[RankedFinding] = []
     for (service, operation, kind, _), members in groups.items():
         typical = [member for member in members if member[1]] or members
         typical.sort(key=lambda member: int(member[0]["criticalPathNano"]))
-        finding, is_recent = typical[len(typical) // 2]
+        finding, is_sampled = typical[len(typical) // 2]
         sampled = requests[service, operation, True]
-        total = float(len(members))
-        if is_recent and sampled:
+        total, precision = float(len(members)), "lower_bound"
+        analysed = sampled + requests[service, operation, False]
+        if is_sampled and is_exact and service not in weighted:
+            precision = "exact"
+        elif is_sampled and sampled and kind != FindingKind.INCOMPLETE_TRACE:
             total = max(total, calls[service, operation] * len(typical) / sampled)
-        is_request = kind != FindingKind.INCOMPLETE_TRACE
+            precision = "estimated"
+        if kind == FindingKind.INCOMPLETE_TRACE:
+            analysed = len(sample) + len(others)
         ranked.append(
             {
                 **finding,
                 "service": window.name_of(service),
                 "affected": len(members),
-                "analysed": max(
-                    len(members), sampled + requests[service, operation, False]
-                )
-                if is_request
-                else len(recent) + len(slowest),
+                "analysed": max(len(members), analysed),
+                "count": round(total),
+                "precision": precision,
                 "totalNano": str(round(total * int(finding["criticalPathNano"]))),
             }
         )

@@ -97,6 +97,8 @@ class TraceFindings(TypedDict):
 class RankedFinding(Finding):
     affected: int
     analysed: int
+    count: NotRequired[int]
+    precision: NotRequired[str]
     totalNano: str
 
 

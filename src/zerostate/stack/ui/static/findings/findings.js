@@ -7,6 +7,7 @@ import { getJson } from "../base/api.js";
 import { afterPaint, h, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
+import { PREFIXES } from "../errors/groups.js";
 import { analysisLoader, refinedSection } from "./refine.js";
 
 /**
@@ -22,6 +23,8 @@ import { analysisLoader, refinedSection } from "./refine.js";
  * @property {string[]} spanIds
  * @property {number} [affected] Only in a ranking.
  * @property {number} [analysed]
+ * @property {number} [count] The affected requests in the whole time range.
+ * @property {keyof typeof PREFIXES} [precision]
  */
 
 const MAX_RANKED = 6;
@@ -77,7 +80,7 @@ function list(findings, maxShown) {
 }
 
 /** @param {Finding} finding */
-function entry({ kind, title, service, operation, subject, evidence, criticalPathNano, traceId, spanIds, affected, analysed = 0 }) {
+function entry({ kind, title, service, operation, subject, evidence, criticalPathNano, traceId, spanIds, affected, analysed = 0, count, precision = "exact" }) {
   const addedNs = Number(criticalPathNano);
   const href = buildUrl(`/trace/${traceId}`, { span: spanIds[0] });
   return h(
@@ -91,6 +94,7 @@ function entry({ kind, title, service, operation, subject, evidence, criticalPat
       untrustedText(service),
       untrustedText(operation),
       addedNs > 0 && h("span", {}, `+${duration(addedNs)} on the critical path`),
+      count !== undefined && h("span", {}, PREFIXES[precision] + plural(count, "request")),
       affected !== undefined && h("span", {}, `${number(affected)} of ${number(analysed)} analysed`),
     ),
   );
