@@ -15,7 +15,7 @@ from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import DurableStore
 
 OPEN_STORES = ExitStack()
-"""Stores from `open_store`; a fixture in ``unit/stack/api`` closes them after each module."""
+"""Stores from `open_store`; a fixture in ``unit/stack`` closes them after each module."""
 
 
 @contextmanager
