@@ -21,6 +21,7 @@ from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.ui_app import ui_app
 from zerostate.stack.collector.otlp_http import otlp_http_app
+from zerostate.stack.diagnosis import incident_schemas
 from zerostate.stack.diagnosis import schemas as diagnosis_schemas
 from zerostate.stack.ui import ui_routes
 
@@ -31,7 +32,7 @@ SERVERS = {"UI": "http://127.0.0.1:16686", "OTLP/HTTP": "http://127.0.0.1:4318"}
 SCALARS = {bool: "boolean", str: "string", int: "integer", float: "number"}
 TYPES = {
     name: kind
-    for module in (schemas, diagnosis_schemas)
+    for module in (schemas, diagnosis_schemas, incident_schemas)
     for name, kind in vars(module).items()
     if is_typeddict(kind)
 }

@@ -142,6 +142,27 @@ def findings(
     return run_async(show_findings(params, url=url, as_json=as_json), as_json=as_json)
 
 
+def incidents(
+    service: ServiceName = "",
+    *,
+    since: Since = "1h",
+    environment: Environment = "",
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """List slowdowns, failures and backlogs, with their causes.
+
+    Each service, dependency and queue is compared with its own recent past.
+    """
+    from zerostate.cli.stack.diagnoses import range_params
+    from zerostate.cli.stack.incidents import show_incidents
+
+    with json_errors(as_json=as_json):
+        params = range_params("--since", since, service, environment)
+    return run_async(show_incidents(params, url=url, as_json=as_json), as_json=as_json)
+
+
 def mcp(
     url: StackUrl = DEFAULT_UI_URL,
     _verbose: Verbose = False,

@@ -11,10 +11,10 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import columns, display_name, format_count, number
 from zerostate.errors import ConfigError
+from zerostate.stack.diagnosis.incident_schemas import ExplainedComparison
 from zerostate.stack.diagnosis.schemas import (
     AttributeDifference,
     CallMetrics,
-    Comparison,
     OperationChange,
 )
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
@@ -60,7 +60,7 @@ async def show_comparison(
 
 async def compare(
     query: QueryClient, selection: str, *, others: str, since_s: int, ago_s: int
-) -> Comparison:
+) -> ExplainedComparison:
     """Request a comparison from the stack; see `show_comparison`."""
     end_ns = time.time_ns()
     start_ns = end_ns - since_s * NS_PER_S
@@ -78,10 +78,10 @@ async def compare(
             # The newlines terminate any trailing comment in a filter.
             params["q"] = f"({selection}\n) || ({others}\n)"
     response = await query.request("/api/zs/compare", params)
-    return check_response(Comparison, response, "a comparison")
+    return check_response(ExplainedComparison, response, "a comparison")
 
 
-def table(response: Comparison, headers: tuple[str, str]) -> Iterator[str]:
+def table(response: ExplainedComparison, headers: tuple[str, str]) -> Iterator[str]:
     """Yield the main finding, then tables of changed operations and of attribute values."""
     selected, others = response["selection"]["spans"], response["baseline"]["spans"]
     attributes = [
@@ -108,6 +108,7 @@ def table(response: Comparison, headers: tuple[str, str]) -> Iterator[str]:
     if not scope and response["baseline"].get("sameScope"):
         scope = " in the same scope"
     yield f"{format_count(selected, 'span')}, compared with {format_count(others, 'other')}{scope}"
+    yield from _cause_lines(response)
     if response.get("estimated"):
         yield "Figures are estimated from sampled spans."
     if attributes:
@@ -123,6 +124,15 @@ def table(response: Comparison, headers: tuple[str, str]) -> Iterator[str]:
             display_name(name, _MAX_COLUMNS) for name in redundant[:MAX_SHOWN]
         )
         yield f"Redundant attributes: {names}"
+
+
+def _cause_lines(response: ExplainedComparison) -> Iterator[str]:
+    """Name the cause if neither the summary nor an attribute explains the selection."""
+    is_explained = response.get("summary") or not all(
+        item["restatesSelection"] for item in response["attributes"]
+    )
+    for cause in [] if is_explained else response.get("causes", [])[:1]:
+        yield one_line(f"The likely cause is {cause['name']}: {cause['evidence']}.")
 
 
 def _headline(attribute: AttributeDifference) -> str:

@@ -1,11 +1,10 @@
 """Per-operation changes in latency, error ratio and call rate against a baseline."""
 
 import math
-import statistics
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.diagnosis.schemas import (
@@ -13,8 +12,6 @@ from zerostate.stack.diagnosis.schemas import (
     OperationChange,
     OperationChanges,
 )
-from zerostate.stack.diagnosis.self_time import sample_self_times_ns
-from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.coverage import Coverage
 from zerostate.stack.store.service_identity import NAMESPACE_KEY, Service, display_names
@@ -25,7 +22,6 @@ from zerostate.stack.traceql.syntax import (
     Field,
     Filter,
     Intrinsic,
-    Literal,
     MetricsFunction,
     Scope,
     Series,
@@ -33,7 +29,7 @@ from zerostate.stack.traceql.syntax import (
     SpansetOr,
     Type,
 )
-from zerostate.units import NS_PER_S, format_duration
+from zerostate.units import NS_PER_S
 
 MAX_OPERATIONS: Final = 100
 """Maximum operations reported, worst regressions first."""
@@ -57,6 +53,8 @@ _QUANTILES: Final = MetricsFunction(
     "quantile_over_time", Field(Intrinsic.DURATION), (0.5, 0.95), _OPERATION
 )
 
+_ENTRY_KINDS: Final = ("server", "consumer")
+
 _MIN_CALLS: Final = 10
 """Minimum calls in both ranges; with fewer, one slow call determines the percentile."""
 
@@ -64,14 +62,14 @@ _MIN_ERROR_INCREASE: Final = 0.05
 """Minimum increase in the error ratio that ranks above any latency regression."""
 
 _MIN_ERRORS: Final = 3
-"""Minimum failed calls for a summary; one failure in ten calls is not a trend."""
+"""Minimum failed calls for a change; one failure in ten calls is not a trend."""
 
 _MIN_SLOWDOWN: Final = 1.5
 _MIN_SLOWDOWN_S: Final = 0.001
-"""A latency change is summarised if it reaches both this difference and `_MIN_SLOWDOWN`."""
+"""A latency change is significant if it reaches both this difference and `_MIN_SLOWDOWN`."""
 
 _MIN_TAIL_CALLS: Final = 200
-"""Minimum calls for a summary based on the 95th percentile: ten of them lie above it."""
+"""Minimum calls for a change of the 95th percentile: ten of them lie above it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +90,10 @@ class Calls:
     @property
     def error_ratio(self) -> float:
         return self.errors / self.count
+
+
+Pairs: TypeAlias = Mapping[tuple[str, str], tuple[Calls, Calls]]
+"""The calls of the baseline and of the selection, by service and operation."""
 
 
 async def calls_of(
@@ -171,57 +173,33 @@ def restricted(
     return None
 
 
-class _Change(NamedTuple):
-    """A significant difference between two sets of calls; tuples sort by importance."""
+def _change(now: Calls, before: Calls) -> tuple[float, float]:
+    """Return the priority and the size of the most important significant difference.
 
-    priority: int
-    """Positive for regressions; errors rank above the median, and that above p95."""
-    size: float
-    text: str
-    is_latency: bool = False
-
-
-def _change(now: Calls, before: Calls) -> _Change | None:
-    stored = min(now.stored, before.stored)
-    if stored < _MIN_CALLS:
-        return None
-    candidates = []
+    Regressions are positive; errors rank above the median, and that above p95.
+    """
+    candidates = [(-math.inf, 0.0)]
     more_errors = now.error_ratio - before.error_ratio
     failing = now if more_errors > 0 else before
     if (
         abs(more_errors) >= _MIN_ERROR_INCREASE
         and failing.errors / failing.weight >= _MIN_ERRORS
     ):
-        verb = "fails more often" if more_errors > 0 else "fails less often"
-        text = f"{verb}: {before.error_ratio:.1%} → {now.error_ratio:.1%}"
-        candidates.append(_Change(3 if more_errors > 0 else -1, abs(more_errors), text))
-    latencies = [(2, "median", before.p50_s, now.p50_s)]
-    if stored >= _MIN_TAIL_CALLS:
-        latencies.append((1, "p95", before.p95_s, now.p95_s))
-    for priority, name, old_s, new_s in latencies:
+        candidates.append((3 if more_errors > 0 else -1, abs(more_errors)))
+    latencies = [(2, before.p50_s, now.p50_s)]
+    if min(now.stored, before.stored) >= _MIN_TAIL_CALLS:
+        latencies.append((1, before.p95_s, now.p95_s))
+    for priority, old_s, new_s in latencies:
         low_s, high_s = sorted((old_s, new_s))
         if high_s >= max(low_s * _MIN_SLOWDOWN, low_s + _MIN_SLOWDOWN_S):
-            verb = "is slower" if new_s > old_s else "is faster"
-            text = f"{verb}: {name} {_durations(old_s * NS_PER_S, new_s * NS_PER_S)}"
-            candidates.append(
-                _Change(
-                    priority if new_s > old_s else priority - 4,
-                    high_s - low_s,
-                    text,
-                    is_latency=True,
-                )
-            )
-    return max(candidates, default=None)
-
-
-def _durations(*times_ns: float) -> str:
-    return " → ".join(format_duration(round(time_ns)) for time_ns in times_ns)
+            candidates.append((priority - 4 * (new_s < old_s), high_s - low_s))
+    return max(candidates)
 
 
 async def compare_operations(
     reader: Reader, selection: SpanSet, baseline: SpanSet, now_ns: int
-) -> OperationChanges:
-    """Return `operations` and, if one of them changed significantly, a `summary` sentence."""
+) -> tuple[OperationChanges, Pairs]:
+    """Return the metrics of each operation in both sets, for the response and by name."""
     now, before = await calls_of(reader, *selection), await calls_of(reader, *baseline)
     lengths_s = None
     if selection[1] == baseline[1]:
@@ -232,51 +210,12 @@ async def compare_operations(
         coverage = Coverage.of(await reader.start_range(), now_ns, now_ns)
         lengths_s = [coverage.seconds(*times) for _, times in (selection, baseline)]
     body: OperationChanges = {"operations": changes(now, before, lengths_s)}
-    if is_estimated := any(
-        calls.weight > 1 for calls in (*now.values(), *before.values())
-    ):
+    if any(calls.weight > 1 for calls in (*now.values(), *before.values())):
         body["estimated"] = True
-    significant = [
-        (change, key)
-        for key in now.keys() & before.keys()
-        if (change := _change(now[key], before[key]))
-    ]
-    if significant:
-        change, key = max(significant)
-        names = display_names(service for service, _, _ in (*now, *before))
-        text = f"{key[1]} in {names[key[0]]} {change.text}"
-        if is_estimated:
-            text += " (estimated from sampled spans)"
-        if change.is_latency:
-            text += await _self_time_text(reader, key, (baseline, selection))
-        body["summary"] = f"{text}."
-    return body
-
-
-async def _self_time_text(
-    reader: Reader, key: Operation, sets: Sequence[SpanSet]
-) -> str:
-    service, name, kind = key
-    values = (
-        Literal(service.name, Type.STRING),
-        Literal(service.namespace, Type.STRING)
-        if service.namespace
-        else Literal(None, Type.NIL),
-        Literal(name, Type.STRING),
-        Literal(SpanKind.__members__.get(kind.upper(), 0), Type.KIND),
-    )
-    medians_ns = []
-    for spans, times in sets:
-        narrowed: SpansetExpression | None = spans
-        for field, value in zip(_OPERATION, values, strict=True):
-            narrowed = narrowed and restricted(
-                narrowed, Binary("=", field, value, Type.BOOLEAN)
-            )
-        sample = await sample_self_times_ns(reader, narrowed, times) if narrowed else []
-        if not sample:
-            return ""
-        medians_ns.append(statistics.median(sample))
-    return f"; its median self time is about {_durations(*medians_ns)}"
+    names = display_names(service for service, _, _ in (*now, *before))
+    # Of the kinds that share a name, the one that handles requests comes last and wins.
+    keys = sorted(now.keys() & before.keys(), key=lambda k: (k[2] in _ENTRY_KINDS, k))
+    return body, {(names[k[0]], k[1]): (before[k], now[k]) for k in keys}
 
 
 def changes(
@@ -300,7 +239,7 @@ def changes(
         count = sum(calls.count for calls in (a, b) if calls)
         if a is None or b is None or min(a.stored, b.stored) < _MIN_CALLS:
             return math.inf, 0, 0, -count, key
-        priority, size, *_ = _change(a, b) or (-math.inf, 0)
+        priority, size = _change(a, b)
         slower = math.log(max(a.p95_s, 1 / NS_PER_S) / max(b.p95_s, 1 / NS_PER_S))
         return -priority, -size, -slower, -count, key
 

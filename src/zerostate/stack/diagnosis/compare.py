@@ -20,12 +20,13 @@ from zerostate.stack.analysis.redundancy import (
     scopes,
     selects_only_services,
 )
-from zerostate.stack.diagnosis.changes import compare_operations, restricted
+from zerostate.stack.diagnosis.causes import Causes, SpanSet, find_causes
+from zerostate.stack.diagnosis.changes import Pairs, compare_operations, restricted
 from zerostate.stack.diagnosis.failure_summary import summarise_failures
+from zerostate.stack.diagnosis.incident_schemas import ExplainedComparison
 from zerostate.stack.diagnosis.schemas import (
     AttributeDifference,
     Baseline,
-    Comparison,
     OperationChanges,
     Share,
 )
@@ -89,7 +90,7 @@ class Comparer:
         split: Filter | tuple[int, int],
         times: tuple[int, int],
         within: tuple[int, int] | None = None,
-    ) -> Comparison:
+    ) -> ExplainedComparison:
         """Compare the spans of `base_query` in `times`.
 
         Args:
@@ -99,18 +100,26 @@ class Comparer:
             within: The part of `times` to which a filter is confined.
         """
         operations: OperationChanges = {}
+        pairs: Pairs = {}
         scope = None
         selection = split if isinstance(split, Filter) else None
         if isinstance(split, Filter):
             scope, rest, (selected, others) = await self._count_in_scope(
                 base_query, split, times, within
             )
-            if within is None:
-                operations = await self._versions(scope or base_query, rest, times)
+            sets = _sides(scope or base_query, rest, times, within)
+            if sets and within is None and _picks_version(rest):
+                operations, pairs = await compare_operations(
+                    self._reader, sets[0][:2], sets[1][:2], self._clock.wall_ns()
+                )
         else:
             selected, _ = await self._count(base_query, ALL_SPANS, times)
             others, _ = await self._count(base_query, ALL_SPANS, split)
-            operations = await compare_operations(
+            sets = (
+                SpanSet(base_query, times, selected.spans),
+                SpanSet(base_query, split, others.spans),
+            )
+            operations, pairs = await compare_operations(
                 self._reader,
                 (base_query, times),
                 (base_query, split),
@@ -144,12 +153,13 @@ class Comparer:
                 (selected, others), ranked = matched, reranked
                 baseline |= {"sameOperations": True}
         baseline["spans"] = round(others.spans * others.weight)
-        body: Comparison = {
+        body: ExplainedComparison = {
             "selection": {"spans": round(selected.spans * selected.weight)},
             "baseline": baseline,
             "attributes": [
                 _difference_json(difference, selected, others) for difference in ranked
             ],
+            "causes": [],
             **operations,
         }
         body |= {"estimated": True} if max(selected.weight, others.weight) > 1 else {}
@@ -160,6 +170,14 @@ class Comparer:
             text = await self._origins(base_query, selection, period, ranked)
             text = f"{text} {_WHOLE_SERVICE * is_whole_service}".strip()
             body |= {"summary": text} if text else {}
+        causes = Causes([], "")
+        if sets and min(selected.spans, others.spans) >= MIN_SPANS:
+            logs = self._logs if operations else None
+            causes = await find_causes(self._reader, logs, sets, pairs)
+        body["causes"] = causes.causes
+        if causes.summary and operations:
+            note = " (estimated from sampled spans)" * ("estimated" in body)
+            body["summary"] = f"{causes.summary[:-1]}{note}."
         return body
 
     async def _origins(
@@ -194,22 +212,6 @@ class Comparer:
             if counts[1].spans or split is splits[-1]:
                 return scope, rest, counts
         return None, selection, await self._count(base_query, selection, times, within)
-
-    async def _versions(
-        self, base_query: SpansetExpression, selection: Filter, times: tuple[int, int]
-    ) -> OperationChanges:
-        """Compare the operations if `selection` picks a version and nothing but a service."""
-        condition = selection.condition
-        fields = set(field_names(condition)) - {"service.name", "service.namespace"}
-        if condition is None or fields != {"service.version"}:
-            return {}
-        newer = restricted(base_query, condition)
-        older = restricted(base_query, Unary("!", condition, Type.BOOLEAN))
-        if newer is None or older is None:
-            return {}
-        return await compare_operations(
-            self._reader, (newer, times), (older, times), self._clock.wall_ns()
-        )
 
     async def _count(
         self,
@@ -246,6 +248,30 @@ class Comparer:
             _weighted(_counts(page, SELECTION), *stored),
             _weighted(_counts(page, BASELINE), *stored[::-1]),
         )
+
+
+def _picks_version(selection: Filter) -> bool:
+    """Return whether `selection` picks a version and nothing but a service."""
+    fields = set(field_names(selection.condition))
+    return fields - {"service.name", "service.namespace"} == {"service.version"}
+
+
+def _sides(
+    spans: SpansetExpression,
+    selection: Filter,
+    times: tuple[int, int],
+    within: tuple[int, int] | None,
+) -> tuple[SpanSet, SpanSet] | None:
+    """Return the selected spans and the others, if filters can express them."""
+    if (condition := selection.condition) is None:
+        return None
+    selected = restricted(spans, condition)
+    others = restricted(spans, Unary("!", condition, Type.BOOLEAN))
+    if selected is None or others is None:
+        return None
+    start_ns, end_ns = within or times
+    period = max(start_ns, times[0]), min(end_ns, times[1])
+    return SpanSet(selected, period), SpanSet(others, times)
 
 
 def _weighted(weighted: Counts, stored: Counts, opposite: Counts) -> Counts:

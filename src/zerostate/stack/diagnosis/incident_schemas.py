@@ -1,6 +1,8 @@
-"""Result types of incidents. The rules of `schemas` apply."""
+"""Result types of incidents and causes. The rules of `schemas` apply."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
+
+from zerostate.stack.diagnosis.schemas import Comparison
 
 
 class Cause(TypedDict):
@@ -31,6 +33,16 @@ class PathNode(TypedDict):
 class ExampleSpan(TypedDict):
     traceId: str
     spanId: str
+
+
+class ComparedCause(Cause):
+    service: str
+    operation: str
+    example: ExampleSpan
+
+
+class ExplainedComparison(Comparison):
+    causes: NotRequired[list[ComparedCause]]
 
 
 class SignalSeries(TypedDict):

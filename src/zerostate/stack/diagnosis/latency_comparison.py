@@ -1,6 +1,5 @@
 """The comparison of samples of the slow and the fast requests of an operation."""
 
-import statistics
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
@@ -18,9 +17,12 @@ from zerostate.stack.store import (
 )
 from zerostate.stack.store.failure_shapes import VERSION_KEY
 from zerostate.stack.store.service_identity import Service
-from zerostate.trace_analysis.critical_path import time_on_path
+from zerostate.stack.store.span_samples import columns_of
+from zerostate.trace_analysis.changes.attribution import Attribution, attribute
+from zerostate.trace_analysis.changes.spans import Spans, keys_of
+from zerostate.trace_analysis.changes.symptoms import Effect
 
-_MIN_SHARE: Final = 0.7
+_MIN_SHARE: Final = 0.5
 """Minimum share of the slow requests that must have the value."""
 
 _MAX_VALUE_CHARS: Final = 100
@@ -36,8 +38,6 @@ _INCIDENTAL: Final = ("thread.", "port", "status_code", "size", "length", "http.
 """Parts of the names of attributes that describe the handling or the result of a request."""
 
 Operation: TypeAlias = tuple[Service, str, int]
-_Location: TypeAlias = tuple[str, str]
-"""A service, and one of its calls or the name of one of its spans."""
 
 
 class Suspect(NamedTuple):
@@ -51,9 +51,8 @@ class Comparison:
     """The differences between the slow and the fast requests of an operation.
 
     Attributes:
-        location: Where the slow requests spend their additional time.
-        added_ns: The difference between the median critical path times of `location`.
-        chain: The operations that wait for `location`, innermost first.
+        cause: Where the slow requests spend their additional time.
+        chain: The operations that wait for `cause`, innermost first.
         suspects: Attribute values that are typical of slow requests, most specific first.
     """
 
@@ -63,31 +62,11 @@ class Comparison:
         with CPU_LIMITER:
             self._slow = list(map(AnalysedTrace.of, slow))
             self._fast = list(map(AnalysedTrace.of, fast))
-            slow_times, fast_times = (
-                [_times_by_location(trace, operation) for trace in traces]
-                for traces in (self._slow, self._fast)
+            causes = attribute(
+                _below(self._slow, operation), _below(self._fast, operation)
             )
-
-            def added_ns(location: _Location) -> float:
-                return statistics.median(
-                    times[location][0] if location in times else 0
-                    for times in slow_times
-                ) - statistics.median(
-                    times[location][0] if location in times else 0
-                    for times in fast_times
-                )
-
-            locations = Counter(location for times in slow_times for location in times)
-            common = [
-                each for each, count in locations.items() if 2 * count >= len(slow)
-            ]
-            self.location = max(common, key=added_ns, default=("", ""))
-            self.added_ns = round(added_ns(self.location))
-            self._examples = [
-                (trace, times[self.location][1])
-                for trace, times in zip(self._slow, slow_times, strict=True)
-                if self.location in times
-            ]
+            self.cause = next((c for c in causes if c.effect is Effect.SLOW), None)
+            self._examples = _examples(self._slow, self.cause) if self.cause else []
             self.chain = [
                 _operation_of(trace, index)
                 for trace, located in self._examples[:1]
@@ -99,7 +78,7 @@ class Comparison:
             ]
 
     def example(self, suspect: Suspect) -> tuple[AnalysedTrace, int]:
-        """Return the newest slow trace that has the value, and its span at `location`."""
+        """Return the newest slow trace that has the value, and its span at `cause`."""
         for trace, index in self._examples:
             if any(_has(row, suspect) for row in _spans([trace], suspect.operation)):
                 return trace, index
@@ -139,23 +118,26 @@ def _spans(traces: Sequence[AnalysedTrace], operation: Operation) -> list[Stored
     return list(filter(None, firsts))
 
 
-def _times_by_location(
-    trace: AnalysedTrace, operation: Operation
-) -> dict[_Location, tuple[int, int]]:
-    """Return the critical path time within `operation` by location, with the slowest span."""
-    tree = trace.tree
-    inside: set[int | None] = set()
-    for index, parent in tree.parents.items():
-        if parent in inside or _operation_of(trace, index) == operation:
-            inside.add(index)
-    times: dict[_Location, tuple[int, int]] = {}
-    for index, time_ns in time_on_path(tree.path).most_common():
-        if index in inside:
-            span, call = tree.spans[index], tree.calls.get(index)
-            location = span.service, call.template if call else span.name
-            total_ns, slowest = times.get(location, (0, index))
-            times[location] = total_ns + time_ns, slowest
-    return times
+def _below(traces: Sequence[AnalysedTrace], operation: Operation) -> Spans:
+    ids = [(row.span.trace_id, row.span.span_id) for row in _spans(traces, operation)]
+    return columns_of(row for each in traces for row in each.rows).below(keys_of(ids))
+
+
+def _examples(
+    traces: Sequence[AnalysedTrace], cause: Attribution
+) -> list[tuple[AnalysedTrace, int]]:
+    """Return the traces in which `cause` is slow, each with the index of its span."""
+    slow = set(cause.spans.tolist())
+    return [
+        (trace, index)
+        for trace in traces
+        for index, key in enumerate(
+            keys_of(
+                [(row.span.trace_id, row.span.span_id) for row in trace.rows]
+            ).tolist()
+        )
+        if key in slow and index in trace.tree.parents
+    ]
 
 
 def _values(row: StoredSpan) -> Iterator[tuple[str, str, str]]:

@@ -8,7 +8,7 @@ The samples are reused while the operation is steady; the confirmation is always
 import asyncio
 import math
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 
@@ -33,17 +33,21 @@ from zerostate.stack.store import (
 from zerostate.stack.store.analysis import TIMEOUT, Analysis
 from zerostate.stack.store.failure_shapes import VERSION_KEY
 from zerostate.stack.store.omissions import has_omission
-from zerostate.stack.store.span_metrics import MINUTE_NS
+from zerostate.stack.store.span_metrics import MAX_DURATION_NS, MINUTE_NS
+from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.finding import MAX_SUBJECT_CHARS
-from zerostate.units import NS_PER_MS, format_duration
+from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
 
-MAX_OPERATIONS: Final = 6
-"""Maximum number of operations to investigate, by the time that their slow mode costs."""
+MAX_OPERATIONS: Final = 8
+"""Maximum number of slow modes of operations to investigate, by the time that they cost."""
 
 MIN_REQUESTS: Final = 5
 MIN_SLOWDOWN: Final = 3
 MIN_SLOWDOWN_NS: Final = 100 * NS_PER_MS
 """The medians with and without the value must differ by this and by `MIN_SLOWDOWN`."""
+
+_QUANTILES: Final = (0.1, 0.5, 0.7, 0.8, 0.9, 0.94, 0.97)
+"""The fast mode, and the durations at which to look for slow ones."""
 
 _SLOW_TRACES: Final = 20
 _FAST_TRACES: Final = 30
@@ -59,9 +63,10 @@ _MAX_INVESTIGATIONS: Final = 256
 
 
 class _Modes(NamedTuple):
-    """A duration between the modes of an operation, and its requests on either side."""
+    """The range of a slow mode of an operation, and its requests in and below that range."""
 
     threshold_ns: int
+    ceiling_ns: int
     slow: float
     fast: float
 
@@ -100,11 +105,16 @@ class LatencyAnalyser:
         scale = (window.end_ns - window.start_ns).bit_length()
         scope = self._analysis.generation, window.environment, service, scale
         explained: set[Operation] = set()
-        max_age_ns = _RESAMPLE_NS
+        max_age_ns, ranks = _RESAMPLE_NS, Counter[Operation]()
         for operation, modes in _bimodal(rows)[:MAX_OPERATIONS]:
+            ranks[operation] += 1
             if operation in explained:
                 continue
-            key, finding, explanation = (*scope, operation), None, None
+            key, finding, explanation = (
+                (*scope, operation, ranks[operation]),
+                None,
+                None,
+            )
             earlier = self._investigations.get(key)
             is_valid = False
             if earlier and _is_steady(earlier, window, modes):
@@ -149,8 +159,10 @@ class LatencyAnalyser:
         modes: _Modes,
     ) -> tuple[_Explanation, RankedFinding] | None:
         samples = []
-        for sign, limit in ((">=", _SLOW_TRACES), ("<", _FAST_TRACES)):
-            text = f"{_requests(window, operation)} && duration {sign} {modes.threshold_ns}ns"
+        slow = f">= {modes.threshold_ns}ns && duration < {modes.ceiling_ns}ns"
+        fast = f"< {modes.threshold_ns}ns"
+        for test, limit in ((slow, _SLOW_TRACES), (fast, _FAST_TRACES)):
+            text = f"{_requests(window, operation)} && duration {test}"
             spans = window.spans(condition_of(text))
             ids = await self._analysis.newest_traces(spans, limit)
             samples.append(await sample_traces(self._analysis, ids))
@@ -185,14 +197,23 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
     ranked = []
     for operation, parts in histograms.items():
         durations = Durations.union(parts)
-        fast_ns, slow_ns = durations.quantiles_ns((0.1, 0.97))
-        if durations.weight >= 2 * MIN_REQUESTS and _is_slower(slow_ns, fast_ns):
-            cost_ns = durations.total_ns - durations.weight * fast_ns
-            # Nearer to the slow mode, so that ordinary jitter stays below it.
-            threshold_ns = max(math.sqrt(fast_ns * slow_ns), slow_ns / MIN_SLOWDOWN)
-            [fast] = durations.up_to([round(threshold_ns)])
-            modes = _Modes(round(threshold_ns), durations.span_count - fast, fast)
-            ranked.append((-cost_ns, operation, modes))
+        fast_ns, *levels_ns = durations.quantiles_ns(_QUANTILES)
+        if durations.weight < 2 * MIN_REQUESTS:
+            continue
+        # Each slow mode is sampled separately, so that a stall cannot hide a regression.
+        ceiling_ns = None
+        for slow_ns in reversed(levels_ns):
+            if _is_slower(slow_ns, fast_ns) and slow_ns < (ceiling_ns or math.inf):
+                # Nearer to the slow mode, so that ordinary jitter stays below it.
+                floor_ns = round(
+                    max(math.sqrt(fast_ns * slow_ns), slow_ns / MIN_SLOWDOWN)
+                )
+                fast, below = durations.up_to([floor_ns, ceiling_ns or MAX_DURATION_NS])
+                modes = _Modes(
+                    floor_ns, ceiling_ns or MAX_DURATION_NS, below - fast, fast
+                )
+                ranked.append((-modes.slow * slow_ns, operation, modes))
+                ceiling_ns = floor_ns
     return [(operation, modes) for _, operation, modes in sorted(ranked)]
 
 
@@ -210,12 +231,15 @@ def _requests(window: Window, operation: Operation) -> str:
 
 def _explain(suspect: Suspect, comparison: Comparison) -> _Explanation:
     trace, index = comparison.example(suspect)
-    span, (service, label) = trace.rows[index].span, comparison.location
-    is_call = span.kind == SpanKind.CLIENT
-    where = f"waiting for {label}" if is_call else f"as self time of {label}"
+    span, cause = trace.rows[index].span, comparison.cause
+    assert cause is not None  # noqa: S101  # suspects come from it
+    where = {
+        Signal.OWN: f"as self time of {cause.step}",
+        Signal.TRANSIT: f"in transit to {cause.series.resource}",
+    }.get(cause.series.signal, f"waiting for {cause.step}")
     evidence = (
-        f"About {format_duration(max(0, comparison.added_ns))} more is spent in {service},"
-        f" {where[:MAX_SUBJECT_CHARS]}."
+        f"About {format_duration(round(cause.added_s * NS_PER_S))} more is spent in"
+        f" {cause.series.service}, {where[:MAX_SUBJECT_CHARS]}."
     )
     return _Explanation(
         suspect, comparison.chain, evidence, span.trace_id, span.span_id, span.start_ns

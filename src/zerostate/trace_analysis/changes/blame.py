@@ -60,6 +60,8 @@ def blame(  # noqa: PLR0911  # a list of rules
     series = symptom.series
     if series.signal is Signal.QUEUE or symptom.effect is Effect.SILENT:
         return Blame(symptom, series.server)
+    if _is_relay_slow(symptom, others):
+        return Blame(symptom, series.relay)
     is_outgoing = series.signal is not Signal.OWN
     # A callee that also fails its other callers, or itself, is at fault.
     is_shared = is_outgoing and any(
@@ -89,6 +91,22 @@ def blame(  # noqa: PLR0911  # a list of rules
     if is_outgoing and _is_caller_stalled(timeline, symptom, others):
         return Blame(symptom, series.service, Mechanism.STALLED_CALLER)
     return Blame(symptom, series.server)
+
+
+def _is_relay_slow(symptom: Symptom, others: Sequence[Symptom]) -> bool:
+    """Return whether relayed calls are slow in transit, while nothing else at either end is."""
+    series = symptom.series
+    ends = {series.service, series.server}
+    return (
+        bool(series.relay)
+        and (series.signal, symptom.effect) == (Signal.TRANSIT, Effect.SLOW)
+        and not any(
+            each.series.signal is Signal.TRANSIT
+            and each.series.relay != series.relay
+            and each.series.server in ends
+            for each in others
+        )
+    )
 
 
 def makes_more_calls(rows: Array, baseline: Array) -> bool:

@@ -43,6 +43,8 @@ class Series(NamedTuple):
     resource: str
     server: str
     """The resource without its database name, because databases of a server fail together."""
+    relay: str = ""
+    """The intermediary that forwards the calls, if their spans name one."""
 
 
 class Label(NamedTuple):
@@ -154,6 +156,11 @@ def combine(*columns: Array) -> tuple[Array, Array]:
 def charges_of(spans: Spans) -> Charges:
     """Charge the requests of any number of traces."""
     return _Forest(spans).charges()
+
+
+def request_keys(spans: Spans) -> Array:
+    """Return the key of the request that each span belongs to."""
+    return np.asarray(spans.rows["key"][_Forest(spans).request])
 
 
 class _Forest:
@@ -393,9 +400,9 @@ def _series(
         is_foreign = other.service != origin.service
         resource = step.peer or (other.service if is_foreign else step.name)
         server = step.server or resource
-    return Series(
-        origin.environment, origin.service, entry.name, signal, resource, server
-    )
+    caller = origin.environment, origin.service, entry.name
+    relay = "" if signal is Signal.OWN else step.relay
+    return Series(*caller, signal, resource, server, relay)
 
 
 def _largest(groups: Array, *values: Array) -> Array:

@@ -177,6 +177,11 @@ def _alarms(
     scores = evidence(
         hits[test, level], hits[test, 0], usual[test, level], usual[test, 0]
     )
+    # Callers that wait send no further requests, so a stall has few observations. Even
+    # with a Pareto tail, one that is k times the baseline's maximum is k times as rare.
+    largest = values[(usual > 0).sum(1) - 1]
+    excess = np.log(values[level] / np.maximum(largest[test], scale.margin))
+    scores += MIN_AFFECTED * np.maximum(excess - np.log(scale.ratio), 0)
     seen = set()
     for index in np.lexsort((-scores.round(6), lasts[test])):
         each, column = test[index], level[index]

@@ -8,6 +8,7 @@ from typing import Final
 from zerostate.trace_analysis.changes.blame import ONSET_S, Blame, Mechanism, blame
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detection import QUIET_S
+from zerostate.trace_analysis.changes.silences import silences
 from zerostate.trace_analysis.changes.symptoms import Effect, Symptom, symptoms
 from zerostate.trace_analysis.changes.timeline import Timeline
 
@@ -50,7 +51,8 @@ class Group:
 def groups_of(timeline: Timeline) -> list[Group]:
     """Return the groups that no other one explains, by start."""
     by_environment = defaultdict(list)
-    for symptom in symptoms(timeline):
+    found = [*symptoms(timeline), *silences(timeline)]
+    for symptom in sorted(found, key=lambda s: (s.start_s, s.code, s.effect)):
         by_environment[symptom.series.environment].append(symptom)
     tops = []
     for environment, found in by_environment.items():
@@ -130,6 +132,13 @@ def _explains(  # noqa: PLR0911  # a list of rules
 ) -> bool:
     """Return whether `group` is the consequence of a concurrent `cause`."""
     first = group.symptoms[0]
+    if _is_silence(cause) and _is_slow_itself(group):
+        # Its callers wait for the remaining capacity.
+        return group.server in waiting and abs(group.start_s - cause.start_s) <= ONSET_S
+    if _is_silence(group) and _is_slow_itself(cause):
+        return (
+            False  # Its requests still succeed, so they would still make their calls.
+        )
     if _is_silence(cause) or _is_silence(group):
         # Whatever stopped the requests of a service says more than their absence.
         return not _is_silence(cause) and group.start_s - cause.start_s <= ONSET_S
@@ -157,6 +166,13 @@ def _explains(  # noqa: PLR0911  # a list of rules
 
 def _is_silence(group: Group) -> bool:
     return all(each.effect is Effect.SILENT for each in group.symptoms)
+
+
+def _is_slow_itself(group: Group) -> bool:
+    return not group.has(Mechanism.DEPLOYMENT) and all(
+        each.series.signal is Signal.OWN and each.effect is Effect.SLOW
+        for each in group.symptoms
+    )
 
 
 def _spills_into(cause: Group, group: Group) -> bool:

@@ -16,7 +16,7 @@ from zerostate.trace_analysis.changes.mechanisms import (
     describe,
     explain,
 )
-from zerostate.trace_analysis.changes.spans import Array, span_keys
+from zerostate.trace_analysis.changes.spans import Array, find, span_keys
 from zerostate.trace_analysis.changes.symptoms import Effect, Symptom, measured
 from zerostate.trace_analysis.changes.timeline import Timeline
 
@@ -26,6 +26,9 @@ _MAX_DEPTH: Final = 32
 _MAX_POINTS: Final = 120
 MAX_IDLE_S: Final = 300
 """An incident without a recovery counts as ongoing until its series is idle this long."""
+
+_BACKGROUND_FAILURE_RATIO: Final = 0.2
+"""Fewer failures among slow requests are not ascribed to the incident without a test."""
 
 _MINUTES_FROM_S: Final = 120
 
@@ -142,6 +145,9 @@ def _incident(timeline: Timeline, group: Group) -> Incident:
         tops["request_failed"] = False
     requests = round(float(tops["weight"].sum()))
     failed = round(float(tops["weight"][tops["request_failed"]].sum()))
+    has_failures = any(each.effect is Effect.FAILING for each in symptoms)
+    if not has_failures and failed < requests * _BACKGROUND_FAILURE_RATIO:
+        failed = 0
     is_estimate = bool(tops["weight"].max(initial=1) > 1)
     healthy = main.baseline[~main.baseline["request_failed"]][-20:]
     return Incident(
@@ -228,6 +234,10 @@ def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[
     return list(causes.values())[:_MAX_CAUSES]
 
 
+def _end_s(rows: Array) -> Array:
+    return np.asarray(rows["request_start_s"] + rows["request_time_s"])
+
+
 def _impact(
     timeline: Timeline, symptoms: list[Symptom], start_s: float, end_s: float
 ) -> tuple[list[Impact], Array]:
@@ -246,15 +256,19 @@ def _impact(
     ]
     known = new = np.unique(np.concatenate([consumed[:0], *keys]))
     for _ in range(_MAX_DEPTH):
-        # A producer does not wait for its consumer.
-        callers = timeline.find_requests(new[~np.isin(new, consumed)])["caller"]
-        if not len(new := np.setdiff1d(callers, known)):
+        callees = timeline.find_requests(new)
+        callers = timeline.find_requests(callees["caller"])
+        at = find(callers["request"], callees["caller"])
+        callees, callers = callees[at >= 0], callers.take(at[at >= 0])
+        # A producer is affected only if it waits for its consumer.
+        waits = ~np.isin(callees["request"], consumed) | (
+            _end_s(callers) >= _end_s(callees)
+        )
+        if not len(new := np.setdiff1d(callers["request"][waits], known)):
             break
         known = np.append(known, new)
     rows = timeline.find_requests(known)
-    is_top = ~np.isin(rows["caller"], rows["request"]) | np.isin(
-        rows["request"], consumed
-    )
+    is_top = ~np.isin(rows["caller"], rows["request"])
     operations = []
     for code in np.unique(rows["series"]).tolist():
         is_own = rows["series"] == code

@@ -24,6 +24,11 @@ _MIN_LOAD_RATIO: Final = 2
 _MIN_STOP_S: Final = 15
 _HELD_RATIO: Final = 0.9
 _AT_LIMIT_SHARE: Final = 0.7
+_REASONS: Final = {
+    Mechanism.CONTENTION: "contention",
+    Mechanism.CONCURRENCY_LIMIT: "a concurrency limit",
+    Mechanism.MORE_LOAD: "more load",
+}
 
 
 class Explanation(NamedTuple):
@@ -142,14 +147,11 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
     if value:
         subject += f" ({mechanism} {value})"
     if mechanism is None and main.effect is Effect.SLOW:
-        mechanism, evidence = next(_waits(timeline, group, main), (None, ""))
-    reason = {
-        Mechanism.CONTENTION: " under contention",
-        Mechanism.CONCURRENCY_LIMIT: " at a concurrency limit",
-        Mechanism.MORE_LOAD: " under more load",
-        None: "",
-    }.get(mechanism, "")
-    state = "blocked" if mechanism is Mechanism.BLOCKED else state + reason
+        proven = dict(_waits(timeline, group, main))
+        mechanism, evidence = next(iter(proven), None), " ".join(proven.values())
+        reasons = [_REASONS[each] for each in proven if each in _REASONS]
+        state = "blocked" if mechanism is Mechanism.BLOCKED else state
+        state += f" under {' and '.join(reasons)}" if reasons else ""
     return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
 
 
@@ -186,7 +188,7 @@ def _whole(rows: Array) -> Array:
 
 def _waits(
     timeline: Timeline, group: Group, main: Symptom
-) -> Iterator[tuple[Mechanism | None, str]]:
+) -> Iterator[tuple[Mechanism, str]]:
     """Yield the mechanisms that make requests wait, most specific first."""
     series, start_s = main.series, group.start_s
     rows = _rows_of(
@@ -222,7 +224,9 @@ def _waits(
         )
     if series.signal is Signal.TRANSIT and is_complete:
         yield from _limit(timeline, series, series.server, start_s, group.end_s)
-    yield from _load(rows, start_s, float(starts_s[-1]), "requests")
+    yield from _load(
+        rows[rows["series"] == main.code], start_s, float(starts_s[-1]), "requests"
+    )
 
 
 def _regression(xs: Array, ys: Array) -> tuple[float, float]:
@@ -257,7 +261,7 @@ def _load(
 ) -> Iterator[tuple[Mechanism, str]]:
     is_before = rows["start_s"] < start_s - 1
     before, during = rows[is_before], rows[~is_before & (rows["start_s"] <= end_s)]
-    if len(before) < MIN_BASELINE:
+    if min(len(before), len(during)) < MIN_BASELINE:
         return
     usual = before["weight"].sum() / max(start_s - 1 - before["start_s"][0], 1)
     rate = during["weight"].sum() / max(end_s - start_s + 1, 1)

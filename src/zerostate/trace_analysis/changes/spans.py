@@ -103,6 +103,7 @@ class Shape(NamedTuple):
     is_connection: bool = False
     is_blocking: bool = False
     is_rejected: bool = False
+    relay: str = ""
 
     @classmethod
     def of(
@@ -140,6 +141,7 @@ class Shape(NamedTuple):
             is_connection=call.kind is CallKind.CONNECTION,
             is_blocking=call.is_blocking,
             is_rejected=status.fault is Fault.CALLER,
+            relay=first_text(attributes, *keys.RELAY),
         )
 
 

@@ -52,9 +52,7 @@ _POOLED_SHARE: Final = 0.5
 _RARE_PER_S: Final = 1.0
 """The series of a resource that are rarer than this are also tested together."""
 
-_MIN_MISSED_REQUESTS: Final = 20
-_MIN_SILENCE_S: Final = 30
-_MIN_PRESENCE_S: Final = 60
+MIN_SILENCE_S: Final = 30
 
 
 @dataclass(frozen=True)
@@ -101,7 +99,7 @@ def median(values: Array) -> float:
 
 
 def symptoms(timeline: Timeline) -> list[Symptom]:
-    """Return the changes of all series, by start."""
+    """Return the changes of all series."""
     found: list[Symptom] = []
     rare = defaultdict(list)
     for code, series in enumerate(timeline.series):
@@ -116,8 +114,7 @@ def symptoms(timeline: Timeline) -> list[Symptom]:
             found += [
                 each for each in _pooled(timeline, codes) if not _repeats(each, found)
             ]
-    found += _silences(timeline)
-    return sorted(found, key=lambda each: (each.start_s, each.code, each.effect))
+    return found
 
 
 def _repeats(symptom: Symptom, found: list[Symptom]) -> bool:
@@ -226,7 +223,7 @@ def _materiality(
     def is_material(abnormal: Array, baseline: Array) -> bool:
         starts_s = rows["start_s"][at[abnormal]]
         if effect is Effect.SILENT:
-            return bool(np.ptp(starts_s) >= _MIN_SILENCE_S)
+            return bool(np.ptp(starts_s) >= MIN_SILENCE_S)
         ends_s = np.floor(starts_s + np.nan_to_num(rows["time_s"][at[abnormal]])) + 1
         reach_s = np.maximum.accumulate(np.append(0, ends_s))[:-1]
         seconds = np.maximum(ends_s - np.maximum(np.floor(starts_s), reach_s), 0)
@@ -248,62 +245,3 @@ def _materiality(
         )
 
     return is_material
-
-
-def _silences(timeline: Timeline) -> Iterator[Symptom]:
-    """Yield the gaps of steady services while the demand for them continues.
-
-    The demand is the successful requests of the operations that called a service, or of
-    all other services if it has no callers. When everything stops, nothing is reported.
-    """
-    own, demand = defaultdict(list), defaultdict(set)
-    for code, series in enumerate(timeline.series):
-        if series.signal is Signal.OWN and len(timeline.of(code)):
-            own[series.environment, series.service].append(code)
-        elif series.signal in (Signal.TRANSIT, Signal.QUEUE):
-            for at in set(timeline.of(code)["callee"].tolist()) - {-1}:
-                key = series.environment, timeline.origins[at].service
-                demand[key].add(timeline.own(code))
-    rows = timeline.rows
-    for key, codes in own.items():
-        at = np.concatenate(list(map(timeline.indexes, codes)))
-        at = at[np.argsort(rows["start_s"][at], kind="stable")]
-        starts_s = np.append(rows["start_s"][at], timeline.end_s)
-        gaps_s = np.diff(starts_s)
-        usual_gaps_s = np.maximum.accumulate(np.append(0, gaps_s))[:-1]
-        for last in np.flatnonzero(
-            gaps_s >= np.maximum(_MIN_SILENCE_S, 3 * usual_gaps_s)
-        ):
-            last_s = starts_s[last]
-            before_s = max(starts_s[0], last_s - 2 * _MIN_PRESENCE_S)
-            # Seconds with a request, because requests come in bursts.
-            recent = at[np.searchsorted(starts_s, before_s) : last + 1]
-            rate = len(np.unique(rows["start_s"][recent] // 1)) / max(
-                last_s - before_s, 1
-            )
-            wait_s = max(
-                _MIN_SILENCE_S, _MIN_MISSED_REQUESTS / rate, 3 * usual_gaps_s[last]
-            )
-            if last_s - before_s < _MIN_PRESENCE_S or gaps_s[last] < wait_s:
-                continue
-            others = demand.get(key) or {c for each in own.values() for c in each}
-            # Each half of the wait, because requests in flight outlast a general stop.
-            edges_s = before_s, last_s, last_s + wait_s / 2, last_s + wait_s
-            counts = np.zeros(3)
-            for code in others.difference(codes):
-                during = timeline.during(code, before_s, edges_s[-1])
-                served_s = during["start_s"][~during["request_failed"]]
-                counts += np.diff(np.searchsorted(served_s, edges_s))
-            rates = counts / np.diff(edges_s)
-            if 2 * rates[1:].min() >= rates[0] > 0:
-                code = int(rows["series"][at[last]])
-                yield Symptom(
-                    code,
-                    timeline.series[code],
-                    Effect.SILENT,
-                    rows.take(at[last : last + 1]),
-                    rows.take(recent),
-                    (last_s + wait_s) // STEP_S * STEP_S,
-                    is_open=bool(last + 1 == len(at)),
-                    until_s=float(starts_s[last + 1]),
-                )

@@ -28,12 +28,14 @@ class Timeline:
         end_s: The time up to which the rows are complete.
     """
 
-    def __init__(self, charges: Charges) -> None:
+    def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
+        """`is_continuous` means that the rows cover a period, at whose end spans are missing."""
         names = service_names((each.name, each.namespace) for each in charges.origins)
         shown = {o.service: names[o.name, o.namespace] for o in charges.origins}
         self.origins = [o._replace(service=shown[o.service]) for o in charges.origins]
         self.services = frozenset(shown.values())
         self.labels = charges.labels
+        by_instance = {o.instance: o.service for o in self.origins if o.instance}
         responders = defaultdict(set)
         for *call, service in charges.addresses:
             responders[tuple(call)].add(service)
@@ -44,11 +46,15 @@ class Timeline:
             )
             if each.signal is Signal.CALL and len(callees) == 1:
                 [callee] = callees
-                each = Series(*each[:3], Signal.TRANSIT, callee, callee)
+                each = Series(*each[:3], Signal.TRANSIT, callee, callee, each.relay)
             service, resource, server = (
-                shown.get(name, name) for name in (each.service, *each[-2:])
+                shown.get(name, name)
+                for name in (each.service, each.resource, each.server)
             )
-            return each._replace(service=service, resource=resource, server=server)
+            relay = by_instance.get(each.relay, each.relay)
+            return each._replace(
+                service=service, resource=resource, server=server, relay=relay
+            )
 
         # Sorted, so that no result depends on the order in which spans were read.
         series = list(map(resolved, charges.series))
@@ -66,9 +72,10 @@ class Timeline:
         unanswered = transits[rows["callee"][transits] < 0]
         ends_s = rows["start_s"][unanswered] + rows["time_s"][unanswered]
         # The server span of a recent failure may yet arrive, and blame another resource.
-        rows["failed"][unanswered] &= ends_s < self.end_s - EXPORT_DELAY_S
+        if is_continuous:
+            rows["failed"][unanswered] &= ends_s < self.end_s - EXPORT_DELAY_S
         rows["time_s"][unanswered] = np.nan
-        self._join_messages()
+        self._join_messages(is_continuous=is_continuous)
 
     def indexes(self, code: int) -> Array:
         return np.arange(*self._bounds[code : code + 2])
@@ -111,7 +118,7 @@ class Timeline:
         found: Array = self.requests[at[self._request_keys[at] == keys]]
         return self.rows.take(found)
 
-    def _join_messages(self) -> None:
+    def _join_messages(self, *, is_continuous: bool) -> None:
         rows, receipts = self.rows, self.of_signal(Signal.RECEIPT)
         # Of several deliveries of a message, the first ends its wait.
         receipts = receipts[np.argsort(rows["start_s"][receipts], kind="stable")]
@@ -127,7 +134,7 @@ class Timeline:
             waits_s = consumers["start_s"] - sent["start_s"][consumed]
             sent["time_s"][consumed] = np.maximum(waits_s, 0)
             sent["callee"][consumed] = consumers["origin"]
-            if len(consumed):
+            if is_continuous and len(consumed):
                 waiting = sent[consumed[-1] + 1 :]
                 share = len(consumed) / (consumed[-1] + 1)
                 if len(waiting) * share >= _MIN_UNCONSUMED:

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { choiceOf, comparisonSpec, mostVarying, scanWindow } from "./static/services/comparisons.js";
+import { choiceOf, comparisonSpec, scanWindow } from "./static/services/comparisons.js";
 import { formatRatio } from "./static/services/format.js";
 import { graphOf, neighbourhood } from "./static/services/graph.js";
 import { durationTicks, heatOf, readRegion, regionOf, regionParams, timeTicks } from "./static/services/heat.js";
@@ -187,10 +187,4 @@ test("curve passes through every point", () => {
     assert.deepEqual(ends, places);
     assert.doesNotMatch(path, /NaN/);
   }
-});
-
-test("mostVarying ignores server spans and uniformly slow operations", () => {
-  const [call, steady, tax, cache] = [["server", 10, 900], ["client", 500, 700], ["internal", 5, 90], ["client", 1, 9]].map(([kind, p50, p95]) => ({ kind, p50, p95 }));
-  assert.equal(mostVarying([call, steady, cache, tax]), tax);
-  assert.equal(mostVarying([call, steady]), undefined);
 });

@@ -52,7 +52,9 @@ MAX_SAMPLED_SPANS: Final = 1_000_000
 _MAX_VALUE_CHARS: Final = 1_000
 
 _PEER_KEYS: Final = [key for each in keys.PEER_KEYS.values() for key in each]
-SPAN_KEYS: Final = tuple(dict.fromkeys((*_PEER_KEYS, *keys.CALL_KEYS, *ERROR_KEYS)))
+SPAN_KEYS: Final = tuple(
+    dict.fromkeys((*_PEER_KEYS, *keys.RELAY, *keys.CALL_KEYS, *ERROR_KEYS))
+)
 _NUMERIC_KEYS: Final = frozenset(
     (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
 )

@@ -106,16 +106,6 @@ export function getGraph(steps, signal, service) {
  * @param {string} service
  * @param {Steps} steps
  * @param {AbortSignal} signal
- * @returns {Promise<Operation[]>}
- */
-export async function getMeasuredOperations(service, steps, signal) {
-  return (await request("operations", steps, { service }, signal)).operations;
-}
-
-/**
- * @param {string} service
- * @param {Steps} steps
- * @param {AbortSignal} signal
  * @returns {Promise<{operations: Operation[], steps: Steps}>}
  */
 export function getOperationTrends(service, steps, signal) {

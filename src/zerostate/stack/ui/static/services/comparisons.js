@@ -42,19 +42,6 @@ export function choiceOf(params, { errorRatio }) {
 }
 
 /**
- * Return the child operation with the largest p95 - p50 among those whose p95 is at least twice
- * their p50.
- *
- * @template {{kind: string, p50: number, p95: number}} Step
- * @param {Step[]} operations
- * @returns {Step | undefined}
- */
-export function mostVarying(operations) {
-  const steps = operations.filter(({ kind, p50, p95 }) => kind !== "server" && kind !== "consumer" && p95 >= 2 * p50);
-  return steps.sort((a, b) => b.p95 - b.p50 - (a.p95 - a.p50))[0];
-}
-
-/**
  * Narrow a time range to a window short enough to scan every span.
  *
  * @param {Interval} range
@@ -155,11 +142,13 @@ function seconds(atMs) {
  * @typedef {{attribute: string, score: number, restatesSelection: boolean, values: ValueShares[]}} Difference
  * @typedef {{calls: number, callsPerSecond?: number, errorRatio: number, p95: number}} PeriodMetrics
  * @typedef {{service: string, operation: string, kind: string, selection: PeriodMetrics | null, baseline: PeriodMetrics | null}} Change
+ * @typedef {{name: string, evidence: string, example: {traceId: string, spanId: string}}} Cause
  * @typedef {object} Comparison
  * @property {{spans: number}} selection
  * @property {{spans: number}} baseline
  * @property {Difference[]} attributes
  * @property {Change[]} [operations] Present when two time ranges or versions are compared.
+ * @property {Cause[]} [causes] Where the selected requests lose their time or fail, most likely first.
  * @property {string} [summary] The most significant change among `operations`, or the origins of the selected errors.
  * @property {boolean} [estimated] Whether the figures are extrapolated from sampled spans.
  */

@@ -3,27 +3,22 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Choice, Comparison, Interval } from "./comparisons.js" */
-/** @import { History, Operation } from "./api.js" */
+/** @import { Cause, Choice, Comparison, Interval } from "./comparisons.js" */
+/** @import { History } from "./api.js" */
 /** @import { Scope } from "./queries.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { asyncSection } from "../base/page.js";
-import { choiceOf, comparisonSpec, mostVarying } from "./comparisons.js";
-import { getMeasuredOperations } from "./api.js";
+import { choiceOf, comparisonSpec } from "./comparisons.js";
 import { differences } from "./differences.js";
-import { formatMicros, formatTimestamp } from "./format.js";
+import { formatTimestamp } from "./format.js";
 import { readRegion } from "./heat.js";
-import { serviceUrl, withParams } from "./urls.js";
+import { withParams } from "./urls.js";
 import { conditionsOf } from "./queries.js";
-import { stepsOf } from "./steps.js";
 import { chosenVersions, versionFigures, versionPicker, versionTable, versionsOf } from "./versions.js";
 
 /** Number of spans that can be scanned in about a second. */
 const MAX_SCANNED_SPANS = 1_500_000;
-
-/** Enough steps to approximate the range; only their totals are used. */
-const STEPS = 40;
 
 /** @type {[Choice, string][]} */
 const CHOICES = [
@@ -52,14 +47,10 @@ export function truncationHint({ startMs, endMs }) {
   return h("p", { class: "service-hint" }, `Comparison limited to ${formatTimestamp(startMs)} – ${formatTimestamp(endMs)}: the full range contains too many spans.`);
 }
 
-/**
- * @param {Operation} step
- * @param {Scope} scope
- * @param {TimeRange} range
- */
-function childOperationHint({ operation, kind, p50, p95 }, { service }, range) {
-  const href = withParams(new URL(serviceUrl({ service, operation, kind }, range), location.href), { compare: "slow" });
-  return h("p", {}, "The cause may be in a child operation. ", h("a", { href, "data-nav": true }, untrustedText(operation)), ` has the widest latency spread: p50 ${formatMicros(p50)}, p95 ${formatMicros(p95)}.`);
+/** @param {Cause} cause */
+function causeHint({ name, evidence, example }) {
+  const link = h("a", { href: `/trace/${example.traceId}?span=${example.spanId}`, "data-nav": true }, "Example trace");
+  return h("p", {}, "The selected requests differ most in ", h("strong", {}, untrustedText(name)), ": ", untrustedText(evidence), ". ", link);
 }
 
 /**
@@ -94,19 +85,18 @@ export function comparison(page, { scope, range, history, receives, choose }) {
     const spec = comparisonSpec(choice, { scope: conditions, range, maxWindowMs, history, region, versions: pair });
     const result = spec && (await getJson(`/api/zs/compare?${new URLSearchParams(spec.params)}`, page.signal));
     const figures = pair && spec ? await versionFigures(spec, page.signal) : [];
-    const isOpen = choice === "slow" && scope.operation === undefined && result?.attributes.every((/** @type {{restatesSelection: boolean}} */ difference) => difference.restatesSelection);
-    const step = isOpen ? mostVarying(await getMeasuredOperations(scope.service, stepsOf(range, STEPS), page.signal)) : undefined;
-    return { step, versions, pair, figures, spec, result: /** @type {Comparison | null} */ (result), isTruncated: maxWindowMs < range.endMs - range.startMs };
+    const cause = choice === "slow" || choice === "region" ? result?.causes?.[0] : undefined;
+    return { cause, versions, pair, figures, spec, result: /** @type {Comparison | null} */ (result), isTruncated: maxWindowMs < range.endMs - range.startMs };
   };
   return h(
     "div",
     { class: "why" },
     h("nav", { class: "tabs", "aria-label": "Comparison" }, ...tabs),
-    asyncSection(page, load(), ({ step, versions, pair, figures, spec, result, isTruncated }) => [
+    asyncSection(page, load(), ({ cause, versions, pair, figures, spec, result, isTruncated }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
+      cause && !result?.summary ? causeHint(cause) : "",
       spec && result ? differences(spec, result, conditions) : h("p", { class: "service-hint" }, "Fewer than two versions in this time range. Versions come from the service.version resource attribute."),
       pair ? versionTable(pair, figures) : "",
-      step ? childOperationHint(step, scope, range) : "",
       isTruncated && spec ? truncationHint(spec.times) : "",
     ]),
   );

@@ -1,0 +1,174 @@
+"""The causes of the difference between two sets of stored spans, from a sample of each."""
+
+import asyncio
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from zerostate.errors import QueryDeadlineError, StoreUnavailableError
+from zerostate.stack.diagnosis.changes import Pairs
+from zerostate.stack.diagnosis.incident_schemas import ComparedCause
+from zerostate.stack.diagnosis.trace_sample import within_budget
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import LogQuery, LogReader, Reader, TraceQuery
+from zerostate.stack.store.analysis import SpanRange, analysis_of
+from zerostate.stack.store.span_samples import BUCKETS, samples_of
+from zerostate.stack.traceql.syntax import Filter, SpansetExpression, is_span_level
+from zerostate.trace_analysis.changes.attribution import Attribution, attribute
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.log_templates import Log
+from zerostate.trace_analysis.changes.mechanisms import seconds
+from zerostate.trace_analysis.changes.spans import Spans, keys_of
+from zerostate.trace_analysis.changes.symptoms import Effect
+
+MAX_SAMPLED_SPANS: Final = 50_000
+MAX_LOGS: Final = 10_000
+_MAX_MATCHES: Final = 5_000
+_MAX_TRACES: Final = 500
+
+_MIN_SUMMARY_EVIDENCE: Final = 8.0
+"""A sentence needs more evidence than a place in the list."""
+
+
+class SpanSet(NamedTuple):
+    """A query, the range in which its spans started, and their number, if it is known."""
+
+    spans: SpansetExpression
+    times: tuple[int, int]
+    size: int = 0
+
+
+class Causes(NamedTuple):
+    causes: list[ComparedCause]
+    summary: str
+
+
+async def find_causes(
+    reader: Reader, logs: LogReader | None, sets: tuple[SpanSet, SpanSet], pairs: Pairs
+) -> Causes:
+    """Explain what makes the selected spans worse, or else better, than the baseline.
+
+    Only the spans of a set and their descendants are considered. The summary takes an
+    operation's figures from `pairs`, which cover all spans.
+    """
+    selection, baseline = sets
+    now, before = [await _sample(reader, each) for each in (selection, baseline)]
+    records = await _logs(logs, selection.times)
+    if selection.times == baseline.times:
+        both = records, records
+    else:
+        both = records, await _logs(logs, baseline.times)
+
+    def compute() -> Causes:
+        with CPU_LIMITER:
+            worse = attribute(now, before, both)
+            if worse and worse[0].evidence >= _MIN_SUMMARY_EVIDENCE:
+                return Causes(
+                    list(map(_json, worse)), _regression(_exact(worse[0], pairs))
+                )
+            swapped = {key: (new, old) for key, (old, new) in pairs.items()}
+            better = attribute(before, now)
+            is_better = better and better[0].evidence >= _MIN_SUMMARY_EVIDENCE
+            summary = _improvement(_exact(better[0], swapped)) if is_better else ""
+            return Causes(list(map(_json, worse)), summary)
+
+    return await asyncio.to_thread(compute)
+
+
+async def _sample(reader: Reader, spans: SpanSet) -> Spans:
+    samples, query = samples_of(reader), spans.spans
+    first_ns, last_ns = spans.times[0], spans.times[1] - 1
+    if query == Filter(None):
+        buckets = BUCKETS >> (spans.size // MAX_SAMPLED_SPANS).bit_length()
+        return await samples.of_range(first_ns, last_ns, max(1, buckets))
+    if isinstance(query, Filter) and is_span_level(query.condition):
+        selected = SpanRange(query.condition, first_ns, last_ns)
+        ids = await samples.matches(selected, _MAX_MATCHES)
+    else:
+        page = await reader.find_spans(
+            TraceQuery(
+                traceql=query,
+                start_min_ns=first_ns,
+                start_max_ns=last_ns,
+                limit=_MAX_TRACES,
+            )
+        )
+        ids = [(row.span.trace_id, row.span.span_id) for row in page.spans]
+    trace_ids = list(dict.fromkeys(trace_id for trace_id, _ in ids))[:_MAX_TRACES]
+    sizes = await analysis_of(reader).sizes(trace_ids)
+    chosen = within_budget(trace_ids, sizes, MAX_SAMPLED_SPANS)
+    traces = await samples.of_traces(list(chosen))
+    return await asyncio.to_thread(traces.below, keys_of(ids))
+
+
+async def _logs(logs: LogReader | None, times: tuple[int, int]) -> list[Log]:
+    """Return the newest records of a range. Without them, the spans still have a cause."""
+    if logs is not None:
+        with suppress(StoreUnavailableError, QueryDeadlineError):
+            query = LogQuery(start_ns=times[0], end_ns=times[1], limit=MAX_LOGS)
+            records = (each.record for each in (await logs.find(query)).logs)
+            return [
+                (
+                    each.trace_id,
+                    each.span_id,
+                    each.body,
+                    each.severity >= SEVERITY_NUMBERS["WARN"]
+                    or each.severity_text.upper().startswith(("WARN", "ERR", "FATAL")),
+                )
+                for each in records
+                if each.span_id and isinstance(each.body, str)
+            ]
+    return []
+
+
+def _exact(each: Attribution, pairs: Pairs) -> Attribution:
+    if each.effect is None or (pair := pairs.get(each.series[1:3])) is None:
+        return each
+    is_failing = each.effect is Effect.FAILING
+    before, after = (calls.error_ratio if is_failing else calls.p50_s for calls in pair)
+    return each._replace(before=before, after=after)
+
+
+def _json(each: Attribution) -> ComparedCause:
+    return {
+        "name": each.cause.name,
+        "kind": each.cause.kind,
+        "evidence": each.cause.evidence,
+        "service": each.series.service,
+        "operation": each.series.operation,
+        "example": {"traceId": each.example.trace_id, "spanId": each.example.span_id},
+    }
+
+
+def _figures(each: Attribution, before: float, after: float) -> str:
+    if each.effect is Effect.FAILING:
+        return f"{before:.1%} → {after:.1%}"
+    return f"median {seconds(before)} → {seconds(after)}"
+
+
+def _regression(each: Attribution) -> str:
+    cause = f"likely cause is {each.cause.name}: {each.cause.evidence}."
+    is_failing = each.effect is Effect.FAILING
+    # A queue, or a change of a few requests, leaves the operation's figure as it was.
+    if each.after <= each.before * 1.1 or each.series.signal is Signal.QUEUE:
+        return f"The {cause}"
+    verb = "fails more often" if is_failing else "is slower"
+    subject = f"{each.series.operation} in {each.series.service}"
+    text = f"{subject} {verb}: {_figures(each, each.before, each.after)}"
+    if each.series.signal is not Signal.OWN:
+        return f"{text}; the {cause}"
+    own = " → ".join(map(seconds, (each.usual_s, each.usual_s + each.added_s)))
+    inner = f", mostly in {each.step}" * (each.step != each.series.operation)
+    return (
+        f"{text}."
+        if is_failing
+        else f"{text}; its median self time is about {own}{inner}."
+    )
+
+
+def _improvement(each: Attribution) -> str:
+    if each.after <= each.before:
+        return ""
+    verb = "fails less often" if each.effect is Effect.FAILING else "is faster"
+    subject = f"{each.series.operation} in {each.series.service}"
+    return f"{subject} {verb}: {_figures(each, each.after, each.before)}."
