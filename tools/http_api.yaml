@@ -47,6 +47,7 @@ parameters:
   trace_id: trace ID in hex, or a unique prefix
   span_id: span ID in hex
   message_id: gossip message ID
+  incident_id: the `id` of an incident
   deletion_id: the `id` of a deletion
   query.namespaces: "`true` qualifies service names that collide with their namespace"
   tag: attribute name
@@ -199,6 +200,13 @@ sections:
     /api/zs/traces/{trace_id}/findings:
       summary: The `findings` of a trace. A trace of more than 20,000 spans is not `analysed`, unless it is a job; that then has only its `jobSummary`.
       returns: TraceFindings
+    /api/zs/incidents:
+      summary: The `incidents` that overlap the range, ongoing ones first, and its `deployments`. `notice` explains a false `enoughData` or `complete`. [Incidents](../internals/incidents.md#response) describes the fields.
+      query: start end since service environment
+      returns: Incidents
+    /api/zs/incidents/{incident_id}:
+      summary: One incident, whatever its time. 404 if its spans are no longer stored.
+      returns: Incident
     /api/zs/findings:
       summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result.
       query: start end since service environment preview
@@ -235,7 +243,7 @@ sections:
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
       query: service! start end since environment step operation kind
     /api/zs/compare:
-      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins.
+      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the resources in which the selected requests lose time or fail.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd
       returns: Comparison
     /api/zs/self-time:

@@ -11,10 +11,10 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import columns, display_name, format_count, number
 from zerostate.errors import ConfigError
-from zerostate.stack.diagnosis.incident_schemas import ExplainedComparison
 from zerostate.stack.diagnosis.schemas import (
     AttributeDifference,
     CallMetrics,
+    Comparison,
     OperationChange,
 )
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
@@ -60,7 +60,7 @@ async def show_comparison(
 
 async def compare(
     query: QueryClient, selection: str, *, others: str, since_s: int, ago_s: int
-) -> ExplainedComparison:
+) -> Comparison:
     """Request a comparison from the stack; see `show_comparison`."""
     end_ns = time.time_ns()
     start_ns = end_ns - since_s * NS_PER_S
@@ -78,10 +78,10 @@ async def compare(
             # The newlines terminate any trailing comment in a filter.
             params["q"] = f"({selection}\n) || ({others}\n)"
     response = await query.request("/api/zs/compare", params)
-    return check_response(ExplainedComparison, response, "a comparison")
+    return check_response(Comparison, response, "a comparison")
 
 
-def table(response: ExplainedComparison, headers: tuple[str, str]) -> Iterator[str]:
+def table(response: Comparison, headers: tuple[str, str]) -> Iterator[str]:
     """Yield the main finding, then tables of changed operations and of attribute values."""
     selected, others = response["selection"]["spans"], response["baseline"]["spans"]
     attributes = [
@@ -126,7 +126,7 @@ def table(response: ExplainedComparison, headers: tuple[str, str]) -> Iterator[s
         yield f"Redundant attributes: {names}"
 
 
-def _cause_lines(response: ExplainedComparison) -> Iterator[str]:
+def _cause_lines(response: Comparison) -> Iterator[str]:
     """Name the cause if neither the summary nor an attribute explains the selection."""
     is_explained = response.get("summary") or not all(
         item["restatesSelection"] for item in response["attributes"]

@@ -14,6 +14,7 @@ from zerostate.stack.api.native.critical_path import CriticalPathApi
 from zerostate.stack.api.native.durations import DurationsApi
 from zerostate.stack.api.native.error_groups import ErrorGroupsApi
 from zerostate.stack.api.native.findings import FindingsApi
+from zerostate.stack.api.native.incidents import IncidentsApi
 from zerostate.stack.api.native.jobs import JobsApi
 from zerostate.stack.api.native.links import LinksApi
 from zerostate.stack.api.native.network import NetworkApi
@@ -25,6 +26,7 @@ from zerostate.stack.api.native.service_graph import ServiceGraphApi
 from zerostate.stack.api.native.spans import SpansApi
 from zerostate.stack.api.native.tasks import TasksApi
 from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
+from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.reader_adapter import adapt_reader
@@ -53,6 +55,7 @@ def query_routes(
         *DurationsApi(reader, clock).routes(),
         *ErrorGroupsApi(reader, logs, clock).routes(),
         *FindingsApi(reader, live, clock, JobsApi(reader, clock, running)).routes(),
+        *IncidentsApi(IncidentFinder(reader, clock), clock).routes(),
         *JobsApi(reader, clock, running).routes(),
         *LinksApi(reader).routes(),
         *OutlinesApi(live).routes(),

@@ -23,10 +23,10 @@ from zerostate.stack.analysis.redundancy import (
 from zerostate.stack.diagnosis.causes import Causes, SpanSet, find_causes
 from zerostate.stack.diagnosis.changes import Pairs, compare_operations, restricted
 from zerostate.stack.diagnosis.failure_summary import summarise_failures
-from zerostate.stack.diagnosis.incident_schemas import ExplainedComparison
 from zerostate.stack.diagnosis.schemas import (
     AttributeDifference,
     Baseline,
+    Comparison,
     OperationChanges,
     Share,
 )
@@ -90,7 +90,7 @@ class Comparer:
         split: Filter | tuple[int, int],
         times: tuple[int, int],
         within: tuple[int, int] | None = None,
-    ) -> ExplainedComparison:
+    ) -> Comparison:
         """Compare the spans of `base_query` in `times`.
 
         Args:
@@ -153,7 +153,7 @@ class Comparer:
                 (selected, others), ranked = matched, reranked
                 baseline |= {"sameOperations": True}
         baseline["spans"] = round(others.spans * others.weight)
-        body: ExplainedComparison = {
+        body: Comparison = {
             "selection": {"spans": round(selected.spans * selected.weight)},
             "baseline": baseline,
             "attributes": [

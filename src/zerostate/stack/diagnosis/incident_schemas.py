@@ -1,8 +1,6 @@
 """Result types of incidents and causes. The rules of `schemas` apply."""
 
-from typing import NotRequired, TypedDict
-
-from zerostate.stack.diagnosis.schemas import Comparison
+from typing import TypedDict
 
 
 class Cause(TypedDict):
@@ -39,10 +37,6 @@ class ComparedCause(Cause):
     service: str
     operation: str
     example: ExampleSpan
-
-
-class ExplainedComparison(Comparison):
-    causes: NotRequired[list[ComparedCause]]
 
 
 class SignalSeries(TypedDict):

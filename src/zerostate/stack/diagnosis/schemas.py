@@ -6,6 +6,8 @@ The CLI imports this module, so it may only use the standard library. A new key 
 
 from typing import NotRequired, TypedDict
 
+from zerostate.stack.diagnosis.incident_schemas import ComparedCause
+
 
 class SpanCount(TypedDict):
     spans: int
@@ -59,6 +61,7 @@ class Comparison(OperationChanges):
     selection: SpanCount
     baseline: Baseline
     attributes: list[AttributeDifference]
+    causes: NotRequired[list[ComparedCause]]
 
 
 class ErrorOrigin(TypedDict):
