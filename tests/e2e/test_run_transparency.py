@@ -80,6 +80,37 @@ os.execv(sys.executable, [sys.executable, "tool.py"])
     assert not list(tmp_path.glob("zerostate-run-*"))
 
 
+def test_signal_that_the_program_resets_and_raises_still_ends_the_spans(tmp_path):
+    source = """
+from signal import *
+print(repr(getsignal(SIGTERM)), repr(signal(SIGTERM, SIG_DFL)), flush=True)
+raise_signal(SIGTERM)
+"""
+    done = run(tmp_path, {"job.py": source})
+
+    assert done.stdout == "<Handlers.SIG_DFL: 0> <Handlers.SIG_DFL: 0>\n"
+    assert done.returncode == -15
+    assert re.search(r"job.py .*terminated by SIGTERM", done.stderr)
+
+
+@pytest.mark.slow
+def test_signal_during_the_final_flush_takes_effect_after_it(tmp_path):
+    source = """
+import signal
+from opentelemetry import metrics
+def observe(_):  # called for the last export
+    signal.raise_signal(signal.SIGTERM)
+    return []
+metrics.get_meter("job").create_observable_gauge("load", [observe])
+"""
+    with Receiver() as receiver:
+        url = f"http://127.0.0.1:{receiver.port}"
+        done = run(tmp_path, {"job.py": source}, "--endpoint", url, "job.py")
+
+    assert done.returncode == -15
+    assert any(b"job.py" in request.payload for request in receiver.requests)
+
+
 @pytest.mark.slow
 def test_exec_of_an_untraced_program_prints_the_trace_first(tmp_path):
     done = run(tmp_path, {"job.py": "import os; os.execlp('echo', 'echo', 'done')"})

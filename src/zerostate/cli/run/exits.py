@@ -3,11 +3,10 @@
 import atexit
 import json
 import os
-import signal
+import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
-from types import FrameType
 from typing import Final, final
 
 from zerostate.cli.run.messages import note, write_lines
@@ -39,15 +38,15 @@ class Exits:
         self._pid = os.getpid()
         self._is_serving = self._is_detached = False
         self._finished_pid = 0
+        self._finisher: tuple[int, int] | None = None
+        """The process and thread that are in the final flush."""
+        self._after_finish: Callable[[], None] = lambda: None
         self._timeout_s = (
             EXIT_TIMEOUT_S if settings.exports else run_file.EXIT_TIMEOUT_S
         )
         self._collect_metrics = collect_metrics
         atexit.register(self._exit)
-        for name in ("SIGTERM", "SIGHUP"):
-            number = getattr(signal, name, None)
-            if number and signal.getsignal(number) == signal.SIG_DFL:
-                signal.signal(number, self._terminate)
+        processes.before_termination(self._terminate)
         processes.before_immediate_exit(self._exit_immediately)
         processes.around_exec(self._replacing, VARIABLE)
         exit_hooks.is_exit_intercepted = True
@@ -77,16 +76,17 @@ class Exits:
         self._root.end_others(f"exit code {code}" if code else "")
         self._finish(code=code)
 
-    def _terminate(self, number: int, _frame: FrameType | None) -> None:
-        # Restored first, so that a second signal ends the process at once.
-        signal.signal(number, signal.SIG_DFL)
+    def _terminate(self, signal_name: str, die: Callable[[], None]) -> None:
+        if self._finisher == (os.getpid(), threading.get_ident()):
+            # The signal has interrupted the final flush, which it cannot wait for.
+            self._after_finish = die
+            return
         try:
-            failure = f"terminated by {signal.Signals(number).name}"
+            failure = f"terminated by {signal_name}"
             self._root.end_others(failure)
             self._finish(failure=failure)
         finally:
-            os.kill(os.getpid(), number)
-            os._exit(128 + number)  # process 1 of a container ignores the signal
+            die()
 
     @contextmanager
     def _replacing(self, is_traced: bool) -> Iterator[Mapping[str, str]]:  # a callback
@@ -110,6 +110,14 @@ class Exits:
             self._telemetry.shutdown(self._timeout_s)  # waits for the first call
             return
         self._finished_pid = os.getpid()
+        self._finisher = os.getpid(), threading.get_ident()
+        try:
+            self._flush(code, failure)
+        finally:
+            self._finisher = None
+            self._after_finish()
+
+    def _flush(self, code: int | None, failure: str) -> None:
         self._root.exit(code=code, failure=failure)
         self._collect_metrics()
         is_flushed = self._telemetry.shutdown(self._timeout_s)

@@ -4,6 +4,7 @@ import functools
 import os
 import re
 import shutil
+import signal
 import subprocess
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -104,6 +105,48 @@ def before_immediate_exit(callback: Callable[[int], None]) -> None:
             original(status)
 
     os._exit = exit_after_callback
+
+
+def before_termination(callback: Callable[[str, Callable[[], None]], None]) -> None:
+    """Call `callback` for a SIGTERM or SIGHUP that would be fatal.
+
+    It receives the name of the signal, and must eventually call the function that ends
+    the process.
+
+    To the program, the handler appears as ``SIG_DFL``, which also restores it: uvicorn's
+    workers, for one, reset the signal and raise it again after their shutdown.
+    """
+    set_handler, get_handler = signal.signal, signal.getsignal
+    numbers = [n for n in signal.Signals if n.name in {"SIGTERM", "SIGHUP"}]
+
+    def terminate(number: int, _frame: object) -> None:
+        # Restored first, so that a second signal ends the process at once.
+        set_handler(number, signal.SIG_DFL)
+        callback(signal.Signals(number).name, functools.partial(die, number))
+
+    def die(number: int) -> None:
+        os.kill(os.getpid(), number)
+        os._exit(128 + number)  # process 1 of a container ignores the signal
+
+    def disguised(handler: object) -> object:
+        return signal.SIG_DFL if handler is terminate else handler
+
+    @functools.wraps(set_handler)
+    def set_disguised(signalnum: int, handler: Any) -> object:  # noqa: ANN401  # passed on
+        if signalnum in numbers and handler is signal.SIG_DFL:
+            handler = terminate
+        with HIDDEN_FRAME:
+            return disguised(set_handler(signalnum, handler))
+
+    @functools.wraps(get_handler)
+    def get_disguised(signalnum: int) -> object:
+        with HIDDEN_FRAME:
+            return disguised(get_handler(signalnum))
+
+    vars(signal).update(signal=set_disguised, getsignal=get_disguised)
+    for number in numbers:
+        if get_handler(number) is signal.SIG_DFL:
+            set_handler(number, terminate)
 
 
 def around_exec(
