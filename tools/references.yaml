@@ -99,6 +99,7 @@ variables:
     OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: ["", "Comma-separated names of instrumentations that are not activated."]
     OTEL_CONFIG_FILE: ["", "Configuration file of the OpenTelemetry SDK; needs `opentelemetry-configuration`."]
     OTEL_METRIC_EXPORT_INTERVAL: ["`60000`", "Milliseconds between exports of metrics."]
+    OTEL_EXPORTER_OTLP_METRICS_PROTOCOL: ["that of spans", "Protocol of the SDK's metric exporter, which this or any other OTLP variable for metrics selects."]
   Under opentelemetry-instrument:
     OTEL_PYTHON_CONFIGURATOR: ["`zerostate`", "Configurator that starts tracing."]
     OTEL_METRICS_EXPORTER: ["", "Metric exporters, which the OpenTelemetry SDK runs."]
