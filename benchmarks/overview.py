@@ -67,6 +67,7 @@ VIEWS = {
     ),
     "errors": (ERRORS,),
     "findings": (FINDINGS,),
+    "incidents": ("zs/incidents?{times}",),
 }
 RANGES = {"1h": (HOUR_NS, "2m"), "all": (None, "30m")}
 """The length of each time range, and the step that the UI chooses for it."""

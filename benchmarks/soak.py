@@ -53,6 +53,7 @@ VIEWS = {
         f"zs/services?{HOUR}&step=2m",
         f"zs/operations?{HOUR}",
         f"zs/findings?{HOUR}",
+        f"zs/incidents?{HOUR}",
         "v3/trace-summaries?{search}&query.searchDepth=100",
     ),
     "errors": (f"zs/errors?{HOUR}",),

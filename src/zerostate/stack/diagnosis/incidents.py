@@ -158,8 +158,17 @@ class IncidentFinder:
             for each in body["incidents"]
             if each["id"] == incident_id
             or incident_id[8:] in self._known[each["id"]].resources
+            or incident_id[8:]
+            in _digests(each["environment"], *(node["name"] for node in each["path"]))
         ]
-        return min(candidates, key=lambda each: each["id"] != incident_id, default=None)
+        return min(
+            candidates,
+            key=lambda each: (
+                each["id"] != incident_id,
+                each["id"][8:] != incident_id[8:],
+            ),
+            default=None,
+        )
 
     def _select(self, census: Census, times: tuple[int, int]) -> tuple[set[int], bool]:
         """Return the minutes to analyse, and whether they include all suspicious ones."""
@@ -231,22 +240,30 @@ class IncidentFinder:
     def _ids(self, incidents: Sequence[Incident], minutes: set[int]) -> list[str]:
         """Return the ids. Later spans may move a start or revise a cause, but not the id."""
         ids = [f"{int(each.alarm_s):08x}{_digest(*each.key)}" for each in incidents]
+        causes = [
+            _digests(each.key[0], each.key[1], *(cause.name for cause in each.causes))
+            for each in incidents
+        ]
+        # Spans from further down may move the blame to a resource on the same path.
+        paths = [
+            _digests(each.key[0], *(n for n, _ in each.path)) for each in incidents
+        ]
+        for related in (causes, paths):
+            for at, each in enumerate(incidents):
+                if ids[at] not in self._known:
+                    earlier = (
+                        key
+                        for key, known in self._known.items()
+                        if known.resources & related[at]
+                        and abs(known.start_s - each.start_s) <= QUIET_S
+                        and key not in ids
+                    )
+                    ids[at] = next(earlier, ids[at])
         for at, each in enumerate(incidents):
-            names = (each.key[1], *(cause.name for cause in each.causes))
-            resources = frozenset(_digest(each.key[0], name) for name in names)
-            if ids[at] not in self._known:
-                earlier = (
-                    key
-                    for key, known in self._known.items()
-                    if known.resources & resources
-                    and abs(known.start_s - each.start_s) <= QUIET_S
-                    and key not in ids
-                )
-                ids[at] = next(earlier, ids[at])
             self._known.pop(ids[at], None)
             used = minutes.intersection(_around(each.start_s // 60, each.end_s // 60))
             self._known[ids[at]] = _Known(
-                resources, each.start_s, range(min(used), max(used) + 1)
+                causes[at], each.start_s, range(min(used), max(used) + 1)
             )
         while len(self._known) > max(_MAX_KNOWN, len(ids)):
             del self._known[next(iter(self._known))]
@@ -260,6 +277,10 @@ def _around(first: float, last: float) -> range:
 def _digest(environment: str, resource: str) -> str:
     text = f"{environment}\0{resource}".encode(errors="replace")
     return hashlib.blake2b(text, digest_size=4).hexdigest()
+
+
+def _digests(environment: str, *resources: str) -> frozenset[str]:
+    return frozenset(_digest(environment, name) for name in resources)
 
 
 def _stretch(parts: Sequence[Charges]) -> _Stretch:

@@ -32,7 +32,7 @@ _MIN_RISK_RATIO: Final = 3
 _CERTAIN_SHARE: Final = 0.5
 """A rise of this much needs no ratio, which a high baseline could not reach."""
 
-_WINDOWS: Final = np.array([1, 2, 3, 6, 12])
+_WINDOWS: Final = np.array([1, 2, 3, 4, 5, 6, 8, 12])
 _BASELINE_STEPS: Final = 90
 """Both count only steps with observations, so they are longer for rare operations."""
 
@@ -121,6 +121,15 @@ def runs(
             healthy, position = _latest(at, steps), firsts[ahead]
             continue
         run = _extend(times_s, levels >= level, tested, base, position)
+        # The best evidence may be in the worst requests, but milder ones are affected too.
+        usual = np.sort(values[run.baseline])
+        limit = np.maximum(
+            scale.limit(usual[len(usual) // 2]), usual[-1 - len(usual) // 100]
+        )
+        is_abnormal = (levels >= level) | (values > limit)
+        core = np.arange(run.abnormal[0], run.abnormal[-1] + 1)
+        wider = _extend(times_s, is_abnormal, core, run.baseline, position)
+        run = wider._replace(alarm_s=run.alarm_s)
         yield run
         first, last = run.abnormal[[0, -1]]
         position = int(np.searchsorted(steps, steps[max(last, tested[-1])], "right"))
@@ -206,7 +215,9 @@ def _extend(
 ) -> Run:
     """Find the most likely first and last observation of a change, with cumulative sums."""
     usual = (is_abnormal[baseline].sum() + 0.5) / (len(baseline) + 1)
-    share = (is_abnormal[window].mean() + usual) / 2
+    share = (
+        max(is_abnormal[window].mean(), usual + (1 - usual) * MIN_SHARE) + usual
+    ) / 2
     gain, loss = np.log(share / usual), np.log((1 - share) / (1 - usual))
     anchor = window[is_abnormal[window]][-1]
     past = np.append(baseline[baseline >= earliest], window[window <= anchor])[::-1]

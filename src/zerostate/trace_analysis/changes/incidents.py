@@ -15,9 +15,10 @@ from zerostate.trace_analysis.changes.mechanisms import (
     Explanation,
     describe,
     explain,
+    rows_of,
 )
 from zerostate.trace_analysis.changes.spans import Array, find, span_keys
-from zerostate.trace_analysis.changes.symptoms import Effect, Symptom, measured
+from zerostate.trace_analysis.changes.symptoms import WAIT, Effect, Symptom, measured
 from zerostate.trace_analysis.changes.timeline import Timeline
 
 MAX_OPERATIONS: Final = 20
@@ -141,7 +142,9 @@ def _incident(timeline: Timeline, group: Group) -> Incident:
     operations, tops = _impact(timeline, symptoms, start_s, end_s)
     is_queue = main.series.signal is Signal.QUEUE
     if is_queue:
-        tops = np.concatenate([each.rows for each in group.symptoms])
+        queue = {"server": group.server, "signal": Signal.QUEUE}
+        tops = rows_of(timeline, main.series, start_s - STEP_S, end_s, **queue)
+        tops = tops[tops["time_s"] >= WAIT.limit(main.usual_s)]
         tops["request_failed"] = False
     requests = round(float(tops["weight"].sum()))
     failed = round(float(tops["weight"][tops["request_failed"]].sum()))

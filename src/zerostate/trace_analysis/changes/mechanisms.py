@@ -22,6 +22,7 @@ _MAX_QUOTED_CHARS: Final = 80
 _MIN_CORRELATION: Final = 0.8
 _MIN_LOAD_RATIO: Final = 2
 _MIN_STOP_S: Final = 15
+_TOTAL_SHARE: Final = 0.9
 _HELD_RATIO: Final = 0.9
 _AT_LIMIT_SHARE: Final = 0.7
 _REASONS: Final = {
@@ -114,7 +115,7 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
         return Explanation(
             main,
             subject,
-            "sending no spans",
+            "silent",
             note,
             Mechanism.STOPPED,
             "Its spans stopped while other services continued.",
@@ -125,7 +126,9 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
     clause = describe(timeline.labels, series, main.effect, main.rows, main.baseline)
     is_unanswered = series.signal is Signal.TRANSIT and (main.rows["callee"] < 0).all()
     if state == "failing" and is_unanswered and mechanism is None:
-        state, mechanism = "unreachable", Mechanism.STOPPED
+        calls = timeline.during(main.code, *main.rows["start_s"][[0, -1]])
+        is_partial = len(main.rows) < _TOTAL_SHARE * len(calls)
+        state, mechanism = "partly " * is_partial + "unreachable", Mechanism.STOPPED
     evidence = {
         Mechanism.DEPLOYMENT: f"The change started with version {value} and is confined to it.",
         Mechanism.STOPPED: "Its callers failed, and it recorded no span for their calls.",
@@ -155,7 +158,7 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
     return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
 
 
-def _rows_of(
+def rows_of(
     timeline: Timeline, like: Series, start_s: float, end_s: float, **fields: object
 ) -> Array:
     """Return the rows in a range, by start, of the series that have the values `fields`."""
@@ -191,7 +194,7 @@ def _waits(
 ) -> Iterator[tuple[Mechanism, str]]:
     """Yield the mechanisms that make requests wait, most specific first."""
     series, start_s = main.series, group.start_s
-    rows = _rows_of(
+    rows = rows_of(
         timeline,
         series,
         start_s - BASELINE_S,
@@ -225,7 +228,10 @@ def _waits(
     if series.signal is Signal.TRANSIT and is_complete:
         yield from _limit(timeline, series, series.server, start_s, group.end_s)
     yield from _load(
-        rows[rows["series"] == main.code], start_s, float(starts_s[-1]), "requests"
+        rows[rows["series"] == main.code],
+        start_s,
+        max(starts_s[-1], (start_s + main.end_s) / 2),
+        "requests",
     )
 
 
@@ -241,7 +247,7 @@ def _limit(
     timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
 ) -> Iterator[tuple[Mechanism, str]]:
     signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
-    rows = _rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
+    rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
     rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
     if len(rows) < MIN_BASELINE or rows["weight"].max() > 1:
         return
@@ -274,7 +280,7 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     series, names = main.series, consumers(timeline, main)
     start_s, end_s = group.start_s, group.end_s
     starts_s = [
-        _rows_of(timeline, series, start_s, end_s, service=name, signal=Signal.RECEIPT)
+        rows_of(timeline, series, start_s, end_s, service=name, signal=Signal.RECEIPT)
         for name in names
     ]
     ends_s = (rows["start_s"] + rows["request_time_s"] for rows in starts_s)
@@ -287,11 +293,12 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
         return Explanation(
             main,
             " and ".join(names),
-            f"not consuming from the queue {series.resource}",
+            "stopped",
+            f": it consumed nothing from the queue {series.resource}",
             mechanism=Mechanism.STOPPED,
             evidence="Messages were sent, but no consumer started.",
         )
-    sent = _rows_of(
+    sent = rows_of(
         timeline,
         series,
         start_s - BASELINE_S,
@@ -318,7 +325,7 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
 def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     """Name the operation whose long requests held the connections."""
     series, start_s, end_s = main.series, group.start_s, group.end_s
-    rows = _rows_of(
+    rows = rows_of(
         timeline,
         series,
         start_s - BASELINE_S,

@@ -11,6 +11,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detection import (
+    MIN_AFFECTED,
     MIN_BASELINE,
     STEP_S,
     Run,
@@ -32,7 +33,7 @@ TIME: Final = Scale(margin=0.02)
 WAIT: Final = Scale(margin=1.0)
 """Queues exist to absorb short waits."""
 
-CALLS: Final = Scale(margin=4, ratio=2.5)
+CALLS: Final = Scale(margin=2, ratio=2.5)
 _OCCURRENCE: Final = Scale(margin=0.5)
 
 MIN_REQUEST_SLOWDOWN: Final = 1.25
@@ -106,8 +107,9 @@ def symptoms(timeline: Timeline) -> list[Symptom]:
         rows = timeline.of(code)
         if series.signal is Signal.RECEIPT or not len(rows):
             continue
-        found += _of_series(timeline, code)
-        if len(rows) < _RARE_PER_S * np.ptp(rows["start_s"]):
+        if len(rows) >= MIN_AFFECTED:
+            found += _of_series(timeline, code)
+        if len(rows) <= _RARE_PER_S * np.ptp(rows["start_s"]) + MIN_AFFECTED:
             rare[series.environment, series.signal, series.server].append(code)
     for codes in rare.values():
         if len(codes) > 1:

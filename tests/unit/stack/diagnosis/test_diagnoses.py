@@ -7,6 +7,7 @@ import pytest
 from kit.stack.cli_client import asked, store_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
+from kit.stack.traffic import during, traffic
 from zerostate.stack.diagnosis import error_search, trace_sample
 from zerostate.stack.otlp import Event, SpanKind
 
@@ -152,3 +153,20 @@ def test_only_the_later_version_is_a_regression(old_ms, new_ms, expected):
     )
 
     assert [finding["subject"] for finding in body["findings"]] == expected
+
+
+def test_stall_does_not_hide_or_change_a_regression():
+    regression = during(30, 60, version="2", own=200)
+
+    def regressions(*faults):
+        groups = traffic(*faults, length_s=60).resource_spans
+        findings = _get("findings", *groups)["findings"]
+        return [
+            (each["subject"], each["evidence"].partition(" more is ")[2])
+            for each in findings
+            if each["kind"] == "latency_regression"
+        ]
+
+    expected = [("service.version = 2", "spent in api, as self time of GET /books.")]
+    assert regressions(regression) == expected
+    assert regressions(regression, during(50, 55, cache=9_000)) == expected
