@@ -219,7 +219,8 @@ def env_page() -> Iterator[str]:
 def spellings(name: str) -> str:
     """Format a variable's name, followed by its trace-specific variant if there is one."""
     variant = name.replace("OTEL_EXPORTER_OTLP_", "OTEL_EXPORTER_OTLP_TRACES_")
-    return ", ".join(f"`{each}`" for each in dict.fromkeys((name, variant)))
+    names = (name, variant) if variant in KNOWN_VARIABLES else (name,)
+    return ", ".join(f"`{each}`" for each in dict.fromkeys(names))
 
 
 def api_page() -> Iterator[str]:

@@ -184,14 +184,33 @@ os.waitpid(pid, 0)
     assert b"hunter2" not in b"".join(payloads)
 
 
+@pytest.mark.slow
+def test_settings_for_metrics_select_the_exporter_of_the_sdk(tmp_path):
+    source = "from opentelemetry.metrics import *\n"
+    source += "get_meter('job').create_counter('orders').add(1)"
+    with Receiver() as receiver:
+        url = f"http://127.0.0.1:{receiver.port}"
+        run(
+            tmp_path,
+            {"job.py": source},
+            *("--endpoint", url, "job.py"),
+            OTEL_EXPORTER_OTLP_METRICS_ENDPOINT=f"{url}/elsewhere",
+        )
+
+    assert [b"orders" in r.payload for r in receiver.requests if "else" in r.path] == [
+        True
+    ]
+
+
 def test_active_environment_is_used_and_not_shadowed(tmp_path):
     project = tmp_path / "env"
     venv.create(project, symlinks=True)
     (packages,) = project.glob("lib/*/site-packages")
-    (packages / "wrapt.py").write_text("MINE = True")
+    (packages / "asgiref.py").write_text("MINE = True")
     source = """
-import importlib.util, sys, wrapt, wsgiref.simple_server as server
-print(sys.prefix, wrapt.MINE, importlib.util.find_spec("flask"))
+import importlib.util, sys, asgiref, wsgiref.simple_server as server
+print(sys.prefix, asgiref.MINE, importlib.util.find_spec("flask"))
+sys.modules["opentelemetry.util.http"] = None  # the WSGI middleware is unavailable
 server.make_server("127.0.0.1", 0, print).server_close()
 """
     done = run(tmp_path, {"job.py": source}, VIRTUAL_ENV=str(project))
