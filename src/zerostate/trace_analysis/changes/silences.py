@@ -1,7 +1,8 @@
 """The gaps in the requests of a steady service, while the demand for it continues.
 
-The demand is the successful requests of the operations that called the service, or of all
-other services if it has no callers. When everything stops, as on a laptop, nothing is reported.
+The demand is the successful requests of the operations that called the service. If it has no
+callers, the other services without callers stand in for it. When everything stops, as on a
+laptop, nothing is reported.
 """
 
 from collections import defaultdict
@@ -33,13 +34,15 @@ def silences(timeline: Timeline) -> Iterator[Symptom]:
             for at in set(timeline.of(code)["callee"].tolist()) - {-1}:
                 key = series.environment, timeline.origins[at].service
                 demand[key].add(timeline.own(code))
-    rows, everything = timeline.rows, {code for each in own.values() for code in each}
+    # Consumers keep working on their backlog after all traffic has stopped.
+    independent = {code for key in own.keys() - demand.keys() for code in own[key]}
+    rows = timeline.rows
     first_s = rows["start_s"].min(initial=timeline.end_s)
     for key, codes in own.items():
         at = np.concatenate(list(map(timeline.indexes, codes)))
         at = at[np.argsort(rows["start_s"][at], kind="stable")]
         starts_s = np.append(rows["start_s"][at], timeline.end_s)
-        others = demand.get(key, everything).difference(codes)
+        others = demand.get(key, independent).difference(codes)
         for first, last, wait_s in _gaps(starts_s):
             # A job starts, runs for a while and exits, and no caller misses it.
             resumed = np.flatnonzero(np.diff(starts_s[: last + 1]) >= wait_s) + 1

@@ -137,6 +137,15 @@ def test_dead_consumer_is_ongoing(is_linked):
     assert (incident.mechanism, incident.status) == ("stopped", "ongoing")
 
 
+def test_producer_is_not_silent_while_its_backlog_drains():
+    def backlog(at_s, request):
+        return replace(request, wait=max(5, round((at_s - 120) * 1000)))
+
+    [incident] = _incidents(backlog)
+
+    assert [cause.name for cause in incident.causes] == ["mail", "worker"]
+
+
 def test_service_that_stops_exporting_is_silent():
     end_ns = (START_S + 100) * 10**9
     rows = (
