@@ -227,7 +227,7 @@ def test_many_distinct_stacks_keep_the_total_time_and_the_hottest_line():
 def test_cpu_budget_stretches_the_interval(cost_s):
     budget = sampler.CpuBudget()
     delays_s = [budget.delay_s(cost_s, sampler.INTERVAL_S) for _ in range(1000)]
-    assert delays_s[0] == sampler.INTERVAL_S
+    assert delays_s[0] == min(cost_s, 0.002) / sampler.IDLE_CPU_BUDGET_RATIO
     assert (1000 * cost_s - sampler.BURST_S) / sum(delays_s) == pytest.approx(
         sampler.CPU_BUDGET_RATIO, rel=0.02
     )

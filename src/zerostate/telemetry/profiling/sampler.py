@@ -4,7 +4,7 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from logging import Logger
 from random import Random
@@ -155,17 +155,14 @@ class StackSampler:
             return min(THRESHOLD_S, (oldest_ns - slow_since_ns) / NS_PER_S) + INTERVAL_S
         self._tick += 1
         running = list(activities(owners.values(), owners))
-        threads = {activity.thread_id for activity in running} - {None}
-        estimates: dict[int, tuple[list[Sites], float, bool]] = {}
-        for activity in running:
-            key = activity.thread_id or 0
-            used_ns = self._cpu_ns.get(key, 0) - cpu_before_ns.get(key, 0)
-            cpu_ratio = min(1.0, max(0, used_ns) / cpu_window_ns)
-            is_busy = cpu_ratio > _BUSY_RATIO if self._cpu_ns else len(threads) == 1
-            is_busy = is_busy and activity.thread_id is not None
-            own_wait = wait if is_busy else GilWait.NONE
-            stacks = corrected(activity.sites, activity.frames, own_wait)
-            estimates[id(activity)] = stacks, cpu_ratio, own_wait >= GilWait.FORCED
+        cpu_ratios = {
+            key: min(1.0, max(0, used_ns - cpu_before_ns.get(key, 0)) / cpu_window_ns)
+            for key, used_ns in self._cpu_ns.items()
+        }
+        estimates = _estimates(running, cpu_ratios, wait)
+        if wait is GilWait.FORCED and not any(each[2] for each in estimates.values()):
+            # An event loop releases and retakes the GIL, which looks like a request.
+            wait = GilWait.RELEASED
         for span, group in _by_slow_span(running, spans, slow_since_ns).items():
             samples = self._samples_of(span.span_id, spans)
             if samples is None:
@@ -239,6 +236,23 @@ class StackSampler:
         detail = span.detail = span.detail or SpanDetail()
         end_ns = span.end_time or time_ns()
         detail.events.append(SpanEvent(PROFILE_EVENT, end_ns, dict(attributes), 0))
+
+
+def _estimates(
+    running: Sequence[Activity], cpu_ratios: Mapping[int, float], wait: GilWait
+) -> dict[int, tuple[list[Sites], float, bool]]:
+    """Map each activity's `id` to its stacks, its CPU share and whether it was interrupted."""
+    threads = {activity.thread_id for activity in running} - {None}
+    estimates = {}
+    for activity in running:
+        cpu_ratio = cpu_ratios.get(activity.thread_id or 0, 0.0)
+        is_busy = cpu_ratio > _BUSY_RATIO if cpu_ratios else len(threads) == 1
+        own_wait = wait if is_busy and activity.thread_id is not None else GilWait.NONE
+        stacks = corrected(activity.sites, activity.frames, own_wait)
+        # An event loop itself has rank 0; its running task is a separate activity.
+        is_interrupted = own_wait >= GilWait.FORCED and activity.rank > 0
+        estimates[id(activity)] = stacks, cpu_ratio, is_interrupted
+    return estimates
 
 
 def _by_slow_span(
@@ -316,7 +330,9 @@ class CpuBudget:
         self._cost_s = min(cost_s, max(_USUAL_MAX_COST_S, 4 * self._cost_s))
         self._credit_s -= self._cost_s
         ratio = IDLE_CPU_BUDGET_RATIO if is_idle else CPU_BUDGET_RATIO
-        delay_s = max(wanted_s, -self._credit_s / ratio)
+        # Even saved budget is not spent faster than in an idle program.
+        least_s = max(wanted_s, self._cost_s / IDLE_CPU_BUDGET_RATIO)
+        delay_s = max(least_s, -self._credit_s / ratio)
         self._credit_s = min(BURST_S, self._credit_s + delay_s * ratio)
         return delay_s
 
