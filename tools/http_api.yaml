@@ -48,6 +48,12 @@ parameters:
   span_id: span ID in hex
   message_id: gossip message ID
   incident_id: the `id` of an incident
+  group_id: the `id` of an error group, or a unique prefix
+  status: "`resolved`, `ignored` or `open`"
+  status@errors: "`all` (the default), `unresolved`, `regressed`, `resolved` or `ignored`"
+  words@errors: case-insensitive substrings of the title, operation, message, frames or endpoints
+  sort@errors: "`impact` (the default), `count`, `last-seen` or `first-seen`"
+  group@errors: the `id` of one group or a unique prefix; adds its `stackTrace`
   deletion_id: the `id` of a deletion
   query.namespaces: "`true` qualifies service names that collide with their namespace"
   tag: attribute name
@@ -212,9 +218,13 @@ sections:
       query: start end since service environment preview
       returns: RankedFindings
     /api/zs/errors:
-      summary: Failed traces in `groups` by error origin. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing. For `preview`, see `/api/zs/findings`.
-      query: start end since service environment preview
+      summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing. For `preview`, see `/api/zs/findings`.
+      query: start end since service environment preview status@errors words@errors sort@errors group@errors
       returns: ErrorGroups
+    /api/zs/triage/errors/{group_id}:
+      summary: Sets the status of an error group. An open group must have occurred in the time range. Needs the triage permission.
+      query: status! start end since environment
+      returns: ErrorGroupState
     /api/zs/traces/{trace_id}/mentions:
       summary: The spans that contain a text. `spanIds` is the concatenation of their IDs.
       query: text!

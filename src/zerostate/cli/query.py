@@ -100,8 +100,10 @@ class QueryClient:
             raise InvalidQueryError(message)
         if status == _NOT_FOUND and (problem := _api_error(body)) is not None:
             raise TraceNotFoundError(problem)
-        is_deletion = path.startswith("/api/zs/delete")
-        return self._document(status, body, "delete" if is_deletion else "read")
+        needed = (
+            name for name in ("delete", "triage") if path.startswith(f"/api/zs/{name}")
+        )
+        return self._document(status, body, next(needed, "read"))
 
     async def trace(self, trace_id: str, *, with_running: bool = False) -> Trace:
         """Fetch a trace by its id or a unique id prefix.

@@ -1,14 +1,19 @@
 """The parts of an error that stay the same between its occurrences."""
 
 import re
-from typing import Final
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from zerostate.trace_analysis.stack_traces import (
+    MAX_LINE_CHARS,
+    Frame,
+    parse_stack_trace,
+)
 
 MAX_MESSAGE_CHARS: Final = 200
 MAX_FRAMES: Final = 5
 """Innermost application frames that identify an error, whichever route led to them."""
 
-_MAX_STACK_LINES: Final = 2_000
-MAX_LINE_CHARS: Final = 1_000
 _MAX_VARIABLES: Final = 8
 
 VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
@@ -16,38 +21,78 @@ VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
 
 FRAME_LINE: Final = (
     r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
-    r"|[^ \t\n]+\.(?:rb:[0-9]+:in [^ \n]*|go:[0-9]+)"
+    r"|\.(?:e?rb|go|php)[:(][0-9]+(?::in [^ \n]*)?"
+    r"|(?:\n[ |]*|by: |\]: |> |\()[A-Za-z0-9_.:$]*(?:Error|Exception)"
 )
-"""The frames of a stack trace, without its messages, for `re` and RE2."""
+"""The frames and the types of causes in a stack trace, without messages, for `re` and RE2."""
 
-_PYTHON_FRAME: Final = re.compile(
-    r'[ |]*File "(?P<file>[^"]+)", line (?P<line>\d+), in (?P<function>.+)'
-)
-_FRAMES: Final = (
-    # JVM
-    re.compile(r"\s*at (?P<function>[^\s(]+)\((?P<file>[^():]+):(?P<line>\d+)\)"),
-    # V8
-    re.compile(
-        r"\s*at (?:async )?(?:(?P<function>[^(]+) \()?(?P<file>[^()\s]+):(?P<line>\d+):\d+"
-    ),
-    # .NET
-    re.compile(r"\s*at (?P<function>[^(]+)\(.*\) in (?P<file>.+):line (?P<line>\d+)"),
-    # Ruby
-    re.compile(
-        r"\s*(?:from )?(?P<file>\S+\.rb):(?P<line>\d+):in [`'](?P<function>[^']+)'"
-    ),
-    # Go, whose function is on the preceding line
-    re.compile(r"\t(?P<file>\S+\.go):(?P<line>\d+)(?P<function>)"),
-)
-_LIBRARY_FILE: Final = re.compile(
+# The web UI has a copy of the next two patterns, which a test compares.
+LIBRARY_FILE: Final = re.compile(
     r"/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg/mod|go/src"
-    r"|lib(?:64)?/(?:python|ruby)[\d.t]*|Python\d*/Lib)/|^(?:node:|<)"
+    r"|lib(?:64)?/(?:python|ruby)[\d.t]*|Python\d*/Lib)/|^(?:node:|internal/.*\.js$|<)"
+    r"|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)/.*\.(?:go|s)$"
 )
-_LIBRARY_FUNCTION: Final = re.compile(
-    r"(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|System|Microsoft"
-    r"|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx)|com\.(?:zaxxer|fasterxml|mysql)"
-    r"|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss))\."
+LIBRARY_FUNCTION: Final = re.compile(
+    r"^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka"
+    r"|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)"
+    r"|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients"
+    r"|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)"
+    r"|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry"
+    r"|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:/debug)?|net/http)\."
+    r"|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$"
+    r"|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#"
 )
+
+_COMPREHENSIONS: Final = ("<listcomp>", "<dictcomp>", "<setcomp>")
+"""Python has frames for these only before version 3.12."""
+
+_GENERATED: Final = re.compile(
+    r"(?<=\$)\d+"  # JVM: lambda$run$3, Shop$2
+    r"|(?:(?<=DisplayClass)|(?<=__)|(?<=\|))[\d_]+"  # .NET: <Run>b__7_3; Rails templates
+    r"|(?:(?<=\.func)|(?<=wrap)|(?<=-range))[\d.]+"  # Go: Handle.func2.1
+    r"|(?<=\{closure).*|(?<=@anonymous).*"  # PHP, with a path and a line
+    r"|^(?:(?:block|rescue|ensure) (?:\(\d+ levels\) )?in )+"  # Ruby
+    r"|^Object\.| \[as .*"  # V8
+)
+"""The parts of function names that compilers number, or that unrelated edits change."""
+
+_BUILD_ID: Final = re.compile(
+    r"\?.*|[.-](?=[\w-]*(?:\d|[A-Z][\w-]*[A-Z]))[\w-]{8}(?=\.[cm]?js\b)"
+    r"|[._-]?(?=[a-f]*\d)[0-9a-f]{6,}|^\d+(?=[.-])|-\d+(?:\.\d+)+"
+)
+"""Query strings, content hashes, chunk numbers and versions in file names."""
+
+_COMMON_FILE: Final = re.compile(
+    r"(?:__init__|views|models|tasks|utils|api|routes?|handlers?|services?|index|page)\."
+)
+"""File names that an application has in many directories."""
+
+_QUALIFIED_FILE: Final = re.compile(r"(?:^|\.(?:java|kt|scala|cs|fs|go)|Source)$")
+"""Files whose functions are qualified with a package. A build may omit their names."""
+
+_MINIFIED_COLUMN: Final = 500
+"""A frame beyond this column is in minified code, whose names change with each build."""
+
+_HEADER: Final = re.compile(
+    r"\[?((?:[\w$.\\`+]|::)+)(?: \[\w+\]| \(0x\w+\))?(?:: ?(.*))?$"
+)
+
+
+class RootCause(NamedTuple):
+    """The innermost exception of a chain.
+
+    Attributes:
+        frames: The innermost application frames; those of the nearest wrapping
+            exception if it has none.
+        location: The parts of `frames` that are the same in every build.
+        is_located: Whether `location` distinguishes the error without its message.
+    """
+
+    type: str
+    message: str
+    frames: list[Frame]
+    location: tuple[str, ...]
+    is_located: bool
 
 
 def normalise_message(message: str) -> str:
@@ -76,23 +121,50 @@ def _constant_parts(message: str) -> tuple[list[str], bool]:
     return parts, len(line) > MAX_LINE_CHARS
 
 
-def application_frames(stacktrace: str) -> list[tuple[str, str, int]]:
-    """Return the file name, function and line of the innermost frames outside libraries.
+def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
+    """Return the root cause of an exception, given its type, message and stack trace."""
+    chain = parse_stack_trace(stacktrace)
+    if (
+        chain
+        and (len(chain) > 1 or not kind)
+        and (own := _HEADER.match(chain[0].header))
+    ):
+        kind, message = own[1], own[2] or ""
+    for thrown in chain:
+        frames: dict[str, Frame] = {}
+        # Recursion and nested lambdas count once.
+        for frame in _application_frames(thrown.frames):
+            if len(frames) < MAX_FRAMES:
+                frames.setdefault(_stable_name(frame), frame)
+        if frames:
+            is_readable = next(iter(frames.values())).column < _MINIFIED_COLUMN
+            is_located = thrown.is_origin and is_readable
+            return RootCause(kind, message, [*frames.values()], (*frames,), is_located)
+    return RootCause(kind, message, [], (), is_located=False)
 
-    Of chained exceptions, the one that was raised last comes first.
-    """
-    lines = [line[:MAX_LINE_CHARS] for line in stacktrace.splitlines()]
-    # Python prints the innermost frame last, and the other runtimes first.
-    matches = list(filter(None, map(_PYTHON_FRAME.match, lines[-_MAX_STACK_LINES:])))[
-        ::-1
-    ] or [
-        match
-        for line in lines[:_MAX_STACK_LINES]
-        if (match := next(filter(None, (form.match(line) for form in _FRAMES)), None))
-    ]
-    frames = []
-    for match in matches:
-        path, function = match["file"].replace("\\", "/"), match["function"] or ""
-        if not (_LIBRARY_FILE.search(path) or _LIBRARY_FUNCTION.match(function)):
-            frames.append((path.rpartition("/")[2], function, int(match["line"][:9])))
-    return frames[:MAX_FRAMES]
+
+def _application_frames(frames: list[Frame]) -> Iterator[Frame]:
+    for frame in frames:
+        path = frame.path.replace("\\", "/")
+        if not (
+            LIBRARY_FILE.search(path)
+            or LIBRARY_FUNCTION.search(frame.function)
+            or frame.function in _COMPREHENSIONS
+        ):
+            yield frame._replace(path=path)
+
+
+def _stable_name(frame: Frame) -> str:
+    if frame.column >= _MINIFIED_COLUMN:
+        return "minified"
+    function = _GENERATED.sub("", frame.function)
+    if _QUALIFIED_FILE.search(frame.path):
+        return function
+    *directories, name = frame.path.split("/")
+    if name.endswith("rb"):
+        # Ruby 3.4 added the class.
+        function = re.split(r"[#.]", function)[-1]
+    # Any other directory may be named after the release.
+    if _COMMON_FILE.match(name) and directories[2:] and directories[-1].isalpha():
+        name = f"{directories[-1]}/{name}"
+    return f"{_BUILD_ID.sub('', name)} {function}"

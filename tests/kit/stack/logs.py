@@ -20,3 +20,14 @@ def log_request(*records: LogRecord, service: str = "shop") -> bytes:
     group.resource.attributes.add(key="service.name").value.string_value = service
     group.scope_logs.add().log_records.extend(records)
     return request.SerializeToString()
+
+
+def exception_record(
+    kind: str, message: str, time_ns: int, stacktrace: str = "", **fields
+) -> LogRecord:
+    """Return a record that reports an exception, by default with the severity ERROR."""
+    record = text_record("failed", time_ns, **{"severity_number": 17} | fields)
+    values = {"type": kind, "message": message, "stacktrace": stacktrace}
+    for name, value in values.items():
+        record.attributes.add(key=f"exception.{name}").value.string_value = value
+    return record

@@ -1,10 +1,21 @@
+import json
+import traceback
+from pathlib import Path
+
 import pytest
 import re2
+from hypothesis import given
+from hypothesis import strategies as st
 
+import zerostate
 from zerostate.trace_analysis.error_fingerprint import (
-    application_frames,
+    FRAME_LINE,
+    LIBRARY_FILE,
+    LIBRARY_FUNCTION,
+    MAX_FRAMES,
     message_pattern,
     normalise_message,
+    root_cause,
 )
 
 
@@ -53,9 +64,123 @@ def test_variable_parts_do_not_distinguish_messages(template):
         ("/app/tax.rb:2:in 'of'\n/gems/rack/x.rb:1:in 'call'", [("tax.rb", "of", 2)]),
         (
             "main.of()\n\t/app/tax.go:2 +0x1d\n\t/usr/local/go/src/x.go:1",
-            [("tax.go", "", 2)],
+            [("tax.go", "main.of", 2)],
         ),
     ],
 )
 def test_application_frames_omit_libraries(stacktrace, expected):
-    assert application_frames(stacktrace) == expected
+    frames = root_cause("", "", stacktrace).frames
+    assert [(f.path.rpartition("/")[2], f.function, f.line) for f in frames] == expected
+
+
+BUGS = json.loads((Path(__file__).parents[2] / "data/stack_traces.json").read_text())
+"""Types and stack traces by bug, as Python 3.11, Java 17, Node 20, Go 1.26, .NET, Ruby and
+PHP printed them for small programs of ours. Each program ran in two releases, which differ
+in directory, line numbers, lambdas, bundle hash, ids, recursion depth and group size."""
+
+
+def identity(kind, stacktrace):
+    root = root_cause(kind, "", stacktrace)
+    assert root.is_located
+    return root.type.rpartition(".")[2], root.location
+
+
+def test_each_bug_has_one_identity_of_its_own():
+    identities = {
+        bug: {identity(*each) for each in occurrences}
+        for bug, occurrences in BUGS.items()
+    }
+    assert {bug for bug, found in identities.items() if len(found) > 1} == set()
+    assert len(set().union(*identities.values())) == len(BUGS)
+
+
+def test_shapes_distinguish_the_bugs():
+    shapes = [
+        {(kind, *re2.findall(FRAME_LINE, text)) for kind, text in occurrences}
+        for occurrences in BUGS.values()
+    ]
+    assert len(set().union(*shapes)) == sum(map(len, shapes))
+
+
+@pytest.mark.parametrize(
+    ("bug", "kind", "function"),
+    [
+        ("python wrap-price", "KeyError", "price"),
+        ("python group-rating", "ZeroDivisionError", "rating"),
+        ("python cleanup", "AttributeError", "cleanup"),
+        ("java proxy-parse", "java.lang.NumberFormatException", "com.shop.Shop.parse"),
+        ("java closing-price", "java.lang.NullPointerException", "com.shop.Shop.price"),
+        ("node cause-price", "TypeError", "Cart.price"),
+        ("node any-parse", "SyntaxError", "Cart.parse"),
+        ("go price", "runtime.plainError", "main.(*Cart).Price"),
+        ("dotnet agg-parse", "System.FormatException", "Shop.P.Parse"),
+        ("ruby wrap-parse", "JSON::ParserError", "Cart#parse"),
+        ("php wrap-parse", "DomainException", "Shop\\Cart->parse"),
+    ],
+)
+def test_root_cause_is_the_innermost_exception(bug, kind, function):
+    outer, stacktrace = BUGS[bug][-1]
+    root = root_cause(outer, "", stacktrace)
+    assert (root.type, root.frames[0].function) == (kind, function)
+
+
+def test_root_cause_of_nested_groups_and_implicit_wrapping():
+    def fail():
+        try:
+            return {}["currency"]
+        except KeyError:
+            raise LookupError("no price")  # noqa: B904  # the case under test
+
+    with pytest.raises(LookupError) as wrapped:
+        fail()
+    cancelled = type("CancelledError", (Exception,), {})()
+    inner = ExceptionGroup("inner", [cancelled, wrapped.value])
+    with pytest.raises(ExceptionGroup) as outer:
+        raise ExceptionGroup("outer", [inner, OSError()])
+    root = root_cause("", "", "".join(traceback.format_exception(outer.value)))
+    assert (root.type, root.message) == ("KeyError", "'currency'")
+    assert root.frames[0].function == "fail"
+
+
+@pytest.mark.parametrize(
+    ("template", "first", "second"),
+    [
+        (
+            "\tat a.B.c(B.java:1)\n\tat a.B$$EnhancerBySpringCGLIB$${}.c(<generated>)",
+            "1f",
+            "e7",
+        ),
+        ("\tat {}a.B.c(B.java:1)", "app//", "shop@1.2/"),
+        ("   at Shop.Tax.Of(){}", "", " in /src/Tax.cs:line 2"),
+        ("    at pay (/app/assets/index-{}.js:2:9)", "B-xKqWzL", "3f9a1c2b"),
+        ("    at pay (https://a.test/main.js?v={}:2:9)", "1", "2"),
+        ("    at {} (/app/main.js:1:9000)", "Xe", "t"),
+        ("/app/tax.rb:2:in {}'", "`of", "'Tax#of"),
+        ("main.of(0x{})\n\t/build/tax.go:2 +0x1d", "c01", "c02"),
+        ('  File "/srv/{}/shop/views.py", line 1, in get', "blue", "green"),
+    ],
+)
+def test_location_is_the_same_in_every_build(template, first, second):
+    roots = [root_cause("E", "", template.format(each)) for each in (first, second)]
+    assert roots[0].location == roots[1].location != ()
+
+
+def test_common_file_names_are_qualified():
+    template = '  File "/app/{}/views.py", line 1, in get'
+    roots = (root_cause("E", "", template.format(each)) for each in ("cart", "users"))
+    assert len({root.location for root in roots}) == 2
+
+
+@given(st.sampled_from([text for each in BUGS.values() for _, text in each]), st.data())
+def test_truncated_stack_trace_is_parsed(text, data):
+    start, end = (data.draw(st.integers(0, len(text))) for _ in range(2))
+    for part in (text[:end], text[start:], text[:start] + text[end:]):
+        assert len(root_cause("E", "", part).frames) <= MAX_FRAMES
+
+
+@pytest.mark.parametrize("pattern", [LIBRARY_FILE, LIBRARY_FUNCTION])
+def test_web_ui_recognises_the_same_libraries(pattern):
+    script = (
+        Path(zerostate.__file__).with_name("stack") / "ui/static/base/stack_frames.js"
+    )
+    assert f"= /{pattern.pattern}/;" in script.read_text().replace("\\/", "/")

@@ -1,7 +1,7 @@
 """Definitions of the commands that query and maintain a tracing stack."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -107,18 +107,57 @@ def errors(
     *,
     since: Since = "1h",
     environment: Environment = "",
+    status: Annotated[
+        Literal["unresolved", "regressed", "resolved", "ignored", "all"],
+        typer.Option(help="The groups to list."),
+    ] = "unresolved",
+    words: Annotated[
+        str,
+        typer.Option(
+            metavar="TEXT", help="Words in the title, message, frames or endpoints."
+        ),
+    ] = "",
+    sort: Annotated[
+        Literal["impact", "count", "last-seen", "first-seen"],
+        typer.Option(help="The order of the groups."),
+    ] = "impact",
+    group: Annotated[
+        str | None,
+        typer.Option(metavar="ID", help="Show one group with its stack trace."),
+    ] = None,
+    resolve: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ID", help="Hide a group until it occurs again."),
+    ] = None,
+    ignore: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ID", help="Hide a group, even if it occurs again."),
+    ] = None,
+    reopen: Annotated[
+        list[str] | None, typer.Option(metavar="ID", help="Undo --resolve or --ignore.")
+    ] = None,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List failures, grouped by their origin.
+    """List failures, grouped by their root cause, or change the status of groups.
 
-    A failed trace counts once, however many spans propagate its error.
+    A failed trace counts once, however many spans propagate its error. An ID may be
+    abbreviated. --resolve, --ignore and --reopen can be repeated.
     """
-    from zerostate.cli.stack.diagnoses import range_params, show_errors
+    from zerostate.cli.stack.diagnoses import range_params
+    from zerostate.cli.stack.error_groups import set_statuses, show_errors
 
     with json_errors(as_json=as_json):
         params = range_params("--since", since, service, environment)
+    requested = {"resolved": resolve, "ignored": ignore, "open": reopen}
+    if changes := [(key, name) for name, ids in requested.items() for key in ids or ()]:
+        return run_async(
+            set_statuses(changes, params, url=url, as_json=as_json), as_json=as_json
+        )
+    params |= {"status": status, "words": words, "sort": sort}
+    if group is not None:
+        params |= {"group": group, "status": "all"}
     return run_async(show_errors(params, url=url, as_json=as_json), as_json=as_json)
 
 

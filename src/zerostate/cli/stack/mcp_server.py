@@ -21,6 +21,7 @@ from zerostate.cli.profiles import profile_lines
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
 from zerostate.cli.stack import diagnoses, services
 from zerostate.cli.stack.comparison import compare, table
+from zerostate.cli.stack.error_groups import error_lines, fetch_errors
 from zerostate.cli.stack.incidents import fetch_incidents, incident_lines
 from zerostate.cli.stack.mcp_arguments import StrictServer, restrict
 from zerostate.cli.stack.mcp_responses import join_page, join_truncated
@@ -230,17 +231,28 @@ class TraceTools:
         service: str = "",
         environment: str = "",
         offset: int = 0,
+        *,
+        status: str = "unresolved",
+        words: str = "",
+        sort: str = "impact",
+        group: str = "",
     ) -> str:
-        """List failures grouped by their origin, with counts, stack frames and a sample trace.
+        """List failures grouped by their root cause, with counts, stack frames and a sample trace.
 
         A failed trace counts once, however many spans propagate its error.
         since: lookback period, such as 15m or 7d. service, environment: empty for all.
+        status: unresolved, regressed, resolved, ignored or all. words: a text filter.
+        sort: impact, count, last-seen or first-seen.
+        group: the id of one group, to show it with its full stack trace.
         offset: number of lines to skip, to continue a truncated response.
         """
         params = diagnoses.range_params("since", since, service, environment)
+        params |= {"status": "all" if group else status, "words": words}
         async with self._stack() as query:
-            response = await diagnoses.fetch_errors(query, params)
-        return join_page(diagnoses.error_lines(response), offset)
+            response = await fetch_errors(
+                query, params | {"sort": sort, "group": group}
+            )
+        return join_page(error_lines(response, "status=all"), offset)
 
     async def list_incidents(
         self,

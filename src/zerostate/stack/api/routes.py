@@ -26,10 +26,13 @@ from zerostate.stack.api.native.service_graph import ServiceGraphApi
 from zerostate.stack.api.native.spans import SpansApi
 from zerostate.stack.api.native.tasks import TasksApi
 from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
+from zerostate.stack.diagnosis.error_triage import ErrorTriage
 from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogReader, Reader
+from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.triage.store import TriageStore
 
 
 def query_routes(
@@ -38,22 +41,25 @@ def query_routes(
     *,
     logs: LogReader | None = None,
     running: RunningSpans | None = None,
+    errors: ErrorTriage | None = None,
 ) -> list[BaseRoute]:
     """Return the ``/api`` routes; any other ``/api`` routes must be mounted before them.
 
     Unknown paths under ``/api`` return a JSON 404, so that clients never receive HTML.
     `clock` resolves relative time ranges and defaults to the system clock.
-    Comparisons and error groups search `logs` for exceptions. The views of one trace include `running`.
+    TraceQL, comparisons and error groups search `logs` for exceptions. The views of one
+    trace include `running`. Without `errors`, the states of error groups are not persisted.
     """
     clock = clock or SystemClock()
-    reader = adapt_reader(reader)
+    reader = with_logged_exceptions(adapt_reader(reader), logs)
+    errors = errors or ErrorTriage(reader, logs, TriageStore(None), clock)
     running = RunningSpans(clock) if running is None else running
     live = live_reader(reader, running)
     return [
         *CompareApi(reader, clock, logs).routes(),
         *CriticalPathApi(live).routes(),
         *DurationsApi(reader, clock).routes(),
-        *ErrorGroupsApi(reader, logs, clock).routes(),
+        *ErrorGroupsApi(reader, errors, clock).routes(),
         *FindingsApi(reader, live, clock, JobsApi(reader, clock, running)).routes(),
         *IncidentsApi(IncidentFinder(reader, clock), clock).routes(),
         *JobsApi(reader, clock, running).routes(),

@@ -44,6 +44,7 @@ from zerostate.stack.collector import (
 )
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
+from zerostate.stack.diagnosis.error_triage import ErrorTriage
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
 from zerostate.stack.pipelines import (
     Configuration,
@@ -66,6 +67,7 @@ from zerostate.stack.server.reverse_proxy import BehindProxy
 from zerostate.stack.server.sd_notify import SystemdNotifier
 from zerostate.stack.store import ProtobufWriter, Store, open_store
 from zerostate.stack.store.factory import SharedStore, damaged_files
+from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.store.segments.write.segment_store import READ_ONLY
 from zerostate.stack.triage.store import TriageStore
 from zerostate.stack.ui import AccessGuard
@@ -198,7 +200,7 @@ class _Stack:
         )
         alerting = rules and Alerting(
             rules,
-            reader=store.reader,
+            reader=with_logged_exceptions(store.reader, store.logs),
             directory=self._config.data_dir,
             page_url=self._config.public_url.rstrip("/") or urls.ui,
             running=running,
@@ -229,10 +231,10 @@ class _Stack:
             *prometheus.routes(),
             *deletion_routes,
         ]
-        page = ui_app(store, problem, alerting, stack_routes, running)
+        errors = ErrorTriage(store.reader, store.logs, triage, running.clock)
+        page = ui_app(store, problem, alerting, stack_routes, running, errors=errors)
         ingest.auth_failures.on_failure = self._audit and self._audit.export_failure
-        descriptors = DescriptorBudget.of_process()
-        asyncio.get_running_loop().set_exception_handler(descriptors.handle_loop_error)
+        descriptors = _descriptor_budget()
         receivers = Receivers(
             ingest,
             entry,
@@ -356,6 +358,12 @@ def _with_intake(
     if config.read_only or not processors.is_storing:
         return start
     return RunningIntake(running, start, processors.process)
+
+
+def _descriptor_budget() -> DescriptorBudget:
+    descriptors = DescriptorBudget.of_process()
+    asyncio.get_running_loop().set_exception_handler(descriptors.handle_loop_error)
+    return descriptors
 
 
 def _force_exit() -> None:

@@ -20,12 +20,14 @@ from zerostate.stack.collector import (
     health_route,
     readiness_route,
 )
+from zerostate.stack.diagnosis.error_triage import ErrorTriage
 from zerostate.stack.running import (
     RunningSpans,
     live_reader,
 )
 from zerostate.stack.store import Store
 from zerostate.stack.store.factory import damaged_files
+from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.ui import ui_routes
 
 
@@ -35,8 +37,11 @@ def ui_app(
     alerting: Alerting | None,
     stack_routes: list[BaseRoute],
     running: RunningSpans | None = None,
+    *,
+    errors: ErrorTriage | None = None,
 ) -> ASGIApp:
     running = RunningSpans() if running is None else running
+    reader = with_logged_exceptions(store.reader, store.logs)
 
     def warnings() -> dict[str, str]:
         return damage_warnings(damaged_files(store))
@@ -48,14 +53,14 @@ def ui_app(
                 problem, alerting.firing_count if alerting else None, warnings
             ),
             readiness_route(problem),
-            *AlertsApi(
-                alerting, store.reader, lambda: store.counters.oldest_ns
-            ).routes(),
+            *AlertsApi(alerting, reader, lambda: store.counters.oldest_ns).routes(),
             *ErrorOriginApi(store.logs, live_reader(store.reader, running)).routes(),
             *MetricsApi(store.metrics).routes(),
             *LogsApi(store.logs, store.reader).routes(),
-            *query_routes(store.reader, logs=store.logs, running=running),
-            *tempo_routes(store.reader),
+            *query_routes(
+                store.reader, logs=store.logs, running=running, errors=errors
+            ),
+            *tempo_routes(reader),
             *ui_routes(),
         ],
         exception_handlers={404: _not_found},

@@ -4,15 +4,16 @@ import asyncio
 import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
+from dataclasses import replace
 from functools import partial
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 import numpy as np
 
 from zerostate.clock import Clock
 from zerostate.stack.diagnosis.error_search import Failures, FailureSearch
 from zerostate.stack.diagnosis.error_signature import Failure, Signature
-from zerostate.stack.diagnosis.schemas import ErrorGroup, ErrorGroups
+from zerostate.stack.diagnosis.schemas import AffectedEndpoint, ErrorGroup, ErrorGroups
 from zerostate.stack.diagnosis.trace_sample import AnalysisCache, Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogReader, Reader
@@ -24,52 +25,79 @@ MAX_SAMPLES: Final = 5
 
 _MAX_QUERY_SIGNATURES: Final = 3
 _MAX_OPERATIONS: Final = 2
-_IMPACTS: Final = ("request", "handled", "background")
+_MAX_ENDPOINTS: Final = 10
+_MAX_DIGESTS: Final = 5
+_IMPACTS: Final = ("request", "job", "logged", "handled", "background")
+
+
+class Grouping(NamedTuple):
+    """The groups of a window, with details by group id that responses omit.
+
+    Attributes:
+        digests: The `Failure.digest` of some members.
+        examples: The member whose message and frames the group shows.
+    """
+
+    body: ErrorGroups
+    digests: dict[str, tuple[str, ...]]
+    examples: dict[str, Failure]
 
 
 @final
 class ErrorGrouper:
-    """Groups the failed traces of a window, and caches the results."""
+    """Groups the failed traces and logged exceptions of a window, and caches the results."""
 
     def __init__(self, reader: Reader, logs: LogReader | None, clock: Clock) -> None:
         self._search = FailureSearch(reader, logs, clock)
-        self._cache = AnalysisCache[ErrorGroups](analysis_of(reader), clock)
+        self._cache = AnalysisCache[Grouping](analysis_of(reader), clock)
 
-    async def groups(self, window: Window, service: str = "") -> ErrorGroups:
-        body = await self._cache.get(window, "", partial(self._analyse, window))
-        if service:
-            groups = [
-                g for g in body["groups"] if service in (g["service"], g["reportedBy"])
-            ]
-            body = body | {"groups": groups}
-        return body | {"preview": window.is_preview}
+    async def groups(self, window: Window) -> Grouping:
+        grouping = await self._cache.get(window, "", partial(self._analyse, window))
+        return grouping._replace(body=grouping.body | {"preview": window.is_preview})
 
-    async def _analyse(self, window: Window) -> ErrorGroups:
+    async def stack_trace(self, grouping: Grouping, group_id: str) -> str:
+        return await self._search.stack_trace(grouping.examples[group_id])
+
+    async def _analyse(self, window: Window) -> Grouping:
         failures = await self._search.search(window)
-        return {
-            "groups": await asyncio.to_thread(_groups, failures, window),
-            "startTimeUnixNano": str(window.start_ns),
-            "stepNano": str(_step_ns(window)),
-            "analysedTraces": len(failures.diagnosed),
-            "complete": failures.is_complete,
-            "preview": window.is_preview,
-        }
+        return await asyncio.to_thread(_grouping, failures, window)
 
 
 def _step_ns(window: Window) -> int:
     return -((window.start_ns - window.end_ns) // TREND_STEPS)
 
 
-def _groups(failures: Failures, window: Window) -> list[ErrorGroup]:
+def _grouping(failures: Failures, window: Window) -> Grouping:
+    first_ns = int(failures.starts_ns.min(initial=window.start_ns))
+    # Log records may precede all spans.
+    start_ns = min(window.start_ns, max(first_ns, window.requested_start_ns))
+    window = replace(window, start_ns=start_ns)
     members: defaultdict[Hashable, list[int]] = defaultdict(list)
-    for index, failure in enumerate(failures.diagnosed):
-        members[failure.fingerprint].append(index)
+    for index in np.unique(failures.owners).tolist():
+        members[failures.diagnosed[index].fingerprint].append(index)
+    groups, digests, examples = [], {}, {}
     with CPU_LIMITER:
-        groups = [
-            _group_json(indices, failures, window) for indices in members.values()
-        ]
+        for indices in members.values():
+            indices.sort(key=lambda index: _precedence(failures.diagnosed[index]))
+            groups.append(group := _group_json(indices, failures, window))
+            distinct = dict.fromkeys(failures.diagnosed[i].digest for i in indices)
+            digests[group["id"]] = tuple(distinct)[:_MAX_DIGESTS]
+            examples[group["id"]] = failures.diagnosed[indices[0]]
     groups.sort(key=lambda g: (_IMPACTS.index(g["impact"]), -g["count"], g["id"]))
-    return groups
+    body: ErrorGroups = {
+        "groups": groups,
+        "startTimeUnixNano": str(window.start_ns),
+        "stepNano": str(_step_ns(window)),
+        "analysedTraces": sum(each.impact != "logged" for each in failures.diagnosed),
+        "complete": failures.is_complete,
+        "preview": window.is_preview,
+    }
+    return Grouping(body, digests, examples)
+
+
+def _precedence(failure: Failure) -> tuple[bool, int]:
+    """Evidence of a crash is rare, and explains the other failures. Then newest first."""
+    return not failure.has_orphans, -failure.start_ns
 
 
 def _group_json(indices: list[int], failures: Failures, window: Window) -> ErrorGroup:
@@ -78,21 +106,20 @@ def _group_json(indices: list[int], failures: Failures, window: Window) -> Error
     rows = np.flatnonzero(is_member[failures.owners])
     owners, weights = failures.owners[rows], failures.weights[rows]
     starts_ns = failures.starts_ns[rows]
+    counts = np.bincount(owners, weights)
     precision = "exact"
     if not failures.undercounted.isdisjoint(indices):
         precision = "lower_bound"
     elif (
-        len(rows) > len(indices)
+        any(counts[i] > 1 and failures.diagnosed[i].impact != "logged" for i in indices)
         or not failures.sampled.isdisjoint(indices)
         or (weights != 1).any()
     ):
         precision = "estimated"
-    counts = np.bincount(owners, weights)
-    shares = {failures.diagnosed[i].trace_id: float(counts[i]) for i in indices}
+    shares = counts[indices].tolist()
     members = [failures.diagnosed[index] for index in indices]
-    # Evidence of a crash is rare, and explains the other failures.
-    members.sort(key=lambda each: (not each.has_orphans, -each.start_ns))
     first = members[0]
+    traced = [each for each in members if each.trace_id]
     reported_by = window.name_of(first.signature.service)
     steps = (starts_ns.astype(float) - window.start_ns) // _step_ns(window)
     trend = np.bincount(
@@ -106,6 +133,8 @@ def _group_json(indices: list[int], failures: Failures, window: Window) -> Error
         "operation": _operations(members, shares),
         "message": first.origin["message"],
         "frames": first.frames,
+        "exceptionType": first.exception_type,
+        "endpoints": _endpoints(members, shares),
         "impact": min((each.impact for each in members), key=_IMPACTS.index),
         "count": round(float(weights.sum())),
         "precision": precision,
@@ -120,21 +149,19 @@ def _group_json(indices: list[int], failures: Failures, window: Window) -> Error
                 "spanId": each.origin["spanId"],
                 "startTimeUnixNano": str(each.start_ns),
             }
-            for each in members[:MAX_SAMPLES]
+            for each in traced[:MAX_SAMPLES]
         ],
     }
 
 
-def _query(
-    members: Sequence[Failure], shares: dict[bytes, float], window: Window
-) -> str:
+def _query(members: Sequence[Failure], shares: Sequence[float], window: Window) -> str:
     """Return a TraceQL query for the most frequent origin spans of a group."""
     messages = Counter(each.coarse for each in {each.signature for each in members})
     signatures: Counter[Signature] = Counter()
-    for each in members:
+    for each, share in zip(members, shares, strict=True):
         coarse = each.signature.coarse
         varies = each.ignores_message and messages[coarse] > _MAX_QUERY_SIGNATURES
-        signatures[coarse if varies else each.signature] += round(shares[each.trace_id])
+        signatures[coarse if varies else each.signature] += round(share)
     conditions = [
         each.terms(window) for each, _ in signatures.most_common(_MAX_QUERY_SIGNATURES)
     ]
@@ -150,14 +177,29 @@ def _any_of(conditions: Sequence[list[str]]) -> str:
     return " && ".join([*shared, f"({' || '.join(rests)})"] if all(rests) else shared)
 
 
-def _operations(members: Sequence[Failure], shares: dict[bytes, float]) -> str:
+def _endpoints(
+    members: Sequence[Failure], shares: Sequence[float]
+) -> list[AffectedEndpoint]:
+    """List the most affected requests and jobs, without the ids in their paths."""
+    distinct = {each.endpoint for each in members if each.endpoint}
+    variants = Counter((service, normalise_message(name)) for service, name in distinct)
+    counts: Counter[tuple[str, str]] = Counter()
+    for each, share in zip(members, shares, strict=True):
+        if each.endpoint:
+            general = each.endpoint[0], normalise_message(each.endpoint[1])
+            counts[general if variants[general] > 1 else each.endpoint] += round(share)
+    return [
+        {"service": service, "name": name, "count": count}
+        for (service, name), count in counts.most_common(_MAX_ENDPOINTS)
+    ]
+
+
+def _operations(members: Sequence[Failure], shares: Sequence[float]) -> str:
     """Name the most frequent operations of a group, without the ids in their paths."""
     varies = len({each.origin["operation"] for each in members}) > 1
     counts: Counter[str] = Counter()
-    for each in members:
+    for each, share in zip(members, shares, strict=True):
         name = each.origin["operation"]
-        counts[normalise_message(name) if varies else name] += round(
-            shares[each.trace_id]
-        )
+        counts[normalise_message(name) if varies else name] += round(share)
     shown = [name for name, _ in counts.most_common(_MAX_OPERATIONS)]
     return ", ".join(shown + ["…"] * (len(counts) > len(shown)))

@@ -3,6 +3,7 @@
 import asyncio
 import re
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple, final
 
 from zerostate.errors import PeerLostError, TraceNotFoundError
@@ -38,6 +39,7 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import Fault, http_status, status_of
+from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
 from zerostate.units import NS_PER_S
@@ -73,8 +75,11 @@ class Cause(NamedTuple):
         has_orphans: Whether the unresponsive service left spans without a parent.
         row: The origin span.
         exception: The attributes of its last exception event, or of its exception log.
-        impact: ``handled`` if the root span succeeded, ``background`` if it is a client
-            span without children, such as a worker's polling, and otherwise ``request``.
+        impact: If the root span succeeded, ``job`` for a failure in work that it left
+            behind, and otherwise ``handled``. ``background`` if the root is a client span
+            without children, such as a worker's polling. ``logged`` for a log record
+            outside failed traces. Otherwise ``request``.
+        endpoint: The service and the name of the request or job that contains the origin.
     """
 
     origin: ErrorOrigin
@@ -83,6 +88,7 @@ class Cause(NamedTuple):
     row: StoredSpan
     exception: Mapping[str, AnyValue]
     impact: str
+    endpoint: tuple[str, str] | None = None
 
 
 @final
@@ -138,7 +144,7 @@ class ErrorDiagnoser:
         logged = {
             (log.record.span_id, log.origin.service_name): log.record.attributes
             for log in reversed(logs)
-            if _exception_text(log.record.attributes)
+            if exception_text(log.record.attributes)
         }
         types = await self._error_types(trace_id, outlines, loaded)
         spans, origin, log = await asyncio.to_thread(_locate, outlines, logged, types)
@@ -151,9 +157,8 @@ class ErrorDiagnoser:
         if row is None:
             raise TraceNotFoundError("No traces found")
         span = row.span
-        roots = [root for root in spans if not root.parent_id]
-        has_succeeded = roots and all(root.status != StatusCode.ERROR for root in roots)
-        note = HANDLED_NOTE if has_succeeded else ""
+        impact, entry = _impact(origin, spans)
+        note = HANDLED_NOTE if impact == "handled" else ""
         service, headline = origin.service, f"Error origin{note} in {origin.service}"
         attributes = dict(span.attributes)
         caller, has_orphans = "", False
@@ -186,14 +191,12 @@ class ErrorDiagnoser:
             "service": service,
             "headline": headline,
             "operation": f"{origin.name} {path}" if path else origin.name,
-            "message": _message(span, _exception_text(log or ())),
+            "message": _message(span, exception_text(log or ())),
         }
         events = _exception_events(span)
         exception = dict(events[-1].attributes if events else log or ())
-        impact = "handled" if has_succeeded else "request"
-        if roots == spans == [origin] and origin.kind == SpanKind.CLIENT:
-            impact = "background"
-        return Cause(result, caller, has_orphans, row, exception, impact)
+        endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
+        return Cause(result, caller, has_orphans, row, exception, impact, endpoint)
 
     async def _responder(
         self, call: SpanOutline, attributes: Mapping[str, AnyValue], callee: str | None
@@ -333,6 +336,37 @@ def _locate(
     return (spans, None, None) if index is None else (spans, spans[index], texts[index])
 
 
+def _impact(
+    origin: SpanOutline, spans: Sequence[SpanOutline]
+) -> tuple[str, SpanOutline]:
+    """Return `Cause.impact`, and the span of the affected request or job."""
+    by_id = {span.span_id: span for span in spans}
+    path = [origin]
+    while parent := by_id.pop(path[-1].parent_id, None):
+        path.append(parent)
+    # A proxy names its span after the method alone.
+    routes = [s for s in path if s.kind == SpanKind.SERVER and "/" in s.name]
+    entry = routes[-1] if routes else path[-1]
+    roots = [root for root in spans if not root.parent_id]
+    if roots == spans == [origin] and origin.kind == SpanKind.CLIENT:
+        return "background", entry
+    if not roots or any(root.status == StatusCode.ERROR for root in roots):
+        return "request", entry
+    for span, parent in pairwise(path):
+        is_detached = (
+            span.kind == SpanKind.CONSUMER
+            or (parent.kind == SpanKind.PRODUCER and span.service != parent.service)
+            # Only the clocks of one service are comparable.
+            or (
+                span.service == parent.service
+                and span.start_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS
+            )
+        )
+        if is_detached:
+            return "job" if span.status == StatusCode.ERROR else "handled", span
+    return "handled", entry
+
+
 def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:
     """Return the other service that served `call` last, if it is a client span."""
     servers = [
@@ -356,11 +390,15 @@ def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[s
 
 def _message(span: Span, logged: str) -> str:
     events = reversed(_exception_events(span))
-    text = next((_exception_text(event.attributes) for event in events), "")
+    text = next((exception_text(event.attributes) for event in events), "")
     attributes = dict(span.attributes)
     status = http_status(attributes)
     fallback = f"HTTP {status}" if status else first_text(attributes, attr.ERROR_TYPE)
-    text = text or logged or span.status.message or fallback
+    return shortened(text or logged or span.status.message or fallback)
+
+
+def shortened(text: str) -> str:
+    """Return the first line of an error message, with at most `MAX_MESSAGE_CHARS`."""
     text = text.strip().partition("\n")[0]
     return (
         text if len(text) <= MAX_MESSAGE_CHARS else text[: MAX_MESSAGE_CHARS - 1] + "…"
@@ -371,7 +409,7 @@ def _exception_events(span: Span) -> list[Event]:
     return [event for event in span.events if event.name == "exception"]
 
 
-def _exception_text(attributes: Attributes) -> str:
+def exception_text(attributes: Attributes) -> str:
     values = dict(attributes)
     parts = (values.get(key) for key in ("exception.type", "exception.message"))
     return ": ".join(part for part in parts if isinstance(part, str) and part)

@@ -16,8 +16,15 @@ import pyarrow.compute as pc
 
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
-from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
+from zerostate.stack.diagnosis.error_origin import Cause, ErrorDiagnoser
 from zerostate.stack.diagnosis.error_signature import Failure
+from zerostate.stack.diagnosis.logged_errors import (
+    MAX_LOADED_SHAPES,
+    Listing,
+    LoggedErrors,
+    unexplained,
+    with_logged_shapes,
+)
 from zerostate.stack.diagnosis.trace_cache import TraceCache
 from zerostate.stack.diagnosis.trace_sample import (
     MAX_READ_SPANS,
@@ -31,6 +38,7 @@ from zerostate.stack.store.analysis import TraceSize, analysis_of
 from zerostate.stack.store.failure_shapes import LEVELS, SCHEMA
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.span_metrics import MINUTE_NS
+from zerostate.trace_analysis.conventions import first_text
 
 MAX_EXACT_TRACES: Final = 100
 """Up to this many failed traces are all diagnosed."""
@@ -43,6 +51,9 @@ SEARCH_TIMEOUT_S: Final = 15.0
 """Time after which the search ends, having covered the newest part of the window."""
 
 _PREVIEW_TIMEOUT_S: Final = 2.0
+
+_LOG_TIME_RATIO: Final = 0.5
+"""The additional time for the search of log records, relative to that for spans."""
 
 MAX_EXEMPLARS: Final = 30
 """Maximum number of failing operations that a truncated search looks up in the rollups."""
@@ -61,6 +72,8 @@ _FAILED: Final = condition_of("status = error")
 class Failures(NamedTuple):
     """The failed traces of a window. Each array has one element per attributed trace.
 
+    An exception that was logged outside a failed trace counts like a trace.
+
     Attributes:
         owners: The index of the diagnosed trace that represents the trace.
         sampled: The indices of diagnosed traces whose shape has undiagnosed traces.
@@ -76,6 +89,18 @@ class Failures(NamedTuple):
     undercounted: set[int]
     is_complete: bool
 
+    def joined(self, other: "Failures") -> "Failures":
+        offset = len(self.diagnosed)
+        return Failures(
+            [*self.diagnosed, *other.diagnosed],
+            np.append(self.owners, other.owners + offset),
+            np.append(self.starts_ns, other.starts_ns),
+            np.append(self.weights, other.weights),
+            self.sampled | {index + offset for index in other.sampled},
+            self.undercounted | {index + offset for index in other.undercounted},
+            self.is_complete and other.is_complete,
+        )
+
 
 @final
 class FailureSearch:
@@ -83,6 +108,7 @@ class FailureSearch:
         self._analysis = analysis_of(reader)
         self._clock = clock
         self._cache = TraceCache[Failure | None](self._analysis, clock)
+        self._logged = LoggedErrors(logs, self._analysis)
         self._new_diagnoser = partial(ErrorDiagnoser, logs, reader)
         self._diagnoser: tuple[tuple[int, ...], ErrorDiagnoser] = (
             (),
@@ -90,14 +116,67 @@ class FailureSearch:
         )
 
     async def search(self, window: Window) -> Failures:
-        if all(row.status != StatusCode.ERROR for row in window.rows):
-            table = SCHEMA.empty_table()
-            return _attribute(table, {}, [], is_truncated=window.is_preview)
-        table, is_truncated = await self._analysis.failed_traces(
-            window.spans(_FAILED),
-            PREVIEW_TRACES if window.is_preview else MAX_FAILED_TRACES,
-            _PREVIEW_TIMEOUT_S if window.is_preview else SEARCH_TIMEOUT_S,
+        timeout_s = _PREVIEW_TIMEOUT_S if window.is_preview else SEARCH_TIMEOUT_S
+        table, is_truncated = SCHEMA.empty_table(), window.is_preview
+        if any(row.status == StatusCode.ERROR for row in window.rows):
+            table, is_truncated = await self._analysis.failed_traces(
+                window.spans(_FAILED),
+                PREVIEW_TRACES if window.is_preview else MAX_FAILED_TRACES,
+                timeout_s,
+            )
+        logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
+        if len(logged.table):
+            table = await asyncio.to_thread(with_logged_shapes, table, logged.table)
+        failures = await self._search_traces(window, table, is_truncated=is_truncated)
+        if len(logged.table):
+            # Whether the traces of older records failed is unknown.
+            since_ns = min(table["last_ns"][-1:].to_pylist() or [window.end_ns])
+            since_ns *= is_truncated
+            rest = await asyncio.to_thread(unexplained, logged.table, table, since_ns)
+            logged = Listing(rest, logged.is_truncated or is_truncated)
+        return failures.joined(await self._search_logs(window, logged))
+
+    async def stack_trace(self, failure: Failure) -> str:
+        """Load the stack trace of a failure; empty if it has none or is no longer stored."""
+        causes: Sequence[Cause | None] = ()
+        if failure.impact == "logged":
+            service = failure.signature.service.name
+            causes = await self._logged.records_at(service, failure.start_ns)
+            causes = [
+                c for c in causes if Failure.of(c).fingerprint == failure.fingerprint
+            ]
+        else:
+            with suppress(TraceNotFoundError):
+                causes = [await self._diagnoser[1].diagnose(failure.trace_id)]
+        cause = next(iter(causes), None)
+        return first_text(cause.exception, "exception.stacktrace") if cause else ""
+
+    async def _search_logs(self, window: Window, logged: Listing) -> Failures:
+        table = logged.table
+        rows = await asyncio.to_thread(_representatives, table, [], 1)
+        by_row = await self._logged.diagnose(table, rows[:MAX_LOADED_SHAPES].tolist())
+        table = table.append_column("last_ns", table["time_ns"])
+        table = table.append_column("weight", [np.ones(len(table))])
+        failures = await asyncio.to_thread(
+            _attribute, table, by_row, [], is_truncated=logged.is_truncated
         )
+        # Unlike a trace, a record has the same cause as all others of its shape.
+        failures = failures._replace(sampled=set())
+        if not window.environment:
+            return failures
+        is_wanted = [f.environment == window.environment for f in failures.diagnosed]
+        is_kept = np.array(is_wanted, bool)[failures.owners]
+        return failures._replace(
+            owners=failures.owners[is_kept],
+            starts_ns=failures.starts_ns[is_kept],
+            weights=failures.weights[is_kept],
+        )
+
+    async def _search_traces(
+        self, window: Window, table: pa.Table, *, is_truncated: bool
+    ) -> Failures:
+        if not len(table) and (window.is_preview or not is_truncated):
+            return _attribute(table, {}, [], is_truncated=is_truncated)
         samples = MAX_EXACT_TRACES if len(table) <= MAX_EXACT_TRACES else SHAPE_SAMPLES
         rows = await asyncio.to_thread(
             _representatives,

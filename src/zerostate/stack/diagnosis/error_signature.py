@@ -1,47 +1,65 @@
 """The parts of a diagnosis that group it with others and find them with TraceQL."""
 
+import hashlib
 import re
 from collections.abc import Hashable
-from typing import NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
 from zerostate.stack.diagnosis.error_origin import (
     HANDLED_NOTE,
     MAX_MESSAGE_CHARS,
     Cause,
+    shortened,
 )
 from zerostate.stack.diagnosis.schemas import ErrorOrigin
 from zerostate.stack.diagnosis.trace_sample import Window, quoted
-from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
-from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.failure_shapes import VERSION_KEY
 from zerostate.stack.store.sampling_weight import weight_of
-from zerostate.stack.store.service_identity import Service
+from zerostate.stack.store.service_identity import NAMESPACE_KEY, Service
 from zerostate.trace_analysis.call_status import http_status
-from zerostate.trace_analysis.conventions import STATUS_KEYS, first_text
+from zerostate.trace_analysis.conventions import STATUS_KEYS, URL, first_text
 from zerostate.trace_analysis.error_fingerprint import (
-    application_frames,
+    RootCause,
     message_pattern,
     normalise_message,
+    root_cause,
 )
+
+_UNTYPED: Final = (
+    "",
+    "errorString",
+    "wrapError",
+    "wrapErrors",
+    "joinError",
+    "fundamental",
+    "withStack",
+)
+"""The types that Go's libraries give to all errors."""
+
+_NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
+_MAX_DIGEST_CHARS: Final = 100_000
 
 
 class Signature(NamedTuple):
     """The operation and the error of a span.
 
     Attributes:
+        kind: The span's kind, or None for a log record, which may belong to any span.
         error: The TraceQL condition on the status and the exception type.
         message: The TraceQL condition on the message; empty for any message.
     """
 
     service: Service
     name: str
-    kind: int
+    kind: int | None
     error: str
     message: str
 
     @classmethod
-    def of(cls, row: StoredSpan) -> Self:
+    def of(cls, cause: Cause) -> Self:
+        row = cause.row
         span, attributes = row.span, dict(row.span.attributes)
         terms = [
             f"status {'=' if span.status.code == StatusCode.ERROR else '!='} error"
@@ -68,6 +86,8 @@ class Signature(NamedTuple):
                     f"statusMessage =~ {quoted(re.escape(prefix) + ': (?s:.*)')}"
                 )
                 events = [{}]
+        if not events and cause.exception:
+            events = [dict(cause.exception)]  # from a log record
         if not events:
             terms.append('!(event:name = "exception")')
         else:
@@ -75,11 +95,12 @@ class Signature(NamedTuple):
                 terms.append(f"event.exception.type = {quoted(kind)}")
             if isinstance(text := events[-1].get("exception.message"), str):
                 field, message = "event.exception.message", text
+        is_logged = cause.impact == "logged"
         return cls(
             Service.of(row.origin.resource)._replace(environment=""),
             span.name,
-            span.kind,
-            " && ".join(terms),
+            None if is_logged else span.kind,
+            " && ".join(terms[is_logged:]),
             f"{field} =~ {quoted(message_pattern(message))}",
         )
 
@@ -88,14 +109,11 @@ class Signature(NamedTuple):
         return self._replace(message="")
 
     def terms(self, window: Window) -> list[str]:
-        terms = (
-            window.of_service(self.service),
-            f"name = {quoted(self.name)}",
-            f"kind = {kind_name(self.kind) or 'unspecified'}",
-            self.error,
-            self.message,
-        )
-        return list(filter(None, terms))
+        terms = [window.of_service(self.service)]
+        if self.kind is not None:
+            terms.append(f"name = {quoted(self.name)}")
+            terms.append(f"kind = {kind_name(self.kind) or 'unspecified'}")
+        return list(filter(None, [*terms, self.error, self.message]))
 
 
 class Failure(NamedTuple):
@@ -103,18 +121,23 @@ class Failure(NamedTuple):
 
     Attributes:
         fingerprint: Equal for the members of a group.
+        digest: Identifies similar occurrences independently of the rules for `fingerprint`.
         ignores_message: Whether `fingerprint` is independent of the error message.
         is_own: Whether the service at fault recorded the origin span.
         version: The version of the service that recorded the origin span.
     """
 
     fingerprint: Hashable
+    digest: str
     ignores_message: bool
     signature: Signature
     origin: ErrorOrigin
     title: str
     frames: list[str]
     impact: str
+    endpoint: tuple[str, str] | None
+    exception_type: str
+    environment: str
     is_own: bool
     has_orphans: bool
     trace_id: bytes
@@ -127,20 +150,30 @@ class Failure(NamedTuple):
         span, resource = cause.row.span, cause.row.origin.resource
         own = Service.of(resource)
         is_own = cause.origin["service"] in (own.name, own.qualified_name)
+        kind, message, stacktrace = _exception_fields(cause)
         # The frames of a call without a response are the caller's, which is not at fault.
-        stacktrace = first_text(cause.exception, "exception.stacktrace")
-        frames = [] if cause.caller else application_frames(stacktrace)
+        root = root_cause(kind, message, "" if cause.caller else stacktrace)
+        origin = cause.origin
+        if (root.type, root.message) != (kind, message):
+            text = ": ".join(filter(None, (root.type, root.message)))
+            origin = origin | {"message": shortened(text)}
         return cls(
-            fingerprint=(cause.origin["service"], own[:2], *_details(cause, frames)),
-            ignores_message=bool(cause.caller or frames),
-            signature=Signature.of(cause.row),
-            origin=cause.origin,
-            title=_title(cause, is_own=is_own),
+            fingerprint=(origin["service"], own[:2], *_details(cause, root)),
+            digest=_digest(cause),
+            ignores_message=bool(cause.caller or root.is_located),
+            signature=Signature.of(cause),
+            origin=origin,
+            title=_title(cause, root, is_own=is_own),
             frames=[
-                f"{function} ({file}:{line})".lstrip()
-                for file, function, line in frames
+                f"{function} ({path.rpartition('/')[2]}:{line})".lstrip().removesuffix(
+                    " (:0)"
+                )
+                for path, function, line, _ in root.frames
             ],
             impact=cause.impact,
+            endpoint=cause.endpoint,
+            exception_type=kind[:MAX_MESSAGE_CHARS],
+            environment=own.environment,
             is_own=is_own,
             has_orphans=cause.has_orphans,
             trace_id=span.trace_id,
@@ -150,21 +183,53 @@ class Failure(NamedTuple):
         )
 
 
-def _details(cause: Cause, frames: list[tuple[str, str, int]]) -> tuple[Hashable, ...]:
+def _exception_fields(cause: Cause) -> list[str]:
+    names = "type", "message", "stacktrace"
+    return [first_text(cause.exception, f"exception.{name}") for name in names]
+
+
+def _class_name(root: RootCause) -> str:
+    """Omit the module, which stack traces and attributes include inconsistently."""
+    return re.split(r"[.\\]", root.type[:MAX_MESSAGE_CHARS])[-1]
+
+
+def _details(cause: Cause, root: RootCause) -> tuple[Hashable, ...]:
     if cause.caller:
         # Refused, reset and timed-out connections are symptoms of the same outage.
         return ()
-    kind = first_text(cause.exception, "exception.type")
-    if frames:
-        return kind, *(frame[:2] for frame in frames)
+    if root.is_located:
+        return _class_name(root), *root.location
     span, origin = cause.row.span, cause.origin
-    message = first_text(cause.exception, "exception.message") or span.status.message
-    texts = map(normalise_message, (origin["operation"], message or origin["message"]))
-    return kind, http_status(dict(span.attributes)), *texts
+    message = normalise_message(
+        root.message or span.status.message or origin["message"]
+    )
+    if root.location:
+        return _class_name(root), message, *root.location
+    operation = normalise_message(origin["operation"])
+    return _class_name(root), http_status(dict(span.attributes)), operation, message
 
 
-def _title(cause: Cause, *, is_own: bool) -> str:
+def _digest(cause: Cause) -> str:
+    """Hash what the service sent about an occurrence, without its numbers and ids.
+
+    Triage decisions are stored with these digests. Changing this function detaches them
+    from their groups at the next change of the fingerprint.
+    """
+    span, attributes = cause.row.span, dict(cause.row.span.attributes)
+    texts = (span.name, span.status.message, *_exception_fields(cause))
+    parts = (
+        cause.row.origin.service_name,
+        cause.origin["service"] if span.kind == SpanKind.CLIENT else "",
+        first_text(dict(cause.row.origin.resource.attributes), NAMESPACE_KEY),
+        first_text(attributes, *STATUS_KEYS),
+        first_text(attributes, *URL).partition("?")[0] if not cause.exception else "",
+        *(_NUMBER.sub("", text[:_MAX_DIGEST_CHARS]) for text in texts),
+    )
+    return hashlib.sha256(repr(parts).encode()).hexdigest()[:16]
+
+
+def _title(cause: Cause, root: RootCause, *, is_own: bool) -> str:
     if not is_own or cause.caller:
         return cause.origin["headline"].removesuffix(HANDLED_NOTE)
-    kind = first_text(cause.exception, "exception.type")[:MAX_MESSAGE_CHARS]
-    return f"{kind.rpartition('.')[2] or 'Error'} in {cause.origin['service']}"
+    name = _class_name(root)
+    return f"{'Error' if name in _UNTYPED else name} in {cause.origin['service']}"

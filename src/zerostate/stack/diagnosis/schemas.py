@@ -117,6 +117,17 @@ class ErrorSample(TypedDict):
     startTimeUnixNano: str
 
 
+class AffectedEndpoint(TypedDict):
+    service: str
+    name: str
+    count: int
+
+
+class ErrorGroupState(TypedDict):
+    id: str
+    status: str
+
+
 class ErrorGroup(TypedDict):
     id: str
     title: str
@@ -134,10 +145,16 @@ class ErrorGroup(TypedDict):
     firstVersion: str
     traceql: str
     samples: list[ErrorSample]
+    exceptionType: NotRequired[str]
+    endpoints: NotRequired[list[AffectedEndpoint]]
+    status: NotRequired[str]
+    statusSinceUnixNano: NotRequired[str]
+    stackTrace: NotRequired[str]
 
 
 class ErrorGroups(TypedDict):
     groups: list[ErrorGroup]
+    statusCounts: NotRequired[dict[str, int]]
     startTimeUnixNano: str
     stepNano: str
     analysedTraces: int

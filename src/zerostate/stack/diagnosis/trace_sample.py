@@ -65,6 +65,7 @@ class Window:
         start_ns: The start of the range, or of the stored data if that is later.
         is_preview: Whether to skip the expensive steps. `rows` may then cover only the
             last `_PREVIEW_MINUTES`.
+        requested_start_ns: The start of the range. Log records may precede all spans.
     """
 
     start_ns: int
@@ -73,6 +74,7 @@ class Window:
     rows: tuple[OperationMetrics, ...]
     names: dict[Service, str]
     is_preview: bool
+    requested_start_ns: int = 0
 
     @classmethod
     async def load(
@@ -105,6 +107,7 @@ class Window:
             rows,
             display_names(row.identity for row in rows),
             wants_preview and _weight(rows) >= LARGE_SPANS,
+            start_ns,
         )
 
     def name_of(self, service: Service) -> str:

@@ -31,6 +31,7 @@ class LogQuery:
         words: Substrings that the body, or else the event name, must contain,
             case-insensitive.
         tags: Conditions on record, resource or scope attributes.
+        has_exception: Require ``exception.type`` or ``exception.message`` in the record.
         trace_id: The trace id; empty disables the filter.
         span_id: The span id; empty disables the filter.
         start_ns: The start of the time range, inclusive.
@@ -45,6 +46,7 @@ class LogQuery:
     severity_min: int = 0
     words: tuple[str, ...] = ()
     tags: tuple[TagCondition, ...] = ()
+    has_exception: bool = False
     trace_id: bytes = b""
     span_id: bytes = b""
     start_ns: int = 0

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from zerostate.trace_analysis.call_status import status_of
 from zerostate.trace_analysis.calls import Call, CallKind, call_of
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.error_fingerprint import application_frames
+from zerostate.trace_analysis.error_fingerprint import root_cause
 from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.findings import find_problems
 from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
@@ -292,8 +292,8 @@ def _error(failed: RunSpan, call: Subject | None) -> Problem:
         or "Error"
     )
     name = "the test" if TEST_NAME in span.attributes else stable_text(span.name)
-    frames = application_frames(first_text(details, "exception.stacktrace"))
-    places = (f"{file}:{line} in {function}" for file, function, line in frames)
+    frames = root_cause(title, "", first_text(details, "exception.stacktrace")).frames
+    places = (f"{f.path.rpartition('/')[2]}:{f.line} in {f.function}" for f in frames)
     message = first_text(details, "exception.message") or failed.status_message
     return Problem(
         title,

@@ -9,6 +9,7 @@ from dataclasses import replace
 from time import monotonic
 from typing import Any, Final, final
 
+import pyarrow as pa
 from sqlglot import exp
 
 from zerostate.errors import QueryDeadlineError
@@ -28,6 +29,7 @@ from zerostate.stack.store.clickhouse.schema import (
     log_statements,
 )
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
+from zerostate.stack.store.exception_shapes import EXCEPTION_KEYS, RESOURCE_KEYS, SCHEMA
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.store.log_severity import severity_sql
 from zerostate.stack.store.logs import (
@@ -37,6 +39,7 @@ from zerostate.stack.store.logs import (
     StoredLog,
     json_escaped,
 )
+from zerostate.stack.store.queries.failed_spans import exception_columns
 from zerostate.stack.store.records import Accepted, SpanOrigin
 
 _COLUMNS: Final = (
@@ -100,6 +103,9 @@ class LogsTable:
     async def volume(self, query: LogQuery, step_ns: int) -> LogVolume:
         return await asyncio.to_thread(self._volume, query, step_ns)
 
+    async def exception_shapes(self, query: LogQuery) -> pa.Table:
+        return await asyncio.to_thread(self._exception_shapes, query)
+
     async def services(self) -> tuple[str, ...]:
         rows = await asyncio.to_thread(
             self._rows, f"DISTINCT ServiceName FROM {self._table}"
@@ -143,6 +149,25 @@ class LogsTable:
             _stored_log(dict(zip(("Time", *columns), row, strict=True))) for row in page
         )
         return LogPage(tuple(logs), after)
+
+    def _exception_shapes(self, query: LogQuery) -> pa.Table:
+        if not self._columns():
+            return SCHEMA.empty_table()
+        origin = ", ".join(f"ResourceAttributes['{key}']" for key in RESOURCE_KEYS)
+        hashes = exception_columns(
+            "clickhouse",
+            f"ServiceName, ScopeName, {origin}",
+            "LogAttributes['{}']".format,
+        )
+        table = self._client.table(
+            f"SELECT {_TIME}, unhex(TraceId), unhex(SpanId), toString(ServiceName), "  # noqa: S608  # our own names
+            f"{_SEVERITY}, {hashes} FROM {self._table} WHERE {self.condition(query)} "
+            f"ORDER BY Timestamp DESC LIMIT {query.limit}",
+            monotonic() + query.timeout_s,
+        )
+        if not len(table):
+            return SCHEMA.empty_table()
+        return table.rename_columns(SCHEMA.names).cast(SCHEMA)
 
     def _volume(self, query: LogQuery, step_ns: int) -> LogVolume:
         counts: LogVolume = {}
@@ -214,6 +239,9 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
     for name, value in (("TraceId", query.trace_id), ("SpanId", query.span_id)):
         if value:
             terms.append(exp.column(name).eq(value.hex()))
+    if query.has_exception:
+        values = (f"LogAttributes['{key}'] != ''" for key in EXCEPTION_KEYS)
+        terms.append(exp.or_(*values, dialect="clickhouse"))
     message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
     terms += (
         _mentions(exp.condition(message, "clickhouse"), word) for word in query.words

@@ -8,6 +8,7 @@ from typing import Final
 from sqlglot import exp, select
 
 from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.store.exception_shapes import MAX_TEXT_CHARS, TEXT_IGNORED
 from zerostate.stack.store.failure_shapes import (
     CALLEE_KEYS,
     HASH_RANGE,
@@ -21,11 +22,14 @@ from zerostate.stack.store.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.service_identity import NAMESPACE_KEY
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis.conventions import STATUS_KEYS, URL
-from zerostate.trace_analysis.error_fingerprint import (
-    FRAME_LINE,
-    MAX_LINE_CHARS,
-    VARIABLE,
-)
+from zerostate.trace_analysis.error_fingerprint import FRAME_LINE, VARIABLE
+from zerostate.trace_analysis.stack_traces import MAX_LINE_CHARS
+
+_FUNCTIONS: Final = {
+    "duckdb": ("hash", "regexp_extract_all", "regexp_replace({}, 'g')"),
+    "clickhouse": ("cityHash64", "extractAll", "replaceRegexpAll({})"),
+}
+"""The functions that hash values, list matches and replace matches."""
 
 _SHARED: Final = {
     "namespace": (Scope.RESOURCE, NAMESPACE_KEY),
@@ -93,36 +97,44 @@ def _clickhouse_spans() -> tuple[str, Columns]:
     own = _own_fields(lambda *keys: first(Scope.SPAN, *keys))
     shared = ", ".join(f"{first(*field)} AS {name}" for name, field in _SHARED.items())
     fields = f"trace_id, start_ns, span_weight, status_text, {own}, {shared}"
-    hashes = _hashes("clickhouse", "cityHash64", "extractAll", "replaceRegexpAll({})")
+    hashes = _hashes("clickhouse")
     return f"SELECT *, {hashes} FROM (SELECT {fields} FROM {SPANS})", columns  # noqa: S608  # our own names
 
 
-def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
-    """Select from the stored columns, because compiled ones take longer to plan than to run.
+def json_member(source: str, key: str) -> str:
+    """Return DuckDB's SQL for a member of a JSON object, without unescaping it.
 
-    Values are extracted from JSON with patterns, because DuckDB's parser retains 13 times
-    the size of its documents.
+    It is extracted with a pattern, because DuckDB's parser retains 13 times the size of
+    its documents.
     """
+    pattern = rf'"{re.escape(key)}":(?:"(?:[^"\\]|\\.)*"|[0-9]+)'
+    return f"nullif(trim(regexp_extract({source}, '{pattern}')[{len(key) + 4}:], '\"'), '')"
 
-    def member(source: str, key: str) -> str:
-        pattern = rf'"{re.escape(key)}":(?:"(?:[^"\\]|\\.)*"|[0-9]+)'
-        return f"nullif(trim(regexp_extract({source}, '{pattern}')[{len(key) + 4}:], '\"'), '')"
+
+def json_text(source: str, key: str) -> str:
+    """Like `json_member`, but restore quotes, line breaks and tabs."""
+    text = json_member(source, key)
+    for escape, char in (('\\"', '"'), ("\\n", "\n"), ("\\t", "\t")):
+        text = f"replace({text}, '{escape}', '{char}')"
+    return text
+
+
+def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
+    """Select from the stored columns, because compiled ones take longer to plan than to run."""
 
     def first(*keys: str) -> str:
         values = (
-            f'"{key}:s", CAST("{key}:i" AS TEXT), {member("attributes", key)}'
+            f'"{key}:s", CAST("{key}:i" AS TEXT), {json_member("attributes", key)}'
             for key in keys
         )
         return f"coalesce({', '.join(values)}, '')"
 
     def shared(name: str, scope: Scope, key: str) -> str:
-        text = member("resource" if scope is Scope.RESOURCE else "thrown", key)
-        for escape, char in (('\\"', '"'), ("\\n", "\n"), ("\\t", "\t")):
-            text = f"replace({text}, '{escape}', '{char}')"
+        text = json_text("resource" if scope is Scope.RESOURCE else "thrown", key)
         return f"coalesce({text}, '') AS {name}"
 
     members = ", ".join(shared(name, *field) for name, field in _SHARED.items())
-    hashes = _hashes("duckdb", "hash", "regexp_extract_all", "regexp_replace({}, 'g')")
+    hashes = _hashes("duckdb")
     listed, grouping = ("list", "GROUP BY ALL") if grouped else ("list_value", "")
     # The comprehension copies the events, so it runs only where it must.
     text = f"""
@@ -151,21 +163,53 @@ def _own_fields(first: Callable[..., str]) -> str:
         {url} AS url, {first(*STATUS_KEYS)} AS code, {first("error.type")} AS error_type"""
 
 
-def _hashes(dialect: Dialect, hash_of: str, matches: str, replaced: str) -> str:
-    def literal(pattern: str) -> str:
-        # The flag turns off ClickHouse's prefilter, which misreads some patterns.
-        return exp.convert(f"(?-i){pattern}").sql(dialect)
-
-    def normalised(text: str, end: str = r"\n") -> str:
-        pattern = f"{end}(?s:.*)|{VARIABLE}".replace("[^ /]", f"[^ /{end}]")
-        start = f"substring({text}, 1, {MAX_LINE_CHARS})"
-        return replaced.format(f"{start}, {literal(pattern)}, '*'")
-
-    url = normalised("url", r"\?")
-    message = normalised("coalesce(nullif(thrown_message, ''), status_text)")
+def _hashes(dialect: Dialect) -> str:
+    hash_of = _FUNCTIONS[dialect][0]
+    url = _normalised(dialect, "url", r"\?")
+    message = _normalised(dialect, "coalesce(nullif(thrown_message, ''), status_text)")
     return f"""
-        {hash_of}(service, namespace, {normalised("operation")}, kind, is_root, callee, code,
-            {matches}(url, {literal(URL_ORIGIN)}),
+        {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,
+            callee, code, {_matches(dialect, "url", URL_ORIGIN)},
             coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
-        {hash_of}(hash0, version, {matches}(stacktrace, {literal(FRAME_LINE)})) AS hash1,
+        {hash_of}(hash0, version, {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
         {hash_of}(hash1, {message}, {url}) AS hash2"""
+
+
+def exception_columns(
+    dialect: Dialect, origin: str, attribute: Callable[[str], str]
+) -> str:
+    """Return the SQL of the levels and the text in `exception_shapes.SCHEMA`.
+
+    `origin` lists the values that identify the logger, and `attribute` yields one as text.
+    """
+    kind, message, stacktrace = (
+        attribute(f"exception.{name}") for name in ("type", "message", "stacktrace")
+    )
+    parts = (
+        f"{origin}, {kind}",
+        f"by_operation, {_matches(dialect, stacktrace, FRAME_LINE)}",
+        f"by_frames, {_normalised(dialect, message)}",
+    )
+    hashes = ", ".join(
+        f"CAST({_FUNCTIONS[dialect][0]}({part}) % {HASH_RANGE} AS BIGINT) AS {name}"
+        for part, name in zip(parts, LEVELS, strict=True)
+    )
+    letters = _FUNCTIONS[dialect][2].format(
+        f"concat({kind}, {message}), {_literal(dialect, TEXT_IGNORED)}, ''"
+    )
+    return f"{hashes}, substring({letters}, 1, {MAX_TEXT_CHARS})"
+
+
+def _literal(dialect: Dialect, pattern: str) -> str:
+    # The flag turns off ClickHouse's prefilter, which misreads some patterns.
+    return exp.convert(f"(?-i){pattern}").sql(dialect)
+
+
+def _matches(dialect: Dialect, text: str, pattern: str) -> str:
+    return f"{_FUNCTIONS[dialect][1]}({text}, {_literal(dialect, pattern)})"
+
+
+def _normalised(dialect: Dialect, text: str, end: str = r"\n") -> str:
+    pattern = f"{end}(?s:.*)|{VARIABLE}".replace("[^ /]", f"[^ /{end}]")
+    start = f"substring({text}, 1, {MAX_LINE_CHARS})"
+    return _FUNCTIONS[dialect][2].format(f"{start}, {_literal(dialect, pattern)}, '*'")

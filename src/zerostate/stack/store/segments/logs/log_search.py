@@ -12,6 +12,7 @@ from sqlglot import exp, parse_one, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
+from zerostate.stack.store.exception_shapes import EXCEPTION_KEYS
 from zerostate.stack.store.log_severity import severity_sql
 from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog, json_escaped
 from zerostate.stack.store.queries.backend import SPANS
@@ -77,6 +78,7 @@ class LogConditions:
             and segment.first_start_ns <= query.end_ns
             and bool(segment.may_contain_traces(self._trace).all())
             and self._may_match_service_and_severity(segment)
+            and (not query.has_exception or _may_have_exception(segment))
             and all(tag.may_occur(segment) for tag in self._tags)
         )
 
@@ -104,6 +106,8 @@ class LogConditions:
                 terms.append(
                     exp.column(name).eq(exp.func("unhex", text, dialect="duckdb"))
                 )
+        if query.has_exception:
+            terms.append(_has_exception(segments))
         terms += map(_contains, query.words)
         terms += [tag.condition(segments) for tag in self._tags]
         return exp.and_(*terms)
@@ -115,6 +119,24 @@ class LogConditions:
             or tag.accepts_any(log.origin.scope.attributes)
             for tag in self._query.tags
         )
+
+
+def _may_have_exception(segment: Segment) -> bool:
+    labels = segment.labels
+    return any(
+        f"{key}:s" in labels.columns.values or labels.rest_keys.may_contain(key)
+        for key in EXCEPTION_KEYS
+    )
+
+
+def _has_exception(segments: Sequence[Segment]) -> exp.Expr:
+    terms: list[exp.Expr] = []
+    for key in EXCEPTION_KEYS:
+        if any(f"{key}:s" in each.labels.columns.values for each in segments):
+            terms.append(exp.column(f"{key}:s", quoted=True).neq(""))
+        member = exp.convert(f'[{{,]"{escape(key)}":"[^"]')
+        terms.append(exp.RegexpLike(this=exp.column("attributes"), expression=member))
+    return exp.or_(*terms)
 
 
 def _contains(word: str) -> exp.Expr:

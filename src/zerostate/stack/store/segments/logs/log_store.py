@@ -1,8 +1,17 @@
 """The log record store: a second segment store in a subdirectory."""
 
+from functools import cached_property
 from typing import final
 
+import pyarrow as pa
+
+from zerostate._base.caches import LruCache
+from zerostate.stack.store.exception_shapes import SCHEMA
 from zerostate.stack.store.logs import LogPage, LogQuery, LogVolume
+from zerostate.stack.store.segments.logs.exception_listing import (
+    CACHE_BYTES,
+    list_exceptions,
+)
 from zerostate.stack.store.segments.logs.log_search import LogSearch, LogSnapshot
 from zerostate.stack.store.segments.logs.log_volume import log_volume
 from zerostate.stack.store.segments.substore import Substore
@@ -24,6 +33,18 @@ class LogStore(Substore):
         return await self.run_query(
             LogSnapshot, lambda snapshot: log_volume(snapshot, query, step_ns), {}
         )
+
+    async def exception_shapes(self, query: LogQuery) -> pa.Table:
+        cache = self._shapes
+        return await self.run_query(
+            LogSnapshot,
+            lambda snapshot: list_exceptions(snapshot, query, cache),
+            SCHEMA.empty_table(),
+        )
+
+    @cached_property
+    def _shapes(self) -> LruCache[tuple[int, int], pa.Table]:
+        return LruCache(CACHE_BYTES)
 
     async def services(self) -> tuple[str, ...]:
         return await self.run_query(LogSnapshot, _services, ())

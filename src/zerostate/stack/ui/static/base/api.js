@@ -62,12 +62,32 @@ export class ApiError extends Error {
  * @param {(headers: Headers) => void} [onHeaders]
  * @returns {Promise<any>}
  */
-export async function getJson(path, signal, onHeaders) {
+export function getJson(path, signal, onHeaders) {
+  return requestJson("GET", path, signal, onHeaders);
+}
+
+/**
+ * @param {string} path
+ * @param {AbortSignal} signal
+ * @returns {Promise<any>}
+ */
+export function postJson(path, signal) {
+  return requestJson("POST", path, signal);
+}
+
+/**
+ * @param {string} method
+ * @param {string} path
+ * @param {AbortSignal} signal
+ * @param {(headers: Headers) => void} [onHeaders]
+ * @returns {Promise<any>}
+ */
+async function requestJson(method, path, signal, onHeaders) {
   const timeout = AbortSignal.timeout(TIMEOUT_MS);
   let response;
   let text;
   try {
-    response = await fetch(withPrefix(path), { signal: AbortSignal.any([signal, timeout]) });
+    response = await fetch(withPrefix(path), { method, signal: AbortSignal.any([signal, timeout]) });
     text = await response.text();
   } catch (error) {
     if (signal.aborted) throw error;

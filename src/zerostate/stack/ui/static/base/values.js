@@ -5,6 +5,7 @@
 import { displayName, h, untrustedText } from "./dom.js";
 import { escapeValue, plural, truncate } from "./format.js";
 import { displayValue } from "./otlp.js";
+import { stackTrace } from "./stack_trace.js";
 
 /** Characters shown before a value is expanded. */
 const MAX_VALUE_CHARS = 300;
@@ -38,6 +39,7 @@ export function attributeTable(attributes) {
   const body = h("tbody");
   const row = (/** @type {KeyValue} */ kv) => {
     const { type, text } = displayValue(kv.value);
+    if (kv.key === "exception.stacktrace" && text) return h("tr", {}, h("td", { colspan: 2 }, stackTrace(text)));
     const size = type === "bytes" ? `${plural(text.length / 2, "byte")} ` : "";
     const json = type === "string" && formatJson(text);
     const value = h("td", { class: `value ${type}` }, size && h("small", {}, size), json ? longText(json, "", MAX_JSON_CHARS) : longText(text));

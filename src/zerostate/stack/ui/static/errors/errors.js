@@ -1,25 +1,26 @@
 // @ts-check
-// Errors view: failed traces, grouped by the origin of their error.
+// Errors view: failed traces and logged exceptions, grouped by their root cause.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { ErrorGroup, ErrorGroups } from "./groups.js" */
-import { getJson } from "../base/api.js";
 import { sparkline } from "../base/chart.js";
 import { h, notice, untrustedText } from "../base/dom.js";
-import { ago, dateTime, number, percent, shortId } from "../base/format.js";
+import { ago, dateTime, number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
-import { asyncSection, setTitle } from "../base/page.js";
-import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
+import { setTitle } from "../base/page.js";
+import { rangePicker } from "../base/timerange.js";
 import { analysisLoader, refinedSection } from "../findings/refine.js";
 import { environmentPicker } from "../services/environment.js";
 import { readView, withParams } from "../services/urls.js";
-import { countText, impactMark, incompleteNotice, PREFIXES } from "./groups.js";
+import { groupDetails } from "./details.js";
+import { countText, impactMark, incompleteNotice, PREFIXES, statusMark } from "./groups.js";
+import { FILTERS, listed, ORDERS, readListing } from "./listing.js";
 
-const MAX_ATTRIBUTES = 3;
+const currentListing = () => readListing(new URL(location.href).searchParams);
 
-/** Minimum difference in share; weaker ones usually only reflect when the error occurred. */
-const MIN_DIFFERENCE = 0.5;
+/** @param {Record<string, string>} params */
+const setParams = (params) => history.replaceState(null, "", withParams(new URL(location.href), params));
 
 /** @param {Page} page */
 export function show(page) {
@@ -29,30 +30,65 @@ export function show(page) {
   const filters = rangePicker(page, range);
   filters.prepend(...environmentPicker(page, []));
   const filter = service && h("p", {}, "Service ", untrustedText(service), " · ", h("a", { href: withParams(page.url, { service: "" }), "data-nav": true }, "Show all services"));
-  const counts = (/** @type {ErrorGroups} */ { groups }) => String(groups.map(({ id, count }) => [id, count]));
-  let shown = "";
+  const summarise = (/** @type {ErrorGroup[]} */ groups) => String(groups.map(({ id, count, status }) => [id, count, status]));
+  /** @type {ErrorGroup[]} */
+  let shown = [];
+  const list = h("div");
+  const drawList = () => {
+    const listing = currentListing();
+    const entries = listed(shown, listing).map((group) => entry(page, range, group, group.id === listing.group, () => tools.update(shown)));
+    list.replaceChildren(entries.length ? h("div", { class: "card error-groups" }, ...entries) : notice("empty", "No matching error groups", h("p", {}, "Change the filter, or select All.")));
+    tools.update(shown);
+  };
+  const tools = toolbar(drawList);
   /** @param {ErrorGroups} result */
   const draw = (result) => {
-    shown = counts(result);
-    if (!result.groups.length) return [notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")), ...incompleteNotice(result)];
-    const selected = new URL(location.href).searchParams.get("group");
-    const isEstimated = result.groups.some(({ precision }) => precision === "estimated");
-    return [
-      h("div", { class: "card error-groups" }, ...result.groups.map((group) => entry(page, range, group, group.id === selected))),
-      h("p", { class: "hint" }, "Each failed trace counts once, at the origin of its error. Times and versions refer to this time range.", isEstimated && " ≈ marks an estimate."),
-      ...incompleteNotice(result),
-    ];
+    shown = result.groups;
+    drawList();
+    if (!shown.length) return [notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")), ...incompleteNotice(result)];
+    const isEstimated = shown.some(({ precision }) => precision === "estimated");
+    const hint = h("p", { class: "hint" }, "Each failed trace counts once, at the origin of its error. Times and versions refer to this time range.", isEstimated && " ≈ marks an estimate.");
+    return [list, hint, ...incompleteNotice(result)];
   };
   const content = refinedSection(page, analysisLoader("errors", range, page.signal, service), draw);
   const reload = async () => {
     const current = readView(page.url.searchParams);
     const result = await analysisLoader("errors", current, page.signal, service)(false);
-    return contentUpdate(content, counts(result) !== shown, () => {
+    return contentUpdate(content, summarise(result.groups) !== summarise(shown), () => {
       range = current;
       return draw(result);
     });
   };
-  page.view.replaceChildren(h("div", { class: "view-head" }, h("h1", {}, "Errors"), range.lookback && liveControl(page, reload), filters, filter), content);
+  page.view.replaceChildren(h("div", { class: "view-head" }, h("h1", {}, "Errors"), range.lookback && liveControl(page, reload), filters, filter), tools.element, content);
+}
+
+/**
+ * Render the status tabs, the text filter and the order. They are kept in the URL.
+ *
+ * @param {() => void} onChange
+ */
+function toolbar(onChange) {
+  /** @param {Record<string, string>} params */
+  const change = (params) => {
+    setParams({ ...params, group: "" });
+    onChange();
+  };
+  const { sort, words } = currentListing();
+  const tabs = Object.entries(FILTERS).map(([status, { label }]) => h("button", { type: "button", onclick: () => change({ status }) }, label, h("small")));
+  const input = h("input", { type: "search", value: words, placeholder: "Filter by type, message, frame or endpoint", "aria-label": "Filter error groups", oninput: () => change({ words: input.value }) });
+  const options = Object.entries(ORDERS).map(([value, { label }]) => h("option", { value, selected: value === sort }, label));
+  const select = h("select", { "aria-label": "Order", onchange: () => change({ sort: select.value }) }, ...options);
+  const element = h("div", { class: "error-tools", hidden: true }, h("div", { class: "error-tabs", role: "group", "aria-label": "Status" }, ...tabs), input, select);
+  /** @param {ErrorGroup[]} groups */
+  const update = (groups) => {
+    const listing = currentListing();
+    element.hidden = !groups.length;
+    Object.keys(FILTERS).forEach((status, index) => {
+      tabs[index].setAttribute("aria-pressed", String(status === listing.status));
+      tabs[index].lastElementChild?.replaceChildren(` ${number(listed(groups, { ...listing, status, group: "" }).length)}`);
+    });
+  };
+  return { element, update };
 }
 
 /**
@@ -60,61 +96,36 @@ export function show(page) {
  * @param {TimeRange} range
  * @param {ErrorGroup} group
  * @param {boolean} isOpen
+ * @param {() => void} onStatus
  */
-function entry(page, range, group, isOpen) {
+function entry(page, range, group, isOpen, onStatus) {
   const [firstNs, lastNs] = [group.firstSeenUnixNano, group.lastSeenUnixNano].map(BigInt);
   /** @type {(term: string, value: Node | string, title?: string) => HTMLElement} */
   const fact = (term, value, title) => h("span", { class: "error-fact", title }, h("small", {}, term), value);
+  const status = h("span", {}, statusMark(group));
+  const evidence = [group.operation, group.message].filter(Boolean).flatMap((text, index) => [index > 0 && " – ", untrustedText(text)]);
   const summary = h(
     "summary",
     {},
-    h("span", { class: "error-name" }, h("b", {}, untrustedText(group.title)), " ", impactMark(group), h("span", { class: "evidence clamped" }, untrustedText(group.operation), group.message && " – ", group.message && untrustedText(group.message))),
-    fact("Traces", countText(group)),
-    sparkline(group.trend, `Trend: peak ${number(Math.round(Math.max(...group.trend)))}`, group.impact === "request" ? "bad" : "quiet"),
+    h("span", { class: "error-name" }, h("b", {}, untrustedText(group.title)), " ", status, " ", impactMark(group), h("span", { class: "evidence clamped" }, ...evidence)),
+    fact(group.impact === "logged" ? "Records" : "Traces", countText(group)),
+    sparkline(group.trend, `Trend: peak ${number(Math.round(Math.max(...group.trend)))}`, group.impact === "request" || group.impact === "job" ? "bad" : "quiet"),
     fact("First seen", PREFIXES[group.precision] + ago(firstNs, Date.now()), dateTime(firstNs)),
     fact("Last seen", ago(lastNs, Date.now()), dateTime(lastNs)),
     fact("First version", untrustedText(group.firstVersion && group.reportedBy !== group.service ? `${group.reportedBy} ${group.firstVersion}` : group.firstVersion, "", "unknown")),
   );
+  // The entry stays in the list, so that the change can be undone.
+  const showStatus = () => {
+    status.replaceChildren(statusMark(group) || "");
+    onStatus();
+  };
   const details = h("details", { "data-testid": "error-group", open: isOpen }, summary);
   details.addEventListener("toggle", () => {
     if (page.signal.aborted) return;
-    const url = new URL(location.href);
-    if (details.open || url.searchParams.get("group") === group.id) history.replaceState(null, "", withParams(url, { group: details.open ? group.id : "" }));
+    if (details.open || currentListing().group === group.id) setParams({ group: details.open ? group.id : "" });
     if (!details.open) return;
-    if (details.children.length === 1) details.append(body(page, range, group));
+    if (details.children.length === 1) details.append(groupDetails(page, range, group, showStatus));
     details.scrollIntoView({ block: "nearest" });
   });
   return details;
-}
-
-/**
- * @param {Page} page
- * @param {TimeRange} range
- * @param {ErrorGroup} group
- */
-function body(page, range, { frames, samples, traceql }) {
-  const traces = samples.map(({ traceId, spanId, startTimeUnixNano }) =>
-    h("li", {}, h("a", { class: "mono", href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, shortId(traceId)), ` ${dateTime(BigInt(startTimeUnixNano))}`),
-  );
-  const search = h("a", { href: buildUrl("/search", { traceql, ...rangeParams(range) }), "data-nav": true }, "Search for similar traces");
-  const [start, end] = [range.startMs, range.endMs].map((ms) => new Date(ms).toISOString());
-  const comparison = getJson(buildUrl("/api/zs/compare", { selection: traceql, start, end }), page.signal);
-  return h(
-    "div",
-    { class: "error-body" },
-    frames.length > 0 && h("section", {}, h("h2", {}, "Application frames"), h("ol", { class: "mono" }, ...frames.map((frame) => h("li", {}, untrustedText(frame))))),
-    h("section", {}, h("h2", {}, "Distinguishing attributes"), asyncSection(page, comparison, drawAttributes)),
-    h("section", {}, h("h2", {}, "Sample traces"), h("ul", {}, ...traces), search),
-  );
-}
-
-/** @param {import("../services/comparisons.js").Comparison} comparison */
-function drawAttributes({ attributes }) {
-  const items = attributes
-    .filter(({ restatesSelection, values: [top] }) => !restatesSelection && top.selection.share - top.baseline.share >= MIN_DIFFERENCE)
-    .slice(0, MAX_ATTRIBUTES)
-    .map(({ attribute, values: [top] }) =>
-      h("li", {}, untrustedText(`${attribute} = ${top.value}`, "mono"), h("small", {}, `${percent(top.selection.share)} of these spans, ${percent(top.baseline.share)} of the others`)),
-    );
-  return [items.length ? h("ul", {}, ...items) : h("p", { class: "nothing" }, "None.")];
 }

@@ -6,6 +6,7 @@ import { h, untrustedText } from "../base/dom.js";
 import { ago, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { viewParams } from "../services/urls.js";
+import { FILTERS } from "./listing.js";
 
 /**
  * @typedef {object} ErrorGroup
@@ -16,7 +17,12 @@ import { viewParams } from "../services/urls.js";
  * @property {string} operation
  * @property {string} message
  * @property {string[]} frames
- * @property {"request" | "handled" | "background"} impact
+ * @property {"request" | "job" | "logged" | "handled" | "background"} impact
+ * @property {"open" | "resolved" | "ignored" | "regressed"} status
+ * @property {string} [statusSinceUnixNano]
+ * @property {string} exceptionType The type of the outermost exception.
+ * @property {{service: string, name: string, count: number}[]} endpoints
+ * @property {string} [stackTrace] Present only if the group was requested by id.
  * @property {number} count
  * @property {"exact" | "estimated" | "lower_bound"} precision
  * @property {number[]} trend
@@ -31,7 +37,13 @@ import { viewParams } from "../services/urls.js";
 
 const MAX_LISTED = 5;
 export const PREFIXES = { exact: "", estimated: "≈ ", lower_bound: "≥ " };
-const IMPACTS = { handled: "The root span succeeded.", background: "A client span outside any request, such as a worker's polling." };
+const IMPACTS = {
+  job: "A background job failed after its request had succeeded.",
+  logged: "An exception in a log record, outside any failed trace.",
+  handled: "The root span succeeded.",
+  background: "A client span outside any request, such as a worker's polling.",
+};
+const STATUS_MARKS = { regressed: ["warn", "regression"], resolved: ["good", "resolved"], ignored: ["quiet", "ignored"] };
 
 /** @param {ErrorGroup} group */
 export function countText({ count, precision }) {
@@ -40,7 +52,12 @@ export function countText({ count, precision }) {
 
 /** @param {ErrorGroup} group */
 export function impactMark({ impact }) {
-  return impact !== "request" && h("span", { class: "mark quiet", title: IMPACTS[impact] }, impact);
+  return impact !== "request" && h("span", { class: `mark ${impact === "job" ? "error" : "quiet"}`, title: IMPACTS[impact] }, impact === "job" ? "failed job" : impact);
+}
+
+/** @param {ErrorGroup} group */
+export function statusMark({ status }) {
+  return status !== "open" && h("span", { class: `mark ${STATUS_MARKS[status][0]}` }, STATUS_MARKS[status][1]);
 }
 
 /**
@@ -52,14 +69,14 @@ export function incompleteNotice({ complete, preview, analysedTraces }) {
 }
 
 /**
- * Render the Overview's list. Background errors are only counted, unless there are no others.
+ * Render the Overview's list of unresolved groups. Background errors are only counted, unless there are no others.
  *
  * @param {ErrorGroups} result
  * @param {TimeRange} range
  */
 export function drawErrorSummary(result, range) {
-  const { groups } = result;
-  if (!groups.length) return [h("p", { class: "nothing" }, "No errors in this time range."), ...incompleteNotice(result)];
+  const groups = result.groups.filter(({ status }) => FILTERS.unresolved.statuses.includes(status));
+  if (!groups.length) return [h("p", { class: "nothing" }, `No ${result.groups.length ? "unresolved " : ""}errors in this time range.`), ...incompleteNotice(result)];
   const foreground = groups.filter(({ impact }) => impact !== "background");
   const listed = (foreground.length ? foreground : groups).slice(0, MAX_LISTED);
   const items = listed.map((group) =>
@@ -72,8 +89,9 @@ export function drawErrorSummary(result, range) {
         "p",
         {},
         impactMark(group) || h("span", { class: "mark error" }, "failed"),
-        h("span", {}, `${countText(group)} ${group.count === 1 ? "trace" : "traces"}`),
-        untrustedText(group.operation),
+        statusMark(group),
+        h("span", {}, `${countText(group)} ${group.impact === "logged" ? "record" : "trace"}${group.count === 1 ? "" : "s"}`),
+        group.operation && untrustedText(group.operation),
         h("span", {}, ago(BigInt(group.lastSeenUnixNano), Date.now())),
       ),
     ),

@@ -9,8 +9,9 @@
 /** @import { Span, Trace } from "./model.js" */
 /** @import { CriticalPath } from "./critical_path.js" */
 import { copyButton, h, untrustedText } from "../base/dom.js";
-import { dateTime, duration, escapeValue, percent, plural, shortId, signedDuration } from "../base/format.js";
+import { dateTime, duration, percent, plural, shortId, signedDuration } from "../base/format.js";
 import { attribute, displayValue, nanos } from "../base/otlp.js";
+import { stackTrace } from "../base/stack_trace.js";
 import { MAX_ITEMS, attributeTable, batchedList, longText, section } from "../base/values.js";
 import { logList } from "../logs/rows.js";
 import { messageSection } from "./conversation.js";
@@ -213,7 +214,7 @@ function exceptionItem(attributes) {
     { class: "exception" },
     h("p", {}, h("code", {}, untrustedText(attribute(attributes, "exception.type") || "exception")), " ",
       longText(attribute(attributes, "exception.message") ?? "", "no message")),
-    stack && h("details", {}, h("summary", {}, "Stack trace"), h("pre", { tabindex: 0 }, escapeValue(stack))),
+    stack && stackTrace(stack),
   );
 }
 
@@ -224,13 +225,15 @@ function exceptionItem(attributes) {
  */
 function eventItem(trace, span, event) {
   const sinceSpan = Number(nanos(event.timeUnixNano) - rawStartNs(trace, span));
+  // The section on errors has the stack trace.
+  const attributes = (event.attributes ?? []).filter((kv) => event.name !== "exception" || kv.key !== "exception.stacktrace");
   const title = `${duration(sinceSpan + span.offsetNs)} after trace start`;
   return h(
     "li",
     { class: "event" },
     h("p", {}, h("span", { class: "mono offset", title }, signedDuration(sinceSpan)), " ",
       untrustedText(event.name ?? "", "event-name")),
-    event.attributes?.length ? attributeTable(event.attributes) : null,
+    attributes.length ? attributeTable(attributes) : null,
   );
 }
 

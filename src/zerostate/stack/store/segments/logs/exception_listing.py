@@ -1,0 +1,84 @@
+"""The shapes of the exceptions in log segments."""
+
+from time import monotonic
+from typing import Final
+
+import pyarrow as pa
+from sqlglot import exp, select
+
+from zerostate._base.caches import LruCache
+from zerostate.stack.store.exception_shapes import RESOURCE_KEYS, SCHEMA
+from zerostate.stack.store.logs import LogQuery
+from zerostate.stack.store.queries.backend import SPANS
+from zerostate.stack.store.queries.failed_spans import (
+    exception_columns,
+    json_member,
+    json_text,
+)
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.logs.log_search import (
+    SEVERITY,
+    LogConditions,
+    LogSnapshot,
+)
+
+CACHE_BYTES: Final = 16 * 10**6
+"""Enough for 130,000 records."""
+
+_FIELDS: Final = ("type", "message", "stacktrace")
+_STORED: Final = (
+    *("time_ns", "trace_id", "span_id", "service", "severity", "severity_text"),
+    *("resource", "scope", "attributes", *(f"exception.{name}:s" for name in _FIELDS)),
+)
+
+
+def list_exceptions(
+    snapshot: LogSnapshot, query: LogQuery, cache: LruCache[tuple[int, int], pa.Table]
+) -> pa.Table:
+    """Implement `ExceptionShapes`. Each file is scanned once while it is in `cache`."""
+    deadline_s = monotonic() + query.timeout_s
+    segments = filter(LogConditions(query).may_match, snapshot.segments)
+    parts, count = [SCHEMA.empty_table()], 0
+    for segment in sorted(segments, key=lambda each: -each.last_start_ns):
+        if count >= query.limit:
+            break
+        key = segment.number, segment.checksum
+        if (table := cache.get(key)) is None:
+            table = _scan(snapshot, segment, deadline_s)
+            if segment.number:
+                cache.put(key, table, table.nbytes)
+        times_ns = table["time_ns"].to_numpy()
+        parts.append(
+            table.filter((times_ns >= query.start_ns) & (times_ns <= query.end_ns))
+        )
+        count += len(parts[-1])
+    return pa.concat_tables(parts).sort_by([("time_ns", "descending")])[: query.limit]
+
+
+def _attribute(key: str) -> str:
+    """Return the SQL for a string attribute, whether or not it has a dedicated column."""
+    return f"""coalesce("{key}:s", {json_text("attributes", key)}, '')"""
+
+
+def _scan(snapshot: LogSnapshot, segment: Segment, deadline_s: float) -> pa.Table:
+    origin = ", ".join(json_member("resource", key) for key in RESOURCE_KEYS)
+    hashes = exception_columns("duckdb", f"service, scope, {origin}", _attribute)
+    statement = (
+        select(
+            exp.Var(
+                this="time_ns, coalesce(trace_id, ''::BLOB), coalesce(span_id, ''::BLOB), "
+                f"CAST(service AS TEXT), {SEVERITY.sql('duckdb')}, {hashes}"
+            )
+        )
+        .from_("logged")
+        # The engine reads the columns that the tree names.
+        .with_(
+            "logged",
+            as_=select(*(exp.column(name, quoted=True) for name in _STORED)).from_(
+                SPANS
+            ),
+        )
+    )
+    condition = LogConditions(LogQuery(has_exception=True)).over([segment])
+    table = snapshot.engine.table([segment], condition, statement, deadline_s, {})
+    return table.rename_columns(SCHEMA.names).cast(SCHEMA)

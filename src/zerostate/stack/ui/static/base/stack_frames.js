@@ -1,0 +1,80 @@
+// @ts-check
+// Division of a stack trace into messages, application frames and library frames. Pure.
+
+/**
+ * @typedef {object} StackPart
+ * @property {"message" | "application" | "library"} kind
+ * @property {string} text The lines of a frame with a shortened path, or a line of a message.
+ * @property {string} [path] The full path.
+ */
+
+// Copies of the patterns in trace_analysis/error_fingerprint.py, which a test compares.
+const LIBRARY_FILE = /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$/;
+const LIBRARY_FUNCTION = /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#/;
+
+/** The first line of a frame in Python, V8, .NET, the JVM, PHP and Ruby. */
+const FRAMES = [
+  /^[ |]*File "(?<path>[^"]+)", line \d+/,
+  /^\s+at (?:async )?(?:(?<name>[^(]+) \()?(?<path>.+?):\d+:\d+\)?(?: \{|,)?$/,
+  /^\s+at (?<name>[^(]+)\(.*?\) in (?<path>.+):line \d+/,
+  /^\s+at (?:async )?(?<name>[^(]+?) \((?<path><anonymous>|index \d+|native)\)/,
+  /^\s+at (?:[^\s(]*\/)?(?<name>[^\s(]+)\(/,
+  /^#\d+ (?:(?<path>.+?)\(\d+\)|\[internal function\]): /,
+  /^\s+from (?<path>.+?):\d+:in [`'](?<name>[^']+)'/,
+];
+
+/** The second line of a frame in Go. */
+const GO_LOCATION = /^\s+(?<path>\S+\.(?:go|s)):\d+/;
+
+const INSTALLATION = /^.*\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*)\//;
+
+/** Longer lines are never frames, which limits the time that the patterns take. */
+const MAX_FRAME_CHARS = 1000;
+
+/**
+ * @param {string} text
+ * @returns {StackPart[]}
+ */
+export function stackParts(text) {
+  const lines = text.trimEnd().split(/\r?\n/);
+  /** @type {StackPart[]} */
+  const parts = [];
+  for (let index = 0; index < lines.length; index += 1) {
+    const line = lines[index];
+    const location = GO_LOCATION.exec(lines[index + 1] ?? "");
+    const frame = line.length > MAX_FRAME_CHARS ? undefined : FRAMES.map((pattern) => pattern.exec(line)).find(Boolean)?.groups;
+    if (location?.groups) {
+      const name = line.replace(/^created by |\([^()]*\)$/g, "");
+      // Arguments and offsets are addresses.
+      parts.push(framePart([line.replace(/\([^()]*\)$/, ""), location[0]], location.groups.path, name === "panic" ? "runtime.panic" : name));
+      index += 1;
+    } else if (frame) {
+      const own = [line];
+      // Python follows a frame with its source, and with markers of the failing expression.
+      while (/^[ |]*File "/.test(line) && indent(lines[index + 1] ?? "") > indent(line)) own.push(lines[(index += 1)]);
+      parts.push(framePart(own.filter((each) => !/^[ |]*[~^]+$/.test(each)), frame.path ?? "", frame.name ?? ""));
+    } else if (!/^[ |]*$/.test(line)) {
+      parts.push({ kind: "message", text: line.replace(/^[ |]+/, "") });
+    }
+  }
+  return parts;
+}
+
+/** @param {string} line */
+function indent(line) {
+  return /^[ |]*/.exec(line)?.[0].length ?? 0;
+}
+
+/**
+ * @param {string[]} lines
+ * @param {string} path
+ * @param {string} name
+ * @returns {StackPart}
+ */
+function framePart(lines, path, name) {
+  const unix = path.replaceAll("\\", "/");
+  const isLibrary = LIBRARY_FILE.test(unix) || LIBRARY_FUNCTION.test(name) || /^(?:index \d+|native)$/.test(path);
+  const short = INSTALLATION.test(unix) ? unix.replace(INSTALLATION, "") : unix.replace(/^.+\/(?=[^/]+\/[^/]+$)/, "…/");
+  const text = lines.map((line) => line.replace(/^[\s|]+/, "")).join("\n");
+  return { kind: isLibrary ? "library" : "application", text: text.replace(path, () => short), path };
+}
