@@ -20,7 +20,7 @@ from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Logs
 
 MAX_PRINTED_TASKS: Final = 1000
-"""Size of a job above which only its summary is printed; a task has about 50 spans."""
+"""Size of a job above which only its summary is printed; a task has about 30 spans."""
 
 
 async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:

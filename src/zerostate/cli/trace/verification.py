@@ -26,6 +26,7 @@ from zerostate.cli.query import (
 from zerostate.errors import (
     ChainUnreachableError,
     InvalidQueryError,
+    QueryError,
     TraceNotFoundError,
 )
 from zerostate.evidence.channel import ChannelStateEvidence, ChannelTerms
@@ -178,10 +179,16 @@ async def prepare_verification(
     Returns:
         The last step, which may query the chain and must therefore run outside asyncio.
     """
+    import httpx
+
     lookup = None if chain is None else partial(_with_chain_state, chain)
     try:
         trace = await query.trace(trace_id)
-    except ResponseTooLargeError:
+    except QueryError as exc:
+        # A stack may take long to start sending a large trace.
+        is_slow = isinstance(exc.__cause__, httpx.ReadTimeout)
+        if not (is_slow or isinstance(exc, ResponseTooLargeError)):
+            raise
         tally = await _verify_pages(query, trace_id)
         settlements = tuple([found async for found in _settlements(query, trace_id)])
         return partial(tally.verdict, settlements, lookup)

@@ -4,7 +4,7 @@ import json
 from collections import OrderedDict
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Final, Self, final
 
 import trio
@@ -12,7 +12,7 @@ import trio
 from zerostate.errors import StoreCorruptError, StoreError, TaskNotFoundError
 from zerostate.ids import TaskId
 from zerostate.node.storage.archive import RECORD_NAME, TaskArchive
-from zerostate.node.storage.disk import load_json
+from zerostate.node.storage.disk import fields_of, load_json
 
 MAX_STAGES: Final = 100
 """Maximum number of stages recorded per task; a typical task has about ten."""
@@ -90,7 +90,7 @@ class TaskRecord:
         """Serialise the record to JSON, with `result` and `error` as its outcome."""
         document = {
             "version": _VERSION,
-            "stages": [asdict(stage) for stage in self.stages],
+            "stages": [fields_of(stage) for stage in self.stages],
             "result": result,
             "error": error,
             "hint": self.hint,

@@ -33,10 +33,15 @@ from zerostate.telemetry.sharing import ForwardedSpan, export_encoder, forward_s
 
 JOURNAL_NAME: Final = "spans.journal"
 
-JOURNALLED_NAMES: Final = (
+_ANCESTOR_NAMES: Final = (
     spans.JOB_RUN.name,
     spans.TASK_RUN.name,
     spans.TASK_RESULT.name,
+)
+"""The spans that are also recorded when they start."""
+
+JOURNALLED_NAMES: Final = (
+    *_ANCESTOR_NAMES,
     spans.TASK_RERUN.name,
     spans.PAYMENT_FLOW.name,
     spans.PAYMENT_TRANSACTION.name,
@@ -93,12 +98,13 @@ class SpanJournal:
             with block as span:
                 if isinstance(span, RecordedSpan) and span.bits & SAMPLED:
                     recorded = span
-                    started = copy_open_span(span, span.start_time)
-                    self._open[span.span_id] = self._append(started, is_open=True)
+                    if span.name in _ANCESTOR_NAMES:
+                        started = copy_open_span(span, span.start_time)
+                        self._open[span.span_id] = self._append(started, is_open=True)
                 yield span
         finally:
             if recorded is not None:
-                del self._open[recorded.span_id]
+                self._open.pop(recorded.span_id, None)
                 self._finished.append(self._append(recorded, is_open=False))
 
     @asynccontextmanager

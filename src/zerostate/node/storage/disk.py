@@ -6,11 +6,14 @@ from collections import Counter, OrderedDict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, final
+from typing import TYPE_CHECKING, Final, final
 
 from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.execution.contents import sha256_of
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
 
 MODULE_NAME: Final = "module"
 
@@ -66,6 +69,11 @@ def replace_file(path: Path, data: bytes) -> None:
         replace_atomically(path, data)
     except OSError as exc:
         raise StoreUnavailableError(f"{path}: {exc.strerror}") from exc
+
+
+def fields_of(instance: "DataclassInstance") -> dict[str, object]:
+    """Like `dataclasses.asdict`, without its deep copy, which would slow every task."""
+    return {name: getattr(instance, name) for name in instance.__dataclass_fields__}
 
 
 def load_json(data: bytes, kind: str) -> object:

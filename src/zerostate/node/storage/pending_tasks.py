@@ -33,6 +33,7 @@ from zerostate.node.storage.disk import (
     MIN_FREE_BYTES,
     MODULE_NAME,
     SharedFileStore,
+    fields_of,
     load_json,
     require_free_space,
 )
@@ -94,7 +95,7 @@ class PendingTask:
         expected = None
         if self.expected is not None:
             manifest = base64.b64encode(self.expected.manifest).decode()
-            expected = asdict(self.expected) | {"manifest": manifest}
+            expected = fields_of(self.expected) | {"manifest": manifest}
         document = {
             "version": _VERSION,
             "since_unix_ns": self.since_unix_ns,

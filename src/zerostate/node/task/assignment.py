@@ -21,6 +21,7 @@ from zerostate.errors import (
     TaskInterruptedError,
     ZeroStateError,
 )
+from zerostate.execution.manifest import Manifest
 from zerostate.execution.signed_manifest import seal_manifest
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
@@ -86,6 +87,7 @@ class Assignments:
         """Register the handlers. Results without an active assignment are passed to `late`."""
         self._parts = parts
         self._late = late
+        self._sealed: tuple[Manifest, bytes] | None = None
         self._assigned: dict[TaskId, Assignment] = {}
         self._lost_assignments: dict[TaskId, Assignment] = {}
         peers, continues = parts.peers, parts.continues
@@ -284,7 +286,7 @@ class Assignments:
             guild_id=guild_id,
             requester=self._parts.peers.peer_id,
             executor=bid.executor,
-            manifest=seal_manifest(self._parts.identity, priced_files.manifest),
+            manifest=self._seal(priced_files.manifest),
             input_sha256=files.input_sha256.hex(),
             input_bytes=len(files.input),
         )
@@ -310,6 +312,12 @@ class Assignments:
         if not assignment.is_accepted and assignment.result is not None:
             raise failure_of(assignment.result)
         return assignment
+
+    def _seal(self, manifest: Manifest) -> bytes:
+        # The tasks of a job have equal manifests.
+        if self._sealed is None or self._sealed[0] != manifest:
+            self._sealed = manifest, seal_manifest(self._parts.identity, manifest)
+        return self._sealed[1]
 
     def _record_declined(
         self, bid: Bid, task_id: TaskId, failure: ZeroStateError

@@ -28,6 +28,7 @@ from zerostate.execution.captured_output import NO_CAPTURED_OUTPUT, CapturedOutp
 from zerostate.execution.manifest import PriceTerms
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
+from zerostate.node.storage.disk import fields_of
 from zerostate.node.storage.history import AssignmentOutcome
 from zerostate.units import Minor
 
@@ -200,14 +201,14 @@ class TaskReport:
                 "kept_in": None if self.kept_in is None else str(self.kept_in),
             },
             "receipt": self._receipt_json(),
-            "payment": asdict(self.payment) if self.payment else None,
+            "payment": fields_of(self.payment) if self.payment else None,
         }
 
     def _receipt_json(self) -> dict[str, object] | None:
         if self.receipt is None:
             return None
         return {
-            **asdict(self.receipt),
+            **fields_of(self.receipt),
             "verified": self.receipt_verified,
             "witness": self.witness,
         }

@@ -1,5 +1,6 @@
 """Reconstruction of a job's tasks and their executions from its spans."""
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -81,6 +82,9 @@ PHASES: Final[Mapping[str, Phase]] = {
     spans.TASK_TRANSFER_OUTPUT.name: "transferring",
 }
 """The spans that account for a part of an execution, in order of precedence."""
+
+MAX_COMPILATIONS: Final = 64
+"""Number of an executor's latest compilation spans that an execution is compared with."""
 
 _EXECUTOR_FAULTS: Final = frozenset(
     {ExecutorBusyError.code, SpotCheckError.code, WorkerLostError.code}
@@ -188,7 +192,11 @@ def tasks_of(own: Iterable[JobSpan], ordered: Sequence[JobSpan]) -> list[JobTask
         elif span.name == spans.TASK_RESULT.name:
             executor = span.text(attr.PEER_ID)
             is_resumed = any(e.executor == executor for e in task.executions)
-            intervals = _phases(span, [*parts[task_id], *parts[executor]])
+            last = bisect_left(
+                parts[executor], span.end_ns, key=lambda part: part.start_ns
+            )
+            compilations = parts[executor][max(0, last - MAX_COMPILATIONS) : last]
+            intervals = _phases(span, [*parts[task_id], *compilations])
             task.executions.append(Execution(span, intervals, is_resumed))
     _mark_retries(tasks.values())
     return list(tasks.values())

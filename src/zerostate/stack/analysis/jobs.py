@@ -135,9 +135,9 @@ def _intervals(runs: Iterable[JobSpan], tasks: Iterable[JobTask]) -> Iterator[In
     yield from (Interval(("idle", ""), run.start_ns, run.end_ns) for run in runs)
     for task in tasks:
         yield from (Interval(("queued", ""), s.start_ns, s.end_ns) for s in task.runs)
-        yield from (
-            Interval(("paying", ""), s.start_ns, s.end_ns) for s in task.payments
-        )
+        if task.price and task.executions:
+            result_ns = task.executions[-1].span.end_ns
+            yield Interval(("paying", ""), result_ns, task.run.end_ns)
         for execution in task.executions:
             yield from execution.intervals
 

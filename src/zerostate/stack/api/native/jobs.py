@@ -30,9 +30,12 @@ MAX_RUNS: Final = 100
 """Maximum number of finished ``job.run`` spans in the list, newest first."""
 
 MAX_SPANS: Final = 100_000
-"""Maximum number of spans read for one job, newest first; a task has three or four."""
+"""Maximum number of spans read for one job, newest first; a task has two or more."""
 
 PAGE_SPANS: Final = 20_000
+
+MAX_LISTED_IDS: Final = 20
+"""Number of task ids up to which a query lists them, instead of reading all tasks."""
 
 MIN_PHASE: Final = "50ms"
 """Duration below which a compilation, transfer or spot check counts as execution."""
@@ -40,12 +43,7 @@ MIN_PHASE: Final = "50ms"
 MAX_NAMED_EXECUTORS: Final = 100
 """Maximum number of executors whose service names are looked up; twice a guild's size."""
 
-_NAMES: Final = (
-    spans.JOB_RUN.name,
-    spans.TASK_RUN.name,
-    spans.TASK_RESULT.name,
-    spans.PAYMENT_FLOW.name,
-)
+_NAMES: Final = (spans.JOB_RUN.name, spans.TASK_RUN.name, spans.TASK_RESULT.name)
 
 
 @final
@@ -98,7 +96,24 @@ class JobsApi:
         services = await self._services(trace_id, rows)
         now_ns = self._clock.wall_ns()
         job = await asyncio.to_thread(job_details, rows, job_id, now_ns, services)
+        tasks = cast("list[dict[str, str]]", job["tasks"] if job else [])
+        if unpaid := [task["taskId"] for task in tasks if task["state"] == "unpaid"]:
+            payments, is_cut = await self._payments(trace_id, unpaid)
+            rows, is_partial = rows + payments, is_partial or is_cut
+            job = await asyncio.to_thread(job_details, rows, job_id, now_ns, services)
         return job and {**job, "partial": is_partial}
+
+    async def _payments(
+        self, trace_id: bytes, task_ids: Sequence[str]
+    ) -> tuple[list[JobSpan], bool]:
+        """Return the payment spans of tasks whose own spans do not show them as paid."""
+        name = spans.PAYMENT_FLOW.name
+        condition = f'trace:id = "{trace_id.hex()}" && name = "{name}"'
+        is_plain = all(task_id.replace("-", "").isalnum() for task_id in task_ids)
+        if is_plain and len(task_ids) <= MAX_LISTED_IDS:
+            condition += f' && span.{attr.TASK_ID} =~ "{"|".join(task_ids)}"'
+        query = TraceQuery(traceql=spanset(f"{{ {condition} }}"), limit=MAX_SPANS)
+        return await _find(self._reader, query, (), (name,), 0)
 
     async def _services(
         self, trace_id: bytes, rows: Sequence[JobSpan]

@@ -13,13 +13,18 @@ from zerostate.semconv import spans
 from zerostate.stack.api.native.jobs import spanset
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.store.records import END_OF_TIME_NS
-from zerostate.stack.store.result_memory import ResultTooLargeError, attempt
+from zerostate.stack.store.result_memory import (
+    ResultMemory,
+    ResultTooLargeError,
+    admit,
+    attempt,
+)
 
 if TYPE_CHECKING:
     from zerostate.stack.store.contract import PagedReader
 
-PAGE_SPANS: Final = 25_000
-"""Expected number of spans per page: about 500 tasks."""
+PAGE_SPANS: Final = 20_000
+"""Expected number of spans per page: about 600 tasks."""
 
 BUCKETS: Final = 256
 """Number of groups into which the first two hex digits of their ids divide tasks."""
@@ -63,9 +68,12 @@ async def load_tasks(
     rows = await asyncio.to_thread(_subtrees, outline, seeds)
     if not len(rows):
         return Trace(trace_id, ())
-    loaded = await cast("PagedReader", reader).trace_part(
-        trace_id, rows["stored_id"].to_pylist(), (0, END_OF_TIME_NS)
-    )
+    # A budget of its own, because the outline of a large trace uses most of the request's.
+    with ResultMemory().request():
+        admit()
+        loaded = await cast("PagedReader", reader).trace_part(
+            trace_id, rows["stored_id"].to_pylist(), (0, END_OF_TIME_NS)
+        )
     return Trace(trace_id, tuple(sorted(loaded, key=lambda row: row.span.start_ns)))
 
 
