@@ -56,10 +56,6 @@ _NOT_FOUND: Final = 404
 _OK: Final = 200
 
 
-class ResponseTooLargeError(QueryError):
-    """A response exceeds the size limit of its request."""
-
-
 @dataclass(frozen=True, slots=True)
 class LinkedTrace:
     trace_id: str
@@ -336,7 +332,7 @@ async def _read_bounded(response: "httpx.Response", max_bytes: int) -> bytes:
     async for chunk in response.aiter_bytes():
         body += chunk
         if len(body) > max_bytes:
-            raise ResponseTooLargeError(f"the response exceeds {max_bytes >> 20} MiB")
+            raise QueryError(f"the response exceeds {max_bytes >> 20} MiB")
     return bytes(body)
 
 

@@ -99,7 +99,7 @@ class TaskTally:
             QueryError: No task was added.
         """
         if self._worst is None:
-            raise QueryError("the trace is too large, and contains no tasks")
+            raise QueryError("the trace contains no tasks")
         return replace(
             _verify(StoredTaskTraces(self._worst[1], settlements), chain_lookup),
             task_verdicts=tuple(self._verdicts.items()),

@@ -8,7 +8,7 @@ import trio
 from kit.node.fault_peers import TRAPS, use_virtual_time
 from kit.node.fault_schedules import INPUTS, JOB_STEPS, Fault, FaultWorld, schedule
 from kit.node.job_accounts import assert_accounts_agree, stack_with
-from zerostate.cli.query import QueryClient, ResponseTooLargeError
+from zerostate.cli.query import QueryClient
 from zerostate.cli.trace.verification import prepare_verification
 from zerostate.stack.api.native import task_spans, tasks
 
@@ -45,9 +45,6 @@ def test_large_job_is_verified_in_pages(run_job, monkeypatch):
     stack, tokens = stack_with(world.exported), []
 
     class Query(QueryClient):
-        async def trace(self, _trace_id):
-            raise ResponseTooLargeError("too large")
-
         async def linked_traces(self, _trace_id):
             return ()
 

@@ -19,7 +19,6 @@ from zerostate.cli.failures import (
 )
 from zerostate.cli.query import (
     QueryClient,
-    ResponseTooLargeError,
     open_query,
     trace_prefix,
 )
@@ -179,19 +178,11 @@ async def prepare_verification(
     Returns:
         The last step, which may query the chain and must therefore run outside asyncio.
     """
-    import httpx
-
     lookup = None if chain is None else partial(_with_chain_state, chain)
-    try:
-        trace = await query.trace(trace_id)
-    except QueryError as exc:
-        # A stack may take long to start sending a large trace.
-        is_slow = isinstance(exc.__cause__, httpx.ReadTimeout)
-        if not (is_slow or isinstance(exc, ResponseTooLargeError)):
-            raise
-        tally = await _verify_pages(query, trace_id)
+    if tally := await _verify_pages(query, trace_id):
         settlements = tuple([found async for found in _settlements(query, trace_id)])
         return partial(tally.verdict, settlements, lookup)
+    trace = await query.trace(trace_id)
     settlements = tuple([found async for found in _settlements(query, trace.trace_id)])
     return partial(verify_task_traces, StoredTaskTraces(trace, settlements), lookup)
 
@@ -253,18 +244,26 @@ async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace
                 continue
 
 
-async def _verify_pages(query: QueryClient, trace_id: str) -> TaskTally:
-    tally, token = TaskTally(), "0"
-    while token:
-        path = f"/api/zs/tasks/{trace_id}/spans"
-        document = await query.request(path, {"pageToken": token})
+async def _verify_pages(query: QueryClient, trace_id: str) -> TaskTally | None:
+    """Verify the tasks of a trace that has several pages; otherwise return None."""
+    path, tally = f"/api/zs/tasks/{trace_id}/spans", None
+    try:
+        document = await query.request(path, {"pageToken": "0"})
+    except (InvalidQueryError, QueryError, TraceNotFoundError):
+        return None  # the backend may lack the route
+    token = document.get("nextPageToken") if isinstance(document, dict) else None
+    if not token:
+        return None
+    while True:
         page = parse_trace(document, trace_id)
         page = replace(page, spans=tuple(filter(is_finished, page.spans)))
         for task in split_tasks(page).values() or [page]:
             if task.spans:
-                tally.add(task)
-        token = cast("dict[str, str]", document).get("nextPageToken", "")
-    return tally
+                (tally := tally or TaskTally()).add(task)
+        if not token:
+            return tally
+        document = await query.request(path, {"pageToken": token})
+        token = cast("dict[str, str]", document).get("nextPageToken")
 
 
 def _with_chain_state(

@@ -14,6 +14,7 @@ from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.diagnosis.findings import FindingRanker, findings_of_trace
 from zerostate.stack.store import Reader
+from zerostate.stack.store.result_memory import attempt
 
 
 @final
@@ -39,8 +40,11 @@ class FindingsApi:
         trace_id = await find_trace_id(
             self._live, "traceId", request.path_params["trace_id"]
         )
-        body = await findings_of_trace(self._live, trace_id, self._clock)
-        names = (await self._live.outline_table(trace_id))["name"]
+        # Each step releases its memory, because the outline of a large job needs most of it.
+        with attempt(keep=False):
+            body = await findings_of_trace(self._live, trace_id, self._clock)
+        with attempt(keep=False):
+            names = (await self._live.outline_table(trace_id))["name"]
         is_job = spans.JOB_RUN.name in names.unique().to_pylist()
         if is_job and (job := await self._jobs.details(trace_id)):
             body["analysed"] = True
