@@ -14,7 +14,7 @@ from kit.processes.stack import StackProcess
 SPEC = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text())
 TRACE, LINKED, SPAN = "ab" * 16, "cd" * 16, "01" * 8
 VALUES = {"trace_id": TRACE, "span_id": SPAN, "service": "bank", "step": "1m"}
-VALUES["selection"] = '{ resource.service.name = "bank" }'
+VALUES["selection"] = '{ resource.service.version = "1" }'
 RULES = """
 groups:
   - name: tests
@@ -32,6 +32,27 @@ def resource(service, **span):
         "resource": {"attributes": [name]},
         "scopeSpans": [{"spans": [{"traceId": TRACE, "name": "op", **times, **span}]}],
     }
+
+
+def bad_deployment():
+    """Yield a request per second, for a minute of each of a fast and a slow version."""
+    first_ns = time.time_ns() - 300 * 10**9
+    for number in range(120):
+        version, start_ns = number // 60, first_ns + number * 10**9
+        request = resource(
+            "bank",
+            traceId=f"{number + 1:032x}",
+            spanId=SPAN,
+            name="GET /rates",
+            kind=2,
+            startTimeUnixNano=str(start_ns),
+            endTimeUnixNano=str(start_ns + 10**7 + version * 10**9),
+        )
+        value = {"stringValue": str(version)}
+        request["resource"]["attributes"] += [
+            {"key": "service.version", "value": value}
+        ]
+        yield request
 
 
 def check(response, expected):
@@ -71,6 +92,10 @@ def test_native_responses_match_their_schemas(tmp_path):
             ],
         ),
     ]
+    sparse = resource("bank", traceId="12" * 16, spanId=SPAN, kind=2)
+    staging = {"key": "deployment.environment.name", "value": {"stringValue": "s"}}
+    sparse["resource"]["attributes"].append(staging)
+    spans += [sparse, *bad_deployment()]
     rules = tmp_path / "alerts.yaml"
     rules.write_text(RULES)
     with (
@@ -91,6 +116,9 @@ def test_native_responses_match_their_schemas(tmp_path):
             response = client.post(path, json=body, timeout=30).raise_for_status()
             check(response, SPEC["paths"][path]["post"]["responses"]["200"])
         ids = {"message_id": "m", "deletion_id": response.json()["id"]}
+        ids["incident_id"] = client.get("/api/zs/incidents").json()["incidents"][0][
+            "id"
+        ]
         statuses = set()
         for path, item in SPEC["paths"].items():
             if not path.startswith("/api/zs/") or "get" not in item:
