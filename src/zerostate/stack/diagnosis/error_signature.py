@@ -171,7 +171,7 @@ class Failure(NamedTuple):
                 for path, function, line, _ in root.frames
             ],
             impact=cause.impact,
-            endpoint=cause.endpoint,
+            endpoint=None if cause.impact == "background" else cause.endpoint,
             exception_type=kind[:MAX_MESSAGE_CHARS],
             environment=own.environment,
             is_own=is_own,

@@ -54,7 +54,7 @@ export function stackParts(text) {
       while (/^[ |]*File "/.test(line) && indent(lines[index + 1] ?? "") > indent(line)) own.push(lines[(index += 1)]);
       parts.push(framePart(own.filter((each) => !/^[ |]*[~^]+$/.test(each)), frame.path ?? "", frame.name ?? ""));
     } else if (!/^[ |]*$/.test(line)) {
-      parts.push({ kind: "message", text: line.replace(/^[ |]+/, "") });
+      parts.push({ kind: "message", text: line.replace(/^[ |]+(?:\+ )?/, "") });
     }
   }
   return parts;
@@ -74,7 +74,8 @@ function indent(line) {
 function framePart(lines, path, name) {
   const unix = path.replaceAll("\\", "/");
   const isLibrary = LIBRARY_FILE.test(unix) || LIBRARY_FUNCTION.test(name) || /^(?:index \d+|native)$/.test(path);
-  const short = INSTALLATION.test(unix) ? unix.replace(INSTALLATION, "") : unix.replace(/^.+\/(?=[^/]+\/[^/]+$)/, "…/");
-  const text = lines.map((line) => line.replace(/^[\s|]+/, "")).join("\n");
+  // The last directory is kept, unless it has a digit, as that of a release does.
+  const short = INSTALLATION.test(unix) ? unix.replace(INSTALLATION, "") : (/(?:(?<=^|\/)[^/\d]+\/)?[^/]*$/.exec(unix)?.[0] ?? unix);
+  const text = lines.map((line) => line.replace(/^[\s|]+/, "").replace(/^File "([^"]+)", line (\d+),/, "$1:$2")).join("\n");
   return { kind: isLibrary ? "library" : "application", text: text.replace(path, () => short), path };
 }

@@ -75,7 +75,7 @@ function toolbar(onChange) {
   };
   const { sort, words } = currentListing();
   const tabs = Object.entries(FILTERS).map(([status, { label }]) => h("button", { type: "button", onclick: () => change({ status }) }, label, h("small")));
-  const input = h("input", { type: "search", value: words, placeholder: "Filter by type, message, frame or endpoint", "aria-label": "Filter error groups", oninput: () => change({ words: input.value }) });
+  const input = h("input", { type: "search", value: words, placeholder: "Filter groups", title: "Words in the type, message, frames or endpoints", "aria-label": "Filter error groups", oninput: () => change({ words: input.value }) });
   const options = Object.entries(ORDERS).map(([value, { label }]) => h("option", { value, selected: value === sort }, label));
   const select = h("select", { "aria-label": "Order", onchange: () => change({ sort: select.value }) }, ...options);
   const element = h("div", { class: "error-tools", hidden: true }, h("div", { class: "error-tabs", role: "group", "aria-label": "Status" }, ...tabs), input, select);
