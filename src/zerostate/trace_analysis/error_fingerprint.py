@@ -21,7 +21,7 @@ VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
 
 FRAME_LINE: Final = (
     r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
-    r"|\.(?:e?rb|go|php)[:(][0-9]+(?::in [^ \n]*)?"
+    r"|[^ \t\n]+\.(?:e?rb|go|php)[:(][0-9]+(?::in [^ \n]*)?"
     r"|(?:\n[ |]*|by: |\]: |> |\()[A-Za-z0-9_.:$]*(?:Error|Exception)"
 )
 """The frames and the types of causes in a stack trace, without messages, for `re` and RE2."""
