@@ -5,6 +5,8 @@ Durations are log-normal with a Pareto tail. There are cache misses, garbage col
 steady errors, rare endpoints, an hourly job, autoscaling and harmless deployments. One
 trace in ten is sampled, as a consistent probability sampler would.
 
+The count covers one query of the whole day, and one of each hour.
+
 In the hour after the day, the database is slow for ten minutes. This control shows that
 the detector was able to report something.
 """
@@ -227,7 +229,14 @@ def measure(seed: int) -> tuple[list[Report], list[Report]]:
             export(stack, "traces", body)
         print(f"{simulation.span_count:,} spans")
         end_s = midnight_s + DAY_S
-        return reports(stack, midnight_s, end_s), reports(stack, end_s, end_s + HOUR_S)
+        # A long range is only screened, whereas a live view analyses every minute.
+        ranges = [(at, at + HOUR_S) for at in range(midnight_s, end_s, HOUR_S)]
+        healthy = {
+            report.id: report
+            for times in [(midnight_s, end_s), *ranges]
+            for report in reports(stack, *times)
+        }
+        return list(healthy.values()), reports(stack, end_s, end_s + HOUR_S)
 
 
 def main() -> None:

@@ -15,6 +15,7 @@ TIMEOUT_S = 300
 
 @dataclass(frozen=True)
 class Report:
+    id: str
     start_s: float
     end_s: float
     """Infinite while the incident lasts."""
@@ -47,6 +48,7 @@ def reports(stack: Server, start_s: float, end_s: float) -> list[Report]:
         incidents = json.load(response)["incidents"]
     found = (
         Report(
+            incident["id"],
             int(incident["startTimeUnixNano"]) / 1e9,
             float(incident.get("endTimeUnixNano") or math.inf) / 1e9,
             incident["causes"][0]["name"] if incident["causes"] else "",

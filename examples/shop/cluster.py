@@ -3,6 +3,8 @@
 import itertools
 import os
 import signal
+import subprocess
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -65,10 +67,9 @@ class Cluster(Shop):
     def launch(self, name: str, version: str = "") -> None:
         self._log(name).unlink(missing_ok=True)  # `wait_for` reads it.
         super().launch(name, version)
-        # Linux may schedule each session as a group, which does not inherit `nice`.
-        with suppress(OSError):
-            group = Path(f"/proc/{self._processes[name].pid}/autogroup")
-            group.write_text(str(os.nice(0)))
+        if os.nice(0):
+            process = self._processes[name]
+            threading.Thread(target=_pass_on_nice, args=(process,), daemon=True).start()
 
     def wait_for(self, name: str) -> None:
         if service_of(name) != "mailer":
@@ -118,3 +119,19 @@ class Cluster(Shop):
     def _urls(self, service: str) -> str:
         ports = (self.ports[name] for name in self.active[service])
         return " ".join(f"http://{HOST}:{port}" for port in ports)
+
+
+def _pass_on_nice(process: subprocess.Popen) -> None:
+    """Give a process and its children our priority, for as long as it runs.
+
+    Linux may schedule each session as a group, which does not inherit `nice`. Every
+    PostgreSQL backend starts a session.
+    """
+    children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+    done = set()
+    while process.returncode is None:
+        with suppress(OSError):
+            for pid in {str(process.pid), *children.read_text().split()} - done:
+                Path("/proc", pid, "autogroup").write_text(str(os.nice(0)))
+                done.add(pid)
+        time.sleep(1)
