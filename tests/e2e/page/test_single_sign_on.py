@@ -89,6 +89,8 @@ def test_proxy_passes_tokens_but_no_user_header_of_the_client(site):
         for secret, status in (("zs_wrong", 401), ("other", 401), (site.token, 200)):
             bearer = {"authorization": f"Bearer {secret}"}
             assert http.get("/api/v3/services", headers=bearer).status_code == status
+        lowercase = {"authorization": f"bearer  {site.token}"}
+        assert http.get("/api/v3/services", headers=lowercase).status_code == 200
         # Larger than the default body limit of nginx.
         body = json.dumps([ZIPKIN_SPAN]) + " " * 2_000_000
         assert http.post("/api/zs/import", headers=bearer, content=body).is_success
