@@ -23,7 +23,11 @@ from zerostate.stack.otlp import Span
 from zerostate.stack.otlp.json_decode import decode_json
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSettings
-from zerostate.stack.pipelines.exporters.sending import PermanentError, RetryableError
+from zerostate.stack.pipelines.exporters.sending import (
+    PermanentError,
+    RetryableError,
+    TooLargeError,
+)
 from zerostate.stack.pipelines.settings import SettingsReader
 
 SENT = (0, "")
@@ -211,3 +215,40 @@ def test_http_sender_reads_status_in_json() -> None:
     with Receiver(Reply(400, {}, b'{"code": 3, "message": "too old"}')) as receiver:
         [error] = over_http({"traces_endpoint": receiver.url, "encoding": "json"})
     assert str(error).endswith("responded with 400: too old")
+
+
+def test_senders_recognize_a_request_that_is_too_large() -> None:
+    with Receiver(Reply(413)) as receiver:
+        [http_error] = over_http({"traces_endpoint": receiver.url})
+    limit = [("grpc.max_receive_message_length", 10)]
+    with serving(Service(), options=limit) as url:
+        [grpc_error] = over_grpc({"endpoint": url})
+    with serving(Service((grpc.StatusCode.RESOURCE_EXHAUSTED, ()))) as url:
+        [over_quota] = over_grpc({"endpoint": url})
+    assert type(http_error) is type(grpc_error) is TooLargeError
+    assert type(over_quota) is PermanentError
+
+
+@pytest.mark.parametrize("status", [307, 308])
+def test_http_sender_follows_redirect_within_its_origin(status) -> None:
+    with Receiver(Reply(status, {"Location": "/moved?a=1"})) as receiver:
+        config = {"endpoint": f"http://user:secret@127.0.0.1:{receiver.port}"}
+        assert over_http(config) == [SENT]
+        first, second = receiver.requests
+    assert (second.path, second.payload) == ("/moved?a=1", BODY)
+    assert second.headers["authorization"] == first.headers["authorization"]
+
+
+def test_http_sender_keeps_data_after_unsafe_or_endless_redirects() -> None:
+    with Receiver() as other:
+        script = (
+            Reply(302, {"Location": "/login"}),
+            Reply(308, {"Location": f"{other.url}?key=secret"}),
+            *[Reply(307, {"Location": "/loop"})] * 5,
+        )
+        with Receiver(*script) as receiver:
+            errors = over_http({"traces_endpoint": receiver.url}, times=3)
+            assert len(receiver.requests) == len(script)
+        assert not other.requests
+    assert [type(error) for error in errors] == [RetryableError] * 3
+    assert f"a redirect to http://127.0.0.1:{other.port} that" in str(errors[1])

@@ -41,8 +41,8 @@ class Service(grpc.GenericRpcHandler):
 
 
 @contextmanager
-def serving(service: Service, credentials=None) -> Iterator[str]:
-    server = grpc.server(ThreadPoolExecutor(4), handlers=[service])
+def serving(service: Service, credentials=None, options=()) -> Iterator[str]:
+    server = grpc.server(ThreadPoolExecutor(4), handlers=[service], options=options)
     if credentials is None:
         url = f"http://127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     else:

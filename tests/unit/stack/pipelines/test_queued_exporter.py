@@ -21,6 +21,7 @@ from zerostate.stack.pipelines.exporters.sending import (
     QueueSettings,
     RetryableError,
     RetrySettings,
+    TooLargeError,
 )
 from zerostate.stack.pipelines.log_batch import MetricBatch
 from zerostate.stack.pipelines.stats import ExporterStats
@@ -320,3 +321,56 @@ def test_unexpected_error_requeues_only_the_unsent_requests(
         assert destination.received == [["a"], ["b"]]
 
     asyncio.run(run())
+
+
+class LimitedDestination(Destination):
+    async def send(self, request: bytes) -> tuple[int, str]:
+        if len(request) > 50_000:
+            raise TooLargeError("too large")
+        return await super().send(request)
+
+
+LARGE_NAMES = [str(number) * 20_000 for number in range(8)]
+
+
+@pytest.mark.parametrize("is_queued", [True, False])
+def test_too_large_request_is_split_in_order_and_loses_only_the_oversized_item(
+    tmp_path, is_queued
+) -> None:
+    async def run() -> None:
+        destination = LimitedDestination()
+        exporter = Exporter(tmp_path, destination)
+        if not is_queued:
+            exporter.exporter = DirectExporter(destination, exporter.account)
+        await exporter.enqueue(*LARGE_NAMES[:3], "x" * 60_000, *LARGE_NAMES[3:])
+        if is_queued:
+            await exporter.send_all()
+        assert [name for part in destination.received for name in part] == LARGE_NAMES
+        account = exporter.account
+        assert (account.sent, account.queued) == (8, 0)
+        assert account.dropped == {"rejected": 1}
+
+    run_jumping(run())
+
+
+def test_outage_between_parts_drops_only_the_unsent_ones(tmp_path) -> None:
+    async def run() -> None:
+        destination = LimitedDestination(0, RetryableError("down", 600))
+        exporter = Exporter(tmp_path, destination)
+        await exporter.enqueue(*LARGE_NAMES)
+        await exporter.send_all()
+        account = exporter.account
+        assert (account.sent, account.queued) == (2, 0)
+        assert account.dropped == {"not_reached": 6}
+
+    run_jumping(run())
+
+
+def test_small_request_is_not_split(tmp_path) -> None:
+    async def run() -> None:
+        exporter = Exporter(tmp_path, Destination(TooLargeError("too large")))
+        await exporter.enqueue("a", "b")
+        await exporter.send_all()
+        assert exporter.account.dropped == {"rejected": 2}
+
+    run_jumping(run())

@@ -1,5 +1,6 @@
 """The ``otlp_grpc`` exporter, also named ``otlp``."""
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from importlib.metadata import version
@@ -21,6 +22,7 @@ from zerostate.stack.pipelines.exporters.sending import (
     QueueSettings,
     RetryableError,
     RetrySettings,
+    TooLargeError,
     ineffective_retries,
 )
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings, read_file
@@ -51,6 +53,9 @@ _RETRYABLE_CODES: Final = frozenset(
 
 RESOURCE_EXHAUSTED is retryable only with a ``RetryInfo``.
 """
+
+_TOO_LARGE: Final = re.compile("larger than|too large|exceeds (the )?maximum")
+"""How servers reject a message's size. The status code also stands for exhausted quotas."""
 
 _SCHEMES: Final = ("https://", "http://")
 
@@ -162,6 +167,10 @@ class GrpcSender:
             code = error.code()
             problem = f"{self._target} responded with {code.name}: {error.details()}"
             delay_s = _retry_delay_s(error)
+            if code.name in {"RESOURCE_EXHAUSTED", "OUT_OF_RANGE"} and (
+                delay_s is None and _TOO_LARGE.search(error.details() or "")
+            ):
+                raise TooLargeError(problem) from error
             if code in _RETRYABLE_CODES or (
                 code is grpc.StatusCode.RESOURCE_EXHAUSTED and delay_s is not None
             ):

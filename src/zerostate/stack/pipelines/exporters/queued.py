@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +19,7 @@ from zerostate.stack.pipelines.exporters.sending import (
     RetryableError,
     RetrySettings,
     Sender,
+    TooLargeError,
 )
 from zerostate.stack.pipelines.log_batch import ITEM_NAMES, Batch, decode_batch
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
@@ -39,6 +40,9 @@ NOT_REACHED: Final = "not_reached"
 
 MAX_CACHED_REQUESTS: Final = 10_000
 """Maximum number of queued requests whose metadata is cached in memory."""
+
+_MIN_SPLIT_BYTES: Final = 16_384
+"""Smaller requests are not split, so a destination that rejects everything gets few."""
 
 _ERROR_BACKOFF_S: Final = 60.0
 
@@ -80,6 +84,19 @@ class _Outcomes:
         if items is not None:
             self._account.lose(drop_reason, items)
         self.report(str(error), f"; dropping {self._items}")
+
+    def split_or_drop(self, items: Batch | None, error: PermanentError) -> list[Batch]:
+        """Return the halves of rejected `items` if they were too large, or else drop them."""
+        is_split = isinstance(error, TooLargeError)
+        if (
+            is_split
+            and items
+            and len(items) > 1
+            and len(items.encode()) > _MIN_SPLIT_BYTES
+        ):
+            return [items[: len(items) // 2], items[len(items) // 2 :]]
+        self.failed(REJECTED, items, error)
+        return []
 
     def report(self, problem: str, action: str = "") -> None:
         """Log `problem` unless it is the previous one. An empty string means healthy."""
@@ -292,9 +309,16 @@ class QueuedExporter:
                     await self._deliver(requests[:1])
                     del requests[0]
                 return
-            self._discard(REJECTED, request, error)
+            items, _ = decode_batch(request, self._account.signal)
+            parts = self._outcomes.split_or_drop(items, error)
+            try:
+                await _send_parts(parts, self._send, self._outcomes)
+            except RetryableError as outage:
+                for part in parts:
+                    self._outcomes.failed(NOT_REACHED, part, outage)
         except RetryableError as error:
-            self._discard(NOT_REACHED, request, error)
+            items, _ = decode_batch(request, self._account.signal)
+            self._outcomes.failed(NOT_REACHED, items, error)
         else:
             self._outcomes.succeeded(span_count, rejected, reason)
         self._account.queued -= span_count
@@ -322,10 +346,6 @@ class QueuedExporter:
                 self._outcomes.report(str(error), "; retrying")
                 await asyncio.sleep(delay_s)
 
-    def _discard(self, reason: str, request: bytes, error: Exception) -> None:
-        spans, _ = decode_batch(request, self._account.signal)
-        self._outcomes.failed(reason, spans, error)
-
 
 @final
 class DirectExporter:
@@ -337,22 +357,33 @@ class DirectExporter:
         self._outcomes = _Outcomes(account)
 
     async def consume(self, spans: Batch) -> None:
+        parts = [spans]
         try:
-            rejected, reason = await self._sender.send(spans.encode())
+            await _send_parts(parts, self._sender.send, self._outcomes)
         except RetryableError as error:
-            self._account.refused += len(spans)
+            self._account.refused += sum(map(len, parts))
             self._outcomes.report(str(error), "; the client must retry")
             raise StoreUnavailableError(str(error)) from error
-        except PermanentError as error:
-            self._outcomes.failed(REJECTED, spans, error)
-        else:
-            self._outcomes.succeeded(len(spans), rejected, reason)
 
     async def run(self) -> None:
         try:
             await asyncio.Event().wait()
         finally:
             await self._sender.aclose()
+
+
+async def _send_parts(
+    parts: list[Batch],
+    send: Callable[[bytes], Awaitable[tuple[int, str]]],
+    outcomes: _Outcomes,
+) -> None:
+    """Send `parts` in order. After a `RetryableError`, the list has the unsent ones."""
+    while parts:
+        try:
+            outcomes.succeeded(len(parts[0]), *await send(parts[0].encode()))
+            del parts[0]
+        except PermanentError as error:
+            parts[:1] = outcomes.split_or_drop(parts[0], error)
 
 
 def size_by(sizer: str, request: QueuedRequest) -> int:

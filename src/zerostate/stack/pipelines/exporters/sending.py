@@ -33,6 +33,10 @@ class PermanentError(Exception):
     """A permanent export failure."""
 
 
+class TooLargeError(PermanentError):
+    """A rejection of a request's size. Its items may be accepted in smaller requests."""
+
+
 class RetryableError(Exception):
     """A transient export failure. Wait at least `after_s` before retrying."""
 
