@@ -255,7 +255,7 @@ SPANS = f"""\
 {ORIGIN}
 
 A name may contain one placeholder (``{{{{type}}}}``) whose values come from a fixed set,
-which keeps the cardinality of span names low.
+which keeps the cardinality of span names low. Only a task's program names its own phases.
 \"\"\"
 
 from typing import Final

@@ -115,7 +115,7 @@ $defs:
         type: object
         additionalProperties: false
         required: [note]
-        properties: {note: {type: string, pattern: "^[a-z0-9_.]+(\\{[a-z]+\\})?$"}}
+        properties: {note: {type: string, pattern: "^(?=.)[a-z0-9_.]*(\\{[a-z]+\\})?$"}}
       kind: {enum: [internal, client, server, producer, consumer]}
       brief: {$ref: "#/$defs/text"}
       note: {type: string}

@@ -13,7 +13,7 @@ from kit.node.gate_guild import guild_scenario
 from kit.node.gate_health import health_scenario
 from kit.node.gate_messages import messages_scenario
 from kit.node.gate_relay import relay_scenario
-from kit.node.printing_modules import PRINTS_AND_LOOPS, PRINTS_AND_TRAPS
+from kit.node.printing_modules import PRINTS_AND_LOOPS, PRINTS_AND_TRAPS, writing_stderr
 from kit.node.reruns import rerun
 from kit.node.returned_spans import open_separate_world
 from kit.node.task_world import IDENTITIES, KNOWN, TASKS, open_world
@@ -78,6 +78,12 @@ async def task_outcomes_scenario(world):
         "manifest",
         "input_file",
     ]
+
+
+async def program_scenario(world):
+    """Mark a phase, and exceed the limits on log lines and on one write."""
+    module = writing_stderr("::group::parse\n", "row\n" * 101, "x" * 70_000)
+    assert (await world.run(module)).error_code is None
 
 
 async def queue_scenario(world):
@@ -182,6 +188,7 @@ async def run_scenarios(directory):
             {"requester": {"heartbeat_interval_s": 1.0, "health_interval_s": 2.0}},
             (
                 task_outcomes_scenario,
+                program_scenario,
                 queue_scenario,
                 rerun_scenario,
                 guild_scenario,

@@ -12,7 +12,10 @@ MAX_STDERR_BYTES: Final = 64 << 10
 """Size of the retained tail of a module's standard error, enough for a stack trace."""
 
 RUNNING: Final = "running"
-"""Outcome of a frame that precedes the reply to ``execute`` and carries standard error."""
+"""Outcome of a frame that precedes the reply to ``execute``.
+
+It carries the tail of standard error, and new `zerostate.execution.stderr_marks` as its body.
+"""
 
 MAX_HEADER_BYTES: Final = 128 << 10
 """Maximum header size, enough for base64 standard error or escaped manifest arguments."""

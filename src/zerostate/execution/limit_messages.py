@@ -1,8 +1,15 @@
 """Limit error messages shared by the node and the worker."""
 
+from typing import Final
+
+_OPTIONS: Final = {"fuel": "--fuel", "memory_bytes": "--memory", "wall_s": "--time"}
+
 
 def limit_hint(limit: str) -> str:
-    return f'raise the limit with {{"limits": {{"{limit}": …}}}} in the manifest'
+    option = f"{_OPTIONS[limit]}, or " if limit in _OPTIONS else ""
+    return (
+        f'raise the limit with {option}{{"limits": {{"{limit}": …}}}} in the manifest'
+    )
 
 
 def deadline_message(wall_s: float) -> str:

@@ -38,6 +38,9 @@ RESERVED_EXPORTS: Final = frozenset({ALLOCATOR, "memory", "_initialize"})
 LATER_FIELDS: Final = ("env", "files")
 """Fields that the earliest peer versions do not support."""
 
+SEED_CAPABILITY: Final = "seed-2"
+"""Capability with which an executor joins guilds if it supports ``seed_version`` 2."""
+
 GIGAFUEL: Final = 1_000_000_000
 """The amount of fuel that `PriceTerms.per_gigafuel` prices; about one CPU second."""
 
@@ -258,6 +261,11 @@ class Manifest(_StrictModel):
     (docs/guides/tasks.md).
     """
 
+    seed_version: int = Field(default=1, ge=1, le=2)
+    """What determines the random bytes: the module and the input, and with 2 also the
+    arguments and the environment.
+    """
+
     limits: Limits = Limits()
     """Resource limits."""
 
@@ -296,16 +304,25 @@ class Manifest(_StrictModel):
     def canonical_bytes(self) -> bytes:
         """Serialise the manifest as canonical JSON for hashing.
 
-        The encoding has sorted keys and no whitespace, and is ASCII. `LATER_FIELDS` are
-        omitted when they have their default, because older peers reject them.
+        The encoding has sorted keys and no whitespace, and is ASCII. `LATER_FIELDS` and
+        `seed_version` are omitted at their defaults, because older peers reject them.
         """
         document = self.model_dump(mode="json")
         for name in LATER_FIELDS:
             if not document[name]:
                 del document[name]
+        if self.seed_version == 1:
+            del document["seed_version"]
         return json.dumps(document, sort_keys=True, separators=(",", ":")).encode(
             "ascii"
         )
+
+    def seed(self, input_sha256: bytes) -> bytes:
+        """Return the seed of the module's random bytes, which is the same in a rerun."""
+        data = bytes.fromhex(self.module_sha256) + input_sha256
+        if self.seed_version > 1:
+            data += json.dumps([self.args, sorted(self.env.items())]).encode()
+        return hashlib.sha256(data).digest()
 
     def sha256(self) -> str:
         """Return the hash of `canonical_bytes`, in hex.

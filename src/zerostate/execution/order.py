@@ -11,7 +11,12 @@ from zerostate.evidence.identity import Identity
 from zerostate.execution.bundle import unpack
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.contents import sha256_of
-from zerostate.execution.manifest import Limits, Manifest, load_manifest
+from zerostate.execution.manifest import (
+    SEED_CAPABILITY,
+    Limits,
+    Manifest,
+    load_manifest,
+)
 from zerostate.execution.signed_manifest import is_sealed, open_manifest, seal_document
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex
 from zerostate.units import NS_PER_S, Minor
@@ -157,7 +162,7 @@ def _order_problems(
                 f"limits.{name}: {requested:,}; this executor's max_task_{name} is {maximum:,}"
             )
     for capability in manifest.capabilities:
-        if capability not in config.capabilities:
+        if capability not in (*config.capabilities, SEED_CAPABILITY):
             yield f"capabilities: this executor does not offer {capability!r}"
 
 

@@ -1,6 +1,5 @@
 """The task pipeline: validate, compile, instantiate, execute, measure and sign."""
 
-import hashlib
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -39,6 +38,7 @@ from zerostate.execution.tracing import (
     record_manifest,
     record_outcome,
     record_receipt,
+    record_task_usage,
 )
 from zerostate.ids import GuildId, TaskId, TraceIdHex
 from zerostate.units import Minor
@@ -190,12 +190,14 @@ class TaskRunner:
         manifest = self._validate(order)
         async with self._session(manifest) as session:
             self._sessions[order.task_id] = session
+            session.traces_program = True
             try:
                 run = await self._run(session, manifest, order.module, order.input)
             finally:
                 self._sessions.pop(order.task_id, None)
         price = manifest.price.price(run.usage.fuel_used, run.outcome)
         receipt = self._sign_receipt(order, manifest, run, price)
+        record_task_usage(span, run.usage)
         record_outcome(
             span,
             outcome=run.outcome,
@@ -261,10 +263,7 @@ class TaskRunner:
         started_unix_ns = self._clock.wall_ns()
         output = b""
         failure: ExecutionError | None = None
-        # Derived from the hashes, so that a rerun gets the same random bytes.
-        seed = hashlib.sha256(
-            bytes.fromhex(manifest.module_sha256 + _sha256(task_input))
-        ).digest()
+        seed = manifest.seed(sha256_of(task_input))
         try:
             output = await session.run(module, task_input, seed)
         except ExecutionError as exc:

@@ -20,6 +20,7 @@ from zerostate.execution.order import (
     seconds_until_warning,
 )
 from zerostate.execution.pool import WorkerLease
+from zerostate.execution.program_spans import ProgramSpans
 from zerostate.execution.tracing import (
     CodeOrigin,
     ExecutionSpan,
@@ -84,6 +85,9 @@ class TaskSession:
         """Standard output of a failed module."""
 
         self.stderr = b""
+
+        self.traces_program = False
+        """Whether the program's own phases and log lines are recorded."""
 
         self.run_time_ns = 0
         """Duration of instantiation and execution, measured by the node."""
@@ -267,13 +271,30 @@ class TaskSession:
             self.stderr = tail
             record_live_stderr(span, tail)
 
+        def on_running(frame: Reply) -> None:
+            if frame.stderr:
+                on_stderr(frame.stderr)
+            if frame.body:
+                program.add(frame.body)
+
+        program = ProgramSpans(self._tracer, span, self._manifest)
+        fields = {"marks": self.traces_program and span.is_recording()}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._warn_near_deadline, span)
             # Catch it here so that the nursery does not wrap it in an ExceptionGroup.
             try:
-                reply = await self._request_guest("execute", on_stderr=on_stderr)
+                reply = await self._request_guest("execute", fields, b"", on_running)
+                failure = failure_of(reply)
             except errors.ExecutionError as exc:
                 failure = exc
+            finally:
+                program.close(
+                    fuel_used=reply.fuel_used
+                    if reply and reply.fuel_is_exact
+                    else None,
+                    omitted=reply.omitted_marks if reply else 0,
+                    failure=failure,
+                )
             nursery.cancel_scope.cancel()
         if reply is None:
             raise failure or errors.WorkerLostError("execute: no reply")
@@ -299,7 +320,7 @@ class TaskSession:
         command: str,
         fields: dict[str, Any] | None = None,
         body: bytes = b"",
-        on_stderr: Callable[[bytes], None] | None = None,
+        on_running: Callable[[Reply], None] | None = None,
     ) -> Reply:
         """Send a command that runs module code.
 
@@ -313,7 +334,7 @@ class TaskSession:
                 fields,
                 body,
                 timeout_s=self._run_timeout_s,
-                on_stderr=on_stderr,
+                on_running=on_running,
             )
         except (errors.DeadlineError, errors.WorkerLostError) as exc:
             ran_ns = self._clock.monotonic_ns() - self._run_started_ns
@@ -342,7 +363,7 @@ class TaskSession:
         body: bytes = b"",
         *,
         timeout_s: float,
-        on_stderr: Callable[[bytes], None] | None = None,
+        on_running: Callable[[Reply], None] | None = None,
     ) -> Reply:
         header = {
             "command": command,
@@ -351,7 +372,7 @@ class TaskSession:
         }
         try:
             with trio.fail_after(timeout_s):
-                return await self._lease.worker.request(header, body, on_stderr)
+                return await self._lease.worker.request(header, body, on_running)
         except trio.TooSlowError as exc:
             await self._lease.worker.kill()
             raise errors.DeadlineError(

@@ -3,14 +3,15 @@
 from contextlib import AbstractContextManager
 from typing import Final, Literal, final
 
-from opentelemetry.trace import Span, TracerProvider
+from opentelemetry.trace import Span, StatusCode, TracerProvider, set_span_in_context
 
 from zerostate.execution.captured_output import LIVE_TAIL_BYTES, tail_text
 from zerostate.execution.order import LimitName, LimitWarning, Usage
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.propagation import TraceCarrier
-from zerostate.telemetry.spans import LayerTracer
+from zerostate.telemetry.spans import LayerTracer, error_type
+from zerostate.units import NS_PER_S
 
 ExecutionSpan = Span
 """Alias of the OpenTelemetry span type, for modules that only pass spans through."""
@@ -26,6 +27,11 @@ _NEAR_EVENTS: Final[dict[LimitName, str]] = {
     "fuel": attr.EVENT_APPROACHING_FUEL_LIMIT,
     "output": attr.EVENT_APPROACHING_OUTPUT_LIMIT,
 }
+
+_NETWORK_PREFIXES: Final = tuple(
+    {f"{spec.name.partition('.')[0]}." for spec in spans.REGISTERED if "." in spec.name}
+)
+"""Prefixes of the network's own span names, which a program's phase may not have."""
 
 
 @final
@@ -93,6 +99,18 @@ class ExecutionTracer(LayerTracer):
             {attr.ENTRY_POINT: entry_point, attr.FUEL_LIMIT: fuel_limit},
         )
 
+    def start_program_phase(self, name: str, parent: Span, at_ns: int) -> Span:
+        """Start the span of a phase that the program reported; see `end_program_phase`."""
+        name = "".join(char if char.isprintable() else " " for char in name).strip()
+        if not name or name.startswith(_NETWORK_PREFIXES):
+            name = f"program {name}".rstrip()
+        return self._tracer.start_span(
+            spans.PROGRAM_PHASE.name.format(phase=name),
+            set_span_in_context(parent),
+            attributes={attr.PROGRAM_REPORTED: True},
+            start_time=at_ns,
+        )
+
     def trace_resource_measurement(self) -> AbstractContextManager[Span]:
         return self.span(spans.EXECUTION_MEASURE, {})
 
@@ -142,6 +160,29 @@ def record_live_stderr(span: Span, stderr: bytes) -> None:
     span.set_attribute(attr.STDERR, tail_text(stderr, LIVE_TAIL_BYTES))
 
 
+def end_program_phase(
+    span: Span, at_ns: int, cost: tuple[int, int] | None, failure: Exception | None
+) -> None:
+    """End a phase. `cost` is its fuel and price, and `failure` ended the run within it."""
+    if cost is not None:
+        span.set_attributes({attr.PROGRAM_FUEL: cost[0], attr.PROGRAM_PRICE: cost[1]})
+    if failure is not None:
+        span.set_attribute(attr.ERROR_TYPE, error_type(failure))
+        span.set_status(StatusCode.ERROR, str(failure))
+    span.end(at_ns)
+
+
+def record_program_line(span: Span, text: str, at_ns: int) -> None:
+    span.add_event(attr.EVENT_PROGRAM_LOG, {attr.STDERR: text}, at_ns)
+
+
+def record_program_omissions(span: Span, omitted: int, *, is_truncated: bool) -> None:
+    if omitted:
+        span.set_attribute(attr.PROGRAM_OMITTED, omitted)
+    if is_truncated:
+        span.set_attribute(attr.PROGRAM_TRUNCATED, True)
+
+
 def current_traceparent() -> str:
     """Return the current span's ``traceparent``, or an empty string."""
     return TraceCarrier.inject().traceparent
@@ -163,6 +204,11 @@ def record_usage(span: Span, usage: Usage) -> None:
             attr.WRITTEN_SIZE: usage.output_bytes,
         }
     )
+
+
+def record_task_usage(span: Span, usage: Usage) -> None:
+    span.set_attribute(attr.MEMORY_USED, usage.memory_peak_bytes)
+    span.set_attribute(attr.TASK_DURATION_MS, usage.wall_time_ns * 1000 // NS_PER_S)
 
 
 def record_outcome(span: Span, *, outcome: str, output_sha256: str, size: int) -> None:

@@ -44,6 +44,7 @@ from zerostate.execution.frames import (
     encode_frame,
 )
 from zerostate.execution.seccomp import install
+from zerostate.execution.stderr_marks import MarkParser
 
 MAX_LOADED_MODULES: Final = 8
 """Maximum number of modules that stay loaded; the least recently used is evicted first."""
@@ -89,7 +90,7 @@ class RunHandler:
     """
 
     def __init__(
-        self, notify: Callable[[dict[str, Any]], None] = lambda _header: None
+        self, notify: Callable[[dict[str, Any], bytes], None] = lambda *_frame: None
     ) -> None:
         self._notify = notify
         # Not the deadline's watchdog, which a blocked write would delay.
@@ -139,21 +140,27 @@ class RunHandler:
         run = self._run = Run(self._compiled, RunLimits(**header["limits"]), inputs)
         return _run_phase(run, lambda: run.instantiate(header["entry_point"]))
 
-    def _execute(self, _header: dict[str, Any], _body: bytes) -> Reply:
+    def _execute(self, header: dict[str, Any], _body: bytes) -> Reply:
         if self._run is None:
             raise RuntimeError("execute called before instantiate")
-        run, sent = self._run, b""
+        run, sent, marks = self._run, b"", MarkParser()
 
         def send_stderr() -> None:
             nonlocal sent
             # The module keeps writing, so a tail may be torn; the next one replaces it.
-            tail = run.stderr[-MAX_SHOWN_BYTES:]
-            if tail != sent:
+            tail, body = run.stderr[-MAX_SHOWN_BYTES:], marks.take()
+            if tail != sent or body:
                 sent = tail
-                self._notify({"outcome": RUNNING, "stderr": b64encode(tail).decode()})
+                self._notify(
+                    {"outcome": RUNNING, "stderr": b64encode(tail).decode()}, body
+                )
 
+        execute = partial(run.execute, marks if header.get("marks") else None)
         with self._ticker.guard(STDERR_INTERVAL_S, send_stderr):
-            return _run_phase(run, run.execute)
+            reply, output = _run_phase(run, execute)
+        if body := marks.take():
+            self._notify({"outcome": RUNNING}, body)
+        return {**reply, "omitted_marks": marks.omitted}, output
 
     def _measure(self, _header: dict[str, Any], _body: bytes) -> Reply:
         # A module that failed to link has a run. One that failed to load has none, and
@@ -200,9 +207,7 @@ def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
     sink = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
     handler: CommandHandler = (
-        CompileHandler()
-        if role == COMPILE_ROLE
-        else RunHandler(partial(_send, sink, body=b""))
+        CompileHandler() if role == COMPILE_ROLE else RunHandler(partial(_send, sink))
     )
     warm_up = (
         warm_up_compiler if role == COMPILE_ROLE else partial(warm_up_runtime, artefact)

@@ -80,6 +80,7 @@ class Reply:
     fuel_is_exact: bool = False
     memory_peak_bytes: int = 0
     output_bytes: int = 0
+    omitted_marks: int = 0
     is_loaded: bool = False
     busy_ns: int = 0
     """Duration of the command, measured in the worker."""
@@ -233,11 +234,11 @@ class WorkerProcess:
         self,
         header: dict[str, Any],
         body: bytes = b"",
-        on_stderr: Callable[[bytes], None] | None = None,
+        on_running: Callable[[Reply], None] | None = None,
     ) -> Reply:
         """Send one command and return the reply.
 
-        `on_stderr` receives the tail of a running module's standard error when it changes.
+        `on_running` receives the `RUNNING` frames that precede the reply.
         After cancellation the worker is still busy (`is_idle` is false) and must be killed.
 
         Raises:
@@ -254,8 +255,8 @@ class WorkerProcess:
         reply = await self._receive()
         while reply.outcome == RUNNING:
             self._awaits_reply = True
-            if on_stderr is not None:
-                on_stderr(reply.stderr)
+            if on_running is not None:
+                on_running(reply)
             reply = await self._receive()
         if reply.traceparent != header.get("traceparent", ""):
             raise await self.lost("the reply does not match the command")

@@ -61,7 +61,9 @@ class Program:
             )
         )
         manifest = task.manifest
-        program = manifest.model_dump(exclude={"limits", "price", "capabilities"})
+        # Without the seed version, a job that an earlier release began can be resumed.
+        terms = {"limits", "price", "capabilities", "seed_version"}
+        program = manifest.model_dump(exclude=terms)
         document = json.dumps(program, sort_keys=True).encode()
         params = {
             "module_path": str(options.module.absolute()),

@@ -1,7 +1,8 @@
 """Composition root of a node: builds its layers and runs them until cancelled."""
 
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -10,6 +11,7 @@ import trio
 
 import zerostate
 from zerostate.clock import Clock, SystemClock
+from zerostate.errors import ConfigError
 from zerostate.evidence.identity import Identity
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.runner import open_runner
@@ -114,6 +116,10 @@ async def run(
         try:
             if config.send_logs:
                 telemetry.send_logs()
+            elif config.collect_spans and config.export_spans:
+                # The level excludes the node's own records, but not those of programs.
+                with suppress(ConfigError):
+                    telemetry.send_logs(logging.CRITICAL + 1)
             await _serve(config, identity, telemetry, on_ready)
         finally:
             telemetry.shutdown(TELEMETRY_SHUTDOWN_S)

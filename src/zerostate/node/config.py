@@ -22,9 +22,11 @@ from zerostate.execution.manifest import (
     MAX_MEMORY_BYTES,
     MAX_WALL_S,
     MIN_MEMORY_BYTES,
+    SEED_CAPABILITY,
 )
 from zerostate.guild import GuildConfig
 from zerostate.guild.config import MAX_HEARTBEAT_INTERVAL_S
+from zerostate.guild.membership import EXECUTES, MAX_CAPABILITIES
 from zerostate.ids import PeerId
 from zerostate.node.config_checks import check_capabilities, check_chain, check_trust
 from zerostate.node.ops.address import ListenAddress
@@ -358,8 +360,11 @@ class NodeConfig(BaseModel):
         Raises:
             ConfigError: The settings are inconsistent.
         """
+        offered = self.capabilities
+        if EXECUTES in offered and len(offered) < MAX_CAPABILITIES:
+            offered = tuple(dict.fromkeys((*offered, SEED_CAPABILITY)))
         return GuildConfig(
-            capabilities=self.capabilities,
+            capabilities=offered,
             observes=self.observes,
             price_base=self.price_base,
             price_per_gigafuel=self.price_per_gigafuel,

@@ -202,6 +202,8 @@ def manifest_of(
         "price": DEFAULT_PRICE,
         "module_sha256": sha256_of(module).hex(),
     }
+    if overrides.get("args") or overrides.get("env"):
+        fields["seed_version"] = 2
     fields.update(overrides)
     match overrides:
         case {"price": dict(price)}:

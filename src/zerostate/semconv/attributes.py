@@ -312,8 +312,34 @@ STDERR: Final = "wasm.stderr"
 RERUN_VERDICT: Final = "task.rerun.verdict"
 """The outcome of comparing a re-execution with the receipt."""
 
+MEMORY_USED: Final = "memory_used"
+"""Peak size of linear memory, in bytes, like ``wasm.memory.peak``."""
+
+TASK_DURATION_MS: Final = "duration_ms"
+"""Time from the start of compilation to the end of the run, in milliseconds."""
+
+PROGRAM_REPORTED: Final = "program.reported"
+"""Marks a span or log record that the task's program reported, which is not
+evidence."""
+
+PROGRAM_FUEL: Final = "program.fuel"
+"""Fuel used in a phase, including its nested phases."""
+
+PROGRAM_PRICE: Final = "program.price"
+"""The amount that a phase adds to the price of a successful task, in minor units."""
+
+PROGRAM_OMITTED: Final = "program.omitted"
+"""Number of the program's phases and log lines that exceeded a limit."""
+
+PROGRAM_TRUNCATED: Final = "program.truncated"
+"""The rest of standard error was not parsed, and open phases ended at that point."""
+
 EXIT_CODE: Final = "process.exit.code"
 """The module's exit code."""
+
+EVENT_PROGRAM_LOG: Final = "program.log"
+"""The program wrote a line to standard error. Recorded on the current phase, or on
+``execution.wasm.execute``. The requester also exports it as a log record."""
 
 EVENT_STDERR: Final = "wasm.stderr_written"
 """The module wrote to standard error. Recorded on ``execution.wasm.execute`` after the

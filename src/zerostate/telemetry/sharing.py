@@ -8,7 +8,16 @@ from contextlib import AbstractContextManager
 from copy import copy
 from typing import Any, Final, NamedTuple, cast, final
 
-from opentelemetry.trace import Span, SpanKind, Tracer, TracerProvider
+from opentelemetry.trace import (
+    NonRecordingSpan,
+    Span,
+    SpanContext,
+    SpanKind,
+    TraceFlags,
+    Tracer,
+    TracerProvider,
+    set_span_in_context,
+)
 from opentelemetry.util.types import AnyValue
 from typing_extensions import override
 
@@ -152,6 +161,26 @@ def forward_spans(provider: RecorderProvider, spans: Iterable[ForwardedSpan]) ->
             core.count_started()
             core.count_ended()
             core.put(span)
+
+
+def forward_log(
+    scope: str,
+    body: str,
+    attributes: Mapping[str, AnyValue],
+    *,
+    time_ns: int,
+    ids: tuple[int, int],
+) -> None:
+    """Emit a log record of another process's span, given by its trace and span id."""
+    from zerostate.telemetry.logger_provider import api  # noqa: PLC0415  # rarely used
+
+    parent = SpanContext(
+        *ids, is_remote=True, trace_flags=TraceFlags(TraceFlags.SAMPLED)
+    )
+    context = set_span_in_context(NonRecordingSpan(parent))
+    api.get_logger(scope).emit(
+        timestamp=time_ns, context=context, body=body, attributes=attributes
+    )
 
 
 def encode_forwarded(spans: Iterable[ForwardedSpan]) -> bytes:

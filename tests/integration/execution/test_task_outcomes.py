@@ -17,7 +17,13 @@ def body(code, *, extra=""):
 
 
 def limit_hint(limit):
-    return f'raise the limit with {{"limits": {{"{limit}": …}}}} in the manifest'
+    option = {"fuel": "--fuel", "memory_bytes": "--memory", "wall_s": "--time"}.get(
+        limit
+    )
+    either = f"{option}, or " if option else ""
+    return (
+        f'raise the limit with {either}{{"limits": {{"{limit}": …}}}} in the manifest'
+    )
 
 
 async def failure_of(runner, order):

@@ -54,7 +54,7 @@ def test_whitespace_around_strings_is_stripped(tmp_path):
     )
 
     assert config.service_name == "a"
-    assert config.guild_config.capabilities == ("wasm", "gpu")
+    assert config.guild_config.capabilities == ("wasm", "gpu", "seed-2")
     assert config.deny == (peer_id,)
     assert config.listen == ("/ip4/127.0.0.1/tcp/1",)
 

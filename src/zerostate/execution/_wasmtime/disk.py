@@ -30,6 +30,9 @@ LIST_BYTES: Final = 4
 LIST_START: Final = 8
 """String list fields: count, total length and offset (three u32)."""
 
+IS_WATCHED_AT: Final = 48
+"""Offset of the flag (u64) that makes writes to standard error call into Python."""
+
 MAX_DESCRIPTORS: Final = 1024
 """Maximum number of open descriptors, including the standard streams."""
 
@@ -62,11 +65,16 @@ STDERR_CAPACITY_BYTES: Final = 2 * MAX_STDERR_BYTES
 
 PAGE_BYTES: Final = 64 << 10
 
-_ERROR_AT: Final = FILES_AT + MAX_FILES * FILE_BYTES
-_STRINGS_AT: Final = _ERROR_AT + STDERR_CAPACITY_BYTES
+ERROR_FILE: Final = FILES_AT
+"""The entry of standard error, whose contents are at `ERROR_AT`."""
+
+ERROR_AT: Final = FILES_AT + MAX_FILES * FILE_BYTES
+
+_STRINGS_AT: Final = ERROR_AT + STDERR_CAPACITY_BYTES
 _MIN_CAPACITY_BYTES: Final = 256
 _VIEW_BYTES: Final = 1 << 30
 
+_U32: Final = struct.Struct("<I")
 _U64: Final = struct.Struct("<Q")
 _LIST: Final = struct.Struct("<III")
 _DESCRIPTOR: Final = struct.Struct("<IIQ")
@@ -142,6 +150,7 @@ class Disk:
         self._set(RANDOM_AT, int.from_bytes(seed[:8], "little"))
         self._set(REMAINING_AT, plan.output_bytes)
         self.now_ns = FIRST_MONOTONIC_NS
+        self._add(ERROR_AT, STDERR_CAPACITY_BYTES, 0)
 
     def _get(self, offset: int) -> int:
         value: int = _U64.unpack_from(self._view, offset)[0]
@@ -192,9 +201,11 @@ class Disk:
         """Create a copy-on-write file backed by a slice of the input."""
         return self._add(self._input_at + start, 0, size)
 
-    def add_error(self) -> int:
-        """Create the standard error file, which retains only its tail."""
-        return self._add(_ERROR_AT, STDERR_CAPACITY_BYTES, 0)
+    def watch_error(self, *, is_watched: bool) -> None:
+        self._set(IS_WATCHED_AT, is_watched)
+
+    def set_error_size(self, size: int) -> None:
+        _U32.pack_into(self._view, ERROR_FILE + FILE_SIZE, size)
 
     def add(self) -> int:
         file = self._add(0, 0, 0)

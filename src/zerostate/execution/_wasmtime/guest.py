@@ -1,7 +1,7 @@
 """The guest environment of one run: memory, files, arguments and clocks."""
 
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, final
 
@@ -12,6 +12,7 @@ from zerostate.execution._wasmtime.clock import (
 )
 from zerostate.execution._wasmtime.disk import (
     APPENDS,
+    ERROR_FILE,
     IS_STREAM,
     KEEPS_TAIL,
     READS,
@@ -33,6 +34,12 @@ MAX_SUBSCRIPTIONS: Final = 4096
 
 INITIAL_STDOUT_BYTES: Final = 4096
 """Initial capacity of standard output."""
+
+StderrWatcher = Callable[[bytes | None], bool]
+"""Receives each write to standard error, and returns whether it wants further ones.
+
+The data is None if the write exceeds the retained tail.
+"""
 
 
 class ExitedError(Exception):
@@ -106,12 +113,12 @@ class Guest:
         self.disk.ensure_capacity(
             self._stdout, min(INITIAL_STDOUT_BYTES, plan.output_bytes)
         )
-        self._stderr: Final = self.disk.add_error()
+        self._on_stderr: StderrWatcher | None = None
         for fd, (file, access) in enumerate(
             (
                 (stdin, READS),
                 (self._stdout, WRITES | APPENDS),
-                (self._stderr, WRITES | KEEPS_TAIL),
+                (ERROR_FILE, WRITES | KEEPS_TAIL),
             )
         ):
             self.files.open(fd, OpenFile(File(0, file)), access | IS_STREAM)
@@ -124,13 +131,25 @@ class Guest:
             self.files.tree.add_input(name, start, len(content))
             start += len(content)
 
+    def watch_stderr(self, watcher: StderrWatcher | None) -> None:
+        self._on_stderr = watcher
+        self.disk.watch_error(is_watched=watcher is not None)
+
+    def error_written(self, size: int, total: int) -> None:
+        self.disk.set_error_size(size)
+        if total and self._on_stderr is not None:
+            is_whole = total <= MAX_STDERR_BYTES
+            data = bytes(self.disk.content(ERROR_FILE)[-total:]) if is_whole else None
+            if not self._on_stderr(data):
+                self.watch_stderr(None)
+
     @property
     def stdout(self) -> bytes:
         return bytes(self.disk.content(self._stdout))
 
     @property
     def stderr(self) -> bytes:
-        return bytes(self.disk.content(self._stderr)[-MAX_STDERR_BYTES:])
+        return bytes(self.disk.content(ERROR_FILE)[-MAX_STDERR_BYTES:])
 
     @property
     def output(self) -> bytes:

@@ -9,6 +9,8 @@
   (import "zerostate" "disk" (memory $disk 1))
   ;; Allocates capacity for a file, or stops the task if it exceeds the output limit.
   (import "zerostate" "ensure_capacity" (func $ensure_capacity (param $file i32) (param $size i64)))
+  ;; Sets the size of standard error, and reports that $total bytes were appended.
+  (import "zerostate" "error_written" (func $error_written (param $size i32) (param $total i64)))
 
   (func $fits (param $start i32) (param $count i64) (result i32)
     (i64.le_u
@@ -104,11 +106,11 @@
       (local.set $buffers (i32.add (local.get $buffers) (i32.const 8)))
       (br_if $next (i32.ne (local.get $to) (local.get $last)))))
 
-  ;; Appends the buffers to a file that retains only its tail.
-  (func $write_tail (param $file i32) (param $buffers i32) (param $count i32)
-    (local $start i32) (local $size i32) (local $from i32) (local $length i32)
-    (local.set $start (i32.load $disk offset={FILE_START} (local.get $file)))
-    (local.set $size (i32.load $disk offset={FILE_SIZE} (local.get $file)))
+  ;; Appends the buffers to standard error, which retains only its tail. The last two
+  ;; branches use the same fuel, so that watching a run does not change its price.
+  (func $write_tail (param $total i64) (param $buffers i32) (param $count i32)
+    (local $size i32) (local $from i32) (local $length i32)
+    (local.set $size (i32.load $disk offset={FILE_SIZE} (i32.const {ERROR_FILE})))
     (block $done
       (loop $next
         (br_if $done (i32.eqz (local.get $count)))
@@ -126,21 +128,23 @@
               (i32.const {STDERR_CAPACITY_BYTES}))
           (then
             (memory.copy $disk $disk
-              (local.get $start)
+              (i32.const {ERROR_AT})
               (i32.sub
-                (i32.add (local.get $start) (local.get $size))
+                (i32.add (i32.const {ERROR_AT}) (local.get $size))
                 (i32.const {MAX_STDERR_BYTES}))
               (i32.const {MAX_STDERR_BYTES}))
             (local.set $size (i32.const {MAX_STDERR_BYTES}))))
         (memory.copy $disk $task
-          (i32.add (local.get $start) (local.get $size))
+          (i32.add (i32.const {ERROR_AT}) (local.get $size))
           (local.get $from)
           (local.get $length))
         (local.set $size (i32.add (local.get $size) (local.get $length)))
         (local.set $buffers (i32.add (local.get $buffers) (i32.const 8)))
         (local.set $count (i32.sub (local.get $count) (i32.const 1)))
         (br $next)))
-    (i32.store $disk offset={FILE_SIZE} (local.get $file) (local.get $size)))
+    (if (i32.load $disk (i32.const {IS_WATCHED_AT}))
+      (then (call $error_written (local.get $size) (local.get $total)))
+      (else (i32.store $disk offset={FILE_SIZE} (i32.const {ERROR_FILE}) (local.get $size)))))
 
   ;; Fills the buffers from a file, up to EOF, and returns the number of bytes read.
   (func $read_at
@@ -187,7 +191,7 @@
       (then (return (i32.wrap_i64 (i64.sub (i64.const 0) (local.get $total))))))
     (local.set $file (i32.load $disk offset={DESCRIPTOR_FILE} (local.get $at)))
     (if (i32.and (i32.load $disk (local.get $at)) (i32.const {KEEPS_TAIL}))
-      (then (call $write_tail (local.get $file) (local.get $buffers) (local.get $count)))
+      (then (call $write_tail (local.get $total) (local.get $buffers) (local.get $count)))
       (else
         ;; An empty append leaves the position unchanged, as on Linux.
         (local.set $position

@@ -107,6 +107,9 @@ class HostDispatcher:
     def ensure_capacity(self, file: int, end: int) -> None:
         self.guest.disk.ensure_capacity(file & _MASKS["i"], end & _MASKS["I"])
 
+    def error_written(self, size: int, total: int) -> None:
+        self.guest.error_written(size, total)
+
     def function(self, name: str, signature: str) -> Callable[..., int]:
         """Build the host function for an entry of `SIGNATURES`."""
         masks = [_MASKS[code] for code in signature]
@@ -141,12 +144,16 @@ class LinkedModule:
         self._host_functions: Final = Module.deserialize(engine, _host_code())
         self._host_linker: Final = Linker(engine)
         self._host_linker.allow_shadowing = True
-        self._host_linker.define_func(
-            INTERNAL_MODULE,
-            "ensure_capacity",
-            FuncType([_TYPES["i"], _TYPES["I"]], []),
+        for callback in (
             self._dispatcher.ensure_capacity,
-        )
+            self._dispatcher.error_written,
+        ):
+            self._host_linker.define_func(
+                INTERNAL_MODULE,
+                callback.__name__,
+                FuncType([_TYPES["i"], _TYPES["I"]], []),
+                callback,
+            )
         self._module_linker: Final = Linker(engine)
         self._module_linker.allow_shadowing = True
         self._types: Final = {

@@ -27,6 +27,7 @@ from zerostate.execution._wasmtime.guest import ExitedError, Guest, RunInputs
 from zerostate.execution._wasmtime.guest_memory import RevokedError
 from zerostate.execution._wasmtime.memory import MemoryLedger
 from zerostate.execution.limit_messages import deadline_message, limit_hint
+from zerostate.execution.stderr_marks import MarkParser
 
 MAX_TABLE_ELEMENTS: Final = 100_000
 """Maximum elements per table (8 bytes each), enough for the functions of 8 MiB of code."""
@@ -128,12 +129,29 @@ class Run:
             text = f"the input is not a valid bundle: {exc}"
             raise NotRunnableError(errors.ModuleError.code, text) from exc
 
-    def execute(self) -> RunResult:
-        """Call the entry point and wait until it returns or is stopped."""
-        start = self._start
-        if start is None:
+    def execute(self, marks: MarkParser | None = None) -> RunResult:
+        """Call the entry point and wait until it returns or is stopped.
+
+        `marks` receives the writes to standard error, which the module cannot detect.
+        """
+        start, guest = self._start, self._guest
+        if start is None or guest is None:
             raise RuntimeError("execute called before instantiate")
-        return self._run_guarded(start)
+        if marks is None:
+            return self._run_guarded(start)
+        started_ns = time.monotonic_ns()
+        guest.watch_stderr(
+            lambda data: marks.feed(
+                data,
+                elapsed_ns=time.monotonic_ns() - started_ns,
+                fuel=self._limits.fuel - self._store.get_fuel(),
+            )
+        )
+        try:
+            return self._run_guarded(start)
+        finally:
+            guest.watch_stderr(None)
+            marks.finish()
 
     @property
     def output(self) -> bytes:

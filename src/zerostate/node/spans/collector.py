@@ -16,6 +16,7 @@ from zerostate.errors import MessageTooLargeError, P2PError, WireError
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Reporter
 from zerostate.node.spans.validation import MAX_SKEW_NS, ReturnedSpan, accept
 from zerostate.p2p import Message, PeerNode
@@ -109,6 +110,7 @@ class Collector:
         if reporter.offset_ns:
             for returned in accepted.spans:
                 returned.shift(-reporter.offset_ns)
+        export_program_logs(author, reporter, (r.span for r in accepted.spans))
         resource = self._resource(author, accepted.resource, reporter, report.omitted)
         finished = [returned for returned in accepted.spans if returned.is_finished]
         forward_spans(self._provider, _forwarded(resource, finished))

@@ -1,5 +1,6 @@
 """A requester's record of its own spans, and of the span contexts that it has sent."""
 
+from collections import Counter
 from dataclasses import dataclass, field
 from time import time_ns
 from typing import Final, NamedTuple, final
@@ -44,6 +45,9 @@ class Reporter:
 
     running: list[pb.Span] = field(default_factory=list)
     heartbeat_s: float | None = None
+
+    logged: Counter[bytes] = field(default_factory=Counter)
+    """Number of the program's log lines that have been exported, by span id."""
 
 
 @final

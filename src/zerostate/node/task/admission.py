@@ -8,7 +8,7 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import ManifestError, PriceError, UnpaidTasksError
-from zerostate.execution.manifest import Manifest
+from zerostate.execution.manifest import SEED_CAPABILITY, Manifest
 from zerostate.ids import PeerId, TaskId
 from zerostate.node.storage.earnings import Earnings
 from zerostate.node.task.bids import BidTerms, Price
@@ -61,7 +61,7 @@ class ExecutorTerms:
         problems = [
             f"capabilities: this executor does not offer {capability!r}"
             for capability in manifest.capabilities
-            if capability not in self.capabilities
+            if capability not in (*self.capabilities, SEED_CAPABILITY)
         ]
         problems += [
             f"{name}: {size:,} bytes; this executor's max_{name}_bytes is {maximum:,}"

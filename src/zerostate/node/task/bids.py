@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Final, Literal, Self, final
 
-from zerostate.execution.manifest import GIGAFUEL, Manifest, PriceTerms
+from zerostate.execution.manifest import GIGAFUEL, SEED_CAPABILITY, Manifest, PriceTerms
 from zerostate.guild import Member
 from zerostate.ids import PeerId
 
@@ -173,7 +173,8 @@ def choose(
 def agreed(bid: Bid, manifest: Manifest) -> Manifest:
     """Return `manifest` with the bid's terms, which must be within its own.
 
-    The ``on_failure`` policy is not negotiated, and keeps the requester's value.
+    The ``on_failure`` policy is not negotiated, and keeps the requester's value. An
+    executor of an earlier release gets the only seed version that it supports.
     """
     terms = PriceTerms(
         base=bid.terms.base,
@@ -181,7 +182,18 @@ def agreed(bid: Bid, manifest: Manifest) -> Manifest:
         max_total=bid.terms.max_total,
         on_failure=manifest.price.on_failure,
     )
-    return manifest.model_copy(update={"price": terms})
+    seed_version = manifest.seed_version if SEED_CAPABILITY in bid.capabilities else 1
+    return manifest.model_copy(update={"price": terms, "seed_version": seed_version})
+
+
+def with_seed_of(manifest: Manifest, earlier: Manifest) -> Manifest:
+    """Return `manifest` such that any executor draws the random bytes of `earlier`."""
+    capabilities = manifest.capabilities
+    if earlier.seed_version > 1 and SEED_CAPABILITY not in capabilities:
+        capabilities += (SEED_CAPABILITY,)
+    return manifest.model_copy(
+        update={"seed_version": earlier.seed_version, "capabilities": capabilities}
+    )
 
 
 def _fault(bid: Bid, manifest: Manifest, now_ns: int) -> Fault | None:

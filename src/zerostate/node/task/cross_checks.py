@@ -13,8 +13,11 @@ import trio
 
 from zerostate.evidence.receipt import Receipt
 from zerostate.execution.rerun import receipt_differences, why_undecidable
+from zerostate.execution.signed_manifest import open_manifest
 from zerostate.execution.tracing import record_rerun
 from zerostate.ids import new_task_id
+from zerostate.node.task.assignment_state import Assignment
+from zerostate.node.task.bids import with_seed_of
 from zerostate.node.task.check_records import Ballot, load_checks, record_check
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_selection import Task
@@ -43,6 +46,17 @@ class Finding(NamedTuple):
     """A `zerostate.execution.rerun.Verdict`, or ``disputed`` if there is no majority."""
 
     reasons: tuple[str, ...] = ()
+
+
+def repetition(task: Task, assignment: Assignment) -> Task:
+    """Return `task` such that its result is comparable with that of `assignment`."""
+    if task.files.manifest.seed_version == 1:
+        return task
+    earlier = open_manifest(
+        assignment.manifest, requester=assignment.expected.requester
+    )
+    manifest = with_seed_of(task.files.manifest, earlier)
+    return replace(task, files=replace(assignment.files, manifest=manifest))
 
 
 def tally(receipt: Receipt, others: Sequence[Receipt]) -> Finding | None:

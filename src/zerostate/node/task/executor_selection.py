@@ -20,6 +20,7 @@ from zerostate.errors import (
     UnpaidTasksError,
     ZeroStateError,
 )
+from zerostate.execution.manifest import SEED_CAPABILITY
 from zerostate.guild import EXECUTES, Member, Membership
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node.progress import BufferedProgress, Progress
@@ -219,7 +220,11 @@ class ExecutorSelector:
             pool.resume(task_id)
 
     def _pool(self, task: Task) -> ExecutorPool | None:
-        needs, nursery = task.files.manifest.capabilities, self._parts.background
+        # One pool serves all seed versions, or two would lease the same workers.
+        needs = tuple(
+            n for n in task.files.manifest.capabilities if n != SEED_CAPABILITY
+        )
+        nursery = self._parts.background
         if task.submission.job is None or nursery is None:
             return None
         if needs not in self._pools:

@@ -12,6 +12,7 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.node.task.assignment import Assignments
+from zerostate.node.task.cross_checks import repetition
 from zerostate.node.task.executor_selection import AcceptedTask, ExecutorSelector, Task
 
 
@@ -42,6 +43,8 @@ async def find_another(
         task.submission, members=members, waits_for_absent=True, failed_on=failed_on
     )
     retry = replace(task, submission=submission)
+    if task.report.checks:  # the next result is compared with theirs
+        retry = repetition(retry, failed.assignment)
     assignment = assignments.allow_late_result(failed.assignment)
     if isinstance(cause, SpotCheckError):
         assignments.stop_expecting(assignment)

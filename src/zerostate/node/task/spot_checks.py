@@ -34,6 +34,7 @@ from zerostate.node.task.cross_checks import (
     CrossChecker,
     Finding,
     RunCheck,
+    repetition,
 )
 from zerostate.node.task.executor_selection import Task
 from zerostate.node.task.proof import check_receipt
@@ -199,7 +200,7 @@ class SpotChecker:
         except (EvidenceError, WireError) as exc:
             return RerunVerdict("contradicted", (str(exc),), None)
         if not self._is_local(task):
-            return await self._cross.check(receipt, task, run)
+            return await self._cross.check(receipt, repetition(task, assignment), run)
         try:
             async with self._slots:
                 return await verify_by_rerun(

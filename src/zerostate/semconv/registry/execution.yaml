@@ -163,8 +163,57 @@ attributes:
     brief: The outcome of comparing a re-execution with the receipt.
     stability: development
     annotations: {sensitivity: guild, constant: RERUN_VERDICT}
+  - key: memory_used
+    type: int
+    brief: Peak size of linear memory, in bytes, like `wasm.memory.peak`.
+    stability: development
+    examples: [1114112]
+    annotations: {sensitivity: guild, constant: MEMORY_USED}
+  - key: duration_ms
+    type: int
+    brief: Time from the start of compilation to the end of the run, in milliseconds.
+    stability: development
+    examples: [21]
+    annotations: {sensitivity: guild, constant: TASK_DURATION_MS}
+  - key: program.reported
+    type: boolean
+    brief: Marks a span or log record that the task's program reported, which is not evidence.
+    stability: development
+    annotations: {sensitivity: public, constant: PROGRAM_REPORTED}
+  - key: program.fuel
+    type: int
+    brief: Fuel used in a phase, including its nested phases.
+    stability: development
+    examples: [120345]
+    annotations: {sensitivity: guild, constant: PROGRAM_FUEL}
+  - key: program.price
+    type: int
+    brief: The amount that a phase adds to the price of a successful task, in minor units.
+    stability: development
+    examples: [121]
+    annotations: {sensitivity: guild, constant: PROGRAM_PRICE}
+  - key: program.omitted
+    type: int
+    brief: Number of the program's phases and log lines that exceeded a limit.
+    stability: development
+    examples: [12]
+    annotations: {sensitivity: public, constant: PROGRAM_OMITTED}
+  - key: program.truncated
+    type: boolean
+    brief: The rest of standard error was not parsed, and open phases ended at that point.
+    stability: development
+    annotations: {sensitivity: public, constant: PROGRAM_TRUNCATED}
 
 events:
+  - name: program.log
+    brief: The program wrote a line to standard error.
+    note: >-
+      Recorded on the current phase, or on `execution.wasm.execute`. The requester also
+      exports it as a log record.
+    stability: development
+    annotations: {constant: EVENT_PROGRAM_LOG}
+    attributes:
+      - {ref: wasm.stderr, brief: The line., requirement_level: required}
   - name: wasm.stderr_written
     brief: The module wrote to standard error.
     note: >-
@@ -229,6 +278,10 @@ spans:
       - ref: task.output.sha256
         requirement_level: {conditionally_required: The module was run.}
       - ref: task.output.size
+        requirement_level: {conditionally_required: The module was run.}
+      - ref: memory_used
+        requirement_level: {conditionally_required: The module was run.}
+      - ref: duration_ms
         requirement_level: {conditionally_required: The module was run.}
       - ref_group: zerostate.outcome
   - type: execution.manifest.validate
@@ -295,6 +348,29 @@ spans:
         requirement_level: {conditionally_required: The module wrote some and ran for over a second.}
       - ref: worker.busy_time_ns
         requirement_level: {conditionally_required: The worker replied.}
+      - ref: program.omitted
+        requirement_level: {conditionally_required: Phases or log lines were omitted.}
+      - ref: program.truncated
+        requirement_level: {conditionally_required: Standard error was parsed only in part.}
+      - ref_group: zerostate.outcome
+  - type: program.phase
+    name: {note: "{phase}"}
+    kind: internal
+    brief: Run a phase that the task's program marked
+    note: >-
+      `{phase}` is the name after `::group::` on standard error. A name that is empty or
+      resembles the network's own is prefixed with `program`.
+    stability: development
+    annotations: {constant: PROGRAM_PHASE}
+    entity_associations: [zerostate.peer]
+    attributes:
+      - {ref: program.reported, requirement_level: required}
+      - ref: program.fuel
+        requirement_level: {conditionally_required: The fuel at its end is known.}
+      - ref: program.price
+        requirement_level: {conditionally_required: The fuel at its end is known.}
+      - ref: program.truncated
+        requirement_level: {conditionally_required: Standard error was parsed only in part.}
       - ref_group: zerostate.outcome
   - type: execution.resources.measure
     name: {note: execution.resources.measure}

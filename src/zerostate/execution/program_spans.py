@@ -1,0 +1,81 @@
+"""Spans and log events for the phases and lines that a program writes to standard error."""
+
+from time import time_ns
+from typing import Final, NamedTuple, final
+
+from zerostate.execution.manifest import Manifest
+from zerostate.execution.stderr_marks import MAX_MARKS, Mark, decode_marks
+from zerostate.execution.tracing import (
+    ExecutionSpan,
+    ExecutionTracer,
+    end_program_phase,
+    record_program_line,
+    record_program_omissions,
+)
+
+
+class _Phase(NamedTuple):
+    span: ExecutionSpan
+    start_fuel: int
+
+
+@final
+class ProgramSpans:
+    """The descendants of one ``execution.wasm.execute`` span. Call `close` at the end."""
+
+    def __init__(
+        self, tracer: ExecutionTracer, parent: ExecutionSpan, manifest: Manifest
+    ) -> None:
+        self._tracer: Final = tracer
+        self._parent: Final = parent
+        self._manifest: Final = manifest
+        self._started_ns: Final = time_ns()
+        self._open: Final[list[_Phase]] = []
+        self._count = 0
+        self._last_ns = self._started_ns
+        self._is_truncated = False
+
+    def add(self, data: bytes) -> None:
+        """Record the marks in the body of a worker's frame."""
+        marks = decode_marks(data)[: MAX_MARKS - self._count]
+        self._count += len(marks)
+        now_ns = time_ns()
+        for mark in marks:
+            at_ns = min(self._started_ns + mark.elapsed_ns, now_ns)
+            self._last_ns = max(self._last_ns, at_ns)
+            self._record(mark, self._last_ns)
+
+    def _record(self, mark: Mark, at_ns: int) -> None:
+        current = self._open[-1].span if self._open else self._parent
+        fuel = min(max(0, mark.fuel), self._manifest.limits.fuel)
+        if mark.kind == "start":
+            span = self._tracer.start_program_phase(mark.text, current, at_ns)
+            self._open.append(_Phase(span, fuel))
+        elif mark.kind == "line":
+            record_program_line(current, mark.text, at_ns)
+        elif mark.kind == "stop":
+            self._is_truncated = True
+            while self._open:
+                record_program_omissions(self._open[-1].span, 0, is_truncated=True)
+                self._end(at_ns, fuel)
+        elif self._open:
+            self._end(at_ns, fuel)
+
+    def close(
+        self, *, fuel_used: int | None, omitted: int, failure: Exception | None
+    ) -> None:
+        """End the open phases with the run. `fuel_used` is None if it is unknown."""
+        while self._open:
+            self._end(max(self._last_ns, time_ns()), fuel_used, failure)
+        record_program_omissions(self._parent, omitted, is_truncated=self._is_truncated)
+
+    def _end(
+        self, at_ns: int, end_fuel: int | None, failure: Exception | None = None
+    ) -> None:
+        span, start_fuel = self._open.pop()
+        cost = None
+        if end_fuel is not None and end_fuel >= start_fuel:
+            # As a difference of totals, prices add up despite the rounding and the cap.
+            price = self._manifest.price.price
+            cost = end_fuel - start_fuel, price(end_fuel) - price(start_fuel)
+        end_program_phase(span, at_ns, cost, failure)
