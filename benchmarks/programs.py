@@ -65,8 +65,13 @@ def orbits(rng):
 class PlainWasmtime:
     """A module run directly by wasmtime."""
 
-    def __init__(self, module: bytes, task_input: bytes, args, directory: Path) -> None:
-        self._engine = wasmtime.Engine()
+    def __init__(
+        self, module: bytes, task_input: bytes, args, directory: Path, *, fuel: int = 0
+    ) -> None:
+        config = wasmtime.Config()
+        config.consume_fuel = bool(fuel)
+        self._fuel = fuel
+        self._engine = wasmtime.Engine(config)
         self._module = wasmtime.Module(self._engine, module)
         self._linker = wasmtime.Linker(self._engine)
         self._linker.define_wasi()
@@ -83,6 +88,8 @@ class PlainWasmtime:
         started_ns = time.process_time_ns()
         store = wasmtime.Store(self._engine)
         store.set_wasi(wasi)
+        if self._fuel:
+            store.set_fuel(self._fuel)
         instance = self._linker.instantiate(store, self._module)
         try:
             instance.exports(store)["_start"](store)

@@ -20,7 +20,7 @@ import wasmtime
 ROOT: Final = Path(__file__).resolve().parent.parent
 TASKS: Final = ROOT / "examples" / "tasks"
 PACKAGED: Final = ROOT / "src" / "zerostate" / "execution" / "tasks"
-PACKAGED_NAMES: Final = ("sha256", "word_count")
+PACKAGED_NAMES: Final = ("sha256", "sha256_phases", "word_count")
 BUILD_TIMEOUT_S: Final = 300
 """The first build compiles the C library: about 30 s."""
 

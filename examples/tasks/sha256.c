@@ -3,6 +3,10 @@
 #include <stdio.h>
 #include <string.h>
 
+#ifndef REPORT
+#define REPORT(...)  // see sha256_phases.c
+#endif
+
 static const uint32_t K[64] = {
     0x428a2f98, 0x71374491, 0xb5c0fbcf, 0xe9b5dba5, 0x3956c25b, 0x59f111f1, 0x923f82a4,
     0xab1c5ed5, 0xd807aa98, 0x12835b01, 0x243185be, 0x550c7dc3, 0x72be5d74, 0x80deb1fe,
@@ -48,11 +52,14 @@ int main(void) {
   uint8_t block[64];
   uint64_t length = 0;
   size_t have;
+  REPORT("::group::hash blocks\n");
   while ((have = fread(block, 1, sizeof block, stdin)) == sizeof block) {
     absorb(hash, block);
     length += have;
   }
   if (ferror(stdin)) return 1;
+  REPORT("hashed %llu full blocks\n::endgroup::\n", length / sizeof block);
+  REPORT("::group::hash padding\n");
   length += have;
   block[have++] = 0x80;
   if (have > 56) {
@@ -63,6 +70,9 @@ int main(void) {
   memset(block + have, 0, 56 - have);
   for (int i = 0; i < 8; i++) block[56 + i] = (uint8_t)(length * 8 >> (56 - 8 * i));
   absorb(hash, block);
+  REPORT("::endgroup::\n::group::write digest\n");
   for (int i = 0; i < 8; i++) printf("%08x", (unsigned)hash[i]);
-  return fflush(stdout) ? 1 : 0;
+  int status = fflush(stdout) ? 1 : 0;
+  REPORT("::endgroup::\n");
+  return status;
 }

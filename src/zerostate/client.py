@@ -26,6 +26,7 @@ from typing_extensions import override
 
 from zerostate.errors import OutputError, TaskFailedError
 from zerostate.execution.bundle import unpack
+from zerostate.jobs.directories import expand_directories
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
 from zerostate.jobs.options import TaskOptions
 from zerostate.jobs.program import Program
@@ -48,7 +49,7 @@ class Options(TypedDict, total=False):
     env: Mapping[str, str]
     """The module's environment variables."""
     files: Mapping[str, _Path]
-    """Paths of input files, by the names under which the module sees them."""
+    """Paths of input files or directories, by the names under which the module sees them."""
     manifest: Mapping[str, object]
     """Manifest fields, such as ``limits`` or ``price``."""
     deadline_s: float
@@ -318,10 +319,9 @@ def _load(module: _Path, options: Options) -> Program:
         module=Path(module),
         args=options.get("args", ()),
         input=None,
-        files={
-            name: Path(path).absolute()
-            for name, path in options.get("files", {}).items()
-        },
+        files=expand_directories(
+            (name, Path(path)) for name, path in options.get("files", {}).items()
+        ),
         env={name: str(value) for name, value in options.get("env", {}).items()},
         manifest=None,
         deadline_s=options.get("deadline_s"),
@@ -336,14 +336,17 @@ def _part(
     program: Program, ids: Mapping[str, object], task_input: bytes | _Path, label: str
 ) -> Part:
     source: bytes | Path
+    params = {**program.params, "label": label}
     if isinstance(task_input, bytes | bytearray | memoryview):
         source = bytes(task_input)
     else:
         source = Path(task_input).absolute()
-        label = source.name
-    params = {**program.params, **ids, "label": label}
+        params = program.params_for(source.name)
     return Part(
-        key=new_job_id(), params=params, input=source, manifest=program.manifest
+        key=new_job_id(),
+        params={**params, **ids},
+        input=source,
+        manifest=program.manifest,
     )
 
 

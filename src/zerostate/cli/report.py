@@ -15,6 +15,7 @@ from zerostate.cli.text import display_name
 from zerostate.cli.tree import MAX_NAME_CHARS, path_shares, render_tree
 from zerostate.execution.captured_output import MAX_SHOWN_BYTES
 from zerostate.semconv import attributes as attr
+from zerostate.trace_analysis.program_errors import message_lines
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -205,6 +206,8 @@ def captured_output_lines(task: Mapping[str, object]) -> Iterator[tuple[str, boo
         text, size, directory = (
             task.get(key) for key in (f"{name}_preview", f"{name}_bytes", "kept_in")
         )
+        if isinstance(text, str) and name == "stderr":
+            text = "\n".join(message_lines(text)) or None
         if not isinstance(text, str):
             continue
         yield from _section(title)

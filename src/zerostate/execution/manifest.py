@@ -69,24 +69,31 @@ MAX_MEMORY_BYTES: Final = 1 << 30
 MAX_WALL_S: Final = 86_400
 """Maximum wall-clock limit: a day, about as long as the maximum fuel lasts."""
 
+MAX_ARGUMENT_CHARS: Final = 1024
+"""Maximum length of an argument or of a variable's value."""
+
+MAX_VARIABLES: Final = 64
+
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z0-9][a-z0-9._-]{0,63}$")]
 _Version = Annotated[
     str, StringConstraints(pattern=r"^[0-9A-Za-z][0-9A-Za-z.+-]{0,31}$")
 ]
 _Sha256 = Annotated[str, StringConstraints(pattern=r"^[0-9a-f]{64}$")]
-_Argument = Annotated[str, StringConstraints(max_length=1024, pattern=r"^[^\x00]*$")]
+_Argument = Annotated[
+    str, StringConstraints(max_length=MAX_ARGUMENT_CHARS, pattern=r"^[^\x00]*$")
+]
 _VariableName = Annotated[str, StringConstraints(pattern=r"^[^=\x00]{1,256}$")]
 _Environment = Annotated[
     dict[_VariableName, _Argument],
-    Field(max_length=64),
+    Field(max_length=MAX_VARIABLES),
     WithJsonSchema(
         {
             "type": "object",
-            "maxProperties": 64,
+            "maxProperties": MAX_VARIABLES,
             "propertyNames": {"pattern": r"^[^=\x00]{1,256}$"},
             "additionalProperties": {
                 "type": "string",
-                "maxLength": 1024,
+                "maxLength": MAX_ARGUMENT_CHARS,
                 "pattern": r"^[^\x00]*$",
             },
         }

@@ -37,6 +37,8 @@ class TaskOptions:
     """Environment variables, merged with those in the manifest."""
     manifest: Path | None
     """JSON or TOML file with manifest fields."""
+    limits: Mapping[str, float | None] = field(default_factory=dict)
+    """Limits that override those in the manifest, unless they are None."""
     members: int = 1
     deadline_s: float | None = None
     """Task deadline; None selects `default_deadline_s`."""
@@ -77,6 +79,9 @@ def build_manifest_fields(
         value = fields.setdefault(name, default)
         if isinstance(default, dict) and isinstance(value, dict):
             fields[name] = {**default, **value}
+    overrides = {k: value for k, value in options.limits.items() if value is not None}
+    if overrides and isinstance(limits := fields.get("limits", {}), dict):
+        fields["limits"] = {**limits, **overrides}
     if options.args:
         fields["args"] = list(options.args)
     if options.env:

@@ -7,18 +7,22 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Self, final
+from typing import Final, Self, final
 
 from zerostate.errors import OutputError
 from zerostate.execution.bundle import unpack
-from zerostate.execution.manifest import Manifest
+from zerostate.execution.manifest import MAX_ARGUMENT_CHARS, MAX_VARIABLES, Manifest
 from zerostate.jobs.options import (
     TaskOptions,
     build_manifest_fields,
     default_deadline_s,
 )
+from zerostate.jobs.reports import object_field
 from zerostate.jobs.scripts import resolve_script
 from zerostate.node.submission import TaskSubmission, load_files
+
+INPUT_VARIABLE: Final = "ZEROSTATE_INPUT"
+"""Environment variable with the name of a task's input."""
 
 
 @final
@@ -79,6 +83,16 @@ class Program:
             hashlib.sha256(document + task.input_sha256).hexdigest(),
             unpack(task.input).files if manifest.files else {},
         )
+
+    def params_for(self, label: str) -> dict[str, object]:
+        """Return `params` for the input named `label`."""
+        params, env = {**self.params, "label": label}, self.manifest.env
+        if len(env) < MAX_VARIABLES:
+            # File names may contain surrogates, which JSON cannot carry to a module.
+            name = label.encode(errors="replace").decode()[-MAX_ARGUMENT_CHARS:]
+            fields = object_field(params, "manifest") or {}
+            params["manifest"] = {**fields, "env": {INPUT_VARIABLE: name, **env}}
+        return params
 
     @contextmanager
     def snapshot(self) -> Iterator[Self]:

@@ -19,7 +19,7 @@ from opentelemetry.trace import (
 from typing_extensions import override
 
 from zerostate.evidence.receipt import receipt_sha256
-from zerostate.execution.tracing import record_receipt
+from zerostate.execution.tracing import record_live_stderr, record_receipt
 from zerostate.ids import PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.submission import JobPart
@@ -270,6 +270,12 @@ def record_received_receipt(envelope: bytes) -> None:
     record_receipt(
         get_current_span(), envelope=envelope, sha256=receipt_sha256(envelope)
     )
+
+
+def record_failure_output(stderr: bytes) -> None:
+    """Attach a failed program's standard error to the current span, whatever is shared."""
+    if stderr:
+        record_live_stderr(get_current_span(), stderr)
 
 
 @final

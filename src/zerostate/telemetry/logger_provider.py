@@ -242,6 +242,10 @@ def _emit_to_sdk(provider: Any, entry: LogEntry) -> None:  # noqa: ANN401  # as 
 _PROVIDER: Final = RedactingLoggerProvider()
 
 
+def global_logger(name: str) -> api.Logger:
+    return api.get_logger(name)
+
+
 def install(
     recorder: RecorderProvider,
     redactor: Redactor,

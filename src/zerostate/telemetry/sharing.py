@@ -172,13 +172,13 @@ def forward_log(
     ids: tuple[int, int],
 ) -> None:
     """Emit a log record of another process's span, given by its trace and span id."""
-    from zerostate.telemetry.logger_provider import api  # noqa: PLC0415  # rarely used
+    from zerostate.telemetry import logger_provider  # noqa: PLC0415  # rarely used
 
     parent = SpanContext(
         *ids, is_remote=True, trace_flags=TraceFlags(TraceFlags.SAMPLED)
     )
     context = set_span_in_context(NonRecordingSpan(parent))
-    api.get_logger(scope).emit(
+    logger_provider.global_logger(scope).emit(
         timestamp=time_ns, context=context, body=body, attributes=attributes
     )
 

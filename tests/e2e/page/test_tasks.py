@@ -146,3 +146,29 @@ def test_job_page_shows_executors_and_stragglers(
         accessible(each)
     page.get_by_label("State").select_option("straggler")
     expect(page.get_by_test_id("tasks")).to_contain_text("1 of 4 tasks")
+
+
+def test_job_and_task_pages_lead_with_standard_error(
+    page: Page, ui: str, stack: StackProcess
+) -> None:
+    trace, job = 0x10C, (attr.JOB_ID, "job-2")
+    spans = [span(trace, 1, "job.run", duration_ms=5000, attributes=(job,))]
+    for number in (10, 11):
+        task = (attr.TASK_ID, f"task-{number:032}")
+        stderr = (attr.STDERR, f"Error: {MARKUP_NAME} {number}")
+        for offset, parent, name, attributes in (
+            (0, 1, "task.run", (task, job, (attr.TASK_LABEL, f"{number}.csv"))),
+            (10, number, "task.result", (task, (attr.PEER_ID, "bob"), stderr)),
+        ):
+            fields = {"parent": parent, "error": True, "attributes": attributes}
+            spans.append(span(trace, number + offset, name, **fields))
+    send(stack, of_service("alice", *spans))
+
+    page.goto(f"{ui}/job/{trace_id(trace).hex()}")
+    failures = page.get_by_test_id("failures")
+    expect(failures).to_contain_text("2 tasks, 1 cause")
+    expect(failures).to_contain_text(f"Error: {MARKUP_NAME}")
+    accessible(page)
+    failures.get_by_role("link", name="11.csv").click()
+    expect(page.get_by_test_id("failure")).to_be_visible()
+    expect(page.locator("section.card").first).to_contain_text(f"{MARKUP_NAME} 11")

@@ -16,12 +16,16 @@ from zerostate.jobs.options import TaskOptions
 
 
 class FakeNode:
-    """Outputs the shared file and the input; the input "write" also writes a file."""
+    """Outputs the shared file and the input; the input "write" also writes a file.
+
+    An input that starts with "!" fails with the rest as its standard error.
+    """
 
     def __init__(self):
         self.submitted = []
         self.on_submit = lambda: None
         self.failures = []
+        self.manifests = []
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
         if method == "job_run":
@@ -32,10 +36,11 @@ class FakeNode:
             self._ended.set()
         elif method == "job_submit":
             return self._submit(params, on_progress)
-        return {"has_receipt": False}
+        return {"has_receipt": False, "peer_names": {"12D3": "bob"}}
 
     def _submit(self, params, on_progress):
         self.submitted.append(params["label"])
+        self.manifests.append(params["manifest"])
         self.on_submit()
         on_progress("task.submitted", "", {"is_new": True})
         on_progress("task.accepted", "", {})
@@ -44,11 +49,21 @@ class FakeNode:
             report = {"task": {"executor": "bob"}, "receipt": receipt}
             raise ControlError(code, "failed", report)
         stdin = Path(params["input_path"]).read_bytes()
+        if stdin.startswith(b"!"):
+            task = {"executor": "bob", "stderr_preview": stdin[1:].decode()}
+            report = {"task": task, "receipt": {"price": 0}}
+            raise ControlError("exit_code", "exit code 1", report)
         files = {"file": b""} if stdin == b"write" else {}
         stdout = Path(params["files"]["shared"]).read_bytes() + stdin
         kept_in = tempfile.mkdtemp(dir=".")
         Path(kept_in, "output").write_bytes(pack(stdout, files))
-        return {"task": {"kept_in": kept_in, "files": dict.fromkeys(files, 0)}}
+        return {
+            "task": {
+                "executor": "12D3",
+                "kept_in": kept_in,
+                "files": dict.fromkeys(files, 0),
+            }
+        }
 
 
 @pytest.fixture
@@ -65,7 +80,7 @@ def write(name, text):
     Path(name).write_text(text)
 
 
-def run(*names):
+def run(*names, as_json=True, **keywords):
     options = TaskOptions(
         module=TASKS / "word_count.wasm",
         input=None,
@@ -74,7 +89,14 @@ def run(*names):
     )
     paths = [Path(name) for name in names]
     return map_run.run_map(
-        options, paths, Path("out"), node=None, retries=2, budget=None, as_json=True
+        options,
+        paths,
+        Path("out"),
+        node=None,
+        retries=2,
+        budget=None,
+        as_json=as_json,
+        **keywords,
     )
 
 
@@ -158,3 +180,60 @@ def test_failure_of_the_module_is_final_only_with_a_receipt(
     run("a")
     summary = json.loads(capsys.readouterr().out)
     assert summary["retries"] == summary["completed"] == retries
+
+
+def test_failures_are_grouped_by_their_error_line(node, capsys):
+    for number in range(4):
+        write(f"in/a{number}", f"!row {number}\nKeyError: 'k{number}'\n    at main")
+    write("in/b", "!::group::load\nModuleNotFoundError: No module named 'numpy'")
+    write("in/c", "fine")
+
+    assert run("in", as_json=False) == 1
+
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[:8] == [
+        "failed: a0, a1, a2 and 1 more",
+        "  a0: exit code 1",
+        "  | row 0",
+        "  | KeyError: 'k0'",
+        "  |     at main",
+        "failed: b",
+        "  b: exit code 1",
+        "  | ModuleNotFoundError: No module named 'numpy'",
+    ]
+    assert "numpy needs C extensions" in lines[8]
+    assert lines[10].split() == ["1", "bob", "(12D3)"]
+
+
+@pytest.mark.parametrize(
+    ("third", "keep_going", "stops"),
+    [("!Error 3", False, True), ("!Error 3", True, False), ("!panic", False, False)],
+)
+def test_job_stops_if_its_first_inputs_fail_alike(
+    node, capsys, third, keep_going, stops
+):
+    for number in range(120):
+        write(f"in/{number:03}", third if number == 2 else f"!Error {number}")
+
+    assert run("in", keep_going=keep_going) == 1
+
+    assert ("error" in json.loads(capsys.readouterr().out)) == stops
+    assert (len(node.submitted) < 120) == stops
+
+
+def test_changed_program_is_accepted_only_without_outputs(node):
+    write("a", "!broken")
+    run("a")
+    write("shared", "fixed ")
+    write("a", "text")
+    assert run("a") == run("a") == 0
+    assert (outputs(), node.submitted) == ({"a": "fixed text"}, ["a", "a"])
+    write("shared", "")
+    with pytest.raises(ConfigError, match="different module"):
+        run("a")
+
+
+def test_program_receives_the_name_of_its_input(node):
+    write("in/2024/é.csv", "text")
+    run("in")
+    assert node.manifests[0]["env"] == {"ZEROSTATE_INPUT": "2024/é.csv"}

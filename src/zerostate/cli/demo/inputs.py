@@ -97,7 +97,9 @@ def default_input(run_dir: Path, *, cwd: Path | None = None) -> Path:
 def default_module(run_dir: Path) -> Path:
     module = run_dir / "sha256.wasm"
     # Importing the execution package would load the whole WebAssembly runtime.
-    shipped = resources.files("zerostate") / "execution" / "tasks" / module.name
+    shipped = (
+        resources.files("zerostate") / "execution" / "tasks" / "sha256_phases.wasm"
+    )
     module.write_bytes(shipped.read_bytes())
     return module
 

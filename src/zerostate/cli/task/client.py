@@ -44,6 +44,7 @@ from zerostate.jobs.options import (
     default_deadline_s,
 )
 from zerostate.jobs.reports import object_field
+from zerostate.jobs.scripts import import_hint
 from zerostate.units import NS_PER_S
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -202,6 +203,9 @@ def _run(
             print_json({**details, "error": failure_of(exc).as_json()})
         elif details and accepted != {}:
             print_lines(request.lines(details))
+            task = object_field(details, "task") or {}
+            if hint := import_hint(str(task.get("stderr_preview"))):
+                print_notes([f"note: {hint}"])
         raise
     return EXIT_OK
 

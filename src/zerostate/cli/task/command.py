@@ -16,8 +16,10 @@ from zerostate.cli.task.options import (
     Deadline,
     Details,
     Files,
+    Fuel,
     InputFile,
     ManifestFile,
+    Memory,
     Module,
     OutputDir,
     OutputFile,
@@ -26,6 +28,7 @@ from zerostate.cli.task.options import (
     SpotCheckBy,
     TaskId,
     Variables,
+    WallTime,
 )
 from zerostate.cli.task.python_script import configure_python
 from zerostate.jobs.options import TaskOptions
@@ -53,6 +56,9 @@ def submit(
     files: Files = None,
     env: Variables = None,
     manifest: ManifestFile = None,
+    fuel: Fuel = None,
+    memory_bytes: Memory = None,
+    wall_s: WallTime = None,
     members: Annotated[
         int,
         typer.Option(
@@ -91,6 +97,7 @@ def submit(
             files=parse_file_options(files or ()),
             env=variables(env or ()),
             manifest=manifest,
+            limits={"fuel": fuel, "memory_bytes": memory_bytes, "wall_s": wall_s},
             members=members,
             deadline_s=deadline_s,
             queue_s=_explicit_queue_s(context, queue_s),
@@ -151,6 +158,9 @@ def map_(
     files: Files = None,
     env: Variables = None,
     manifest: ManifestFile = None,
+    fuel: Fuel = None,
+    memory_bytes: Memory = None,
+    wall_s: WallTime = None,
     retries: Annotated[
         int,
         typer.Option(
@@ -159,6 +169,12 @@ def map_(
             help="Retries per input after a failure that the module did not cause.",
         ),
     ] = 2,
+    keep_going: Annotated[
+        bool,
+        typer.Option(
+            "--keep-going", help="Continue even if the first inputs all fail alike."
+        ),
+    ] = False,
     budget: Annotated[
         int | None,
         typer.Option(
@@ -191,6 +207,7 @@ def map_(
             files=parse_file_options(files or ()),
             env=variables(env or ()),
             manifest=manifest,
+            limits={"fuel": fuel, "memory_bytes": memory_bytes, "wall_s": wall_s},
             deadline_s=deadline_s,
             queue_s=_explicit_queue_s(context, queue_s),
             spot_check_ratio=spot_check or 0.0,
@@ -204,6 +221,7 @@ def map_(
         node=node,
         retries=retries,
         budget=budget,
+        keep_going=keep_going,
         as_json=as_json,
     )
 
@@ -217,6 +235,9 @@ def try_(
     files: Files = None,
     env: Variables = None,
     manifest: ManifestFile = None,
+    fuel: Fuel = None,
+    memory_bytes: Memory = None,
+    wall_s: WallTime = None,
     output: OutputFile = None,
     output_dir: OutputDir = None,
     as_json: Json = False,
@@ -238,6 +259,7 @@ def try_(
             files=parse_file_options(files or ()),
             env=variables(env or ()),
             manifest=manifest,
+            limits={"fuel": fuel, "memory_bytes": memory_bytes, "wall_s": wall_s},
         )
         options = resolve_script(options)
     return try_module(options, OutputTargets(output, output_dir), as_json=as_json)

@@ -66,17 +66,21 @@ def has_piped_input() -> bool:
 
 
 def parse_file_options(values: Iterable[str]) -> dict[str, Path]:
-    """Parse ``[NAME=]PATH`` values into absolute paths by name; reject duplicate names."""
-    files: dict[str, Path] = {}
+    """Parse ``[NAME=]PATH`` values into absolute paths by name; see `expand_directories`."""
+    from zerostate.jobs.directories import expand_directories
+
+    named = []
     for text in values:
         name, equals, path = text.partition("=")
         # The file name itself may contain "=".
-        if not equals or Path(text).exists():
+        if not equals or os.path.exists(os.path.expanduser(text)):  # noqa: PTH110, PTH111  # these never raise
             name, path = Path(text).name, text
-        if name in files:
-            raise ConfigError(f"--file: duplicate name {name}; use NAME=PATH")
-        files[name] = Path(path).absolute()
-    return files
+        if not path:  # an unset shell variable must not send the working directory
+            raise ConfigError(f"--file: expected [NAME=]PATH, got {text!r}")
+        # Shells do not expand a tilde after "=".
+        expanded = path if os.path.exists(path) else os.path.expanduser(path)  # noqa: PTH110, PTH111  # as above
+        named.append((name, Path(expanded)))
+    return expand_directories(named)
 
 
 def variables(values: Iterable[str]) -> dict[str, str]:

@@ -18,6 +18,7 @@ JOURNAL_NAME: Final = ".zerostate-job"
 """JSON Lines file with a header, the input root and the trace context.
 
 Each attempt adds its reservation before it is submitted, and its outcome when it ends.
+Another header starts the job of a changed program.
 """
 
 FILES_SUFFIX: Final = ".files"
@@ -108,13 +109,12 @@ class JobDirectory:
         self.trace_headers: Mapping[str, object] | None = None
         self.prices: Final[dict[str, int]] = {}
         reservations: dict[str, tuple[str, int]] = {}
-        line = b"\n"
+        line, program = b"\n", None
         for line in journal:
             with suppress(TypeError, ValueError):  # a crash may truncate a line
                 match json.loads(line):
                     case {"version": 1, "job_id": str(job_id), "program": program}:
-                        _check_program(directory, program, fingerprint)
-                        self.job_id = job_id
+                        self._begin(job_id)
                     case {"version": version}:
                         raise ConfigError(
                             f"--output-dir: {directory / JOURNAL_NAME} has the unsupported"
@@ -147,12 +147,19 @@ class JobDirectory:
         }
         if not line.endswith(b"\n"):
             journal.write(b"\n")
-        if not self.job_id:
-            self.job_id = new_job_id()
+        if program != fingerprint:
+            _check_no_outputs(directory)
+            self._begin(new_job_id())
             self._append(
                 {"version": _VERSION, "job_id": self.job_id, "program": fingerprint}
             )
             os.fsync(journal.fileno())
+
+    def _begin(self, job_id: str) -> None:
+        """Start a job. Of an earlier program's job, only the unsettled tasks remain."""
+        self.job_id, self.trace_headers, self._input_root = job_id, None, None
+        self._latest.clear()
+        self.prices.clear()
 
     def _add_price(self, task_id: str, price: int) -> None:
         # A task whose record has expired on the node is journalled again, as free.
@@ -253,11 +260,12 @@ class JobDirectory:
         self._journal.flush()
 
 
-def _check_program(directory: Path, program: object, fingerprint: str) -> None:
-    if program != fingerprint:
+def _check_no_outputs(directory: Path) -> None:
+    own = {directory / JOURNAL_NAME, directory / _DRAFT_NAME}
+    if any(path not in own and not path.is_dir() for path in directory.rglob("*")):
         raise ConfigError(
             f"--output-dir: {directory} has the outputs of a different module, arguments,"
-            " environment or files; specify a new directory"
+            " environment or files; specify a new directory, or delete the outputs"
         )
 
 

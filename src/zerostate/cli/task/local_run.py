@@ -23,6 +23,7 @@ from zerostate.cli.task.files import (
 )
 from zerostate.errors import ConfigError
 from zerostate.jobs.options import TaskOptions, build_manifest_fields
+from zerostate.jobs.scripts import import_hint
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
@@ -84,6 +85,7 @@ def try_module(options: TaskOptions, outputs: OutputTargets, *, as_json: bool) -
                 ["note: the module wrote files; use --output-dir DIR to save them"]
             )
     if run.failure is not None:
+        run.failure.hint = import_hint(escape_bytes(run.stderr)) or run.failure.hint
         raise run.failure
     return EXIT_OK
 

@@ -32,6 +32,7 @@ from zerostate.cli.task.job_directory import (
     label_inputs,
     open_job_directory,
 )
+from zerostate.cli.task.job_failures import FIRST_INPUTS, FailedInput, JobFailures
 from zerostate.errors import InputFileError, PriceError, ZeroStateError
 from zerostate.jobs.control import ControlClient
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
@@ -61,6 +62,7 @@ def run_map(
     retries: int,
     budget: int | None,
     as_json: bool,
+    keep_going: bool = False,
 ) -> int:
     """Run or resume a job, print its summary and return the exit code.
 
@@ -87,6 +89,8 @@ def run_map(
             limits = {"inputs": len(inputs), "budget": budget}
             span_params = {"name": options.module.name, **limits}
             job = _Job(client, runner, program, directory, span_params)
+            if not keep_going and len(inputs) > FIRST_INPUTS:
+                job.first_labels = list(inputs)[:FIRST_INPUTS]
             try:
                 asyncio.run(job.run(inputs))
             except KeyboardInterrupt:
@@ -95,7 +99,7 @@ def run_map(
     if as_json:
         print_json(summary)
     else:
-        print_text(job.lines(len(inputs), output_dir))
+        print_text(job.lines(len(inputs), output_dir, _peer_names(client)))
     if job.error is not None:
         print_notes(failure_lines(job.error))
     if job.completed == len(inputs):
@@ -104,12 +108,20 @@ def run_map(
     return EXIT_TASK if job.error is None else exit_code_of(job.error)
 
 
+def _peer_names(client: ControlClient) -> Response:
+    with suppress(ZeroStateError):
+        info = asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
+        return object_field(info, "peer_names") or {}
+    return {}
+
+
 @final
 class _Job:
     """One run of a job.
 
     Attributes:
         error: The failure that stopped the run early.
+        first_labels: The inputs that stop a job without outputs if they all fail alike.
     """
 
     def __init__(
@@ -127,13 +139,14 @@ class _Job:
         ids = {"job_id": directory.job_id, "trace_headers": parent}
         self._span: Final = JobSpan(client, {**span_params, **ids}, self._on_start)
         self._active: Final[set[asyncio.Task[None]]] = set()
-        self._failures: Final[list[dict[str, object]]] = []
+        self._failures: Final = JobFailures()
         self._executors: Final = Counter[str]()
         self._unchecked: Final[dict[str, list[str]]] = {}
         self._started_s: Final = time.monotonic()
         self._trace: Response = {}
         self._resumed = 0
         self.completed = 0
+        self.first_labels: Sequence[str] = ()
         self.error: Failure | None = None
 
     async def run(self, inputs: Mapping[str, Path]) -> None:
@@ -198,7 +211,7 @@ class _Job:
                 print_notes([f"warning: {label} changed while it was being processed"])
             record(attempt)
         except InputFileError as exc:
-            self._fail(label, failure_of(exc), None)
+            self._fail(FailedInput(label, None, failure_of(exc), ""))
         except PriceError as exc:
             self.error = self.error or failure_of(exc)
         except ZeroStateError as exc:
@@ -214,7 +227,8 @@ class _Job:
                 self._stop(attempt.failure)
             else:
                 task_id = attempt.task_id if attempt.report else None
-                self._fail(label, attempt.failure, task_id)
+                stderr = str(attempt.task.get("stderr_preview") or "")
+                self._fail(FailedInput(label, task_id, attempt.failure, stderr))
 
     def _part(self, label: str, path: Path, input_sha256: str) -> Part | None:
         """Return the work for an input, or None if its output is up to date."""
@@ -229,7 +243,7 @@ class _Job:
             number = latest.attempt + (not is_current)
         part = Part(
             key=f"{directory.job_id} {input_sha256} {label!a}",
-            params={**self._program.params, "job_id": directory.job_id, "label": label},
+            params={**self._program.params_for(label), "job_id": directory.job_id},
             input=path,
             manifest=self._program.manifest,
             span=self._span,
@@ -240,12 +254,14 @@ class _Job:
         _, part.committed = directory.unsettled.get(part.task_id, (label, 0))
         return part
 
-    def _fail(self, label: str, failure: Failure, task_id: str | None) -> None:
-        self._failures.append(
-            {"input": label, "task_id": task_id, "error": failure.as_json()}
-        )
-        details = f" (zerostate task result {task_id})" if task_id else ""
-        print_notes([f"failed: {label}: {one_line(failure.message)}{details}"])
+    def _fail(self, failed: FailedInput) -> None:
+        print_notes(self._failures.add(failed))
+        if self.completed or not self.first_labels:
+            return
+        if common := self._failures.common_failure(self.first_labels):
+            message = f"stopped, because the first {FIRST_INPUTS} inputs failed alike"
+            hint = "fix the cause, or add --keep-going to process the other inputs"
+            self._stop(Failure(common.code, message, hint))
 
     def _stop(self, failure: Failure) -> None:
         if self.error is None:
@@ -281,7 +297,7 @@ class _Job:
             "inputs": total,
             "completed": self.completed,
             "completed_earlier": self._resumed,
-            "failed": self._failures,
+            "failed": self._failures.as_json(),
             "retries": self._runner.retried,
             "cost": self._runner.cost,
             "executors": dict(self._executors),
@@ -292,7 +308,12 @@ class _Job:
             **({} if self.error is None else {"error": self.error.as_json()}),
         }
 
-    def lines(self, total: int, output_dir: Path) -> Iterator[str]:
+    def lines(self, total: int, output_dir: Path, names: Response) -> Iterator[str]:
+        def named(peer_id: str) -> str:
+            name = names.get(peer_id)
+            return one_line(f"{name} ({peer_id})") if name else peer_id
+
+        yield from self._failures.lines()
         counts = {
             "from earlier runs": self._resumed,
             "failed": len(self._failures),
@@ -305,7 +326,7 @@ class _Job:
             f" {time.monotonic() - self._started_s:.1f} s, total cost {self._runner.cost:,}"
         )
         for executor, tasks in self._executors.most_common():
-            yield f"{tasks:>6}  {executor}"
+            yield f"{tasks:>6}  {named(executor)}"
         if checks := self._runner.spot_checks:
             verdicts = ", ".join(f"{n} {name}" for name, n in checks.most_common())
             cost = self._runner.check_cost
@@ -316,12 +337,16 @@ class _Job:
             )
         for executor, results in self._runner.mismatches.most_common():
             noun = "result" if results == 1 else "results"
-            yield f"warning: rejected and did not pay {results} {noun} of {executor}"
+            yield f"warning: rejected and did not pay {results} {noun} of {named(executor)}"
         if suspect := self._suspect_outputs():
             yield (
                 f"warning: {len(suspect)} outputs of such executors were not checked;"
                 " --json lists them as suspect_outputs"
             )
+        if url := self._trace.get("trace_url"):
+            yield one_line(f"View it at {url}")
+        elif trace_id := self._trace.get("trace_id"):
+            yield one_line(f"Trace {trace_id}")
 
     def _suspect_outputs(self) -> list[str]:
         """Return the unchecked outputs of executors that later failed a spot check."""

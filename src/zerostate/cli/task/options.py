@@ -2,12 +2,19 @@
 
 import math
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 import typer
 
 from zerostate.cli.options import parse_seconds
 from zerostate.jobs.options import COMPILE_S_PER_MIB, DEFAULT_DEADLINE_S, WALL_MARGIN_S
+from zerostate.units import (
+    NS_PER_S,
+    OPTION_UNITS,
+    parse_duration,
+    parse_number,
+    parse_quantity,
+)
 
 TaskId = Annotated[
     str, typer.Argument(metavar="ID", help="Task id: task-… and 32 hex digits.")
@@ -58,7 +65,7 @@ Files = Annotated[
     typer.Option(
         "--file",
         metavar="[NAME=]PATH",
-        help="Make a file available to the module as NAME. Repeatable.",
+        help="Make a file or directory available to the module as NAME. Repeatable.",
     ),
 ]
 Variables = Annotated[
@@ -97,6 +104,68 @@ QueueTimeout = Annotated[
         parser=parse_seconds,
         help="How long to wait for a free or absent executor. By default, a node"
         " that has never used an executor does not wait for absent ones.",
+    ),
+]
+
+
+_FUEL_UNITS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
+_MEMORY_UNITS: Final = {"": 1, "b": 1} | {
+    prefix + suffix: base**power
+    for power, prefix in enumerate("kmg", 1)
+    for suffix, base in (("", 1024), ("ib", 1024), ("b", 1000))
+}
+
+
+def _parse_fuel(text: str) -> int:
+    try:
+        if "e" in text.lower():
+            return int(parse_number(text))
+        return parse_quantity(text, _FUEL_UNITS)
+    except ValueError as error:
+        raise typer.BadParameter(f"{error}; for example, 50G or 5e10") from error
+
+
+def _parse_memory(text: str) -> int:
+    try:
+        return parse_quantity(text, _MEMORY_UNITS)
+    except ValueError as error:
+        raise typer.BadParameter(f"{error}; for example, 512MiB") from error
+
+
+def _parse_time(text: str) -> float:
+    if not text.strip()[-1:].isalpha():
+        return parse_seconds(text)
+    try:
+        return parse_duration(text, OPTION_UNITS, strict=False) / NS_PER_S
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from error
+
+
+Fuel = Annotated[
+    int | None,
+    typer.Option(
+        "--fuel",
+        metavar="UNITS",
+        parser=_parse_fuel,
+        help="Fuel limit, such as 50G. Default: 10G, or 80G for a script.",
+    ),
+]
+Memory = Annotated[
+    int | None,
+    typer.Option(
+        "--memory",
+        metavar="SIZE",
+        parser=_parse_memory,
+        help="Memory limit, such as 512MiB. Default: 64MiB, or 256MiB for a script.",
+    ),
+]
+WallTime = Annotated[
+    float | None,
+    typer.Option(
+        "--time",
+        metavar="DURATION",
+        parser=_parse_time,
+        help="Run time limit, such as 90s or 5m. Default: 30s.",
     ),
 ]
 

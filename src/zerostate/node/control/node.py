@@ -74,13 +74,21 @@ class Commands:
         }
 
     async def info(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Return the node's peer id, addresses, service name, process id and check mode."""
+        """Return the node's peer id, addresses, service name, process id and check mode.
+
+        ``peer_names`` has the names in the private group, or else those that executors claim.
+        """
+        group = self._layers.group
         return {
             "peer_id": self._peers.peer_id,
             "addresses": list(self._peers.addresses),
             "service_name": self._config.service_name,
             "pid": os.getpid(),
             "spot_check_by": self._config.spot_check_by,
+            "peer_names": {
+                **self._spans.names,
+                **(group.roster.members if group else {}),
+            },
         }
 
     async def connect(

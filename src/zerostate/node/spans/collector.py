@@ -3,7 +3,7 @@
 import logging
 import os
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, final
@@ -69,6 +69,7 @@ class Collector:
         self._tasks = tasks
         self._clock = clock
         self._counts = counts
+        self.names: MutableMapping[PeerId, str] = {}
 
     async def on_message(self, message: Message) -> bytes:
         """Handle a ``task_spans`` request. Invalid spans are counted, not reported back."""
@@ -154,6 +155,7 @@ class Collector:
         if name == self._provider.resource_attributes.get("service.name"):
             # Jaeger's API ignores the namespace.
             name = f"{name}@{author[-_SHORT_ID_CHARS:]}"
+        self.names[author] = name
         strings = {
             "service.name": name,
             "service.namespace": NAMESPACE,

@@ -17,7 +17,10 @@ def export_program_logs(
     author: PeerId, reporter: Reporter, spans: Iterable[pb.Span]
 ) -> None:
     """Export each line once, although every report of an open span repeats its events."""
-    attributes = {attr.REPORTED_BY: author, attr.PROGRAM_REPORTED: True}
+    attributes: dict[str, str | bool] = {
+        attr.REPORTED_BY: author,
+        attr.PROGRAM_REPORTED: True,
+    }
     for span in spans:
         lines = [event for event in span.events if event.name == attr.EVENT_PROGRAM_LOG]
         if not lines:

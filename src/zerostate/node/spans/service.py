@@ -28,6 +28,7 @@ from zerostate.node.spans.journal import JOURNALLED_NAMES, SpanJournal
 from zerostate.node.spans.tasks import CollectedTasks, Parent
 from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.background import Supervisor, open_background, start_clean
+from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.span_exchange import ExchangeFields, SpanExchange, SpanT
 from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
@@ -50,6 +51,8 @@ RECONNECT_GRACE_S: Final = 30.0
 
 SHUTDOWN_TIMEOUT_S: Final = 0.5
 
+MAX_NAMES: Final = 256
+
 _MAX_REPORT_BYTES: Final = limits.MAX_FINISHED_BYTES + limits.MAX_RUNNING_BYTES + 1024
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -64,6 +67,7 @@ class SpanReturns(SpanExchange):
 
     Attributes:
         provider: The provider that the node's layers must record with.
+        names: The service names of the peers that have recently returned spans.
     """
 
     def __init__(
@@ -74,6 +78,7 @@ class SpanReturns(SpanExchange):
         resource = self._recorder.resource_attributes if self._recorder else {}
         self._captures = Captures(sharing, SharedSpanEncoder(resource), self._counts)
         self._tasks = CollectedTasks()
+        self.names: Final[BoundedDict[PeerId, str]] = BoundedDict(MAX_NAMES)
         self._collects = collects and bool(self._recorder and exports(self._recorder))
         self.provider: Final = (
             ObservedProvider(provider, self._on_start) if self._recorder else provider
@@ -161,6 +166,7 @@ class SpanReturns(SpanExchange):
             collector = Collector(
                 peers, self._recorder, self._tasks, clock, self._counts
             )
+            collector.names = self.names
             peers.handle(TASK_SPANS, collector.on_message)
         self._peers = peers
         try:

@@ -35,7 +35,7 @@ from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.report import AmountDue, TaskReport, failure_of, known_code
 from zerostate.node.task.transfer import parse
-from zerostate.node.tracing import record_received_receipt
+from zerostate.node.tracing import record_failure_output, record_received_receipt
 from zerostate.p2p import Message, PeerNode
 from zerostate.telemetry import TraceCarrier
 
@@ -91,6 +91,8 @@ class TaskProofs:
         """
         if result.receipt:
             record_received_receipt(result.receipt)
+        if result.outcome != OUTCOME_OK:
+            record_failure_output(result.stderr)
         try:
             verify_result(result, expected, report)
         finally:

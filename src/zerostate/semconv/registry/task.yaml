@@ -205,6 +205,9 @@ spans:
       - {ref: peer.id, brief: The executor., requirement_level: required, sampling_relevant: true}
       - ref: receipt.sha256
         requirement_level: {conditionally_required: The result has a receipt.}
+      - ref: wasm.stderr
+        brief: The last 2 KiB of standard error.
+        requirement_level: {conditionally_required: The module wrote some and failed.}
       - ref_group: zerostate.outcome
   - type: task.queue
     name: {note: task.queue}

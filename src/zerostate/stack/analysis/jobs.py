@@ -7,6 +7,7 @@ from typing import Final
 
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
+from zerostate.stack.analysis.job_failures import group_failures
 from zerostate.stack.analysis.job_spans import Execution, JobSpan, JobTask, tasks_of
 from zerostate.stack.analysis.job_time import (
     Interval,
@@ -96,6 +97,7 @@ def job_details(
         limit_ns = max(median_ns * STRAGGLER_RATIO, median_ns + MIN_STRAGGLER_EXCESS_NS)
     stragglers = _stragglers(executions, limit_ns, services)
     times = attribute_time(_intervals(runs, tasks))
+    failures, groups = group_failures(tasks)
     waits_ns = [task.wait_ns for task in tasks if task.executions]
     return {
         **summary,
@@ -115,7 +117,12 @@ def job_details(
         "medianNano": median_ns,
         "stragglerNano": limit_ns,
         "executors": _executors(tasks, stragglers, services),
-        "tasks": [_task_entry(task, start_ns, stragglers) for task in tasks],
+        "failures": failures,
+        "tasks": [
+            _task_entry(task, start_ns, stragglers)
+            | {"failureGroup": groups.get(id(task))}
+            for task in tasks
+        ],
     }
 
 

@@ -17,13 +17,18 @@ from zerostate.execution.bundle import pack
 def test_file_options_default_to_base_name(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("a=b").touch()
-    values = ["data/größe und.txt", "a=b", "new/name=a=b", "x="]
+    values = ["data/größe und.txt", "a=b", "new/name=a=b"]
     assert parse_file_options(values) == {
         "größe und.txt": tmp_path / "data" / "größe und.txt",
         "a=b": tmp_path / "a=b",
         "new/name": tmp_path / "a=b",
-        "x": tmp_path,
     }
+
+
+@pytest.mark.parametrize("value", ["", "x="])
+def test_empty_path_is_rejected(value):
+    with pytest.raises(ConfigError, match="expected"):
+        parse_file_options([value])
 
 
 def test_duplicate_file_names_are_rejected():

@@ -8,6 +8,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.model import SpanSpec
 from zerostate.stack.analysis.tasks.progress import progress_of
+from zerostate.trace_analysis.program_errors import message_lines
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 from zerostate.verification.field_comparison import judgement_of
@@ -60,7 +61,7 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> dict[str, ob
         ),
         "state": state,
         "progress": progress,
-        "error": None if state == "paid" else _error(root),
+        "error": None if state == "paid" else _error(trace, root),
         "startTimeUnixNano": str(start_ns),
         "durationNano": elapsed_ns if not is_open else None,
         "elapsedNano": elapsed_ns if is_open else None,
@@ -145,10 +146,13 @@ def _state(
     return "paid" if verdict.payment else "done"
 
 
-def _error(root: TraceSpan | None) -> dict[str, str] | None:
+def _error(trace: Trace, root: TraceSpan | None) -> dict[str, str] | None:
     if root is None or root.status != "ERROR":
         return None
+    results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
+    stderr = results[-1].attributes.get(attr.STDERR) if results else None
     return {
+        **({"stderr": "\n".join(message_lines(str(stderr)))} if stderr else {}),
         "type": str(root.attributes.get(attr.ERROR_TYPE, "")),
         "message": root.status_message,
     }

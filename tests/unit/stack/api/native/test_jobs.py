@@ -90,6 +90,20 @@ def test_resumed_job_has_the_state_and_totals_of_its_last_run(stack):
     assert job["tasksCost"] == "7"
 
 
+def test_failures_are_grouped_by_their_error_line(stack):
+    texts = ("ZeroDivisionError", "::group::a\nno b in row 1", "no c in row 22")
+    for number, (label, text) in enumerate(zip("abc", texts, strict=True), 10):
+        run, result = task(number, label, "bob", error=True)
+        attributes = (*result.attributes, (attr.STDERR, text))
+        stack.export(of_peer("alice", run, replace(result, attributes=attributes)))
+    stack.export(of_peer("alice", *task(20, "d", "bob")))
+
+    job = stack.client.get(JOB).json()
+
+    assert fields(job["failures"], "stderr") == [("no b in row 1",), (texts[0],)]
+    assert [entry["failureGroup"] for entry in job["tasks"]] == [1, 0, 0, None]
+
+
 def test_unnamed_inputs_count_separately_without_a_job_span(stack):
     first = [*task(10, "", "bob"), *task(11, "", "bob", error=True)]
     stack.export(of_peer("alice", *first, *task(12, "", "bob", attempt=2)))

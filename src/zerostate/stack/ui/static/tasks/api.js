@@ -21,7 +21,7 @@ import { getJson } from "../base/api.js";
  * @property {string | null} label The name of a job's input.
  * @property {string | null} program
  * @property {State} state
- * @property {{type: string, message: string} | null} error
+ * @property {{type: string, message: string, stderr?: string} | null} error
  * @property {string} startTimeUnixNano
  * @property {string | null} durationNano null while the task is running.
  * @property {string | null} elapsedNano Set instead of the duration if the task has heartbeats.
@@ -114,6 +114,7 @@ import { getJson } from "../base/api.js";
  * @property {number} attempt
  * @property {string} state
  * @property {{type: string, message: string} | null} error
+ * @property {number | null} failureGroup Index into the job's `failures`.
  * @property {string | null} executor
  * @property {string | null} price
  * @property {number} waitNano
@@ -122,6 +123,7 @@ import { getJson } from "../base/api.js";
  * @property {{executor: string, state: string, offsetNano: number, durationNano: number, compileNano: number, isStraggler: boolean}[]} executions
  *
  * @typedef {object} JobDetails
+ * @property {{type: string, message: string, stderr: string}[]} failures One example of each cause, most frequent first.
  * @property {string} summary Where the time went.
  * @property {string} tasksCost
  * @property {string} checksCost

@@ -13,11 +13,11 @@ import { routePath } from "../base/prefix.js";
 import { getJob, taskUrl } from "./api.js";
 import { JOB_STATES, dataTable, stateMark } from "./jobs.js";
 import { groupDigits } from "./labels.js";
-import { keepFresh } from "./progress.js";
+import { keepFresh, stderrFigure } from "./progress.js";
 
 const PAGE_SIZE = 50;
 const MAX_HIGHLIGHTS = 5;
-const MAX_ERROR_CHARS = 120;
+const MAX_ERROR_CHARS = 200;
 const LANE_PX = 14;
 const MAX_TIMELINE_PX = 112;
 const AXIS_TICKS = 4;
@@ -67,7 +67,7 @@ export async function show(page) {
 
 /** @param {Job} job */
 function sections(job) {
-  return [head(job), executorsCard(job), highlights(job)];
+  return [head(job), failuresCard(job), executorsCard(job), h("div", { class: "cards" }, stragglersCard(job))];
 }
 
 /** @param {Job} job */
@@ -174,28 +174,39 @@ function timeline(job, peerId) {
 }
 
 /** @param {Job} job */
-function highlights(job) {
-  const stragglers = job.tasks.filter((task) => task.isStraggler).sort((a, b) => (b.runNano ?? 0) - (a.runNano ?? 0));
-  const failed = job.tasks.filter((task) => task.state === "failed");
-  /**
-   * @param {string} title
-   * @param {JobTask[]} tasks
-   * @param {string} note
-   * @param {(task: JobTask) => Node | string} detail
-   */
-  const card = (title, tasks, note, detail) =>
-    tasks.length > 0 &&
-    h(
-      "section",
-      { class: "card", "data-testid": title.toLowerCase() },
-      h("h2", {}, `${title} `, h("small", {}, tasks.length > MAX_HIGHLIGHTS ? `${MAX_HIGHLIGHTS} of ${plural(tasks.length, "task")}` : plural(tasks.length, "task"), note)),
-      h("ul", { class: "entries" }, ...tasks.slice(0, MAX_HIGHLIGHTS).map((task) => h("li", {}, h("p", {}, taskLink(job, task), detail(task), executorName(job, task))))),
-    );
+function stragglersCard(job) {
+  const tasks = job.tasks.filter((task) => task.isStraggler).sort((a, b) => (b.runNano ?? 0) - (a.runNano ?? 0));
+  if (!tasks.length) return h("div", { hidden: true });
+  const count = tasks.length > MAX_HIGHLIGHTS ? `${MAX_HIGHLIGHTS} of ${plural(tasks.length, "task")}` : plural(tasks.length, "task");
+  const entry = (/** @type {JobTask} */ task) => h("li", {}, h("p", {}, taskLink(job, task), h("span", {}, time(task.runNano), task.state === "running" && " so far"), executorName(job, task)));
   return h(
-    "div",
-    { class: "cards" },
-    card("Stragglers", stragglers, ` above ${time(job.stragglerNano)}; the median run time is ${time(job.medianNano)}`, (task) => h("span", {}, time(task.runNano), task.state === "running" && " so far")),
-    card("Failures", failed, "", (task) => untrustedText(truncate(task.error?.message || task.error?.type || "", MAX_ERROR_CHARS), "task-error", "")),
+    "section",
+    { class: "card", "data-testid": "stragglers" },
+    h("h2", {}, "Stragglers ", h("small", {}, count, ` above ${time(job.stragglerNano)}; the median run time is ${time(job.medianNano)}`)),
+    h("ul", { class: "entries" }, ...tasks.slice(0, MAX_HIGHLIGHTS).map(entry)),
+  );
+}
+
+/** @param {Job} job */
+function failuresCard(job) {
+  if (!job.failures.length) return h("div", { hidden: true });
+  const failed = job.tasks.filter((task) => task.failureGroup !== null);
+  const entries = job.failures.slice(0, MAX_HIGHLIGHTS).map((failure, index) => {
+    const tasks = failed.filter((task) => task.failureGroup === index);
+    return h(
+      "li",
+      {},
+      h("p", {}, h("strong", {}, plural(tasks.length, "task")), untrustedText(truncate(failure.message || failure.type, MAX_ERROR_CHARS), "task-error", "")),
+      h("p", {}, ...tasks.slice(0, MAX_HIGHLIGHTS).map((task) => taskLink(job, task)), tasks.length > MAX_HIGHLIGHTS && `and ${number(tasks.length - MAX_HIGHLIGHTS)} more`),
+      stderrFigure(failure),
+    );
+  });
+  const shown = job.failures.length > MAX_HIGHLIGHTS ? `; the ${MAX_HIGHLIGHTS} most frequent are shown` : "";
+  return h(
+    "section",
+    { class: "card task-failure", "data-testid": "failures" },
+    h("h2", {}, "Failures ", h("small", {}, `${plural(failed.length, "task")}, ${plural(job.failures.length, "cause")}${shown}`)),
+    h("ul", { class: "entries" }, ...entries),
   );
 }
 

@@ -13,7 +13,7 @@ const MAX_LINE_CHARS = 200;
 const MAX_LIST_CHARS = 60;
 
 /**
- * @param {Progress} progress
+ * @param {{stderr?: string | null}} progress
  * @param {number} count
  * @param {number} maxChars Longer lines are shown by their end, which is the newest part.
  */
@@ -40,15 +40,23 @@ export function progressSummary(progress) {
 /** @param {TaskSummary} task */
 export function progressCard({ progress, executor, traceId }) {
   if (!progress) return h("div", { hidden: true });
-  const lines = lastLines(progress, MAX_LINES, MAX_LINE_CHARS);
   const phase = h("a", { href: `/trace/${traceId}?span=${progress.spanId}`, "data-nav": true }, progress.phase);
   return h(
     "section",
     { class: "card task-progress", "data-testid": "progress" },
     h("h2", {}, progress.isStopped ? "Stopped while " : "Current phase: ", phase, " ", h("small", {}, `${progress.isStopped ? "last reported after" : "for"} ${duration(Number(progress.elapsedNano))}`)),
     executor && h("p", {}, "Executor: ", peerName(executor)),
-    lines.length > 0 && h("figure", {}, h("figcaption", { class: "hint" }, "Standard error (tail)"), h("pre", {}, ...lines.flatMap((line) => [untrustedText(line.replaceAll("\t", "    "), "", ""), "\n"]))),
+    stderrFigure(progress, MAX_LINES),
   );
+}
+
+/**
+ * @param {{stderr?: string | null}} source
+ * @param {number} [count] Number of lines to show.
+ */
+export function stderrFigure(source, count = Infinity) {
+  const lines = lastLines(source, count, MAX_LINE_CHARS);
+  return lines.length > 0 && h("figure", { class: "task-stderr" }, h("figcaption", { class: "hint" }, "Standard error (tail)"), h("pre", {}, ...lines.flatMap((line) => [untrustedText(line.replaceAll("\t", "    "), "", ""), "\n"])));
 }
 
 /**

@@ -15,7 +15,7 @@ import { getTask, jobUrl } from "./api.js";
 import { guildCard, messagesCard, stagesCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
 import { JUDGEMENTS, STATES, figureLabel, figureValue, groupDigits, splitFigures } from "./labels.js";
-import { keepFresh, progressCard } from "./progress.js";
+import { keepFresh, progressCard, stderrFigure } from "./progress.js";
 
 /** Longer values are truncated; the tooltip has the full value. */
 const MAX_VALUE_CHARS = 26;
@@ -64,12 +64,15 @@ export async function show(page) {
 
 /** @param {Task} task */
 function sections(task) {
+  // Until there is a receipt, there is nothing to verify.
+  const verdict = task.state === "running" && task.verdict === "no evidence" ? h("div", { hidden: true }) : verdictCard(task);
+  const stages = h("div", { class: "cards" }, stagesCard(task), guildCard(task));
   return [
     head(task),
+    failureCard(task),
     progressCard(task),
-    // Until there is a receipt, there is nothing to verify.
-    task.state === "running" && task.verdict === "no evidence" ? h("div", { hidden: true }) : verdictCard(task),
-    h("div", { class: "cards" }, stagesCard(task), guildCard(task)),
+    // A confirmed receipt of a failure must not look like a success.
+    ...(task.error && task.judgement === "confirmed" ? [stages, verdict] : [verdict, stages]),
     messagesCard(task),
     h("div", { class: "cards" }, receiptCard(task), paymentCard(task)),
   ];
@@ -85,7 +88,18 @@ function head(task) {
     h("h1", {}, untrustedText(task.program ?? "", "", "Task"), " ", h("span", { class: `mark ${state.mark}`, title: state.title }, state.label)),
     h("a", { class: "button", href: `/trace/${task.traceId}`, "data-nav": true }, "View trace"),
     h("p", {}, task.jobId && new URLSearchParams(location.search).has("task") && h("span", {}, task.label && untrustedText(task.label), task.label ? " in " : "Part of ", h("a", { href: jobUrl(task), "data-nav": true }, "this job"), " · "), "Requester: ", peerName(task.requester), " · Executor: ", peerName(task.executor), " · ", h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))), took, task.price && ` · Price: ${groupDigits(task.price)}`),
-    task.error && h("p", { class: "task-error" }, h("strong", {}, untrustedText(task.error.type, "", "error")), " ", untrustedText(task.error.message, "", "")),
+  );
+}
+
+/** @param {Task} task */
+function failureCard({ error }) {
+  if (!error) return h("div", { hidden: true });
+  return h(
+    "section",
+    { class: "card task-failure", "data-testid": "failure" },
+    h("h2", {}, "Failure"),
+    h("p", { class: "task-error" }, h("strong", {}, untrustedText(error.type, "", "error")), " ", untrustedText(error.message, "", "")),
+    stderrFigure(error),
   );
 }
 
