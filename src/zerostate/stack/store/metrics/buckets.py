@@ -218,10 +218,11 @@ def quantile_limits(
     counts = np.hstack(list(histograms.values()))
     # The mean also covers the histograms that have no buckets.
     total = np.where(np.isclose(counts.sum(axis=1), count), count * mean, np.nan)
-    return (
-        -_highest_quantile(-np.hstack(ceilings), counts, -total, 1 - ratio, weights),
-        _highest_quantile(np.hstack(floors), counts, total, ratio, weights),
+    lowest = -_highest_quantile(
+        -np.hstack(ceilings), counts, -total, 1 - ratio, weights
     )
+    highest = _highest_quantile(np.hstack(floors), counts, total, ratio, weights)
+    return lowest + 0.0, highest  # the addition turns -0.0 into 0.0
 
 
 def _highest_quantile(
