@@ -56,7 +56,7 @@ class SpanWindow:
             self._next_slot = np.zeros(_BUCKETS, np.uint8)
             self.added_spans = 0
             """Spans added since the last reset, including those evicted."""
-            self._add(_hashes(stored))
+            self._add(message_hashes(stored))
 
     @contextmanager
     def storing(
@@ -68,7 +68,7 @@ class SpanWindow:
         until then, a concurrent write of one of them waits. `partition` identifies the
         unit in which the store merges copies; by default it is each span's start minute.
         """
-        hashes = _hashes(decoded)
+        hashes = message_hashes(decoded)
         rows, anywhere, here = _peer_keys(decoded, partition)
         keys = np.concatenate((hashes, anywhere))
         with self._changed:
@@ -124,7 +124,8 @@ class SpanWindow:
             hashes = hashes[self._table[buckets, slots] != hashes]
 
 
-def _hashes(decoded: Sequence[Columns]) -> Numbers:
+def message_hashes(decoded: Sequence[Columns]) -> Numbers:
+    """Return a hash of each span that is equal only for its identical copies."""
     hashes = [np.empty(0, np.int64)]
     for columns in decoded:
         spans = Spans(*columns.spans)

@@ -31,6 +31,7 @@ from zerostate.stack.store.segments.write.segment_set import (
     SegmentSetVersion,
 )
 from zerostate.stack.store.segments.write.signal import Signal
+from zerostate.stack.store.segments.write.unfinished import without_moved
 
 _BATCH_REQUESTS: Final = 32
 """Maximum requests per replay batch. Batching amortises the cost of small requests."""
@@ -200,7 +201,7 @@ def _replay_wal(
                     "skipped an undecodable request of %d bytes: %s", len(body), outcome
                 )
         memtables[-1].publish(bodies, range(numbers[0], numbers[-1] + 1))
-    return memtables
+    return without_moved(memtables) if signal.has_copies else memtables
 
 
 def _batches(logged: Iterable[tuple[int, bytes]]) -> Iterator[list[tuple[int, bytes]]]:

@@ -62,13 +62,11 @@ class SegmentSet:
                 for segment in version.segments
             }
 
-    def add_memtable(self, memtable: Memtable, full: Memtable | None = None) -> None:
-        """Activate `memtable`, and atomically replace the active one with `full` if given."""
+    def add_memtable(self, memtable: Memtable, full: Memtable) -> None:
+        """Activate `memtable`, and atomically replace the active one with `full`."""
         with self._changed:
-            earlier = self.current.memtables
-            if full:
-                earlier = (*earlier[:-1], full)
-            self.current = replace(self.current, memtables=(*earlier, memtable))
+            earlier = self.current.memtables[:-1]
+            self.current = replace(self.current, memtables=(*earlier, full, memtable))
 
     def replace(
         self, old: Sequence[Segment | Memtable], new: Segment | None = None

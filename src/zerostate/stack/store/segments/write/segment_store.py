@@ -106,7 +106,7 @@ class SegmentStore:
             catalog, self.files, self.segment_set.current, self._time.now().store_ns
         )
         self._first_write_ns = 0
-        """The store time of the first write to the active memtable."""
+        """The store time of the first write to the active memtable; 0 if it was replayed."""
         self._signal = signal
         self._window = SpanWindow() if signal.has_copies else None
         self._rotations = 0
@@ -375,7 +375,8 @@ class SegmentStore:
             and len(version.memtables) < _MAX_MEMTABLES
             and not self.compactor.failures.error
         ):
-            self._rotate()
+            # Replayed spans have no known age, and every restart would renew their wait.
+            self._rotate(seals_all=not self._first_write_ns)
 
     # -- Sealing thread
 

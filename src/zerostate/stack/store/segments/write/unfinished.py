@@ -3,17 +3,23 @@
 Copies are merged only within a memtable, so both would otherwise count in metrics.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import final
+from typing import Final, final
 
 import numpy as np
 
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
+from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.span_selection import request_of
 from zerostate.stack.store.merge_copies import identities
 from zerostate.stack.store.segments.write.memtable import Memtable
+from zerostate.stack.store.span_window import message_hashes
+
+_MAX_BYTES: Final = 4 * 1024 * 1024
+"""A quarter of the size at which a memtable of long spans is full."""
 
 
 @final
@@ -47,7 +53,6 @@ def split_unfinished(
         return None
     is_open = np.concatenate(masks)
     keys = np.concatenate([identities(part) for part in parts])
-    spans = Spans(*np.concatenate([part.spans for part in parts], axis=1))
     has_end = np.concatenate(
         [part.values(Spans(*part.spans).end, "<u8") > 0 for part in parts]
     )
@@ -63,21 +68,55 @@ def split_unfinished(
     rows = rows[np.argsort(has_end[rows], kind="stable")][
         : max(1, bounds.generation_spans // 4)
     ]
+    # Each span may need its own copy of its resource and scope.
+    size_bytes = np.concatenate([_request_bytes(part) for part in parts])
     rows = rows[
-        (spans.stop - spans.begin)[rows].cumsum() <= bounds.generation_bytes // 4
+        size_bytes[rows].cumsum() <= min(_MAX_BYTES, bounds.generation_bytes // 4)
     ]
     if not len(rows):
         return None
-    sealed, bodies = [], []
-    ends = np.cumsum([len(part) for part in parts])
-    for part, is_moved in zip(
-        parts, np.split(np.isin(keys, keys[rows]), ends[:-1]), strict=True
-    ):
-        if not is_moved.any():
-            sealed.append(part)
-            continue
-        bodies.append(request_of(part, np.flatnonzero(is_moved)))
-        if not is_moved.all():
-            sealed += decode_requests([request_of(part, np.flatnonzero(~is_moved))])[0]
+    is_moved = np.isin(keys, keys[rows])
+    body = b"".join(
+        request_of(part, np.flatnonzero(mask))
+        for part, mask in _masks(parts, is_moved)
+        if mask.any()
+    )
     first_ns = {key: moved_ns.get(key, now_ns) for key in keys[rows].tolist()}
-    return Split(sealed, b"".join(bodies), first_ns)
+    return Split(_without(parts, is_moved), body, first_ns)
+
+
+def without_moved(replayed: list[Memtable]) -> list[Memtable]:
+    """Keep each span only in the last of the replayed memtables that has it.
+
+    The WAL has a moved span twice until the memtable that it left is sealed.
+    """
+    result, later = replayed[-1:], np.empty(0, np.int64)
+    for memtable in replayed[-2::-1]:
+        later = np.concatenate((later, message_hashes(result[0].published)))
+        is_moved = np.isin(message_hashes(memtable.published), later)
+        result.insert(0, memtable.with_only(_without(memtable.published, is_moved)))
+    return result
+
+
+def _request_bytes(part: Columns) -> Numbers:
+    spans = Spans(*part.spans)
+    resources, scopes = (
+        np.array([*map(len, m)]) for m in (part.resources, part.scopes)
+    )
+    size_bytes: Numbers = resources[spans.resource] + scopes[spans.scope]
+    return size_bytes + spans.stop - spans.begin
+
+
+def _masks(parts: list[Columns], mask: Numbers) -> Iterator[tuple[Columns, Numbers]]:
+    ends = np.cumsum([len(part) for part in parts], dtype=np.int64)
+    return zip(parts, np.split(mask, ends), strict=False)
+
+
+def _without(parts: list[Columns], is_moved: Numbers) -> list[Columns]:
+    kept = []
+    for part, mask in _masks(parts, is_moved):
+        if not mask.any():
+            kept.append(part)
+        elif not mask.all():
+            kept += decode_requests([request_of(part, np.flatnonzero(~mask))])[0]
+    return kept
