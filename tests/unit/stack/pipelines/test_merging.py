@@ -90,3 +90,12 @@ def test_points_that_cannot_be_added_are_counted():
         *({"count": 1, "explicitBounds": [n], "bucketCounts": [1, 0]} for n in (1, 2)),
     )
     assert (first.count, lost) == (1, 1)
+
+
+def test_retry_in_the_same_batch_is_not_added_to_its_original():
+    export = metric_request("counter", [point(0, 1, asInt=2)] * 2)
+    other_process = metric_request("counter", [point(0, 1, asInt=3)])
+
+    merged, lost = merge_points(MetricBatch.decode(export * 2 + other_process)[0])
+
+    assert ([entry.message.as_int for entry in merged.entries], lost) == ([7], 0)

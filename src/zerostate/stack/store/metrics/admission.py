@@ -3,7 +3,7 @@
 from collections import Counter
 from dataclasses import dataclass, field
 from hashlib import blake2b
-from itertools import chain, pairwise, zip_longest
+from itertools import chain, pairwise
 from math import isfinite
 from operator import attrgetter
 from threading import Lock
@@ -13,13 +13,12 @@ from zerostate.clock import Clock
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import service_name
 from zerostate.stack.otlp.metric_points import (
-    NO_RECORDED_VALUE,
     MetricHeader,
     MetricPoint,
     decode_points,
     encode_points,
-    number_of,
 )
+from zerostate.stack.otlp.point_addition import MAX_BUCKETS, SCALES, add_point
 from zerostate.stack.otlp.protobuf_decode import value_of
 from zerostate.units import NS_PER_S
 
@@ -32,13 +31,9 @@ MAX_SERIES: Final = 500_000
 SERIES_IDLE_NS: Final = 900 * NS_PER_S
 """A series becomes inactive after one to two such periods without a data point."""
 
-MAX_BUCKETS: Final = 4096
-"""Buckets per data point. The SDKs use 16 explicit or 160 exponential ones by default."""
-
 _MAX_TIME_NS: Final = 2**32 * NS_PER_S
 """The year 2106, where ClickHouse's ``DateTime`` ends."""
 
-_SCALES: Final = range(-10, 21)
 _MAX_EXPONENT: Final = 1100
 """Exceeds the binary exponent of every double."""
 
@@ -121,7 +116,8 @@ class Admission:
                     (header, series, point.message.time_unix_nano), point
                 )
                 if first is not point:
-                    _merge(first, point.message)
+                    # Queries could not distinguish the two from duplicates.
+                    add_point(first.message, point.message, header.type)
                     result.merged += 1
         result.body = encode_points(list(points.values()))
         return result
@@ -210,72 +206,11 @@ def _check_explicit(message: Any) -> str:  # noqa: ANN401  # a protobuf message
 
 
 def _check_exponential(message: Any) -> str:  # noqa: ANN401  # a protobuf message
-    if message.scale not in _SCALES:
-        return f"has scale {message.scale}; expected {_SCALES[0]} to {_SCALES[-1]}"
+    if message.scale not in SCALES:
+        return f"has scale {message.scale}; expected {SCALES[0]} to {SCALES[-1]}"
     for side in (message.positive, message.negative):
         if len(side.bucket_counts) > MAX_BUCKETS:
             return f"has more than {MAX_BUCKETS:,} buckets"
         if abs(side.offset) > _MAX_EXPONENT * 2.0**message.scale + 1:
             return f"has bucket offset {side.offset}, which exceeds a double"
     return ""
-
-
-def _merge(first: MetricPoint, other: Any) -> None:  # noqa: ANN401  # a protobuf message
-    """Add `other` to a point from which it differed only in a removed or masked attribute.
-
-    Queries could not distinguish such points from duplicates. Of a gauge, the first is stored.
-    """
-    message, metric_type = first.message, first.header.type
-    # A staleness marker has no value, and must not hide that of the other point.
-    if other.flags & NO_RECORDED_VALUE:
-        return
-    if message.flags & NO_RECORDED_VALUE:
-        message.CopyFrom(other)
-        return
-    message.exemplars.extend(other.exemplars)
-    if metric_type == "gauge":
-        return
-    message.start_time_unix_nano = min(
-        message.start_time_unix_nano, other.start_time_unix_nano
-    )
-    if metric_type == "sum":
-        message.as_double = number_of(message) + number_of(other)
-        return
-    message.count = _add(message.count, other.count)
-    if message.HasField("sum"):
-        message.sum += other.sum
-    for name, pick in (("min", min), ("max", max)):
-        if message.HasField(name) and other.HasField(name):
-            setattr(message, name, pick(getattr(message, name), getattr(other, name)))
-        else:
-            message.ClearField(name)
-    if metric_type == "histogram":
-        pairs = zip_longest(message.bucket_counts, other.bucket_counts, fillvalue=0)
-        message.bucket_counts[:] = [_add(*pair) for pair in pairs]
-    else:
-        _merge_exponential(message, other)
-
-
-def _merge_exponential(message: Any, other: Any) -> None:  # noqa: ANN401  # protobuf messages
-    message.zero_count = _add(message.zero_count, other.zero_count)
-    scale = min(message.scale, other.scale)
-    while True:
-        sides = {"positive": Counter[int](), "negative": Counter[int]()}
-        for name, counts in sides.items():
-            for point in (message, other):
-                side = getattr(point, name)
-                for index, count in enumerate(side.bucket_counts, side.offset):
-                    counts[index >> (point.scale - scale)] += count
-        if all(max(c) - min(c) < MAX_BUCKETS for c in sides.values() if c):
-            break
-        scale -= 1
-    message.scale = scale
-    for name, counts in sides.items():
-        side = getattr(message, name)
-        side.offset = min(counts, default=0)
-        indices = range(side.offset, max(counts, default=-1) + 1)
-        side.bucket_counts[:] = [_add(counts[index]) for index in indices]
-
-
-def _add(*counts: int) -> int:
-    return min(sum(counts), 2**64 - 1)
