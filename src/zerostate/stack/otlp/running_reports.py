@@ -12,7 +12,12 @@ from typing import Final, NamedTuple, TypeAlias, final
 
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1.common_pb2 import KeyValue
-from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, LogsData, ResourceLogs
+from opentelemetry.proto.logs.v1.logs_pb2 import (
+    LogRecord,
+    LogsData,
+    ResourceLogs,
+    ScopeLogs,
+)
 from opentelemetry.proto.trace.v1.trace_pb2 import (
     ResourceSpans,
     ScopeSpans,
@@ -63,6 +68,8 @@ class Reports:
     malformed: int = 0
     problem: str = ""
     is_probe: bool = False
+    inherited_bytes: int = 0
+    """The size of the resources that heartbeats without one took from their log records."""
 
 
 class ReportedSpan(NamedTuple):
@@ -128,30 +135,36 @@ class HeartbeatRequest:
             raise OtlpDecodeError("cannot decode the request as OTLP logs") from error
         self.spans: list[bytes] = []
         self.reports = Reports(None)
-        self._places: list[tuple[ResourceLogs, int, int]] = []
+        self._places: list[tuple[ScopeLogs, int, bool]] = []
         for group in self._request.resource_logs:
-            for scope_index, scope in enumerate(group.scope_logs):
+            for scope in group.scope_logs:
                 for index, record in enumerate(scope.log_records):
                     self.reports.traces = TracesData()
+                    before = self.reports.inherited_bytes
                     if _take(record, group, self.reports):
                         self.spans.append(self.reports.traces.SerializeToString())
-                        self._places.append((group, scope_index, index))
+                        inherits = self.reports.inherited_bytes > before
+                        self._places.append((scope, index, inherits))
 
     def with_spans(self, spans: list[bytes]) -> bytes:
         """Encode the request with new `spans`, omitting heartbeats that have none. Call once."""
         # In reverse, so that a removal does not shift the remaining indices.
         for place, payload in zip(self._places[::-1], spans[::-1], strict=True):
-            group, scope_index, index = place
-            records = group.scope_logs[scope_index].log_records
-            body = records[index].body
+            scope, index, inherits = place
             if not payload:
-                del records[index]
-            elif _is_json(body.string_value):
-                groups = decode_protobuf(payload).batch.resource_spans
+                del scope.log_records[index]
+                continue
+            body, traces = scope.log_records[index].body, TracesData.FromString(payload)
+            # A copy of the record's resource would evade the logs pipeline's processors.
+            for resource in traces.resource_spans if inherits else ():
+                resource.ClearField("resource")
+            encoded = traces.SerializeToString()
+            if _is_json(body.string_value):
+                groups = decode_protobuf(encoded).batch.resource_spans
                 document = resource_spans_to_json(groups)
                 body.string_value = json.dumps(document, ensure_ascii=False)
             else:
-                body.string_value = b64encode(payload).decode()
+                body.string_value = b64encode(encoded).decode()
         return self._request.SerializeToString()
 
 
@@ -175,9 +188,15 @@ def _take(record: LogRecord, group: ResourceLogs, reports: Reports) -> bool:
         )
         return True
     interval_ns = _interval_ns(attributes.get("partial.frequency", ""))
-    for resource, _, span in _spans_in(traces):
+    for resource in traces.resource_spans:
         if not resource.resource.attributes:
+            if reports.inherited_bytes > MAX_GROWTH_BYTES:
+                reports.malformed += 1
+                reports.problem = "too many heartbeats for the size of their resource"
+                return True
             resource.resource.CopyFrom(group.resource)
+            reports.inherited_bytes += resource.resource.ByteSize()
+    for _, _, span in _spans_in(traces):
         if span.end_time_unix_nano <= span.start_time_unix_nano:
             sent_ns = record.time_unix_nano or record.observed_time_unix_nano
             span.end_time_unix_nano = max(sent_ns, span.start_time_unix_nano)

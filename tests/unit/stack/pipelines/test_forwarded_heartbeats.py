@@ -3,6 +3,7 @@
 import asyncio
 import json
 from base64 import b64decode
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,8 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, LogsData
 from kit.stack.pipelines import spans_of
 from kit.stack.running import heartbeat, logs_request
 from kit.stack.spans import of_service, span
-from zerostate.stack.otlp import decode_json
+from zerostate.stack.otlp import Resource, decode_json, running_reports
+from zerostate.stack.otlp.attribute_changes import encode_attributes
 from zerostate.stack.pipelines import Pipelines, parse_configuration
 from zerostate.stack.store import Accepted, MemoryStore
 
@@ -19,6 +21,7 @@ PROCESSORS = {
     "redaction": {"allow_all_keys": True, "blocked_key_patterns": ["email"]},
     "attributes": {"actions": [{"key": "email", "action": "hash"}]},
     "transform": {"trace_statements": ['delete_key(span.attributes, "email")']},
+    "transform/logs": {"log_statements": ['delete_key(resource.attributes, "user")']},
     "filter": {"trace_conditions": ['span.name == "private"']},
 }
 PAY = span(1, 1, "pay", attributes=(("email", "jane"), ("amount", 3)))
@@ -35,7 +38,7 @@ class LogStore:
         return Accepted(len(self.records))
 
 
-def forward(pipelines, *records):
+def forward(pipelines, *records, resource=()):
     """Return the records that leave the logs pipeline, and the response to the client."""
     file = {
         "receivers": {"otlp": None},
@@ -59,7 +62,9 @@ def forward(pipelines, *records):
         log_pipelines=parsed.log_pipelines,
         log_store=store,
     ).log_entry("otlp")
-    accepted = asyncio.run(entry.write_protobuf(logs_request(*records)))
+    request = LogsData.FromString(logs_request(*records))
+    request.resource_logs[0].resource.attributes.extend(encode_attributes(resource))
+    accepted = asyncio.run(entry.write_protobuf(request.SerializeToString()))
     return store.records, accepted
 
 
@@ -106,3 +111,26 @@ def test_heartbeat_is_unchanged_without_processors():
     sent = heartbeat(of_service("shop", PAY), time_ns=1)
 
     assert forward({"traces": []}, sent)[0] == [sent]
+
+
+def test_resource_of_the_log_record_is_not_copied_into_the_heartbeat():
+    sent = heartbeat(replace(of_service("shop", PAY), resource=Resource(())))
+    pipelines = {"traces": ["filter"], "logs": ["transform/logs"]}
+
+    [record], _ = forward(pipelines, sent, resource=(("user", "joe"),))
+
+    body = b64decode(record.body.string_value)
+    assert b"pay" in body
+    assert b"joe" not in body
+
+
+def test_copies_of_a_large_resource_are_limited(monkeypatch):
+    monkeypatch.setattr(running_reports, "MAX_GROWTH_BYTES", 2500)
+    sent = heartbeat(replace(of_service("shop", PAY), resource=Resource(())))
+
+    records, accepted = forward(
+        {"traces": ["filter"]}, *[sent] * 5, resource=(("large", "x" * 1000),)
+    )
+
+    assert (len(records), accepted.rejected_spans) == (3, 2)
+    assert "too many heartbeats" in accepted.rejected_because
