@@ -16,6 +16,7 @@ from zerostate.stack.collector.ledger import DropReason, Ledger, Transport
 from zerostate.stack.collector.loop_scheduler import LoopScheduler
 from zerostate.stack.collector.memory_budget import MemoryBudget, Reservation
 from zerostate.stack.collector.serial_executor import SerialExecutor
+from zerostate.stack.deletion.tombstones import REJECTION
 from zerostate.stack.otlp import (
     DecodedRequest,
     count_spans,
@@ -136,9 +137,17 @@ class Ingest:
             return await self._store_once(writer, body, transport, shield=shield)
         request = await self.decode(body, decode)
         self.ledger.drop("malformed_ids", request.rejected_spans)
-        await self._store(request, transport)
+        stored = Accepted(request.batch.span_count)
+        if writer is not None and stored.span_count:
+            # Only this form of writing reports the spans that the writer rejects.
+            payload = request.batch.payload
+            stored = await self._store_once(writer, payload, transport, shield=shield)
+        else:
+            await self._store(request, transport)
         accepted = Accepted(
-            request.batch.span_count, request.rejected_spans, request.rejected_because
+            stored.span_count,
+            request.rejected_spans + stored.rejected_spans,
+            request.rejected_because or stored.rejected_because,
         )
         self._recent_requests.add(body, accepted)
         return accepted
@@ -198,7 +207,10 @@ class Ingest:
         self.ledger.accepted_spans[self._receiver, transport] += accepted.span_count
         self.ledger.queue(accepted.span_count)
         self.ledger.store(accepted.span_count)
-        self.ledger.drop("malformed_ids", accepted.rejected_spans)
+        is_deleted = accepted.rejected_because == REJECTION
+        self.ledger.drop(
+            "deleted" if is_deleted else "malformed_ids", accepted.rejected_spans
+        )
         self._recent_requests.add(body, accepted)
         return accepted
 

@@ -8,7 +8,9 @@ from typing import Literal
 from zerostate.stack.otlp import SignalName
 from zerostate.stack.pipelines.stats import PipelineAccount
 
-DropReason = Literal["malformed_ids", "store_unavailable", "cancelled", "internal"]
+DropReason = Literal[
+    "malformed_ids", "deleted", "store_unavailable", "cancelled", "internal"
+]
 """Reason why decoded spans were not stored.
 
 Pipelines add further reasons, including the names of components that drop spans

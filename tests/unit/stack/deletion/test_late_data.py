@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from functools import partial
 
 import pytest
 
@@ -9,9 +10,13 @@ from kit.stack.alerts import RULES, Stack
 from kit.stack.deletion import MARKER, call, exemplars_of, files_with, logs_of
 from kit.stack.spans import T0_NS, trace_id
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
+from zerostate.stack.collector.ingest import Ingest
+from zerostate.stack.collector.ledger import Ledger
 from zerostate.stack.deletion import Deleter, Tombstones
 from zerostate.stack.deletion.deleter import PASSES_S
 from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
+from zerostate.stack.otlp import decode_json, decode_protobuf
+from zerostate.stack.otlp.json_encode import resource_spans_to_json
 from zerostate.stack.pipelines.exporters.queue_file import QueueFile
 from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool, SpoolEntry
 from zerostate.stack.store import Accepted
@@ -64,6 +69,32 @@ def test_late_data_of_a_deleted_trace_is_not_stored(signal):
     assert MARKER.encode() not in body
     rejected = (0, "") if signal == "metrics" else (1, "the trace was deleted")
     assert accepted == Accepted(1, *rejected)
+
+
+def json_of(body):
+    groups = decode_protobuf(body).batch.resource_spans
+    return json.dumps(resource_spans_to_json(groups)).encode()
+
+
+@pytest.mark.parametrize(
+    ("body", "decode"),
+    [
+        (REQUESTS["traces"], decode_protobuf),
+        (json_of(REQUESTS["traces"]), decode_json),
+        # Like Zipkin requests and unusual JSON, this is not transcoded.
+        (json_of(REQUESTS["traces"]), partial(decode_json)),
+    ],
+    ids=["protobuf", "transcoded", "decoded"],
+)
+def test_late_span_is_reported_to_the_client_and_counted_as_deleted(body, decode):
+    tombstones, ledger = Tombstones(), Ledger()
+    tombstones.traces = DELETED.traces
+    ingest = Ingest(tombstones.guard(Recorder(), "traces"), ledger)
+
+    accepted = asyncio.run(ingest.accept(body, decode))
+
+    assert accepted == Accepted(1, 1, "the trace was deleted")
+    assert (ledger.stored_spans, ledger.dropped_spans) == (1, {"deleted": 1})
 
 
 def test_link_to_a_deleted_trace_is_stored():

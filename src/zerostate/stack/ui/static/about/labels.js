@@ -76,6 +76,7 @@ import { number, plural } from "../base/format.js";
 /** @type {Record<string, [string, string]>} Description and advice by reason. */
 const DROPPED = {
   malformed_ids: ["malformed trace or span ID", "Find the client in the server log and upgrade its OpenTelemetry SDK."],
+  deleted: ["the trace was deleted", "No action needed: late spans of a deleted trace are not stored."],
   store_unavailable: ["storage unavailable", "Free up disk space or check the database. Clients retry automatically."],
   cancelled: ["request cancelled by the client", "No action needed: SDKs retry automatically."],
   internal: ["internal error", "See the server log for details, and report the bug."],
