@@ -1,14 +1,16 @@
 """User-supplied regular expressions: RE2 syntax, as in Go, matched in linear time."""
 
-from functools import lru_cache
+from sys import getsizeof
 from typing import Any, Final
 
 import re2
 
+from zerostate._base.caches import memoise
+
 Pattern = Any
 """A compiled RE2 pattern. The library has no type annotations."""
 
-_CACHED_PATTERNS: Final = 256
+_CACHE_BYTES: Final = 64 * 10**6
 
 _TOKEN: Final = re2.compile(
     rb"(?s)\\Q(?P<quoted>.*?)(?:\\E|\z)"
@@ -19,7 +21,14 @@ _TOKEN: Final = re2.compile(
 """Quoted text, an escape, a character class or the start of a group."""
 
 
-@lru_cache(maxsize=_CACHED_PATTERNS)
+def _size_bytes(value: Pattern) -> int:
+    """Estimate the memory of a text, or of a pattern and the automaton that it builds."""
+    if isinstance(value, str):
+        return getsizeof(value)
+    return min(200_000 + 200 * int(value.programsize), int(value.options.max_mem))
+
+
+@memoise(_CACHE_BYTES, _size_bytes)
 def compile_pattern(text: str) -> Pattern:
     """Compile `text` with RE2.
 
@@ -28,6 +37,8 @@ def compile_pattern(text: str) -> Pattern:
     """
     options = re2.Options()
     options.log_errors = False
+    # The library's own cache holds 128 patterns of up to 8 MiB each.
+    re2.purge()
     try:
         return re2.compile(text, options)
     except UnicodeEncodeError as error:
@@ -40,7 +51,7 @@ def compile_pattern(text: str) -> Pattern:
         ) from error
 
 
-@lru_cache(maxsize=_CACHED_PATTERNS)
+@memoise(_CACHE_BYTES, _size_bytes)
 def anchored(text: str) -> str:
     """Convert a TraceQL pattern to the anchored form that all query engines use.
 

@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 
+from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.stack.analysis.attribute_comparison import (
     MIN_SPANS,
@@ -59,7 +60,7 @@ _RESAMPLE_NS: Final = 5 * MINUTE_NS
 _MAX_DRIFT_RATIO: Final = 0.25
 """Change of an operation's `_Modes`, or shift of the range, at which it is sampled again."""
 
-_MAX_INVESTIGATIONS: Final = 256
+_CACHE_BYTES: Final = 2 * 10**6
 
 
 class _Modes(NamedTuple):
@@ -95,7 +96,7 @@ class LatencyAnalyser:
     def __init__(self, analysis: Analysis, clock: Clock) -> None:
         self._analysis = analysis
         self._clock = clock
-        self._investigations: dict[tuple[object, ...], _Investigation] = {}
+        self._investigations = LruCache[object, _Investigation](_CACHE_BYTES)
 
     async def findings(
         self, window: Window, service: str, rows: Sequence[OperationMetrics]
@@ -131,12 +132,10 @@ class LatencyAnalyser:
                 if result is None and has_omission(TIMEOUT):
                     continue
                 explanation, finding = result or (None, None)
-                self._investigations.pop(key, None)
-                self._investigations[key] = _Investigation(
+                investigation = _Investigation(
                     now_ns, window.start_ns, window.end_ns, modes, explanation
                 )
-                if len(self._investigations) > _MAX_INVESTIGATIONS:
-                    del self._investigations[next(iter(self._investigations))]
+                self._investigations.put(key, investigation)
             if explanation and finding:
                 findings.append(finding)
                 explained.update(explanation.chain)

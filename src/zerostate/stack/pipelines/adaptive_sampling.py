@@ -19,6 +19,9 @@ READ_PER_S: Final = 10
 
 MAX_OPERATIONS: Final = 10_000
 
+MAX_NAME_CHARS: Final = 1_000
+"""Limit on a service and operation name together; longer ones keep the initial probability."""
+
 _THRESHOLD: Final = re.compile(r"(?:^|,)\s*ot=(?:[^,]*;)?th:([0-9a-f]{1,14})")
 """The rejection threshold of OpenTelemetry probability sampling in a tracestate."""
 
@@ -140,7 +143,8 @@ class AdaptiveSampling:
         now_ns = self._clock.monotonic_ns()
         rate = self._rates.get((service, operation))
         if rate is None:
-            if self._redact(operation) != operation:
+            is_long = len(service) + len(operation) > MAX_NAME_CHARS
+            if is_long or self._redact(operation) != operation:
                 return
             if len(self._rates) >= MAX_OPERATIONS:
                 self._evict_idle(now_ns)

@@ -109,3 +109,10 @@ def test_operation_of_deleted_trace_is_forgotten_and_does_not_return() -> None:
     assert "jane" not in str(sampling.strategy("shop"))
     sampling.watch(body)
     assert "jane" not in str(sampling.strategy("shop"))
+
+
+def test_operation_with_a_huge_name_is_not_kept() -> None:
+    sampling = AdaptiveSampling(AdaptiveSettings())
+    sampling.watch(request(Span(b"\1" * 16, b"\1" * 8, name="x" * 2000), resource=SHOP))
+
+    assert "xxx" not in str(sampling.strategy("shop"))
