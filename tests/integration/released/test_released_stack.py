@@ -74,9 +74,21 @@ def assert_rates(body, asked_s, answered_s):
         assert shortest_s * 0.999 <= covered_s <= longest_s * 1.001, row
 
 
+def corrected(fields):
+    """Return a recorded object with the wrong results of its release corrected.
+
+    14f290e9 omitted a call without a server span from the service graph, although the
+    client span names its peer: bob's second ``guild_join``, which took 7365.742 µs.
+    """
+    edge = [fields.get(key) for key in ("client", "server", "calls", "total")]
+    if edge == ["bob", "alice", 5, 33764.41]:
+        fields |= {"calls": 6, "total": 41130.152}
+    return without_rate(fields)
+
+
 def assert_recorded_responses(released, stack, client):
     responses = json.loads(
-        (released.directory / "responses.json").read_text(), object_hook=without_rate
+        (released.directory / "responses.json").read_text(), object_hook=corrected
     )
     for path, recorded in responses.items():
         asked_s = time.time()
