@@ -16,7 +16,6 @@ from zerostate.stack.collector.ledger import DropReason, Ledger, Transport
 from zerostate.stack.collector.loop_scheduler import LoopScheduler
 from zerostate.stack.collector.memory_budget import MemoryBudget, Reservation
 from zerostate.stack.collector.serial_executor import SerialExecutor
-from zerostate.stack.deletion.tombstones import REJECTION
 from zerostate.stack.otlp import (
     DecodedRequest,
     count_spans,
@@ -25,6 +24,7 @@ from zerostate.stack.otlp import (
 )
 from zerostate.stack.otlp.json_transcode import transcode_json
 from zerostate.stack.store import Accepted, ProtobufWriter, Writer
+from zerostate.stack.store.erasure import REJECTION
 from zerostate.stack.store.request_dedup import RequestCache
 
 _INLINE_DECODE_BYTES: Final = 64 * 1024

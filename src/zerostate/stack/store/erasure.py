@@ -14,6 +14,9 @@ from zerostate.stack.store.logs import LogQuery, StoredLog
 
 KEY_BYTES: Final = 16
 
+REJECTION: Final = "the trace was deleted"
+"""The message for a client that sends data of a deleted trace."""
+
 SAMPLE_SIZE: Final = 10
 """Number of matches that a preview shows."""
 
