@@ -54,6 +54,7 @@ variables:
     ZEROSTATE_URL: ["`http://127.0.0.1:16686`", "URL of the stack that query commands use (`--url`)."]
     ZEROSTATE_TOKEN: ["", "Read token that query commands send to the stack."]
     ZEROSTATE_NODE: ["`$XDG_DATA_HOME/zerostate-node`", "Settings file or data directory of the node to run or control (`--node`)."]
+    ZEROSTATE_INPUT: ["", "Set for the program of a job's task, in the sandbox: the name of its input."]
     ZEROSTATE_PAYMENT_PASSPHRASE: ["", "Passphrase of the payment key, if no passphrase file is configured."]
     ZEROSTATE_COMPILED: ["", "`0` disables the compiled modules and runs their Python source instead."]
     ZEROSTATE_PARENT_PID: ["", "Obsolete; accepted and ignored."]

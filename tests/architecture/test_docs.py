@@ -185,7 +185,9 @@ def test_network_guide_lists_exactly_the_registered_spans() -> None:
     guide = (ROOT / "docs" / "guides" / "network.md").read_text()
     section = guide.partition("## Spans of a task")[2].partition("\n## ")[0]
     listed = set(
-        re.findall(r"`((?:job|task|p2p|guild|execution|payment)\.[\w.<>]+)`", section)
+        re.findall(
+            r"`((?:job|task|p2p|guild|execution|payment)\.[\w.<>]+|<phase>)`", section
+        )
     )
     registered = {re.sub(r"\{(\w+)\}", r"<\1>", span.name) for span in REGISTERED}
     network_spans = {name for name in registered if not name.startswith("telemetry.")}

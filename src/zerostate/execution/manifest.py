@@ -18,6 +18,7 @@ from pydantic import (
 from zerostate._base.settings_file import did_you_mean
 from zerostate.errors import ManifestError
 from zerostate.evidence.receipt import OUTCOME_OK
+from zerostate.execution.manifest_constants import MAX_ARGUMENT_CHARS, MAX_VARIABLES
 from zerostate.units import Minor
 
 MAX_MANIFEST_BYTES: Final = 16 << 10
@@ -37,9 +38,6 @@ RESERVED_EXPORTS: Final = frozenset({ALLOCATOR, "memory", "_initialize"})
 
 LATER_FIELDS: Final = ("env", "files")
 """Fields that the earliest peer versions do not support."""
-
-SEED_CAPABILITY: Final = "seed-2"
-"""Capability with which an executor joins guilds if it supports ``seed_version`` 2."""
 
 GIGAFUEL: Final = 1_000_000_000
 """The amount of fuel that `PriceTerms.per_gigafuel` prices; about one CPU second."""
@@ -68,11 +66,6 @@ MAX_MEMORY_BYTES: Final = 1 << 30
 
 MAX_WALL_S: Final = 86_400
 """Maximum wall-clock limit: a day, about as long as the maximum fuel lasts."""
-
-MAX_ARGUMENT_CHARS: Final = 1024
-"""Maximum length of an argument or of a variable's value."""
-
-MAX_VARIABLES: Final = 64
 
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z0-9][a-z0-9._-]{0,63}$")]
 _Version = Annotated[

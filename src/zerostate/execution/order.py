@@ -11,12 +11,8 @@ from zerostate.evidence.identity import Identity
 from zerostate.execution.bundle import unpack
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.contents import sha256_of
-from zerostate.execution.manifest import (
-    SEED_CAPABILITY,
-    Limits,
-    Manifest,
-    load_manifest,
-)
+from zerostate.execution.manifest import Limits, Manifest, load_manifest
+from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.execution.signed_manifest import is_sealed, open_manifest, seal_document
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex
 from zerostate.units import NS_PER_S, Minor

@@ -8,10 +8,8 @@ from zerostate.execution.stderr_marks import MAX_MARKS, Mark, decode_marks
 from zerostate.execution.tracing import (
     ExecutionSpan,
     ExecutionTracer,
-    end_program_phase,
-    record_program_line,
-    record_program_omissions,
 )
+from zerostate.semconv import attributes as attr
 
 
 class _Phase(NamedTuple):
@@ -33,7 +31,6 @@ class ProgramSpans:
         self._open: Final[list[_Phase]] = []
         self._count = 0
         self._last_ns = self._started_ns
-        self._is_truncated = False
 
     def add(self, data: bytes) -> None:
         """Record the marks in the body of a worker's frame."""
@@ -52,11 +49,11 @@ class ProgramSpans:
             span = self._tracer.start_program_phase(mark.text, current, at_ns)
             self._open.append(_Phase(span, fuel))
         elif mark.kind == "line":
-            record_program_line(current, mark.text, at_ns)
+            current.add_event(attr.EVENT_PROGRAM_LOG, {attr.STDERR: mark.text}, at_ns)
         elif mark.kind == "stop":
-            self._is_truncated = True
+            self._parent.set_attribute(attr.PROGRAM_TRUNCATED, True)
             while self._open:
-                record_program_omissions(self._open[-1].span, 0, is_truncated=True)
+                self._open[-1].span.set_attribute(attr.PROGRAM_TRUNCATED, True)
                 self._end(at_ns, fuel)
         elif self._open:
             self._end(at_ns, fuel)
@@ -67,15 +64,18 @@ class ProgramSpans:
         """End the open phases with the run. `fuel_used` is None if it is unknown."""
         while self._open:
             self._end(max(self._last_ns, time_ns()), fuel_used, failure)
-        record_program_omissions(self._parent, omitted, is_truncated=self._is_truncated)
+        if omitted:
+            self._parent.set_attribute(attr.PROGRAM_OMITTED, omitted)
 
     def _end(
         self, at_ns: int, end_fuel: int | None, failure: Exception | None = None
     ) -> None:
         span, start_fuel = self._open.pop()
-        cost = None
         if end_fuel is not None and end_fuel >= start_fuel:
+            span.set_attribute(attr.PROGRAM_FUEL, end_fuel - start_fuel)
             # As a difference of totals, prices add up despite the rounding and the cap.
             price = self._manifest.price.price
-            cost = end_fuel - start_fuel, price(end_fuel) - price(start_fuel)
-        end_program_phase(span, at_ns, cost, failure)
+            span.set_attribute(attr.PROGRAM_PRICE, price(end_fuel) - price(start_fuel))
+        if failure is not None:
+            self._tracer.fail_program_phase(span, failure)
+        span.end(at_ns)

@@ -38,7 +38,6 @@ from zerostate.execution.tracing import (
     record_manifest,
     record_outcome,
     record_receipt,
-    record_task_usage,
 )
 from zerostate.ids import GuildId, TaskId, TraceIdHex
 from zerostate.units import Minor
@@ -197,12 +196,12 @@ class TaskRunner:
                 self._sessions.pop(order.task_id, None)
         price = manifest.price.price(run.usage.fuel_used, run.outcome)
         receipt = self._sign_receipt(order, manifest, run, price)
-        record_task_usage(span, run.usage)
         record_outcome(
             span,
             outcome=run.outcome,
             output_sha256=_sha256(run.output),
             size=len(run.output),
+            usage=run.usage,
         )
         if run.failure is not None:
             run.failure.receipt = receipt

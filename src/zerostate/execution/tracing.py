@@ -11,7 +11,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.telemetry.spans import LayerTracer, error_type
-from zerostate.units import NS_PER_S
+from zerostate.units import NS_PER_MS
 
 ExecutionSpan = Span
 """Alias of the OpenTelemetry span type, for modules that only pass spans through."""
@@ -100,7 +100,7 @@ class ExecutionTracer(LayerTracer):
         )
 
     def start_program_phase(self, name: str, parent: Span, at_ns: int) -> Span:
-        """Start the span of a phase that the program reported; see `end_program_phase`."""
+        """Start the span of a phase that the program reported. The caller ends it."""
         name = "".join(char if char.isprintable() else " " for char in name).strip()
         if not name or name.startswith(_NETWORK_PREFIXES):
             name = f"program {name}".rstrip()
@@ -110,6 +110,11 @@ class ExecutionTracer(LayerTracer):
             attributes={attr.PROGRAM_REPORTED: True},
             start_time=at_ns,
         )
+
+    def fail_program_phase(self, span: Span, failure: Exception) -> None:
+        """Set the error of a phase. The exception is recorded on ``execution.wasm.execute``."""
+        span.set_attribute(attr.ERROR_TYPE, error_type(failure))
+        span.set_status(StatusCode.ERROR, str(failure))
 
     def trace_resource_measurement(self) -> AbstractContextManager[Span]:
         return self.span(spans.EXECUTION_MEASURE, {})
@@ -160,29 +165,6 @@ def record_live_stderr(span: Span, stderr: bytes) -> None:
     span.set_attribute(attr.STDERR, tail_text(stderr, LIVE_TAIL_BYTES))
 
 
-def end_program_phase(
-    span: Span, at_ns: int, cost: tuple[int, int] | None, failure: Exception | None
-) -> None:
-    """End a phase. `cost` is its fuel and price, and `failure` ended the run within it."""
-    if cost is not None:
-        span.set_attributes({attr.PROGRAM_FUEL: cost[0], attr.PROGRAM_PRICE: cost[1]})
-    if failure is not None:
-        span.set_attribute(attr.ERROR_TYPE, error_type(failure))
-        span.set_status(StatusCode.ERROR, str(failure))
-    span.end(at_ns)
-
-
-def record_program_line(span: Span, text: str, at_ns: int) -> None:
-    span.add_event(attr.EVENT_PROGRAM_LOG, {attr.STDERR: text}, at_ns)
-
-
-def record_program_omissions(span: Span, omitted: int, *, is_truncated: bool) -> None:
-    if omitted:
-        span.set_attribute(attr.PROGRAM_OMITTED, omitted)
-    if is_truncated:
-        span.set_attribute(attr.PROGRAM_TRUNCATED, True)
-
-
 def current_traceparent() -> str:
     """Return the current span's ``traceparent``, or an empty string."""
     return TraceCarrier.inject().traceparent
@@ -206,12 +188,17 @@ def record_usage(span: Span, usage: Usage) -> None:
     )
 
 
-def record_task_usage(span: Span, usage: Usage) -> None:
-    span.set_attribute(attr.MEMORY_USED, usage.memory_peak_bytes)
-    span.set_attribute(attr.TASK_DURATION_MS, usage.wall_time_ns * 1000 // NS_PER_S)
-
-
-def record_outcome(span: Span, *, outcome: str, output_sha256: str, size: int) -> None:
+def record_outcome(
+    span: Span,
+    *,
+    outcome: str,
+    output_sha256: str,
+    size: int,
+    usage: Usage | None = None,
+) -> None:
+    if usage is not None:
+        span.set_attribute(attr.MEMORY_USED, usage.memory_peak_bytes)
+        span.set_attribute(attr.TASK_DURATION_MS, usage.wall_time_ns // NS_PER_MS)
     span.set_attributes(
         {
             attr.OUTCOME: outcome,

@@ -11,7 +11,8 @@ from typing import Final, Self, final
 
 from zerostate.errors import OutputError
 from zerostate.execution.bundle import unpack
-from zerostate.execution.manifest import MAX_ARGUMENT_CHARS, MAX_VARIABLES, Manifest
+from zerostate.execution.manifest import Manifest
+from zerostate.execution.manifest_constants import MAX_ARGUMENT_CHARS, MAX_VARIABLES
 from zerostate.jobs.options import (
     TaskOptions,
     build_manifest_fields,

@@ -18,12 +18,8 @@ from zerostate.execution.config import (
     MIN_TIMEOUT_S,
 )
 from zerostate.execution.frames import MAX_INPUT_BYTES, MAX_MODULE_BYTES
-from zerostate.execution.manifest import (
-    MAX_MEMORY_BYTES,
-    MAX_WALL_S,
-    MIN_MEMORY_BYTES,
-    SEED_CAPABILITY,
-)
+from zerostate.execution.manifest import MAX_MEMORY_BYTES, MAX_WALL_S, MIN_MEMORY_BYTES
+from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.guild import GuildConfig
 from zerostate.guild.config import MAX_HEARTBEAT_INTERVAL_S
 from zerostate.guild.membership import EXECUTES, MAX_CAPABILITIES

@@ -8,7 +8,8 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import ManifestError, PriceError, UnpaidTasksError
-from zerostate.execution.manifest import SEED_CAPABILITY, Manifest
+from zerostate.execution.manifest import Manifest
+from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.ids import PeerId, TaskId
 from zerostate.node.storage.earnings import Earnings
 from zerostate.node.task.bids import BidTerms, Price

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Final, Literal, Self, final
 
-from zerostate.execution.manifest import GIGAFUEL, SEED_CAPABILITY, Manifest, PriceTerms
+from zerostate.execution.manifest import GIGAFUEL, Manifest, PriceTerms
+from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.guild import Member
 from zerostate.ids import PeerId
 

@@ -20,7 +20,7 @@ from zerostate.errors import (
     UnpaidTasksError,
     ZeroStateError,
 )
-from zerostate.execution.manifest import SEED_CAPABILITY
+from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.guild import EXECUTES, Member, Membership
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node.progress import BufferedProgress, Progress
