@@ -20,13 +20,6 @@ CAUSES = {
     ("stalled", "chain"): "chain-31337",
 }
 
-
-RARE_FAILURES = pytest.mark.xfail(
-    reason="The requester backs off, so only 6 to 8 tasks fail. With too few failures,"
-    " the incident names the requester, which waits for the remaining workers.",
-    strict=False,
-)
-
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
@@ -42,13 +35,7 @@ def recording(tmp_path_factory):
     return dict(zip(CAUSES, faults, strict=True)), response.json()["incidents"]
 
 
-@pytest.mark.parametrize(
-    ("kind", "target"),
-    [
-        pytest.param(kind, target, marks=[RARE_FAILURES] if kind == "failing" else [])
-        for kind, target in CAUSES
-    ],
-)
+@pytest.mark.parametrize(("kind", "target"), list(CAUSES))
 def test_network_fault_is_an_incident_that_names_it(recording, kind, target):
     faults, incidents = recording
 

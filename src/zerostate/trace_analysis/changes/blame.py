@@ -19,9 +19,6 @@ from zerostate.trace_analysis.changes.symptoms import (
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
 
-ONSET_S: Final = 20
-"""Symptoms of one cause start within this time of each other."""
-
 _MAX_ROLLOUT_S: Final = 600
 _MIN_CONFINEMENT: Final = 0.9
 _MIN_CONFINEMENT_EVIDENCE: Final = 8.0

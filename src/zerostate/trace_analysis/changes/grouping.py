@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from zerostate.trace_analysis.changes.blame import ONSET_S, Blame, Mechanism, blame
+from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detection import QUIET_S
 from zerostate.trace_analysis.changes.silences import silences
-from zerostate.trace_analysis.changes.symptoms import Effect, Symptom, symptoms
+from zerostate.trace_analysis.changes.symptoms import ONSET_S, Effect, Symptom, symptoms
 from zerostate.trace_analysis.changes.timeline import Timeline
 
 _AFTERMATH_S: Final = 60

@@ -11,14 +11,19 @@ from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detection import ADOPTION_S, QUIET_S, STEP_S
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
 from zerostate.trace_analysis.changes.mechanisms import (
-    BASELINE_S,
     Explanation,
     describe,
     explain,
     rows_of,
 )
 from zerostate.trace_analysis.changes.spans import Array, find, span_keys
-from zerostate.trace_analysis.changes.symptoms import WAIT, Effect, Symptom, measured
+from zerostate.trace_analysis.changes.symptoms import (
+    BASELINE_S,
+    WAIT,
+    Effect,
+    Symptom,
+    measured,
+)
 from zerostate.trace_analysis.changes.timeline import Timeline
 
 MAX_OPERATIONS: Final = 20
@@ -123,6 +128,8 @@ class Incident(NamedTuple):
             if length_s < _MINUTES_FROM_S
             else f"{length_s / 60:.0f} min"
         )
+        if self.status in (Status.ADOPTED, Status.NO_DATA):
+            length = f"at least {length}"
         verb = "has been" if self.status is Status.ONGOING else "was"
         text = f"{self.subject} {verb} {self.state} for {length}{self.circumstance}"
         return f"{text}; {self.consequence}." if self.consequence else f"{text}."
@@ -139,6 +146,10 @@ def _incident(timeline: Timeline, group: Group) -> Incident:
     symptoms = [each for member in members for each in member.symptoms]
     start_s = min(each.start_s for each in symptoms)
     end_s = min(max(each.end_s for each in symptoms), timeline.end_s)
+    status = _status(timeline, symptoms)
+    if status is Status.ADOPTED:
+        # Unconsumed messages wait for as long as the timeline lasts.
+        end_s = min(end_s, max(each.last_s for each in symptoms))
     operations, tops = _impact(timeline, symptoms, start_s, end_s)
     is_queue = main.series.signal is Signal.QUEUE
     if is_queue:
@@ -158,7 +169,7 @@ def _incident(timeline: Timeline, group: Group) -> Incident:
         start_s,
         max(start_s, end_s),
         min(each.alarm_s for each in symptoms),
-        _status(timeline, symptoms),
+        status,
         main.effect,
         explanation.subject,
         explanation.state,
@@ -196,7 +207,7 @@ def _consequence(
 
 def _status(timeline: Timeline, symptoms: list[Symptom]) -> Status:
     last = max(symptoms, key=lambda each: each.end_s)
-    if last.rows["start_s"][-1] - last.start_s >= ADOPTION_S:
+    if last.last_s >= last.start_s + ADOPTION_S:
         return Status.ADOPTED
     open_s = [each.end_s for each in symptoms if each.is_open]
     if not open_s or max(open_s) < last.end_s - QUIET_S:
@@ -263,10 +274,10 @@ def _impact(
         callers = timeline.find_requests(callees["caller"])
         at = find(callers["request"], callees["caller"])
         callees, callers = callees[at >= 0], callers.take(at[at >= 0])
-        # A producer is affected only if it waits for its consumer.
-        waits = ~np.isin(callees["request"], consumed) | (
-            _end_s(callers) >= _end_s(callees)
-        )
+        # A producer is affected only if it waits for its consumer, or fails with it.
+        waits = ~np.isin(callees["request"], consumed)
+        waits |= _end_s(callers) >= _end_s(callees)
+        waits |= callees["failed"] & callers["request_failed"]
         if not len(new := np.setdiff1d(callers["request"][waits], known)):
             break
         known = np.append(known, new)

@@ -11,12 +11,14 @@ from zerostate.trace_analysis.changes.charges import Label, Series, Signal
 from zerostate.trace_analysis.changes.detection import MIN_BASELINE
 from zerostate.trace_analysis.changes.grouping import Group, consumers
 from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.symptoms import Effect, Symptom, median
+from zerostate.trace_analysis.changes.symptoms import (
+    BASELINE_S,
+    Effect,
+    Symptom,
+    median,
+)
 from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.units import NS_PER_S, format_duration
-
-BASELINE_S: Final = 300
-"""Explanations compare an incident with this time before it."""
 
 _MAX_QUOTED_CHARS: Final = 80
 _MIN_CORRELATION: Final = 0.8
@@ -288,8 +290,9 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     longest_s = max(
         (rows["request_time_s"].max(initial=0) for rows in starts_s), default=0
     )
-    idle_s = np.diff(active_s).max() - longest_s
-    if idle_s >= min(_MIN_STOP_S, (end_s - start_s) / 2):
+    # A consumer is also idle while its queue is empty.
+    idle_s = min(np.diff(active_s).max() - longest_s, main.rows["time_s"].max())
+    if idle_s >= (end_s - start_s) / 2:
         return Explanation(
             main,
             " and ".join(names),
@@ -308,7 +311,11 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     )
     waits_s = np.nan_to_num(sent["time_s"]) * (sent["start_s"] >= start_s)
     peak_s = float(sent["start_s"][waits_s.argmax()])
+    # In a sample, most of a consumer's work is missing.
+    has_stopped = idle_s >= _MIN_STOP_S * main.rows["weight"].max()
+    stop = Mechanism.STOPPED, f"No consumer started for {idle_s:.0f} s."
     proven = [
+        *[stop] * bool(has_stopped),
         *_load(sent, start_s, peak_s, "messages"),
         *(e for name in names for e in _limit(timeline, series, name, start_s, end_s)),
     ]

@@ -60,7 +60,7 @@ def silences(timeline: Timeline) -> Iterator[Symptom]:
                     rows.take(at[first : last + 1]),
                     (last_s + wait_s) // STEP_S * STEP_S,
                     is_open=last + 1 == len(at),
-                    until_s=float(starts_s[last + 1]),
+                    until_s=float(min(starts_s[last + 1], last_s + ADOPTION_S)),
                 )
 
 

@@ -1,6 +1,6 @@
 """The changes of every signal in a timeline, before they are attributed and grouped."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
@@ -16,6 +16,7 @@ from zerostate.trace_analysis.changes.detection import (
     STEP_S,
     Run,
     Scale,
+    evidence,
     runs,
 )
 from zerostate.trace_analysis.changes.spans import Array, by_start
@@ -54,6 +55,14 @@ _RARE_PER_S: Final = 1.0
 """The series of a resource that are rarer than this are also tested together."""
 
 MIN_SILENCE_S: Final = 30
+ONSET_S: Final = 20
+"""Symptoms of one cause start within this time of each other."""
+
+BASELINE_S: Final = 300
+"""Explanations compare an incident with this time before it."""
+
+_MIN_PERIOD_EVIDENCE: Final = 6.0
+"""One test of a given period needs less evidence than a search of all periods."""
 
 
 @dataclass(frozen=True)
@@ -77,6 +86,11 @@ class Symptom:
     @cached_property
     def start_s(self) -> float:
         return float(self.rows["start_s"][0])
+
+    @property
+    def last_s(self) -> float:
+        """The time of the last observation, or the end of a silence."""
+        return max(float(self.rows["start_s"][-1]), self.until_s)
 
     @cached_property
     def end_s(self) -> float:
@@ -116,7 +130,43 @@ def symptoms(timeline: Timeline) -> list[Symptom]:
             found += [
                 each for each in _pooled(timeline, codes) if not _repeats(each, found)
             ]
+    slow = [
+        s for s in found if (s.series.signal, s.effect) == (Signal.OWN, Effect.SLOW)
+    ]
+    for failures in (each for s in slow for each in _earlier_failures(timeline, s)):
+        found += [] if _repeats(failures, found) else [failures]
     return found
+
+
+def _earlier_failures(timeline: Timeline, slow: Symptom) -> Iterator[Symptom]:
+    """Yield the failures of a callee that began just before its caller became slow.
+
+    A caller that avoids a failing callee sees too few failures for an alarm, and then
+    waits for the remaining capacity.
+    """
+    baseline_s = slow.start_s - BASELINE_S, slow.start_s - ONSET_S
+    before = timeline.during(slow.code, *baseline_s)
+    failed = timeline.during(slow.code, baseline_s[1], slow.end_s)
+    failed = failed[failed["request_failed"] & ~failed["failed"]]
+    if len(failed) < MIN_AFFECTED or failed["start_s"][0] > slow.start_s:
+        return
+    count = len(timeline.during(slow.code, *failed["start_s"][[0, -1]]))
+    usual = before["request_failed"].sum()
+    if (
+        len(failed) * len(before) <= usual * count
+        or evidence(len(failed), count, usual, len(before)) < _MIN_PERIOD_EVIDENCE
+    ):
+        return
+    rows = timeline.rows.take(timeline.requests)
+    rows = rows[rows["failed"] & np.isin(rows["trace_low"], failed["trace_low"])]
+    counts = Counter(timeline.series[code].service for code in rows["series"].tolist())
+    for code in np.unique(rows["series"]).tolist():
+        series, past = timeline.series[code], timeline.during(code, *baseline_s)
+        if 2 * counts[series.service] > len(failed):
+            parts = by_start(rows[rows["series"] == code]), past[~past["failed"]]
+            yield Symptom(
+                code, series, Effect.FAILING, *parts, slow.alarm_s, slow.is_open
+            )
 
 
 def _repeats(symptom: Symptom, found: list[Symptom]) -> bool:

@@ -1,6 +1,6 @@
 """Charges by series and time, completed with the facts that span several traces."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from functools import cached_property
 from typing import Final, final
 
@@ -15,6 +15,9 @@ EXPORT_DELAY_S: Final = 7
 
 _MIN_UNCONSUMED: Final = 3
 """Messages are overdue once this many should have been consumed, at the usual share."""
+
+_MAX_OPERATIONS: Final = 200
+"""The rarer operations of a service share their series, since names may contain values."""
 
 
 @final
@@ -40,7 +43,11 @@ class Timeline:
         for *call, service in charges.addresses:
             responders[tuple(call)].add(service)
 
+        rare = _rare_operations(charges) if is_continuous else set()
+
         def resolved(each: Series) -> Series:
+            if each[:3] in rare:
+                each = each._replace(operation="other operations")
             callees = responders.get(
                 (each.environment, each.service, each.resource), ()
             )
@@ -123,11 +130,10 @@ class Timeline:
         # Of several deliveries of a message, the first ends its wait.
         receipts = receipts[np.argsort(rows["start_s"][receipts], kind="stable")]
         keys, firsts = np.unique(rows["span"][receipts], return_index=True)
-        for code, series in enumerate(self.series):
-            if series.signal is not Signal.QUEUE:
-                continue
-            sent = self.of(code)
-            at = find(keys, sent["span"])
+        messages, found = self.of_signal(Signal.QUEUE), np.empty(len(rows), int)
+        found[messages] = find(keys, rows["span"][messages])
+        for code in np.unique(rows["series"][messages]).tolist():
+            sent, at = self.of(code), found[self.indexes(code)]
             consumed = np.flatnonzero(at >= 0)
             consumers = rows.take(receipts[firsts[at[consumed]]])
             sent["time_s"] = np.nan
@@ -142,3 +148,15 @@ class Timeline:
                     unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
                     waits_s = self.end_s - waiting["start_s"]
                     waiting["time_s"] = np.where(waits_s > unseen_s, waits_s, np.nan)
+
+
+def _rare_operations(charges: Charges) -> set[tuple[str, str, str]]:
+    counts = np.bincount(charges.rows["series"], minlength=len(charges.series))
+    ranks: Counter[tuple[str, str]] = Counter()
+    rare = set()
+    for _, each in sorted(zip((-counts).tolist(), charges.series, strict=True)):
+        if each.signal is Signal.OWN:
+            ranks[each[:2]] += 1
+            if ranks[each[:2]] > _MAX_OPERATIONS:
+                rare.add(each[:3])
+    return rare

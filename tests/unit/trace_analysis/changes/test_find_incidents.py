@@ -14,6 +14,13 @@ from zerostate.trace_analysis.changes.attribution import attribute
 from zerostate.trace_analysis.changes.charges import charges_of
 from zerostate.trace_analysis.changes.detection import ADOPTION_S, Scale, runs
 from zerostate.trace_analysis.changes.incidents import find_incidents
+from zerostate.trace_analysis.changes.spans import (
+    Kind,
+    Origin,
+    Shape,
+    SpanRecord,
+    Spans,
+)
 from zerostate.trace_analysis.changes.timeline import Timeline
 
 
@@ -166,6 +173,99 @@ def test_rare_endpoints_are_tested_together():
     [incident] = _incidents(routes, during(150, 170, query=400))
 
     assert incident.causes[0].name == DATABASE
+
+
+def test_operations_with_values_in_their_names_share_a_series():
+    def routes(at_s, request):
+        return replace(request, route=f"GET /users/u{at_s}")
+
+    timeline = Timeline(
+        charges_of(columns_of(_rows(routes, during(250, 290, own=400), rate=2)))
+    )
+
+    [incident] = find_incidents(timeline)
+    assert len({each.operation for each in timeline.series}) < 210
+    assert (incident.causes[0].name, incident.requests) == ("api", 80)
+
+
+def _pool_of_workers(failures_s):
+    """A client waits for a free worker from second 125, and some of its tasks fail."""
+    client, worker = Origin.of("client", {}), Origin.of("worker", {})
+    for at_s in range(220):
+        trace, start_ns = (at_s + 1).to_bytes(16), (int(START_S) + at_s) * 10**9
+        sent_ns = start_ns + 10**9 * (125 <= at_s < 180)
+        for number, (kind, origin, first_ns) in enumerate(
+            [
+                (Kind.SERVER, client, start_ns),
+                (Kind.PRODUCER if at_s % 2 else Kind.CLIENT, client, sent_ns),
+                (Kind.CONSUMER if at_s % 2 else Kind.SERVER, worker, sent_ns),
+                (Kind.INTERNAL, worker, sent_ns),
+            ]
+        ):
+            ids = trace, bytes([number + 1]), bytes([number])
+            end_ns = sent_ns + (10 + number) * 10**6
+            failed = at_s in failures_s and number in (0, 3)
+            shape = Shape.of(kind.name, kind, {})
+            yield SpanRecord(*ids, first_ns, end_ns, shape, origin, failed)
+
+
+@pytest.mark.parametrize(
+    ("failures_s", "cause", "failed"),
+    [
+        ([121, 123, 128, 134, 145, 163], "worker", 6),
+        ([128, 130, 134, 140, 145, 163], "client", 0),
+        (range(3, 220, 8), "client", 0),
+    ],
+)
+def test_few_failures_explain_a_wait_only_if_they_began_before_it(
+    failures_s, cause, failed
+):
+    spans = Spans.of(_pool_of_workers(failures_s))
+
+    [incident] = find_incidents(Timeline(charges_of(spans)))
+
+    assert (incident.causes[0].name, incident.failed_requests) == (cause, failed)
+
+
+def test_idle_consumer_of_a_rare_queue_is_not_stopped():
+    [incident] = _incidents(during(1200, 1500, wait=5_000), length_s=1600, rate=0.04)
+
+    assert incident.summary.startswith("The queue mail was backed up")
+    assert incident.mechanism is None
+
+
+def test_short_stop_of_a_consumer_is_not_as_long_as_its_backlog():
+    def stop(at_s, request):
+        wait_s = 25 - (at_s - 100) / 4 if 100 <= at_s < 195 else 0.005
+        return replace(request, wait=round(wait_s * 1000))
+
+    [incident] = _incidents(stop, length_s=260)
+
+    assert incident.summary.startswith("The queue mail was backed up for 9")
+    assert (incident.causes[0].name, incident.mechanism) == ("worker", "stopped")
+
+
+@pytest.mark.parametrize("lost", ["worker", "api"])
+def test_lasting_stop_does_not_depend_on_the_end_of_the_timeline(lost):
+    stop_ns = (START_S + 300) * 10**9
+    rows = [
+        row
+        for row in _rows(
+            during(300 * (lost == "worker"), 3_000, is_consumed=False),
+            length_s=3_000,
+            rate=0.2,
+        )
+        if row.origin.service_name != lost or row.span.start_ns < stop_ns
+    ]
+
+    [shorter], [longer] = (
+        _found(row for row in rows if row.span.start_ns < stop_ns + end_s * 10**9)
+        for end_s in (2_200, 2_700)
+    )
+
+    assert (shorter.summary, shorter.end_s) == (longer.summary, longer.end_s)
+    assert longer.status == "became_baseline"
+    assert " for at least 30 min" in longer.summary
 
 
 def test_heavy_tails_raise_no_alarm_in_a_day():
