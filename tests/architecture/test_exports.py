@@ -20,11 +20,14 @@ def test_new_exports_are_documented():
         for line in read_surface(path)["Python"]
     }
     pages = set(ROOT.glob("docs/**/*.md")) - set(ROOT.glob("docs/internals/**/*.md"))
-    text = "\n".join(page.read_text() for page in pages)
     exported = set(import_tool("public_surface").public_names(ROOT))
 
     assert exported & released
-    assert not undocumented(exported - released, text), (
+    # Page by page: an unpaired backtick would swap code and prose in all later pages.
+    missing = exported - released
+    for page in pages:
+        missing = undocumented(missing, page.read_text())
+    assert not missing, (
         "Describe these names in the manual, or import them from their defining "
         "modules instead of exporting them."
     )

@@ -25,7 +25,7 @@ MAX_LOG_BYTES: Final = 24 << 10
 """Maximum total size of the log lines. A report of the running spans holds 64 KiB."""
 
 MAX_WRITES: Final = 50_000
-"""Number of writes after which the rest are ignored. Each costs about 20 microseconds."""
+"""Number of writes after which the rest are ignored. Each costs about 10 microseconds."""
 
 MAX_PARSED_LINES: Final = 200_000
 """Number of lines after which the rest are ignored, because parsing uses no fuel."""
