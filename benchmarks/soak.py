@@ -50,9 +50,10 @@ SERVICE, HOUR = f"service={SERVICES[0]}", "since=1h"
 OF_SERVICE = quote(f'{{ resource.service.name = "{SERVICES[0]}" && kind = server }}')
 VIEWS = {
     "overview": (
-        f"zs/services?{HOUR}&step=2m",
+        f"zs/services?{HOUR}&step=1m",
+        "zs/services?since=2m",
         f"zs/operations?{HOUR}",
-        f"zs/findings?{HOUR}",
+        f"zs/findings?{HOUR}&incidents=true",
         f"zs/incidents?{HOUR}",
         "v3/trace-summaries?{search}&query.searchDepth=100",
     ),

@@ -58,6 +58,7 @@ parameters:
   query.namespaces: "`true` qualifies service names that collide with their namespace"
   tag: attribute name
   preview: "`true` accepts a quicker, partial result"
+  incidents: "`true` links findings to the incidents that explain them"
   start: start of the time range
   end: end of the time range
   since: length of the time range without `start`, such as `15m`
@@ -213,9 +214,12 @@ sections:
     /api/zs/incidents/{incident_id}:
       summary: One incident, whatever its time. 404 if its spans are no longer stored.
       returns: Incident
+    /api/zs/incidents/{incident_id}/changes:
+      summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
+      returns: ConcurrentChanges
     /api/zs/findings:
-      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result.
-      query: start end since service environment preview
+      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result. With `incidents=true`, a finding that an incident explains has its `incidentId`.
+      query: start end since service environment preview incidents
       returns: RankedFindings
     /api/zs/errors:
       summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing. For `preview`, see `/api/zs/findings`.

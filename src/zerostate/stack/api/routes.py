@@ -31,6 +31,7 @@ from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
+from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.triage.store import TriageStore
 
@@ -40,6 +41,7 @@ def query_routes(
     clock: Clock | None = None,
     *,
     logs: LogReader | None = None,
+    metrics: MetricStore | None = None,
     running: RunningSpans | None = None,
     errors: ErrorTriage | None = None,
 ) -> list[BaseRoute]:
@@ -55,14 +57,16 @@ def query_routes(
     errors = errors or ErrorTriage(reader, logs, TriageStore(None), clock)
     running = RunningSpans(clock) if running is None else running
     live = live_reader(reader, running)
+    finder = IncidentFinder(reader, clock)
+    jobs = JobsApi(reader, clock, running)
     return [
         *CompareApi(reader, clock, logs).routes(),
         *CriticalPathApi(live).routes(),
         *DurationsApi(reader, clock).routes(),
         *ErrorGroupsApi(reader, errors, clock).routes(),
-        *FindingsApi(reader, live, clock, JobsApi(reader, clock, running)).routes(),
-        *IncidentsApi(IncidentFinder(reader, clock), clock).routes(),
-        *JobsApi(reader, clock, running).routes(),
+        *FindingsApi(reader, live, clock, jobs, finder).routes(),
+        *IncidentsApi(finder, clock, (logs, metrics)).routes(),
+        *jobs.routes(),
         *LinksApi(reader).routes(),
         *OutlinesApi(live).routes(),
         *ProfilesApi(live).routes(),

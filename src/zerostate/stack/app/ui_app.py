@@ -58,7 +58,11 @@ def ui_app(
             *MetricsApi(store.metrics).routes(),
             *LogsApi(store.logs, store.reader).routes(),
             *query_routes(
-                store.reader, logs=store.logs, running=running, errors=errors
+                store.reader,
+                logs=store.logs,
+                metrics=store.metrics,
+                running=running,
+                errors=errors,
             ),
             *tempo_routes(reader),
             *ui_routes(),

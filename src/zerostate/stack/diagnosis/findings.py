@@ -44,6 +44,9 @@ MAX_SLOWEST_TRACES: Final = 40
 
 MAX_FINDINGS: Final = 100
 
+MAX_TIMES: Final = 20
+"""Maximum number of a finding's request times, which are evenly spaced by rank."""
+
 _Key: TypeAlias = tuple[Service, str, str, str]
 """Service, operation, kind and subject."""
 
@@ -235,6 +238,7 @@ def _aggregate(
     weighted = {row.identity for row in rows if row.durations.is_estimate}
     requests: Counter[tuple[Service, str, bool]] = Counter()
     groups: defaultdict[_Key, list[tuple[Finding, bool]]] = defaultdict(list)
+    times: defaultdict[_Key, list[int]] = defaultdict(list)
     for position, digest in enumerate([*sample, *others]):
         is_sampled = position < len(sample)
         for entry, count in digest.requests.items():
@@ -243,8 +247,11 @@ def _aggregate(
             if service in services:
                 key = service, finding["operation"], finding["kind"], finding["subject"]
                 groups[key].append((finding, is_sampled))
+                times[key].append(digest.first_ns)
     ranked: list[RankedFinding] = []
-    for (service, operation, kind, _), members in groups.items():
+    for key, members in groups.items():
+        service, operation, kind, _ = key
+        spaced = sorted(times[key])[:: math.ceil(len(members) / MAX_TIMES)]
         typical = [member for member in members if member[1]] or members
         typical.sort(key=lambda member: int(member[0]["criticalPathNano"]))
         finding, is_sampled = typical[len(typical) // 2]
@@ -267,6 +274,7 @@ def _aggregate(
                 "count": round(total),
                 "precision": precision,
                 "totalNano": str(round(total * int(finding["criticalPathNano"]))),
+                "timesUnixNano": list(map(str, spaced)),
             }
         )
     return ranked

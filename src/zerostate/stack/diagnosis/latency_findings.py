@@ -281,4 +281,5 @@ async def _confirm(
         "affected": affected,
         "analysed": affected + others,
         "totalNano": str(added_ns * affected),
+        "timesUnixNano": [str(explanation.start_ns)],
     }

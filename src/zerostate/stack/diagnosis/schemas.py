@@ -103,12 +103,44 @@ class RankedFinding(Finding):
     count: NotRequired[int]
     precision: NotRequired[str]
     totalNano: str
+    timesUnixNano: NotRequired[list[str]]
+    incidentId: NotRequired[str]
 
 
 class RankedFindings(TypedDict):
     findings: list[RankedFinding]
     analysedTraces: int
     preview: bool
+
+
+class LogChange(TypedDict):
+    service: str
+    example: str
+    words: list[str]
+    warning: bool
+    before: float
+    during: float
+    score: float
+
+
+class MetricChange(TypedDict):
+    service: str
+    name: str
+    kind: str
+    unit: str
+    statistic: str
+    attributes: dict[str, str]
+    before: float
+    during: float
+    score: float
+    values: list[float | None]
+
+
+class ConcurrentChanges(TypedDict):
+    services: list[str]
+    logs: list[LogChange]
+    metrics: list[MetricChange]
+    complete: bool
 
 
 class ErrorSample(TypedDict):

@@ -67,6 +67,7 @@ _VIEWS: Final = (
     "/trace/{trace_id}",
     "/compare",
     "/import",
+    "/incidents/{incident_id}",
     "/errors",
     "/running",
     "/logs",

@@ -6,9 +6,7 @@ import test from "node:test";
 import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
-import { byUrgency, excludeFrequentQuery, groupByRoot, onGrid, slowest, stepMinutes } from "./static/home/model.js";
-
-const MINUTE_US = 60_000_000;
+import { byUrgency, excludeFrequentQuery, groupByRoot, slowest, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
@@ -19,18 +17,35 @@ test("rate uses two significant digits and a suitable unit", () => {
   for (const [perSecond, text] of expected) assert.equal(rate(perSecond), text);
 });
 
-test("stepMinutes yields 15 to 45 points for any range", () => {
-  for (const minutes of [15, 60, 360, 1440, 7 * 1440, 30 * 1440]) {
-    const points = minutes / stepMinutes(minutes * 60_000);
-    assert.ok(points >= 15 && points <= 45, `${minutes}: ${points}`);
+const found = (...incidents) => ({ incidents, enoughData: true, notice: "" });
+const busy = (errors) => [{ service: "a", calls: 100, errors, callsPerSecond: 2, p95: 5 }];
+
+test("verdictOf is green only with current, healthy traffic that can be judged", () => {
+  const cases = [
+    [found({ status: "recovered" }), busy(1), "good", "No ongoing incidents"],
+    [found({ status: "ongoing", effect: "slow" }), busy(0), "warn", "1 ongoing incident"],
+    [found({ status: "ongoing", effect: "failing" }), [], "error", "1 ongoing incident"],
+    [found({ status: "became_baseline" }), busy(0), "warn", "1 incident without a recovery"],
+    [found(), busy(40), "error", "40% of requests are failing"],
+    [found(), [], "quiet", "No spans in the last 2 minutes"],
+    [found(), null, "quiet", "No incidents in the selected range"],
+    [{ ...found(), enoughData: false }, busy(0), "quiet", "Receiving spans"],
+  ];
+  for (const [incidents, current, ...expected] of cases) {
+    const { tone, title } = verdictOf(incidents, current);
+    assert.deepEqual([tone, title], expected);
   }
-  assert.equal(stepMinutes(0), 1);
 });
 
-test("onGrid fills gaps and drops an incomplete final step", () => {
-  const point = { start: 4 * MINUTE_US, callsPerSecond: 3, errorRatio: 0.5, p95: 70 };
-  const grid = onGrid([point], { start: 2 * MINUTE_US, end: 7 * MINUTE_US, stepMinutes: 2 });
-  assert.deepEqual(grid, { rates: [0, 3], errors: [null, 0.5], p95s: [null, 70] });
+test("stoppedServices omits a service that has recovered or returned", () => {
+  const stop = (name, status) => ({ status, effect: "silent", causes: [{ name, kind: "service" }, { name: "mail", kind: "queue" }] });
+  const incidents = [stop("a", "became_baseline"), stop("b", "became_baseline"), stop("c", "recovered"), stop("d", "ongoing")];
+  assert.deepEqual([...stoppedServices(incidents, [{ service: "a" }, { service: "d" }])], ["b", "d"]);
+});
+
+test("totalOf weights error ratios by calls, and takes the highest p95", () => {
+  const total = totalOf([...busy(10), { calls: 300, errors: 0, callsPerSecond: 6, p95: 9 }]);
+  assert.deepEqual(total, { calls: 400, callsPerSecond: 8, errorRatio: 0.025, p95: 9 });
 });
 
 test("byUrgency sorts by errors, then by calls", () => {

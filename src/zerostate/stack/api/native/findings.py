@@ -10,9 +10,12 @@ from zerostate.clock import Clock
 from zerostate.semconv import spans
 from zerostate.stack.api.native.jobs import JobsApi
 from zerostate.stack.api.native.window import parse_window
+from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
+from zerostate.stack.diagnosis.explained_findings import explaining_incident
 from zerostate.stack.diagnosis.findings import FindingRanker, findings_of_trace
+from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.store import Reader
 from zerostate.stack.store.result_memory import attempt
 
@@ -22,8 +25,14 @@ class FindingsApi:
     """The findings routes. `live` also returns the spans that are still running."""
 
     def __init__(
-        self, reader: Reader, live: Reader, clock: Clock, jobs: JobsApi
+        self,
+        reader: Reader,
+        live: Reader,
+        clock: Clock,
+        jobs: JobsApi,
+        finder: IncidentFinder,
     ) -> None:
+        self._finder = finder
         self._jobs = jobs
         self._reader = reader
         self._live = live
@@ -55,4 +64,13 @@ class FindingsApi:
         params = request.query_params
         window = await parse_window(params, self._reader, self._clock.wall_ns())
         body = await self._ranker.findings(window, params.get("service", ""))
+        if (param := get_param(params, "incidents")) and parse_bool(*param):
+            times = window.start_ns, window.end_ns
+            found = await self._finder.incidents(times, "", window.environment)
+            body["findings"] = [
+                each | {"incidentId": key}
+                if (key := explaining_incident(each, found["incidents"]))
+                else each
+                for each in body["findings"]
+            ]
         return json_response(body)

@@ -46,6 +46,8 @@ class ChartQuery:
             one with the most data is charted.
         group_by: Keys of data point or resource attributes.
         filters: The required string values of such attributes.
+        is_survey: Group by all data point attributes instead of by `group_by`, and
+            save the queries that bridge long gaps in a series.
     """
 
     service: str
@@ -58,6 +60,7 @@ class ChartQuery:
     unit: str | None = None
     group_by: tuple[str, ...] = ()
     filters: Mapping[str, str] = field(default_factory=dict)
+    is_survey: bool = False
 
     @property
     def selection(self) -> Selection:
@@ -111,9 +114,11 @@ def evaluate(query: ChartQuery, samples: Samples, now_ns: int) -> Chart | None:
     for stream in streams:
         stream.interval_ns = stream.interval_ns or interval_ns or DEFAULT_INTERVAL_NS
     members: dict[Labels, list[Stream]] = defaultdict(list)
+    own = {key for stream in streams for key in stream.series.attributes}
+    keys = sorted(own) if query.is_survey else query.group_by
     for stream in streams:
         if all(stream.label(key) == text for key, text in query.filters.items()):
-            members[tuple(map(stream.label, query.group_by))].append(stream)
+            members[tuple(map(stream.label, keys))].append(stream)
     starts = np.arange(query.start_ns, query.end_ns, query.step_ns, dtype=np.int64)
     edges = np.append(starts, query.end_ns)
     evaluator = (

@@ -102,6 +102,7 @@ class Rates:
         if not self._is_histogram:
             return Group(labels, len(streams), {"rate": rate, "increase": count})
         statistics = {"avg": totals[:, 1] / count, "rate": rate, "count": count}
+        statistics["sum"] = totals[:, 1]
         group = Group(labels, len(streams), statistics)
         self._add_quantiles(group, streams)
         return group

@@ -137,6 +137,8 @@ class MetricStore:
             around=(inner.start_ns, inner.end_ns),
         )
         samples = await self._backend.samples(inner)
+        if query.is_survey:
+            return samples
         samples = samples.union(await self._backend.samples(outer))
         runs = await asyncio.to_thread(
             _resumed, samples, query.start_ns, outer.start_ns

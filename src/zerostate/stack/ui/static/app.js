@@ -7,7 +7,7 @@ import { listenForPartial } from "./base/api.js";
 import { notice } from "./base/dom.js";
 import { parseTraceId } from "./base/format.js";
 import { listenForKeys } from "./base/keyboard.js";
-import { revealCurrentLink, updateNavigation } from "./base/navigation.js";
+import { updateLinks, updateNavigation, viewUrl } from "./base/navigation.js";
 import { errorNotice } from "./base/page.js";
 import { routePath, withPrefix } from "./base/prefix.js";
 
@@ -23,6 +23,7 @@ const VIEWS = [
   [/^\/trace\/[^/]*$/, () => import("./trace/trace.js")],
   [/^\/compare$/, () => import("./trace/comparison.js")],
   [/^\/import$/, () => import("./trace/import_view.js")],
+  [/^\/incidents\/[^/]+$/, () => import("./incidents/incident.js")],
   [/^\/errors$/, () => import("./errors/errors.js")],
   [/^\/running$/, () => import("./running/running.js")],
   [/^\/logs$/, () => import("./logs/logs.js")],
@@ -52,12 +53,7 @@ async function render() {
   const url = new URL(location.href);
   const page = { view, url, signal: navigation.signal, navigate };
   const path = routePath(url).replace(/(.)\/$/, "$1");
-  for (const link of document.querySelectorAll(".top nav a")) {
-    const isHere = link.getAttribute("href") === withPrefix(path);
-    if (isHere) link.setAttribute("aria-current", "page");
-    else link.removeAttribute("aria-current");
-  }
-  revealCurrentLink();
+  updateLinks(path, url.searchParams);
   // The previous view stays until the next one has loaded. Its controls would act on the new URL.
   for (const child of view.children) child.toggleAttribute("inert", true);
   const load = VIEWS.find(([pattern]) => pattern.test(path))?.[1];
@@ -133,7 +129,7 @@ find.addEventListener("submit", (event) => {
 });
 
 const showKeys = listenForKeys({
-  navigate,
+  navigate: (path) => navigate(viewUrl(path)),
   searchField: () => view.querySelector("[data-search], input[type=search]") ?? findInput,
   viewKeys: () => viewKeys,
 });

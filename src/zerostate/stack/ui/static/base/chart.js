@@ -16,6 +16,9 @@ const MAX_MARKER_FACTOR = 2;
 /** Upper bound for the width of a character in an axis label. */
 const LABEL_CHAR_PX = 7.5;
 
+/** The width of the value axis of lanes, which must align. */
+const LANE_AXIS_PX = 62;
+
 /**
  * Time axis label formats by tick interval in seconds, with the suffixes added at year, day and
  * minute boundaries. The columns are defined by uPlot.
@@ -23,9 +26,9 @@ const LABEL_CHAR_PX = 7.5;
  * @type {uPlot.Axis.Values}
  */
 const TIME_FORMATS = [
-  [DAY_S, "{MM}-{DD}", "\n{YYYY}", null, null, null, null, null, 1],
-  [60, "{HH}:{mm}", "\n{MM}-{DD}", null, "\n{MM}-{DD}", null, null, null, 1],
-  [1, "{HH}:{mm}:{ss}", "\n{MM}-{DD}", null, "\n{MM}-{DD}", null, null, null, 1],
+  [DAY_S, "{MMM} {D}", "\n{YYYY}", null, null, null, null, null, 1],
+  [60, "{HH}:{mm}", "\n{MMM} {D}", null, "\n{MMM} {D}", null, null, null, 1],
+  [1, "{HH}:{mm}:{ss}", "\n{MMM} {D}", null, "\n{MMM} {D}", null, null, null, 1],
 ];
 
 /**
@@ -35,13 +38,19 @@ const TIME_FORMATS = [
  * @property {string} [colour] A custom property of base.css.
  * @property {string} [className] The class that defines the property, if it is not global: "svc-3".
  *
+ * @typedef {{startMs: number, endMs: number, className: string, href?: string, label?: string}} Period
+ *
  * @typedef {object} ChartOptions
  * @property {string} title
  * @property {number[]} timesS Since the Unix epoch, ascending.
+ * @property {number} [endS] The end of the last step. If set, each value is drawn across its step.
  * @property {Series[]} series
  * @property {(value: number) => string} format
  * @property {(highest: number) => import("./axis.js").Unit} [unit] Selects the unit of the value axis.
  * @property {Promise<{timeS: number, label: string}[]>} [deployments] Drawn as vertical lines.
+ * @property {Period[] | Promise<Period[]>} [periods] Drawn as shaded bands.
+ * @property {"first" | "middle" | "last"} [lane] The position in a stack of low charts that share a time axis and a cursor.
+ * @property {number} [minTop] The value axis reaches at least this value, so that small values look small.
  * @property {number} [heightPx]
  * @property {{timeS: number, value: number, href: string, label: string, series?: number}[]} [markers]
  *   Links drawn as points. One with the index of a `series` is hidden together with it.
@@ -51,8 +60,10 @@ const TIME_FORMATS = [
  */
 
 /** @param {ChartOptions} options */
-export function timeChart({ title, timesS, series, format, heightPx = 180, isBars = false, markers = [], unit, deployments, onSelect }) {
+export function timeChart({ title, timesS, series, format, heightPx = 180, isBars = false, markers = [], unit, deployments, periods, lane, minTop = 0, endS, onSelect }) {
   const holder = h("div", { class: "chart-canvas" });
+  // A refresh measures the layout before the chart is drawn.
+  holder.style.minHeight = `${heightPx}px`;
   const stepS = timesS.length > 1 ? timesS[1] - timesS[0] : 60;
   /** @type {uPlot | null} */
   let plot = null;
@@ -74,24 +85,50 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
   };
   /** @type {{timeS: number, element: HTMLElement}[]} */
   let lines = [];
+  /** @type {(Period & {element: HTMLElement})[]} */
+  let bands = [];
   /** @param {uPlot} self */
-  const placeDeployments = (self) => {
-    for (const { timeS, element } of lines) {
-      const leftPx = Math.max(0, Math.min(self.valToPos(timeS, "x"), self.over.clientWidth));
-      element.style.left = `${leftPx}px`;
-      element.classList.toggle("flipped", leftPx > self.over.clientWidth * 0.8);
+  const placeEvents = (self) => {
+    const widthPx = self.over.clientWidth;
+    const position = (/** @type {number} */ timeS) => Math.max(0, Math.min(self.valToPos(timeS, "x"), widthPx));
+    for (const { startMs, endMs, element } of bands) {
+      element.style.left = `${position(startMs / 1000)}px`;
+      element.style.width = `${position(endMs / 1000) - position(startMs / 1000)}px`;
+      self.over.append(element);
+    }
+    // A label may extend to the next line. The last one takes the side with more room.
+    const lefts = lines.map(({ timeS }) => position(timeS));
+    for (const [at, { element }] of lines.entries()) {
+      const [beforePx, afterPx] = [(lefts[at] - (lefts[at - 1] ?? -lefts[at])) / 2, (lefts[at + 1] ?? widthPx) - lefts[at]];
+      const isFlipped = at === lines.length - 1 && afterPx < Math.min(beforePx, widthPx / 3);
+      element.style.left = `${lefts[at]}px`;
+      element.style.maxWidth = `${isFlipped ? beforePx : afterPx}px`;
+      if (isFlipped && at) lines[at - 1].element.style.maxWidth = `${beforePx}px`;
+      element.classList.toggle("flipped", isFlipped);
       self.over.append(element);
     }
   };
-  void deployments?.then((found) => {
-    lines = found.map(({ timeS, label }) => ({ timeS, element: h("span", { class: "chart-deployment" }, h("span", { class: "visually-hidden" }, "Deployment of "), displayName(label)) }));
-    if (plot) placeDeployments(plot);
+  const isLabelled = !lane || lane === "first";
+  void Promise.all([deployments, periods]).then(([found = [], shaded = []]) => {
+    lines = found.map(({ timeS, label }) => {
+      const text = h("bdi", { title: displayName(label) }, h("span", { class: "visually-hidden" }, "Deployment: "), displayName(label));
+      return { timeS, element: h("span", { class: "chart-deployment" }, isLabelled && text) };
+    });
+    // Shorter periods come last, so that longer ones do not cover their links.
+    bands = shaded.toSorted((a, b) => b.endMs - b.startMs - (a.endMs - a.startMs)).map((period) => {
+      const { className, href, label } = period;
+      // Lists link to the same pages, with larger targets.
+      const link = isLabelled && href && h("a", { href, title: label, "data-nav": true, tabindex: -1, "aria-hidden": "true" });
+      return { ...period, element: h("span", { class: `chart-period ${className}` }, link) };
+    });
+    if (plot) placeEvents(plot);
   });
   let yAxis = valueAxis([], format, unit);
   /** @type {(plot: uPlot, min: number, max: number) => uPlot.Range.MinMax} */
   const range = (_plot, min, max) => {
     const near = markers.map(({ value }) => value).filter((value) => !max || value <= Math.abs(max) * MAX_MARKER_FACTOR);
-    yAxis = valueAxis([min ?? 0, max ?? 0, ...near], format, unit);
+    yAxis = valueAxis([min ?? 0, max ?? 0, minTop, ...near], format, unit);
+    if (lane) yAxis = { ticks: [0, Number(yAxis.ticks.at(-1))], labels: ["0", String(yAxis.labels.at(-1))] };
     return [yAxis.ticks[0], yAxis.ticks[yAxis.ticks.length - 1]];
   };
   // Without a cursor, the legend shows the latest values.
@@ -102,16 +139,19 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
     const [text, line] = [canvasColour("--muted"), canvasColour("--line")];
     const axis = { stroke: text, grid: { stroke: line, width: 1 }, ticks: { stroke: line, width: 1 } };
     const bars = isBars && uPlot.paths.bars ? { paths: uPlot.paths.bars({ size: [0.9, 60] }) } : {};
+    const stepped = endS && uPlot.paths.stepped ? { paths: uPlot.paths.stepped({ align: 1, alignGaps: 1 }), points: { show: false } } : {};
+    const columns = [timesS, ...series.map(({ values }) => values)];
     plot = new uPlot(
       {
         width: holder.clientWidth || 300,
         height: heightPx,
-        cursor: { drag: { x: Boolean(onSelect), y: false, setScale: false }, y: false },
-        legend: { live: true },
+        cursor: { drag: { x: Boolean(onSelect), y: false, setScale: false }, y: false, ...(lane && { sync: { key: "lanes", filters: { pub: (type) => type.startsWith("mousem") || type === "mouseleave" } } }) },
+        ...(lane && { padding: [8, 16, lane === "last" ? 0 : 8, 0] }),
+        legend: { live: true, markers: { width: 0, fill: (_plot, at) => (at ? canvasColour(series[at - 1].colour ?? "--accent", series[at - 1].className) : "") } },
         scales: { y: { range } },
         axes: [
-          { ...axis, values: TIME_FORMATS, space: 70 },
-          { ...axis, splits: () => yAxis.ticks, values: () => yAxis.labels, size: () => 20 + LABEL_CHAR_PX * Math.max(...yAxis.labels.map(({ length }) => length)) },
+          { ...axis, values: TIME_FORMATS, space: lane ? 60 : 70, ...(lane && (lane === "last" ? { size: 48 } : { size: 0, values: () => [], ticks: { show: false } })) },
+          { ...axis, splits: () => yAxis.ticks, values: () => yAxis.labels, size: () => (lane ? LANE_AXIS_PX : 20 + LABEL_CHAR_PX * Math.max(...yAxis.labels.map(({ length }) => length))) },
         ],
         series: [
           { label: "Time", value: (_plot, atS) => (timesS.length ? dateMinute(BigInt(Math.round((atS ?? timesS.at(latest)) * 1000)) * 1_000_000n) : "") },
@@ -120,14 +160,14 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
             const fill = isBars ? stroke : undefined;
             /** @type {(plot: uPlot, value: number, series: number, at: number | null) => string} */
             const value = (_plot, _value, _series, at) => {
-              const shown = values[at ?? latest] ?? null;
+              const shown = values[Math.min(at ?? latest, values.length - 1)] ?? null;
               return shown === null ? "–" : format(shown);
             };
-            return { label, stroke, fill, width: 1.5, value, points: { show: false, filter: isBars ? null : isolated }, ...bars };
+            return { label, stroke, fill, width: 1.5, value, points: { show: false, filter: isBars ? null : isolated }, ...bars, ...stepped };
           }),
         ],
         hooks: {
-          draw: [placeMarkers, placeDeployments],
+          draw: [placeMarkers, placeEvents],
           setSelect: [
             (self) => {
               if (self.select.width < 2) return;
@@ -137,14 +177,16 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
           ],
         },
       },
-      /** @type {uPlot.AlignedData} */ ([timesS, ...series.map(({ values }) => values)]),
+      /** @type {uPlot.AlignedData} */ (endS ? columns.map((values, at) => [...values, at ? values.at(-1) : endS]) : columns),
       holder,
     );
     if (!onSelect) return;
     const { over } = plot;
     over.addEventListener("mousedown", (event) => (downAt = event.clientX));
     over.addEventListener("click", (event) => {
-      const at = plot?.cursor.idx;
+      // A value that is drawn across its step belongs to the preceding time, not to the nearest.
+      const atS = plot?.posToVal(plot.cursor.left ?? 0, "x") ?? 0;
+      const at = endS ? Math.max(0, timesS.findLastIndex((timeS) => timeS <= atS)) : plot?.cursor.idx;
       if (event.target instanceof HTMLAnchorElement) return;
       if (Math.abs(event.clientX - downAt) > 2 || at === null || at === undefined) return;
       onSelect(timesS[at] * 1000, (timesS[at] + stepS) * 1000);
@@ -159,7 +201,7 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
       plot = null;
     },
   );
-  return h("figure", { class: "chart" }, h("figcaption", {}, title), holder, valuesTable(title, timesS, series, format));
+  return h("figure", { class: lane ? "chart lane" : "chart" }, h("figcaption", {}, title), holder, valuesTable(title, timesS, series, format));
 }
 
 /**
@@ -202,16 +244,18 @@ function valuesTable(title, timesS, series, format) {
  * @param {(number | null)[]} values
  * @param {string} label Description of the trend for screen readers.
  * @param {string} [className]
+ * @param {number} [minTop] As in `timeChart`.
  */
-export function sparkline(values, label, className = "") {
+export function sparkline(values, label, className = "", minTop = 0) {
   const [width, height] = [120, 26];
-  const top = Math.max(...values.map((value) => value ?? 0)) || 1;
+  const bottom = Math.min(0, ...values.map((value) => value ?? 0));
+  const top = Math.max(minTop, ...values.map((value) => value ?? 0));
   const step = width / Math.max(1, values.length - 1);
   let path = "";
   let isOn = false;
   for (const [at, value] of values.entries()) {
     if (value !== null) {
-      const y = height - 2 - (value / top) * (height - 4);
+      const y = height - 2 - ((value - bottom) / (top - bottom || 1)) * (height - 4);
       path += `${isOn ? "L" : "M"}${(at * step).toFixed(1)} ${y.toFixed(1)}`;
       // An isolated point would be a zero-length path.
       if (!isOn && (values[at + 1] ?? null) === null) path += "m-3 0h6";

@@ -88,17 +88,17 @@ export function displayName(text) {
 /**
  * Create a button that copies `text`. Place it directly after the element that shows the text.
  *
- * @param {string} text
+ * @param {string | (() => string)} text
  * @param {string} description Description of the text, for screen readers.
  */
-export function copyButton(text, description) {
-  const button = h("button", { type: "button", class: "copy", "aria-label": `Copy ${description}` }, "Copy");
+export function copyButton(text, description, label = "Copy") {
+  const button = h("button", { type: "button", class: "copy", "aria-label": `Copy ${description}` }, label);
   button.addEventListener("click", async (event) => {
     event.stopPropagation();
-    const done = await writeClipboard(text);
+    const done = await writeClipboard(typeof text === "string" ? text : text());
     if (!done && button.previousElementSibling) getSelection()?.selectAllChildren(button.previousElementSibling);
     button.textContent = done ? "Copied" : "Press Ctrl+C";
-    setTimeout(() => (button.textContent = "Copy"), 1500);
+    setTimeout(() => (button.textContent = label), 1500);
   });
   return button;
 }

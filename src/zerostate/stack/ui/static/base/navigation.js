@@ -5,11 +5,49 @@
 import { getJson } from "./api.js";
 import { h } from "./dom.js";
 import { poll } from "./poll.js";
+import { routePath, withPrefix } from "./prefix.js";
+import { ofEnvironment, spanFilter } from "./queries.js";
+import { DEFAULT_LOOKBACK, buildUrl, rangeParams, readRange } from "./timerange.js";
 
 const ALERTS_INTERVAL_MS = 10_000;
 
 /** Span attributes that only peers of the task network record. */
 const PEER_ATTRIBUTES = ["peer.id", "guild.id"];
+
+const VIEWS_WITH_ENVIRONMENT = ["/", "/errors", "/services", "/service", "/service-metrics"];
+const VIEWS_WITH_RANGE = [...VIEWS_WITH_ENVIRONMENT, "/search", "/logs", "/tasks", "/network"];
+
+/** The latest choices. They outlast the views that have no such filter, such as a trace. */
+const chosen = { range: /** @type {Record<string, string>} */ ({}), environment: "" };
+
+/**
+ * Mark the link of the current view, and make all links keep its time range and environment.
+ *
+ * @param {string} path
+ * @param {URLSearchParams} params
+ */
+export function updateLinks(path, params) {
+  const range = readRange(params, Date.now());
+  if (VIEWS_WITH_RANGE.includes(path)) chosen.range = range.lookback === DEFAULT_LOOKBACK ? {} : rangeParams(range);
+  if (VIEWS_WITH_ENVIRONMENT.includes(path)) chosen.environment = params.get("environment") ?? "";
+  for (const link of /** @type {NodeListOf<HTMLAnchorElement>} */ (document.querySelectorAll(".top nav a, .top .brand"))) {
+    const target = routePath(new URL(link.href));
+    link.href = withPrefix(viewUrl(target));
+    link.ariaCurrent = target === path ? "page" : null;
+  }
+  revealCurrentLink();
+}
+
+/**
+ * Return the URL of a view with the chosen time range and environment.
+ *
+ * @param {string} path
+ */
+export function viewUrl(path) {
+  const { range, environment } = chosen;
+  if (path === "/search" && environment) return buildUrl(path, { traceql: spanFilter(ofEnvironment(environment)), ...range });
+  return buildUrl(path, { ...(VIEWS_WITH_RANGE.includes(path) && range), environment: VIEWS_WITH_ENVIRONMENT.includes(path) ? environment : "" });
+}
 
 /**
  * Show the number of firing alerts, and the Tasks and Network links once a peer has sent spans.
@@ -32,7 +70,7 @@ export function updateNavigation(signal) {
 }
 
 /** Scroll the navigation, which overflows on narrow screens, to the current view's link. */
-export function revealCurrentLink() {
+function revealCurrentLink() {
   const link = document.querySelector(".top nav a[aria-current]");
   link?.parentElement?.scrollBy(link.getBoundingClientRect().left - innerWidth / 2, 0);
 }

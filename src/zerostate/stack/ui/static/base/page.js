@@ -19,6 +19,15 @@ export function setTitle(name) {
 }
 
 /**
+ * @param {string} title
+ * @param {HTMLElement | null} link Link to the full view.
+ * @param {...import("./dom.js").Child} content
+ */
+export function card(title, link, ...content) {
+  return h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, title), link), ...content);
+}
+
+/**
  * Render an error notice with a retry button.
  *
  * @param {unknown} error

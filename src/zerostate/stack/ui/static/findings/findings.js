@@ -23,6 +23,7 @@ import { analysisLoader, refinedSection } from "./refine.js";
  * @property {string[]} spanIds
  * @property {number} [affected] Only in a ranking.
  * @property {number} [analysed]
+ * @property {string} [incidentId] The incident that explains it.
  * @property {number} [count] The affected requests in the whole time range.
  * @property {keyof typeof PREFIXES} [precision]
  */
@@ -33,20 +34,25 @@ const MAX_RANKED = 6;
 const MAX_IN_TRACE = 2;
 
 /**
- * Render the ranked findings of a service, or of all services.
+ * Render the ranked findings of a service, or of all services, that no incident explains.
  *
  * @param {Page} page
  * @param {TimeRange} range
  * @param {string} [service]
+ * @returns {{element: HTMLElement, all: Promise<Finding[]>}} `all` is the complete result, and never rejects.
  */
 export function rankedFindings(page, range, service) {
   /** @param {{findings: Finding[], analysedTraces: number, preview: boolean}} result */
   const draw = ({ findings, analysedTraces, preview }) => {
     const sample = `a sample of ${plural(analysedTraces, "trace")}`;
-    if (!findings.length) return [h("p", { class: "nothing" }, `No findings in ${sample}.`)];
-    return [...list(findings, MAX_RANKED), ...(preview ? [] : [h("p", { class: "hint" }, `Ranked by estimated total time, from ${sample}.`)])];
+    const own = findings.filter(({ incidentId }) => !incidentId);
+    if (!own.length) return [h("p", { class: "nothing" }, `No findings${findings.length ? " besides those of the incidents," : ""} in ${sample}.`)];
+    return [...findingList(own, MAX_RANKED), ...(preview ? [] : [h("p", { class: "hint" }, `Ranked by estimated total time, from ${sample}.`)])];
   };
-  return refinedSection(page, analysisLoader("findings", range, page.signal, service), draw);
+  const load = analysisLoader("findings", range, page.signal, service);
+  const first = load(true);
+  const complete = first.then((result) => (result.preview ? load(false) : result));
+  return { element: refinedSection(page, (preview) => (preview ? first : complete), draw), all: complete.then(({ findings }) => findings, () => []) };
 }
 
 /**
@@ -61,7 +67,7 @@ export function traceFindings(traceId, signal) {
     .then(({ findings, analysed, jobSummary }) => {
       if (jobSummary) section.append(h("p", {}, jobSummary, " ", h("a", { href: `/job/${traceId}`, "data-nav": true }, "View job")));
       if (!analysed) section.append(h("p", { class: "hint" }, "This trace is too large to analyse for findings."));
-      else if (findings.length) section.append(...list(findings, MAX_IN_TRACE));
+      else if (findings.length) section.append(...findingList(findings, MAX_IN_TRACE));
     })
     .catch((error) => {
       if (!signal.aborted) section.append(h("p", { class: "hint" }, `Failed to load findings: ${error.message}`));
@@ -73,7 +79,7 @@ export function traceFindings(traceId, signal) {
  * @param {Finding[]} findings
  * @param {number} maxShown
  */
-function list(findings, maxShown) {
+export function findingList(findings, maxShown) {
   const entries = (/** @type {Finding[]} */ part) => h("ul", { class: "entries findings" }, ...part.map(entry));
   const rest = findings.slice(maxShown);
   return [entries(findings.slice(0, maxShown)), ...(rest.length ? [h("details", {}, h("summary", {}, plural(rest.length, "more finding")), entries(rest))] : [])];

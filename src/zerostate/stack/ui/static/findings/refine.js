@@ -45,6 +45,6 @@ export function refinedSection(page, load, draw) {
  * @returns {(preview: boolean) => Promise<any>} The loader for `refinedSection`.
  */
 export function analysisLoader(analysis, { startMs, endMs, environment }, signal, service) {
-  const params = { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, service };
+  const params = { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, service, incidents: analysis === "findings" ? "true" : "" };
   return (preview) => getJson(buildUrl(`/api/zs/${analysis}`, { ...params, preview: String(preview) }), signal);
 }

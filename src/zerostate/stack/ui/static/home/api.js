@@ -6,8 +6,9 @@
 /** @import { Operation, Service, TraceGroup } from "./model.js" */
 import { getJson, getSummaries } from "../base/api.js";
 import { ofEnvironment, spanFilter } from "../base/queries.js";
-import { MIN_FITTED_MIN } from "../services/steps.js";
-import { excludeFrequentQuery, groupByRoot, stepMinutes } from "./model.js";
+import { requestFitted } from "../services/api.js";
+import { stepsOf } from "../services/steps.js";
+import { CURRENT_MIN, excludeFrequentQuery, groupByRoot } from "./model.js";
 
 /** Traces fetched per round to find the newest of each root operation. */
 const NEWEST_TRACES = 100;
@@ -20,21 +21,25 @@ const RARE_INTERVAL_MS = 30_000;
 
 /** @typedef {{kinds: TraceGroup[], searchedMs?: number}} Recent The groups that a view has found, and the end of its last full search. */
 
+/** Steps of the timeline and the sparklines. */
+const POINTS = 90;
+
+/** @typedef {{steps: import("../services/steps.js").Steps, services: Service[], environments?: string[], current: Service[] | null}} ServiceMetrics */
+
 /**
- * Fetch service metrics, omitting the time before the oldest stored span.
+ * Fetch service metrics, omitting the time before the oldest stored span. A range that ends now
+ * also has the `current` figures, of the last `CURRENT_MIN` complete minutes and the present one.
  *
  * @param {TimeRange} range
  * @param {AbortSignal} signal
- * @returns {Promise<{start: number, end: number, step: number, services: Service[], environments?: string[]}>} `step` is in minutes.
+ * @returns {Promise<ServiceMetrics>}
  */
 export async function getServiceMetrics(range, signal) {
-  const request = async (/** @type {number} */ startMs) => {
-    const step = stepMinutes(range.endMs - startMs);
-    return { ...(await getJson(`/api/zs/services?${metricsParams({ ...range, startMs })}&step=${step}m`, signal)), step };
-  };
-  const whole = await request(range.startMs);
-  const fromMs = Math.min(whole.dataStart / 1000, range.endMs - MIN_FITTED_MIN * 60_000);
-  return whole.services.length && fromMs >= range.startMs + whole.step * 60_000 ? request(fromMs) : whole;
+  const [whole, current] = await Promise.all([
+    requestFitted("services", stepsOf(range, POINTS), {}, signal),
+    range.lookback && getJson(`/api/zs/services?${metricsParams({ ...range, startMs: range.endMs - CURRENT_MIN * 60_000 })}`, signal),
+  ]);
+  return { ...whole, current: current ? current.services : null };
 }
 
 /**

@@ -1,19 +1,21 @@
 // @ts-check
-// Overview: findings, errors, services, recent traces, slow operations and tasks in a time range.
+// Overview: the current state, a timeline, incidents, findings, errors, services, recent traces, slow operations and tasks in a time range.
 
 /** @import { Page } from "../base/page.js" */
-/** @import { Recent } from "./api.js" */
+/** @import { Incidents } from "../incidents/model.js" */
+/** @import { Recent, ServiceMetrics } from "./api.js" */
 import { firingAlerts } from "../alerts/alerts.js";
 import { getJson, getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { cardUpdate, liveControl } from "../base/live.js";
-import { asyncSection, setTitle } from "../base/page.js";
+import { asyncSection, card, setTitle } from "../base/page.js";
 import { ofEnvironment, tracesWith } from "../base/queries.js";
 import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
 import { drawErrorSummary } from "../errors/groups.js";
 import { rankedFindings } from "../findings/findings.js";
 import { analysisLoader, refinedSection } from "../findings/refine.js";
+import { getIncidents, incidentList } from "../incidents/list.js";
 import { samplingNotice } from "../services/sampling.js";
 import { environmentPicker } from "../services/environment.js";
 import { readView, viewParams } from "../services/urls.js";
@@ -21,8 +23,9 @@ import { getTasks } from "../tasks/api.js";
 import { getOperationMetrics, getServiceMetrics, newestLoader } from "./api.js";
 import { onboarding } from "./onboarding.js";
 import { drawSlowest, drawTasks, drawTraceGroups } from "./lists.js";
-import { slowest } from "./model.js";
+import { slowest, stoppedServices, verdictOf } from "./model.js";
 import { drawServices } from "./services.js";
+import { drawTimeline, drawVerdict } from "./status.js";
 
 const MAX_TRACE_GROUPS = 10;
 const MAX_OPERATIONS = 8;
@@ -41,17 +44,20 @@ export async function show(page) {
   const filters = rangePicker(page, range);
   /** @type {Recent} */
   const recent = { kinds: [] };
-  const [left, right] = columns(page, services, recent, (environments) => filters.prepend(...environmentPicker(page, environments)));
-  const cards = [...left, ...right];
+  const [top, left, right] = columns(page, services, recent, (environments) => filters.prepend(...environmentPicker(page, environments)));
+  const cards = [...top, ...left, ...right];
   /** @param {Page} refreshing */
   const reload = async (refreshing) => {
     const next = columns(refreshing, await getServices(page.signal), recent).flat();
     await Promise.all(refreshing.pending ?? []);
-    return cardUpdate(cards, next);
+    // A new state must appear even if the pointer rests on the page.
+    const state = (/** @type {Element[]} */ [status]) => `${status.querySelector(".home-verdict")?.className} ${status.querySelectorAll("time").length}`;
+    const update = cardUpdate(cards, next);
+    return (/** @type {boolean} */ isForced) => update(isForced || state(cards) !== state(next));
   };
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Overview"), range.lookback && liveControl(page, reload), filters),
-    h("div", { class: "home" }, h("div", {}, ...left), h("div", {}, ...right)),
+    h("div", { class: "home" }, h("div", { class: "home-top" }, ...top), h("div", {}, ...left), h("div", {}, ...right)),
   );
 }
 
@@ -60,7 +66,7 @@ export async function show(page) {
  * @param {string[]} services
  * @param {Recent} recent
  * @param {(environments: string[]) => void} [onEnvironments]
- * @returns {HTMLElement[][]} The cards of each column.
+ * @returns {HTMLElement[][]} The cards of the top, and of each column.
  */
 function columns(page, services, recent, onEnvironments) {
   const range = readView(page.url.searchParams);
@@ -79,12 +85,34 @@ function columns(page, services, recent, onEnvironments) {
     return items;
   }));
   alertCard.hidden = true;
-  const serviceTable = asyncSection(page, getServiceMetrics(range, signal), (metrics) => {
-    onEnvironments?.(metrics.environments ?? []);
-    return [...drawServices(metrics, metrics.step, context), samplingNotice(signal)];
-  });
+  const metrics = getServiceMetrics(range, signal);
+  const found = getIncidents(range, signal);
+  // Only the first card reports a failure of the incident analysis.
+  const events = found.catch(() => null);
+  const findings = rankedFindings(page, range);
+  /** @type {(result: Incidents, metrics: ServiceMetrics, isOngoing: boolean) => Node[]} */
+  const list = ({ incidents }, { environments = [] }, isOngoing) =>
+    incidentList(incidents.filter(({ status }) => (status === "ongoing") === isOngoing), findings.all, !range.environment && environments.length > 1);
+  const statusCard = asyncSection(page, Promise.all([found, metrics]), ([result, figures]) => [drawVerdict(page, verdictOf(result, figures.current), !range.lookback), ...list(result, figures, true)], "card home-status");
+  const timeline = asyncSection(page, metrics, (result) => {
+    onEnvironments?.(result.environments ?? []);
+    timeline.hidden = !result.services.length;
+    return result.services.length ? drawTimeline(page, result, events) : [];
+  }, "card home-timeline");
+  const pastCard = card("Past incidents", null, asyncSection(page, Promise.all([events, metrics]), ([result, figures]) => {
+    pastCard.toggleAttribute("hidden", !result?.incidents.some(({ status }) => status !== "ongoing"));
+    return result ? list(result, figures, false) : [];
+  }));
+  pastCard.hidden = true;
+  const serviceTable = asyncSection(page, Promise.all([metrics, events]), ([figures, result]) => [...drawServices(figures, stoppedServices(result?.incidents ?? [], figures.current), context), samplingNotice(signal)]);
   return [
-    [alertCard, card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable), card("Findings", null, rankedFindings(page, range)), taskCard],
+    [statusCard, alertCard, timeline, pastCard],
+    [
+      card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable),
+      card("Findings", null, findings.element),
+      taskCard,
+      card("Slowest operations", null, asyncSection(page, getOperationMetrics(range, signal), (result) => drawSlowest(slowest(result, MAX_OPERATIONS), context))),
+    ],
     [
       card(
         "Errors",
@@ -96,22 +124,8 @@ function columns(page, services, recent, onEnvironments) {
         allLink(inEnvironment ? tracesWith(range, inEnvironment) : buildUrl("/search", rangeParams(range))),
         refinedSection(page, newestLoader(range, MAX_TRACE_GROUPS, signal, recent), ({ kinds }) => drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context)),
       ),
-      card(
-        "Slowest operations",
-        null,
-        asyncSection(page, getOperationMetrics(range, signal), (metrics) => drawSlowest(slowest(metrics, MAX_OPERATIONS), context)),
-      ),
     ],
   ];
-}
-
-/**
- * @param {string} title
- * @param {HTMLElement | null} link Link to the full view.
- * @param {HTMLElement} content
- */
-function card(title, link, content) {
-  return h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, title), link), content);
 }
 
 /** @param {string} href */

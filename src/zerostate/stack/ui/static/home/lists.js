@@ -45,7 +45,8 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
         service !== undefined && h("span", {}, untrustedText(service), others > 0 && ` and ${plural(others, "other")}`),
         h("span", {}, traceDuration(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
-        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of last ${traces.length} with errors` : "error"),
+        // Not red: a request with a failed span may have succeeded, for example after a retry.
+        failed > 0 && h("span", { class: "mark quiet" }, traces.length > 1 ? `error spans in ${failed} of ${traces.length}` : "error spans"),
         traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`, ofEnvironment(range.environment)), "Similar traces"),
       ),
     );

@@ -2,7 +2,11 @@
 // Grouping and ranking of API responses for the Overview. Pure.
 
 /** @import { Summary } from "../base/api.js" */
+/** @import { Incident, Incidents } from "../incidents/model.js" */
+import { plural, rate } from "../base/format.js";
 import { quoted, spanFilter } from "../base/queries.js";
+import { severityOf } from "../incidents/model.js";
+import { formatRatio } from "../services/format.js";
 
 /**
  * @typedef {object} Metrics Durations are in microseconds.
@@ -11,8 +15,10 @@ import { quoted, spanFilter } from "../base/queries.js";
  * @property {number} callsPerSecond
  * @property {number} errorRatio
  * @property {boolean} [estimated]
+ * @property {number} total
  * @property {number} p50
  * @property {number} p95
+ * @property {number} p99
  *
  * @typedef {Metrics & {start: number}} Point `start` is in microseconds since the Unix epoch.
  * @typedef {Metrics & {service: string, spans?: Metrics, rootOperations?: string[], points: Point[]}} Service `spans` aggregates the root operations of a service, or else all its spans, and is present only if it received no requests.
@@ -25,36 +31,55 @@ const SERVER_SHARE = 0.8;
 /** Minimum ratio of their latencies for an internal operation to count as a wrapper of a request. */
 const WRAPPER_SHARE = 0.9;
 
-/** Maximum points per sparkline. */
-const MAX_POINTS = 45;
-const STEPS_MINUTES = [1, 2, 5, 10, 30, 60, 240, 720, 1440];
+/** The length of "now". */
+export const CURRENT_MIN = 2;
+
+/** A steady share of failed requests is no incident, but from this share on it is not fine, either. */
+const HIGH_ERROR_RATIO = 0.05;
 
 /**
- * @param {number} lengthMs Length of the time range.
- * @returns {number} Sparkline step in minutes.
+ * Add up the figures of several services. Percentiles cannot be added, so `p95` is the highest.
+ *
+ * @param {Metrics[]} parts
  */
-export function stepMinutes(lengthMs) {
-  const minStep = lengthMs / 60_000 / MAX_POINTS;
-  return STEPS_MINUTES.find((step) => step >= minStep) ?? Math.ceil(minStep / 1440) * 1440;
+export function totalOf(parts) {
+  const sum = (/** @type {"calls" | "errors" | "callsPerSecond"} */ key) => parts.reduce((total, part) => total + part[key], 0);
+  const calls = sum("calls");
+  return { calls, callsPerSecond: sum("callsPerSecond"), errorRatio: calls && sum("errors") / calls, p95: parts.reduce((max, { p95 }) => Math.max(max, p95), 0) };
 }
 
 /**
- * Align points to a regular grid. Steps without calls get a rate of 0 and null for other values. An
- * incomplete final step is dropped because its rate would appear to fall.
+ * Return the services that an incident reports as stopped, and that have not recovered.
  *
- * @param {Point[]} points
- * @param {{start: number, end: number, stepMinutes: number}} grid Times in microseconds.
+ * @param {Incident[]} incidents
+ * @param {Service[] | null} current
  */
-export function onGrid(points, { start, end, stepMinutes: step }) {
-  const stepUs = step * 60e6;
-  const byTime = new Map(points.map((point) => [point.start, point]));
-  const length = Math.max(1, Math.floor((end - start) / stepUs));
-  const every = Array.from({ length }, (_, at) => byTime.get(start + at * stepUs));
-  return {
-    rates: every.map((point) => point?.callsPerSecond ?? 0),
-    errors: every.map((point) => point?.errorRatio ?? null),
-    p95s: every.map((point) => point?.p95 ?? null),
-  };
+export function stoppedServices(incidents, current) {
+  const stops = incidents.filter(({ status, effect, mechanism }) => status !== "recovered" && (effect === "silent" || mechanism?.kind === "stopped"));
+  // An incident that is no longer followed does not notice that its service has returned.
+  const isStopped = (/** @type {string} */ name, /** @type {string} */ status) => status === "ongoing" || !current?.some(({ service }) => service === name);
+  return new Set(stops.flatMap(({ causes, status }) => causes.filter(({ name, kind }) => kind === "service" && isStopped(name, status)).map(({ name }) => name)));
+}
+
+/**
+ * Say whether anything is wrong now. Green needs current traffic and enough of it to judge.
+ *
+ * @param {Incidents} found
+ * @param {Service[] | null} current Null for a fixed time range.
+ * @returns {{tone: "error" | "warn" | "good" | "quiet", title: string, detail: string}}
+ */
+export function verdictOf({ incidents, enoughData, notice }, current) {
+  const ongoing = incidents.filter(({ status }) => status === "ongoing");
+  const total = totalOf((current ?? []).map((service) => service.spans ?? service));
+  const figures = total.calls ? `Now: ${rate(total.callsPerSecond)} across ${plural(current?.length ?? 0, "service")}, ${formatRatio(total.errorRatio)} failed.` : "";
+  const detail = `${figures} ${notice}`.trim();
+  if (ongoing.length) return { tone: ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn", title: plural(ongoing.length, "ongoing incident"), detail };
+  if (!current) return { tone: "quiet", title: `${incidents.length || !enoughData ? plural(incidents.length, "incident") : "No incidents"} in the selected range`, detail };
+  if (!total.calls) return { tone: "quiet", title: `No spans in the last ${CURRENT_MIN} minutes`, detail: "The current state is unknown." };
+  if (total.errorRatio >= HIGH_ERROR_RATIO) return { tone: "error", title: `${formatRatio(total.errorRatio)} of requests are failing`, detail };
+  const unresolved = incidents.filter(({ status }) => status !== "recovered").length;
+  if (unresolved) return { tone: "warn", title: `${plural(unresolved, "incident")} without a recovery`, detail };
+  return enoughData ? { tone: "good", title: "No ongoing incidents", detail } : { tone: "quiet", title: "Receiving spans", detail };
 }
 
 /**

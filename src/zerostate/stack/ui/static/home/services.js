@@ -1,35 +1,45 @@
 // @ts-check
 // Overview table of per-service rate, errors and latency, with sparklines.
 
+/** @import { ServiceMetrics } from "./api.js" */
 /** @import { RenderContext } from "./lists.js" */
 /** @import { Service } from "./model.js" */
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
-import { duration, percent, plural, rate } from "../base/format.js";
+import { plural, rate } from "../base/format.js";
 import { tracesWith } from "../base/queries.js";
-import { ESTIMATE_HINT, formatRate } from "../services/format.js";
+import { clockTime } from "../incidents/model.js";
+import { ESTIMATE_HINT, RED_RATIO, failureClass, formatMicros, formatRate, formatRatio } from "../services/format.js";
 import { conditionsOf } from "../services/queries.js";
+import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
 import { nameCell } from "./lists.js";
-import { byUrgency, onGrid } from "./model.js";
+import { CURRENT_MIN, byUrgency } from "./model.js";
 
 /** Maximum rows; the Services view lists the rest. */
 const MAX_SERVICES = 12;
 
 /**
- * @param {{start: number, end: number, services: Service[]}} metrics
- * @param {number} stepMinutes
+ * @param {ServiceMetrics} metrics
+ * @param {Set<string>} stopped The services that an incident reports as stopped.
  * @param {RenderContext} context
  */
-export function drawServices({ start, end, services }, stepMinutes, context) {
+export function drawServices({ steps, services, current }, stopped, context) {
   if (!services.length) return [h("p", { class: "nothing" }, "No spans in this time range. Try a wider range.")];
   const head = ["Service", "Rate", "Errors", "p95"].map((name) => h("th", { scope: "col" }, h("span", {}, name)));
-  const rows = byUrgency(services)
+  // Without any current spans, the figures of the whole range say more than a table of dashes.
+  const shown = new Map(byUrgency(current?.length ? current : services).map((service, rank) => [service.service, { service, rank }]));
+  const rankOf = (/** @type {Service} */ { service }) => (stopped.has(service) ? -1 : (shown.get(service)?.rank ?? shown.size));
+  const { timesS } = fillGaps(steps, services.flatMap(({ points }) => points));
+  const rows = services
+    .toSorted((a, b) => rankOf(a) - rankOf(b))
     .slice(0, MAX_SERVICES)
-    .map((service) => row(service, onGrid(service.points, { start, end, stepMinutes }), context));
+    .map((service) => row(service, shown.get(service.service)?.service, { timesS, stepMin: steps.stepMin, isStopped: stopped.has(service.service) }, context));
   const rest = services.length - rows.length;
+  const scope = current?.length ? `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes` : "the whole range";
   return [
     h("div", { class: "scroll" }, h("table", { class: "data home-services" }, h("thead", {}, h("tr", {}, ...head)), h("tbody", {}, ...rows))),
+    h("p", { class: "hint" }, `Figures cover ${scope}. Trends start at ${clockTime(steps.startMs)}, like the timeline.`),
     ...(services.some((service) => (service.spans ?? service).estimated) ? [h("p", { class: "hint" }, ESTIMATE_HINT)] : []),
     ...(rest > 0 ? [h("p", { class: "hint" }, `${plural(rest, "more service")} not shown.`)] : []),
   ];
@@ -37,29 +47,32 @@ export function drawServices({ start, end, services }, stepMinutes, context) {
 
 /**
  * @param {Service} service
- * @param {ReturnType<typeof onGrid>} trend
+ * @param {Service | undefined} figures The values to show; undefined if it has no current spans.
+ * @param {{timesS: number[], stepMin: number, isStopped: boolean}} options
  * @param {RenderContext} context
  */
-function row(service, trend, { range, colour }) {
-  const metrics = service.spans ?? service;
+function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }) {
+  const metrics = figures?.spans ?? figures;
   const name = service.service;
   const conditions = conditionsOf({ service: name, environment: range.environment, rootOperations: service.rootOperations }, !service.spans);
-  const slow = `duration >= ${Math.floor(metrics.p95 * 990)}ns`;
+  const byTime = new Map(service.points.map((point) => [point.start / 1e6, point]));
+  const [rates, errors, p95s] = /** @type {const} */ (["callsPerSecond", "errorRatio", "p95"]).map((key, at) => timesS.map((atS) => byTime.get(atS)?.[key] ?? (at ? null : 0)));
   const top = (/** @type {(number | null)[]} */ values) => Math.max(0, ...values.map((value) => value ?? 0));
-  const p95 = (/** @type {number} */ us) => duration(us * 1000);
+  const lastMs = Math.min(range.endMs, (service.points.at(-1)?.start ?? 0) / 1000 + stepMin * 60_000);
+  const note = h("small", {}, isStopped && h("span", { class: "mark warn" }, "silent"), !metrics && ` none since ${clockTime(lastMs)}`);
   return h(
     "tr",
     {},
-    nameCell(colour(name), h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, untrustedText(name))),
-    metricCell(formatRate(metrics), tracesWith(range, ...conditions), trend.rates, `peak ${rate(top(trend.rates))}`),
+    nameCell(colour(name), h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, untrustedText(name)), note),
+    metricCell(metrics ? formatRate(metrics) : "0", tracesWith(range, ...conditions), rates, `peak ${rate(top(rates))}`),
     metricCell(
-      metrics.errors ? percent(metrics.errorRatio) : "0%",
-      metrics.errors ? tracesWith(range, ...conditions, "status = error") : null,
-      trend.errors,
-      `peak ${percent(top(trend.errors))}`,
-      metrics.errors ? "bad" : "quiet",
+      metrics ? formatRatio(metrics.errorRatio) : "–",
+      metrics?.errors ? tracesWith(range, ...conditions, "status = error") : null,
+      errors,
+      `peak ${formatRatio(top(errors))}`,
+      [metrics ? failureClass(metrics) : "", top(errors) >= RED_RATIO ? "bad" : "quiet"],
     ),
-    metricCell(p95(metrics.p95), tracesWith(range, ...conditions, slow), trend.p95s, `peak ${p95(top(trend.p95s))}`),
+    metricCell(metrics ? formatMicros(metrics.p95) : "–", metrics ? tracesWith(range, ...conditions, `duration >= ${Math.floor(metrics.p95 * 990)}ns`) : null, p95s, `peak ${formatMicros(top(p95s))}`),
   );
 }
 
@@ -68,9 +81,9 @@ function row(service, trend, { range, colour }) {
  * @param {string | null} href Link to the matching traces; null if there are none.
  * @param {(number | null)[]} values
  * @param {string} trend
- * @param {string} [className]
+ * @param {[string, string]} [classes] Those of an error ratio and of its trend.
  */
-function metricCell(text, href, values, trend, className) {
-  const shown = href ? h("a", { href, "data-nav": true }, text) : h("span", {}, text);
-  return h("td", {}, h("div", { class: "figure" }, shown, sparkline(values, `Trend: ${trend}`, className)));
+function metricCell(text, href, values, trend, classes) {
+  const shown = href ? h("a", { href, "data-nav": true, class: classes?.[0] }, text) : h("span", {}, text);
+  return h("td", {}, h("div", { class: "figure" }, shown, sparkline(values, `Trend: ${trend}`, classes?.[1], classes && 10 * RED_RATIO)));
 }

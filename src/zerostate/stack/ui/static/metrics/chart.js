@@ -51,14 +51,14 @@ export function getMetrics(service, range, signal) {
 }
 
 /**
- * @param {{service: string, name: string, kind?: string, unit?: string}} metric
+ * @param {{service: string, name: string, kind?: string, unit?: string, attributes?: string}} metric `attributes` is a filter, as a JSON object.
  * @param {string[]} groupBy
  * @param {Steps} steps
  * @param {AbortSignal} signal
  * @returns {Promise<Chart>}
  */
-export function getChart({ service, name, kind, unit }, groupBy, steps, signal) {
-  const url = buildUrl("/api/zs/metrics/chart", { service, name, kind, unit, ...rangeQuery(steps), step: `${steps.stepMin}m` });
+export function getChart({ service, name, kind, unit, attributes }, groupBy, steps, signal) {
+  const url = buildUrl("/api/zs/metrics/chart", { service, name, kind, unit, attributes, ...rangeQuery(steps), step: `${steps.stepMin}m` });
   return getJson(url + groupBy.map((key) => `&groupBy=${encodeURIComponent(key)}`).join(""), signal);
 }
 
@@ -84,7 +84,7 @@ export function metricChart({ title, name, chart, steps, statistic, heightPx, on
           ...(groups.length > 1 ? { colour: "--service", className: `svc-${index % PALETTE_SIZE}` } : {}),
         }));
   // An exemplar is one measurement, which is not comparable with a rate or a total.
-  const isOnScale = kind === "gauge" || (kind === "histogram" && statistic !== "rate" && statistic !== "count");
+  const isOnScale = kind === "gauge" || (kind === "histogram" && !["rate", "count", "sum"].includes(statistic));
   const formatExemplar = formatter({ name, ...chart }, "avg");
   const markers = groups.flatMap(({ exemplars }, index) =>
     exemplars.map(({ timeUnixNano, value, traceId, spanId }) => ({

@@ -24,7 +24,7 @@ const KINDS = { gauge: "Gauge", counter: "Counter", up_down_counter: "Up-down co
 /** @type {Record<string, string>} */
 const STATISTICS = { percentiles: "Percentiles", rate: "Rate", increase: "Increase per step", count: "Count per step", sum: "Sum", avg: "Average", min: "Minimum", max: "Maximum" };
 
-const NO_METRIC = { name: "", kind: "", unit: "", groupBy: "", statistic: "" };
+const NO_METRIC = { name: "", kind: "", unit: "", groupBy: "", statistic: "", attributes: "" };
 
 /** The list's filter and scroll position, which outlive the selection of a metric. */
 const listState = { filter: "", scrollTop: 0 };
@@ -76,7 +76,7 @@ async function defaultService(names, { startMs, endMs, environment }, signal) {
 /**
  * Fetch a chart, omitting the time before its first value.
  *
- * @param {Metric} metric
+ * @param {Metric & {attributes: string}} metric
  * @param {string[]} groupBy
  * @param {TimeRange} range
  * @param {AbortSignal} signal
@@ -129,6 +129,37 @@ function metricList(page, metrics, selected) {
 }
 
 /**
+ * Render the active attribute filters, and pickers for the key and value of another.
+ *
+ * @param {Page} page
+ * @param {Metric & {attributes: string}} metric The server has accepted its `attributes`.
+ * @param {string[]} keys
+ * @param {Steps} steps
+ * @param {(attributes: string) => void} onChange
+ */
+function filterControls(page, metric, keys, steps, onChange) {
+  const filters = Object.entries(JSON.parse(metric.attributes || "{}"));
+  const apply = (/** @type {[string, unknown][]} */ next) => onChange(next.length ? JSON.stringify(Object.fromEntries(next)) : "");
+  const values = h("span");
+  /** @param {string} key */
+  const offerValues = (key) => {
+    /** @param {Chart} chart */
+    const draw = ({ groups }) => {
+      const texts = groups.flatMap(({ labels }) => labels[key] ?? []);
+      const options = [["", "Select a value"], ...texts.map((text, at) => [String(at), displayName(text)])];
+      return [picker("Filter value", options, "", (at) => apply([...filters, [key, texts[Number(at)]]]))];
+    };
+    values.replaceChildren(key && asyncSection(page, getChart(metric, [key], steps, page.signal), draw));
+  };
+  const unused = keys.filter((key) => !filters.some(([other]) => other === key));
+  return [
+    unused.length > 0 && h("label", {}, "Filter by ", picker("Filter by", ["", ...unused].map((key) => [key, displayName(key) || "Nothing"]), "", offerValues)),
+    values,
+    ...filters.map(([key, value]) => h("button", { type: "button", title: "Remove this filter", onclick: () => apply(filters.filter(([other]) => other !== key)) }, untrustedText(`${key} = ${value}`), " ×")),
+  ];
+}
+
+/**
  * @param {Page} page
  * @param {Metric} metric
  * @param {TimeRange} range
@@ -137,6 +168,7 @@ function details(page, metric, range) {
   const { service, name, kind, unit } = metric;
   const params = page.url.searchParams;
   const groupBy = params.get("groupBy") ?? "";
+  const attributes = params.get("attributes") ?? "";
   /** @param {Record<string, string>} changes */
   const go = (changes) => page.navigate(withParams(page.url, { service, name, kind, unit, ...changes }));
   /** @type {(startMs: number, endMs: number) => void} */
@@ -156,6 +188,7 @@ function details(page, metric, range) {
         { class: "metric-controls" },
         h("label", {}, "Group by ", picker("Group by", keys, groupBy, (key) => go({ groupBy: key }))),
         statistics.length > 0 && h("label", {}, "Statistic ", picker("Statistic", statistics, statistic, (key) => go({ statistic: key }))),
+        ...filterControls(page, { ...metric, attributes }, chart.attributes ?? [], steps, (next) => go({ attributes: next })),
       ),
       ...metricChart({ title, name, chart, steps, statistic, heightPx: 340, onSelect: zoom }),
     ];
@@ -165,6 +198,6 @@ function details(page, metric, range) {
     { class: "card" },
     h("div", { class: "card-head" }, h("h2", {}, untrustedText(name)), h("a", { href: serviceUrl({ service }, range), "data-nav": true }, "View service")),
     h("p", { class: "service-hint" }, untrustedText([KINDS[kind], unit && `unit: ${unit}`, metric.description].filter(Boolean).join(" · "))),
-    asyncSection(page, getFittedChart(metric, groupBy ? [groupBy] : [], range, page.signal), draw),
+    asyncSection(page, getFittedChart({ ...metric, attributes }, groupBy ? [groupBy] : [], range, page.signal), draw),
   );
 }

@@ -85,7 +85,7 @@ function request(name, { startMs, endMs, stepMin, environment }, params, signal)
  *
  * @type {typeof request}
  */
-async function requestFitted(name, steps, params, signal) {
+export async function requestFitted(name, steps, params, signal) {
   const response = await request(name, steps, params, signal);
   const fitted = fitSteps(steps, response.dataStart / 1000);
   // Steps are aligned with the end, so those of the same length are already in the response.

@@ -8,8 +8,8 @@ import { microsUnit, rateUnit } from "../base/axis.js";
 import { timeChart } from "../base/chart.js";
 import { h } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { getDeployments } from "./deployments.js";
-import { formatMicros, formatRatio } from "./format.js";
+import { deploymentMarks, periodOf, severityOf } from "../incidents/model.js";
+import { RED_RATIO, formatMicros, formatRatio } from "./format.js";
 import { duration, spansWith, tracesUrl } from "./queries.js";
 import { fillGaps } from "./steps.js";
 
@@ -18,8 +18,9 @@ import { fillGaps } from "./steps.js";
  * @param {Steps} steps
  * @param {History} history
  * @param {string[]} conditions Conditions that select the spans.
+ * @param {Promise<import("../incidents/model.js").Incidents | null>} events
  */
-export function historyCharts(page, steps, history, conditions) {
+export function historyCharts(page, steps, history, conditions, events) {
   const { timesS, at } = fillGaps(steps, history.points);
   /** @type {(value: (point: Point) => number, none?: number | null) => (number | null)[]} */
   const values = (value, none = null) => at.map((point) => (point ? value(point) : none));
@@ -28,28 +29,29 @@ export function historyCharts(page, steps, history, conditions) {
     const index = timesS.findLastIndex((atS) => atS * 1000 <= fromMs);
     page.navigate(tracesUrl(spansWith(...conditions, condition(at[index] ?? null)), { startMs: fromMs, endMs: toMs }));
   };
-  const deployments = getDeployments(conditions, steps, page.signal);
+  const deployments = events.then((found) => deploymentMarks(found?.deployments ?? [], false));
+  const periods = events.then((found) => (found?.incidents ?? []).map((each) => ({ ...periodOf(each), className: severityOf(each) })));
+  const shared = { timesS, endS: steps.endMs / 1000, deployments, periods };
   const charts = [
     timeChart({
       title: "Rate",
-      timesS,
+      ...shared,
       series: [{ label: "all", values: values((point) => point.callsPerSecond, 0) }],
       format: rate,
       unit: rateUnit,
-      deployments,
       onSelect: open(() => ""),
     }),
     timeChart({
       title: "Error rate",
-      timesS,
+      ...shared,
       series: [{ label: "errors", values: values((point) => point.errorRatio), colour: "--bad" }],
       format: formatRatio,
-      deployments,
+      minTop: 10 * RED_RATIO,
       onSelect: open(() => "status = error"),
     }),
     timeChart({
       title: "Latency",
-      timesS,
+      ...shared,
       series: [
         { label: "p99", values: values((point) => point.p99), colour: "--warn" },
         { label: "p95", values: values((point) => point.p95), colour: "--accent" },
@@ -57,7 +59,6 @@ export function historyCharts(page, steps, history, conditions) {
       ],
       format: formatMicros,
       unit: microsUnit,
-      deployments,
       onSelect: open((point) => (point ? `duration >= ${duration(point.p95 * 0.99)}` : "")),
     }),
   ];
@@ -65,6 +66,6 @@ export function historyCharts(page, steps, history, conditions) {
     "div",
     {},
     h("div", { class: "cards service-charts" }, ...charts.map((chart) => h("section", { class: "card" }, chart))),
-    h("p", { class: "service-hint charts-hint" }, "Click a point or drag across a range to view traces. A dashed line marks the deployment of a version."),
+    h("p", { class: "service-hint charts-hint" }, "Click a point or drag across a range to view traces. Shaded periods are incidents, and dashed lines are deployments."),
   );
 }

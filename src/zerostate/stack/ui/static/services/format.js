@@ -5,6 +5,12 @@ import { dateMinute, duration, rate } from "../base/format.js";
 
 export const ESTIMATE_HINT = "Rates marked ~, with their error ratios and percentiles, are estimated from sampled spans.";
 
+/** The share of failed requests from which a figure is red. Busy services always have a few. */
+export const RED_RATIO = 0.01;
+
+/** @param {{errorRatio: number}} metrics */
+export const failureClass = ({ errorRatio }) => (errorRatio >= RED_RATIO ? "bad" : "");
+
 /** @param {{callsPerSecond: number, estimated?: boolean}} metrics */
 export function formatRate({ callsPerSecond, estimated }) {
   return `${estimated ? "~" : ""}${rate(callsPerSecond)}`;

@@ -6,7 +6,7 @@
 /** @import { Drawing, PlacedEdge, PlacedNode } from "./layout.js" */
 import { h, svg } from "../base/dom.js";
 import { escapeName, truncate } from "../base/format.js";
-import { formatMicros, formatRate, formatRatio } from "./format.js";
+import { RED_RATIO, formatMicros, formatRate, formatRatio } from "./format.js";
 import { databaseParts, durationsOf, nameMatches } from "./graph.js";
 import { curve, drawingOf, nameChars } from "./layout.js";
 import { callQuery, tracesUrl } from "./queries.js";
@@ -123,7 +123,7 @@ function nodeOf({ name, type, metrics, x, y, width, height }, { isDense, extraCh
   const isSplit = Boolean(address) && !isDense && parts.length > 1 && parts.join("/").length > maxChars;
   const title = isSplit ? database : (address && parts.join("/")) || name;
   const shown = truncate(escapeName(title) || "unnamed", maxChars);
-  const isFailing = Boolean(metrics && metrics.errors);
+  const isFailing = Boolean(metrics && metrics.errorRatio >= RED_RATIO);
   const figures = metrics ? `${formatRate(metrics)} · p95 ${formatMicros(metrics.p95)}` : TYPES[type];
   const description = `${truncate(escapeName(name) || "unnamed", 300)}, ${metrics ? `${figures}, ${formatRatio(metrics.errorRatio)} errors` : figures}`;
   const [left, middle] = [x - width / 2, isDense ? y + 4 : y - 4];
@@ -146,7 +146,7 @@ function nodeOf({ name, type, metrics, x, y, width, height }, { isDense, extraCh
  * @param {{startMs: number, endMs: number, environment?: string}} range
  */
 function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, range) {
-  const isFailing = call.errorRatio >= 0.001;
+  const isFailing = call.errorRatio >= RED_RATIO;
   const width = 1 + 2.5 * Math.sqrt(call.callsPerSecond / maxRate);
   const figures = `${formatRate(call)} · ${formatMicros(durationsOf(call).p95)}`;
   const description = `${truncate(escapeName(call.client), 60)} to ${truncate(escapeName(call.server), 60)}: ${formatRate(call)}, ${formatRatio(call.errorRatio)} errors, p95 ${formatMicros(durationsOf(call).p95)}`;

@@ -3,19 +3,21 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
+/** @import { Incidents } from "../incidents/model.js" */
 /** @import { History, Operation } from "./api.js" */
 /** @import { Scope } from "./queries.js" */
 import { h, notice, untrustedText } from "../base/dom.js";
-import { asyncSection, setTitle } from "../base/page.js";
+import { asyncSection, card, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { rankedFindings } from "../findings/findings.js";
+import { getIncidents, incidentList } from "../incidents/list.js";
 import { runtimeMetrics } from "../metrics/runtime.js";
 import { historyCharts } from "./charts.js";
 import { getHistory, getOperationTrends } from "./api.js";
 import { environmentPicker } from "./environment.js";
 import { samplingNotice } from "./sampling.js";
-import { ESTIMATE_HINT, formatMicros, formatRate, formatRatio } from "./format.js";
+import { ESTIMATE_HINT, failureClass, formatMicros, formatRate, formatRatio } from "./format.js";
 import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
@@ -44,15 +46,17 @@ export function show(page) {
   const steps = stepsOf(range, CHART_POINTS);
   const isOperation = scope.operation !== undefined;
   const filters = rangePicker(page, range);
+  const found = getIncidents(range, page.signal, scope.service);
+  const events = found.catch(() => null);
   /** @param {History} metrics */
   const draw = (metrics) => {
     filters.prepend(...environmentPicker(page, metrics.environments ?? []));
-    return drawDetails(page, scope, range, metrics);
+    return drawDetails(page, scope, range, metrics, events);
   };
   page.view.replaceChildren(
     head(page, scope, range, filters),
+    ...(isOperation ? [] : [diagnosis(page, scope, range, found)]),
     asyncSection(page, getHistory(scope, steps, page.signal), draw, "service-part"),
-    ...(isOperation ? [] : [findings(page, scope, range)]),
     isOperation ? relatedOperations(page, scope, range) : operations(page, scope, range),
   );
 }
@@ -84,8 +88,9 @@ function head(page, { service, operation }, range, filters) {
  * @param {Scope} scope
  * @param {TimeRange} range
  * @param {History} metrics
+ * @param {Promise<Incidents | null>} events
  */
-function drawDetails(page, scope, range, metrics) {
+function drawDetails(page, scope, range, metrics, events) {
   if (!metrics.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
   // Without an operation, the server counts incoming requests, or root spans if there are none.
   scope = { ...scope, rootOperations: metrics.rootOperations };
@@ -110,7 +115,7 @@ function drawDetails(page, scope, range, metrics) {
     summaryStats(scope, range, metrics, conditions),
     ...(metrics.estimated ? [h("p", { class: "service-hint" }, ESTIMATE_HINT)] : []),
     samplingNotice(page.signal),
-    historyCharts(page, metrics.steps, metrics, conditions),
+    historyCharts(page, metrics.steps, metrics, conditions, events),
     runtimeMetrics(page, scope.service, range, metrics.steps),
     h(
       "section",
@@ -137,7 +142,7 @@ function summaryStats(scope, range, metrics, conditions) {
     "dl",
     { class: "service-figures" },
     stat("Rate", formatRate(metrics), traces()),
-    stat("Errors", formatRatio(metrics.errorRatio), metrics.errors ? traces("status = error") : undefined, metrics.errors ? "bad" : ""),
+    stat("Errors", formatRatio(metrics.errorRatio), metrics.errors ? traces("status = error") : undefined, failureClass(metrics)),
     stat("p50", formatMicros(metrics.p50)),
     stat("p95", formatMicros(metrics.p95)),
     stat("p99", formatMicros(metrics.p99)),
@@ -151,10 +156,17 @@ function summaryStats(scope, range, metrics, conditions) {
  * @param {Page} page
  * @param {Scope} scope
  * @param {TimeRange} range
+ * @param {Promise<Incidents>} found
  */
-function findings(page, { service }, range) {
+function diagnosis(page, { service }, range, found) {
   const errors = h("a", { href: buildUrl("/errors", { service, ...viewParams(range) }), "data-nav": true }, "Error groups");
-  return h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, "Findings"), errors), rankedFindings(page, range, service));
+  const findings = rankedFindings(page, range, service);
+  /** @param {Incidents} result */
+  const draw = ({ incidents, notice: text }) => [
+    ...(incidents.length ? incidentList(incidents, findings.all, new Set(incidents.map(({ environment }) => environment)).size > 1) : []),
+    h("p", { class: "nothing" }, text || (incidents.length ? "" : "No incidents in this time range.")),
+  ];
+  return h("div", { class: "service-diagnosis" }, card("Incidents", null, asyncSection(page, found, draw)), card("Findings", errors, findings.element));
 }
 
 /**

@@ -8,7 +8,7 @@
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { formatMicros, formatRate, formatRatio } from "./format.js";
+import { failureClass, formatMicros, formatRate, formatRatio } from "./format.js";
 import { ENDS, durationsOf, metricsOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
 import { callQuery, conditionsOf, spansWith, tracesUrl } from "./queries.js";
@@ -58,7 +58,7 @@ export function metricColumns(metrics, traces) {
       by: (row) => metrics(row).errorRatio,
       cell: (row) =>
         metrics(row).errors
-          ? h("a", { class: "service-figure bad", href: traces(row, "status = error"), "data-nav": true }, formatRatio(metrics(row).errorRatio))
+          ? h("a", { class: `service-figure ${failureClass(metrics(row))}`, href: traces(row, "status = error"), "data-nav": true }, formatRatio(metrics(row).errorRatio))
           : "0%",
     },
     percentile("p50"),

@@ -1,0 +1,59 @@
+// @ts-check
+// The top of the Overview: whether anything is wrong now, and the timeline.
+
+/** @import { Page } from "../base/page.js" */
+/** @import { Incidents } from "../incidents/model.js" */
+/** @import { ServiceMetrics } from "./api.js" */
+/** @import { Point } from "./model.js" */
+import { microsUnit, rateUnit } from "../base/axis.js";
+import { timeChart } from "../base/chart.js";
+import { h } from "../base/dom.js";
+import { rate } from "../base/format.js";
+import { rangeParams } from "../base/timerange.js";
+import { deploymentMarks, periodOf, severityOf } from "../incidents/model.js";
+import { RED_RATIO, formatMicros, formatRatio } from "../services/format.js";
+import { fillGaps } from "../services/steps.js";
+import { withParams } from "../services/urls.js";
+import { totalOf } from "./model.js";
+
+/**
+ * @param {Page} page
+ * @param {ReturnType<typeof import("./model.js").verdictOf>} verdict
+ * @param {boolean} isPast Whether the time range is fixed.
+ */
+export function drawVerdict(page, { tone, title, detail }, isPast) {
+  const toNow = h("a", { href: withParams(page.url, { start: "", end: "" }), "data-nav": true }, "Back to now");
+  return h("div", { class: `home-verdict ${tone}`, "data-testid": "verdict" }, h("h2", {}, title), h("p", {}, detail), isPast && toNow);
+}
+
+/**
+ * Render traffic, errors and latency on one time axis, with incidents and deployments.
+ *
+ * @param {Page} page
+ * @param {ServiceMetrics} metrics
+ * @param {Promise<Incidents | null>} found Never rejects.
+ */
+export function drawTimeline(page, { steps, services }, found) {
+  const { timesS } = fillGaps(steps, services.flatMap(({ points }) => points));
+  const byTime = Map.groupBy(services.flatMap(({ points }) => points), (/** @type {Point} */ { start }) => start / 1e6);
+  const totals = timesS.map((atS) => totalOf(byTime.get(atS) ?? []));
+  /** @type {(fromMs: number, toMs: number) => void} */
+  const onSelect = (fromMs, toMs) => {
+    // The figures have a resolution of one minute.
+    const [startMs, endMs] = [Math.floor(fromMs / 60_000) * 60_000, Math.ceil(toMs / 60_000) * 60_000];
+    page.navigate(withParams(page.url, { lookback: "", ...rangeParams({ startMs, endMs, lookback: "" }) }));
+  };
+  const lanes = [
+    { title: "Requests", values: totals.map(({ callsPerSecond }) => callsPerSecond), format: rate, unit: rateUnit },
+    { title: "Failed", values: totals.map(({ calls, errorRatio }) => (calls ? errorRatio : null)), format: formatRatio, colour: "--bad", minTop: 10 * RED_RATIO },
+    { title: "Highest p95", values: totals.map(({ calls, p95 }) => (calls ? p95 : null)), format: formatMicros, unit: microsUnit },
+  ];
+  const periods = found.then((result) => (result?.incidents ?? []).map((each) => ({ ...periodOf(each), className: severityOf(each), href: `/incidents/${each.id}`, label: each.summary })));
+  const deployments = found.then((result) => deploymentMarks(result?.deployments ?? []));
+  const charts = lanes.map(({ values, colour, ...options }, at) => {
+    const isLast = at === lanes.length - 1;
+    const series = [{ label: options.title, values, colour }];
+    return timeChart({ ...options, timesS, endS: steps.endMs / 1000, series, lane: isLast ? "last" : at ? "middle" : "first", heightPx: isLast ? 94 : 54, periods, deployments, onSelect });
+  });
+  return [...charts, h("p", { class: "hint" }, "All services. Shaded periods are incidents (red for failures, amber for delays), and dashed lines are deployments. Drag to select a range.")];
+}

@@ -1,0 +1,193 @@
+// @ts-check
+// The page of an incident: what happened, and the evidence.
+
+/** @import { Page } from "../base/page.js" */
+/** @import { Changes, Incident } from "./model.js" */
+import { ApiError, getJson, getServices } from "../base/api.js";
+import { sparkline, timeChart } from "../base/chart.js";
+import { serviceColours } from "../base/colours.js";
+import { copyButton, displayName, h, notice, untrustedText } from "../base/dom.js";
+import { duration, escapeName, number } from "../base/format.js";
+import { cardUpdate, liveControl } from "../base/live.js";
+import { asyncSection, card, setTitle } from "../base/page.js";
+import { PREFIX, routePath } from "../base/prefix.js";
+import { ofService, quoted, tracesWith } from "../base/queries.js";
+import { buildUrl, rangeParams } from "../base/timerange.js";
+import { serviceUrl, viewParams } from "../services/urls.js";
+import { getOutline } from "../trace/api.js";
+import { buildTrace } from "../trace/model.js";
+import { getIncidents } from "./list.js";
+import { STATUSES, attributesText, axisOf, changeText, deploymentMarks, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
+import { waterfall } from "./waterfall.js";
+
+/** @type {(href: string, ...children: (Node | string)[]) => HTMLElement} */
+const link = (href, ...children) => h("a", { href, "data-nav": true }, ...children);
+
+/** @param {Page} page */
+export async function show(page) {
+  setTitle("Incident");
+  const url = `/api/zs/incidents/${routePath(page.url).split("/")[2]}`;
+  /** @type {Incident} */
+  let incident;
+  try {
+    incident = await getJson(url, page.signal);
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.status !== 404) throw error;
+    page.view.replaceChildren(notice("empty", "Incident not found", h("p", {}, "Its spans may have expired or been deleted. ", link("/", "Go to the overview"), ".")));
+    return;
+  }
+  setTitle(`Incident: ${displayName(incident.causes[0].name)}`);
+  /** @type {Promise<Changes>} */
+  const changes = getJson(`${url}/changes`, page.signal);
+  /** @type {Changes | null} */
+  let loaded = null;
+  changes.then((value) => (loaded = value)).catch(() => {});
+  const parts = () => [headline(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident))];
+  const shown = parts();
+  const reload = async () => {
+    if (incident.status !== "ongoing") return null;
+    incident = await getJson(url, page.signal);
+    return cardUpdate(shown, parts());
+  };
+  // Without a clipboard, the button selects this element.
+  const source = h("pre", { class: "visually-hidden", "aria-hidden": "true" });
+  const markdown = () => (source.textContent = markdownOf(incident, loaded, location.origin + PREFIX));
+  page.view.replaceChildren(
+    h(
+      "div",
+      { class: "view-head incident-actions" },
+      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, link(buildUrl("/", viewParams(rangeAround(incident))), "Overview"), " / Incident"),
+      incident.status === "ongoing" && liveControl(page, reload),
+      source,
+      copyButton(markdown, "as Markdown", "Copy as Markdown"),
+    ),
+    ...shown,
+    traces(page, incident),
+    asyncSection(page, changes, (result) => changeCards(incident, result), "cards incident-cards"),
+  );
+}
+
+/** @param {Incident} incident */
+function headline(incident) {
+  const { status, summary, environment } = incident;
+  const [label, explanation] = STATUSES[status];
+  return h(
+    "header",
+    { class: "incident-head" },
+    h("h1", {}, h("bdi", {}, escapeName(summary))),
+    h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : severityOf(incident)}` }, label), ` ${periodText(incident)}`, environment && `, in ${displayName(environment)}`, `. ${explanation}`),
+  );
+}
+
+/**
+ * @param {Page} page
+ * @param {Incident} incident
+ */
+function signalCard(page, incident) {
+  const { series } = incident;
+  const [label, format] = signalOf(series);
+  const { timesS, endS, skipped } = axisOf(incident);
+  const shownRange = { startMs: timesS[0] * 1000, endMs: endS * 1000, environment: incident.environment };
+  const caller = [series.service !== series.resource && series.service, series.operation].filter(Boolean).join(" ");
+  const chart = timeChart({
+    title: `${label}: ${displayName(series.resource)}`,
+    timesS,
+    endS,
+    series: [{ label: displayName(caller || series.resource), values: series.values.slice(skipped), colour: series.unit === "failure_ratio" ? "--bad" : "--accent" }],
+    format,
+    heightPx: 210,
+    periods: [{ ...periodOf(incident), className: severityOf(incident) }],
+    deployments: getIncidents(shownRange, page.signal).then(({ deployments }) => deploymentMarks(deployments), () => []),
+    onSelect: (startMs, endMs) => page.navigate(tracesWith({ startMs, endMs, lookback: "" }, ofService(series.service, incident.environment))),
+  });
+  return h("section", { class: "card" }, chart);
+}
+
+/** @param {Incident} incident */
+function causeCard(incident) {
+  const { causes, mechanism, path, operations, environment, estimated } = incident;
+  const [around, during] = [rangeAround(incident), rangeAround(incident, 1000)];
+  const services = new Set([...causes.filter(({ kind }) => kind === "service").map(({ name }) => name), ...operations.map(({ service }) => service)]);
+  const name = (/** @type {string} */ text) => (services.has(text) ? link(serviceUrl({ service: text }, around), untrustedText(text)) : untrustedText(text));
+  const count = (/** @type {number} */ value) => `${estimated ? "≈ " : ""}${number(value)}`;
+  // A stopped consumer is on no path.
+  const nodes = path.some((node) => node.name === causes[0].name) ? path : [{ name: causes[0].name, operation: "" }, ...path];
+  const rows = operations.map(({ service, operation, affected, failed, requests }) => {
+    const conditions = [ofService(service, environment), `name = ${quoted(operation)}`];
+    return h(
+      "tr",
+      {},
+      h("th", { scope: "row" }, untrustedText(operation), " ", untrustedText(service, "hint")),
+      h("td", { class: "n" }, link(tracesWith(during, ...conditions), `${count(affected)} of ${count(requests)}`)),
+      h("td", { class: "n" }, failed ? link(tracesWith(during, ...conditions, "status = error"), h("span", { class: "failed" }, count(failed))) : "0"),
+    );
+  });
+  const head = h("tr", {}, ...["Operation", "Affected", "Failed"].map((title, at) => h("th", { scope: "col", class: at > 0 && "n" }, title)));
+  return card(
+    "Cause and impact",
+    null,
+    h("p", { class: "evidence" }, h("strong", {}, name(causes[0].name)), ": ", h("bdi", {}, escapeName(causes[0].evidence).replace(/([^.…])$/, "$1.")), " ", mechanism && h("bdi", {}, escapeName(mechanism.evidence))),
+    h("ol", { class: "incident-path", "aria-label": "Path from the cause to the entry point" }, ...nodes.map((node) => h("li", { class: node.name === causes[0].name && "cause" }, h("span", {}, name(node.name), node.operation && untrustedText(node.operation, "hint"))))),
+    rows.length > 0 && h("div", { class: "scroll incident-operations", tabindex: 0 }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows))),
+  );
+}
+
+/**
+ * @param {Page} page
+ * @param {Incident} incident
+ */
+function traces(page, { example, healthyExample }) {
+  const examples = healthyExample ? [example, healthyExample] : [example];
+  const data = Promise.all([getServices(page.signal), Promise.all(examples.map(async ({ traceId }) => buildTrace(await getOutline(traceId, page.signal))))]);
+  /** @param {Awaited<typeof data>} loaded */
+  const draw = ([names, pair]) => {
+    const scaleNs = Math.max(1, ...pair.map(({ durationNs }) => durationNs));
+    const colour = serviceColours(names);
+    return pair.map((trace, at) => {
+      const action = at ? link(buildUrl("/compare", { a: example.traceId, b: trace.traceId }), "Compare traces") : link(buildUrl(`/trace/${trace.traceId}`, { span: example.spanId }), "Open trace");
+      return card(`${at ? "Healthy" : "Affected"} trace: ${duration(trace.durationNs)}`, action, ...waterfall(trace, examples[at], scaleNs, colour));
+    });
+  };
+  return asyncSection(page, data, draw, "cards incident-cards");
+}
+
+/**
+ * @param {Incident} incident
+ * @param {Changes} changes
+ */
+function changeCards(incident, { services, logs, metrics, complete }) {
+  const range = rangeAround(incident);
+  /** @type {(noun: string, href: string, items: HTMLElement[]) => HTMLElement} */
+  const section = (noun, href, items) =>
+    card(
+      `${noun} that changed`,
+      link(href, "View all"),
+      items.length ? h("ul", { class: "entries" }, ...items) : h("p", { class: "nothing" }, `None found for ${displayName(services.join(", "))}.`),
+      h("p", { class: "hint" }, items.length > 0 && "Before → during the incident. A change at the same time need not be its cause. ", !complete && "The comparison timed out, so changes may be missing."),
+    );
+  const logsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/logs", { ...params, ...rangeParams(range) });
+  const metricsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/service-metrics", { ...params, ...viewParams(range) });
+  const logItems = logs.map((log) =>
+    h(
+      "li",
+      { "data-testid": "log-change" },
+      link(logsUrl({ service: log.service, words: log.words.join(" ") }), untrustedText(log.example, "main mono", "empty")),
+      h("p", {}, h("b", {}, changeText(log)), untrustedText(log.service), log.warning && h("span", { class: "mark warn" }, "warning or error")),
+    ),
+  );
+  const { timesS, endS, skipped } = axisOf(incident);
+  const [from, to] = Object.values(periodOf(incident)).map((atMs) => ((atMs / 1000 - timesS[0]) / (endS - timesS[0])) * 100);
+  const metricItems = metrics.map((metric) => {
+    const { service, name, kind, unit, statistic, attributes, values } = metric;
+    const trend = sparkline(values.slice(skipped), `Trend: ${changeText(metric)}`);
+    trend.style.background = `linear-gradient(to right, transparent ${from}%, var(--warn-soft) ${from}% ${to}%, transparent ${to}%)`;
+    return h(
+      "li",
+      { class: "metric-change", "data-testid": "metric-change" },
+      link(metricsUrl({ service, name, kind, unit, statistic, attributes: JSON.stringify(attributes) }), untrustedText(name, "main mono")),
+      h("p", {}, h("b", {}, changeText(metric)), untrustedText(service), attributesText(metric) && untrustedText(attributesText(metric))),
+      trend,
+    );
+  });
+  return [section("Logs", logsUrl({ service: services[0] }), logItems), section("Metrics", metricsUrl({ service: services[0] }), metricItems)];
+}

@@ -1,0 +1,153 @@
+// @ts-check
+// Incidents as the API returns them, and their presentation as text. Pure.
+
+/** @import { TimeRange } from "../base/timerange.js" */
+import { dateMinute, duration, number, rate } from "../base/format.js";
+import { formatter } from "../metrics/units.js";
+import { formatRatio } from "../services/format.js";
+
+/**
+ * @typedef {{traceId: string, spanId: string}} Example
+ *
+ * @typedef {object} Incident `stack/diagnosis/incident_schemas.py` has all fields.
+ * @property {string} id
+ * @property {string} summary
+ * @property {string} environment
+ * @property {string} startTimeUnixNano
+ * @property {string | null} endTimeUnixNano
+ * @property {string} status
+ * @property {string} effect
+ * @property {{name: string, kind: string, evidence: string}[]} causes
+ * @property {{kind: string, evidence: string} | null} mechanism
+ * @property {number} failedRequests
+ * @property {boolean} estimated
+ * @property {{service: string, operation: string, entry: boolean, affected: number, failed: number, requests: number}[]} operations
+ * @property {{name: string, operation: string}[]} path
+ * @property {Example} example
+ * @property {Example | null} healthyExample
+ * @property {{signal: string, resource: string, service: string, operation: string, unit: string, startTimeUnixNano: string, stepNano: string, values: (number | null)[]}} series
+ *
+ * @typedef {{service: string, version: string, timeUnixNano: string, rollback: boolean}} Deployment
+ * @typedef {{incidents: Incident[], deployments: Deployment[], enoughData: boolean, notice: string}} Incidents
+ *
+ * @typedef {{service: string, before: number, during: number}} Change
+ * @typedef {Change & {example: string, words: string[], warning: boolean}} LogChange
+ * @typedef {Change & {name: string, kind: string, unit: string, statistic: string, attributes: Record<string, string>, values: (number | null)[]}} MetricChange
+ * @typedef {{services: string[], logs: LogChange[], metrics: MetricChange[], complete: boolean}} Changes
+ */
+
+/** @type {Record<string, [string, string]>} The label and explanation of each status. */
+export const STATUSES = {
+  ongoing: ["Ongoing", ""],
+  recovered: ["Recovered", ""],
+  became_baseline: ["Not recovered", "The change has lasted so long that it now counts as normal."],
+  no_data: ["Outcome unknown", "The data ends before any recovery."],
+};
+
+/** @type {Record<string, string>} */
+const SIGNALS = { own_work: "Time in its own code", transit: "Time in transit", call: "Time in calls", connection: "Wait for a connection", queue_wait: "Wait in the queue" };
+
+/** Links from an incident include this much time on either side. */
+const MARGIN_MS = 300_000;
+
+/** @param {Incident} incident */
+export function periodOf({ startTimeUnixNano, endTimeUnixNano }) {
+  return { startMs: Number(startTimeUnixNano) / 1e6, endMs: endTimeUnixNano ? Number(endTimeUnixNano) / 1e6 : Date.now() };
+}
+
+/**
+ * @param {Incident} incident
+ * @returns {TimeRange}
+ */
+export function rangeAround(incident, marginMs = MARGIN_MS) {
+  const { startMs, endMs } = periodOf(incident);
+  return { startMs: startMs - marginMs, endMs: endMs + marginMs, lookback: "", environment: incident.environment };
+}
+
+/**
+ * Format a local time to the minute, with the date unless it is today.
+ *
+ * @param {number} atMs
+ */
+export function clockTime(atMs, todayMs = Date.now()) {
+  const [[day, time], [today]] = [atMs, todayMs].map((ms) => dateMinute(BigInt(Math.round(ms)) * 1_000_000n).split(" "));
+  return day === today ? time : `${day.slice(5)} ${time}`;
+}
+
+/** @param {Incident} incident */
+export function periodText(incident) {
+  const { startMs, endMs } = periodOf(incident);
+  const start = dateMinute(BigInt(incident.startTimeUnixNano));
+  return `${incident.endTimeUnixNano ? "From" : "Since"} ${start}, for ${duration(Math.max(1, Math.round((endMs - startMs) / 1000)) * 1e9)}`;
+}
+
+/**
+ * Return the class of an incident's colour. Red is reserved for failed requests.
+ *
+ * @param {Incident} incident
+ */
+export const severityOf = ({ effect }) => (effect === "failing" ? "error" : "warn");
+
+/**
+ * @param {Incident["series"]} series
+ * @returns {[string, (value: number) => string]} The name and format of the signal.
+ */
+export function signalOf({ signal, unit }) {
+  if (unit === "seconds") return [SIGNALS[signal] ?? "Duration", (value) => duration(value * 1e9)];
+  if (unit === "failure_ratio") return ["Failures", formatRatio];
+  return unit === "requests_per_second" ? ["Request rate", rate] : ["Calls per request", (value) => String(Number(value.toPrecision(3)))];
+}
+
+/**
+ * Return the steps of an incident's series, without the `skipped` empty ones at its start.
+ *
+ * @param {Incident} incident
+ */
+export function axisOf({ series }) {
+  const [startS, stepS] = [Number(series.startTimeUnixNano) / 1e9, Number(series.stepNano) / 1e9];
+  const skipped = Math.max(0, series.values.findIndex((value) => value !== null));
+  return { timesS: series.values.map((_, at) => startS + at * stepS).slice(skipped), endS: startS + series.values.length * stepS, skipped };
+}
+
+/** @param {Deployment[]} deployments */
+export function deploymentMarks(deployments, hasService = true) {
+  return deployments.map(({ service, version, timeUnixNano, rollback }) => ({
+    timeS: Number(timeUnixNano) / 1e9,
+    label: [hasService && service, rollback && "rolled back to", version].filter(Boolean).join(" "),
+  }));
+}
+
+/** @param {LogChange | MetricChange} change */
+export function changeText(change) {
+  const format = "name" in change ? formatter(change, change.statistic) : rate;
+  return [change.before, change.during].map((value) => (value ? format(value) : "0")).join(" → ");
+}
+
+/** @param {MetricChange} change */
+export const attributesText = ({ attributes }) => Object.entries(attributes).map(([key, value]) => `${key}=${value}`).join(", ");
+
+/**
+ * Write an incident as Markdown. Text from telemetry is escaped, so that it cannot become markup.
+ *
+ * @param {Incident} incident
+ * @param {Changes | null} changes
+ * @param {string} base The absolute URL of the UI, without a final slash.
+ */
+export function markdownOf(incident, changes, base) {
+  const text = (/** @type {string} */ raw) => raw.replace(/\s+/g, " ").replace(/[\\`*_[\]<>|~&#@$]/g, "\\$&");
+  /** @type {(title: string, items: string[]) => string[]} */
+  const list = (title, items) => (items.length ? [`**${title}**`, items.map((item) => `- ${item}`).join("\n")] : []);
+  /** @type {(name: string, example: Example | null) => string[]} */
+  const trace = (name, example) => (example ? [`[${name}](${base}/trace/${example.traceId}?span=${example.spanId})`] : []);
+  const { causes, mechanism, path, operations, environment, estimated } = incident;
+  const count = (/** @type {number} */ value) => `${estimated ? "about " : ""}${number(value)}`;
+  return `${[
+    `### ${text(incident.summary)}`,
+    `${STATUSES[incident.status][0]}. ${periodText(incident)}${environment ? `, in ${text(environment)}` : ""}. [Incident page](${base}/incidents/${incident.id})`,
+    ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), `Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`].map(text)),
+    ...list("Affected operations", operations.map((each) => text(`${each.service} ${each.operation}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),
+    ...list("Traces", [...trace("Affected trace", incident.example), ...trace("Healthy trace", incident.healthyExample)]),
+    ...list("Logs that changed", (changes?.logs ?? []).map((each) => text(`${each.service}: ${each.example} (${changeText(each)})`))),
+    ...list("Metrics that changed", (changes?.metrics ?? []).map((each) => text(`${each.service}: ${each.name} ${attributesText(each)} (${changeText(each)})`))),
+  ].join("\n\n")}\n`;
+}
