@@ -75,9 +75,12 @@ def periods_of(incident: Incident, others: Sequence[Incident], now_ns: int) -> P
         return int(each["startTimeUnixNano"]), int(each["endTimeUnixNano"] or now_ns)
 
     start_ns, end_ns = period(incident)
+    series = incident["series"]
+    # The data may begin later than the series.
+    empty = next((at for at, v in enumerate(series["values"]) if v is not None), 0)
     first_ns = max(
         start_ns - _MAX_PERIOD_NS,
-        int(incident["series"]["startTimeUnixNano"]),
+        int(series["startTimeUnixNano"]) + empty * int(series["stepNano"]),
         # The effects of an incident that was already under way belong to the baseline.
         *(a for a, b in map(period, others) if a + _MIN_BASELINE_NS < start_ns < b),
     )

@@ -180,6 +180,8 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
       /** @type {uPlot.AlignedData} */ (endS ? columns.map((values, at) => [...values, at ? values.at(-1) : endS]) : columns),
       holder,
     );
+    // The legend is a table only for its layout.
+    if (lane) plot.root.querySelector(".u-legend")?.setAttribute("role", "presentation");
     if (!onSelect) return;
     const { over } = plot;
     over.addEventListener("mousedown", (event) => (downAt = event.clientX));

@@ -1,0 +1,147 @@
+"""Browser tests of incidents: on the Overview, on a service's page and on their own."""
+
+import re
+import time
+from collections.abc import Iterator
+
+import httpx
+import pytest
+from playwright.sync_api import Page, expect
+
+from kit.page.access import accessible, fits
+from kit.page.spans import send
+from kit.processes.stack import StackProcess
+from kit.stack.metrics import T0_S, metric_request, point
+from kit.stack.traffic import DATABASE, during, traffic
+
+pytestmark = [pytest.mark.browser, pytest.mark.e2e, pytest.mark.slow]
+
+ROUTE = "GET /<b>*books*"
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Yield a stack with a stalled cache, a bad version, and a worker that is still dead."""
+    faults = (
+        during(0, 720, route=ROUTE),
+        during(100, 130, query_fails=True),
+        during(200, 230, cache=2_500),
+        during(300, 400, version="2", own=300),
+        during(480, 720, is_consumed=False),
+    )
+    spans = traffic(*faults, length_s=720, rate=1).resource_spans
+    with StackProcess(tmp_path_factory.mktemp("incidents")) as stack:
+        start_s = time.time() - 720 - T0_S
+        send(stack, *spans, ago_min=12)
+        values = {at: 40 if 100 <= at < 130 else 1 for at in range(5, 300, 10)}
+        values[285] = -400
+        points = [point(None, start_s + at, value) for at, value in values.items()]
+        httpx.post(
+            f"{stack.ready['otlp_http']}/v1/metrics",
+            content=metric_request("gauge", points, resource={"service.name": "api"}),
+            headers={"content-type": "application/x-protobuf"},
+        ).raise_for_status()
+        yield stack.ready["ui"]
+
+
+def _loaded(page: Page) -> None:
+    expect(page.get_by_role("heading", level=1)).to_be_visible()
+    expect(page.locator("[aria-busy]")).to_have_count(0)
+
+
+def test_overview_leads_with_the_ongoing_incident(page: Page, url: str) -> None:
+    page.goto(url)
+    expect(page.get_by_test_id("verdict")).to_contain_text("1 ongoing incident")
+    page.get_by_role("button", name="Live").click()
+    rows = page.get_by_test_id("incident")
+    expect(rows).to_contain_text(["worker", "api 2", "cache", DATABASE])
+    expect(rows.last).to_be_in_viewport(ratio=1)
+    worker = page.locator(".home-services tbody tr").first
+    expect(worker).to_contain_text(re.compile("worker.*silent"))
+    # The slow query is a symptom of the stalled cache, and is listed only there.
+    finding = page.locator('[data-kind="slow_query"]')
+    expect(rows.filter(has=finding)).to_contain_text("cache")
+    expect(finding).to_have_count(1)
+    expect(finding).to_be_hidden()
+    expect(page.locator(".chart-deployment bdi")).to_contain_text(
+        ["api 2", "api rolled back to 1"]
+    )
+    # An incident within one minute has one time, not an empty range.
+    assert not any(
+        re.fullmatch(r"(.*)–\1", text)  # noqa: RUF001  # the dash of a range
+        for text in rows.locator("time").all_inner_texts()
+    )
+    _loaded(page)
+    accessible(page)
+
+
+def test_lanes_align_and_dragging_selects_a_range(page: Page, url: str) -> None:
+    page.goto(url)
+    page.get_by_role("button", name="Live").click()
+    expect(page.locator(".lane .chart-period")).to_have_count(12)
+    boxes = [each.bounding_box() for each in page.locator(".lane .u-over").all()]
+    assert len({(box["x"], box["width"]) for box in boxes}) == 1
+    box = boxes[1]
+    page.mouse.move(box["x"] + box["width"] * 0.05, box["y"] + 10)
+    page.mouse.down()
+    page.mouse.move(box["x"] + box["width"] * 0.35, box["y"] + 10, steps=3)
+    page.mouse.up()
+    expect(page.get_by_test_id("verdict")).to_contain_text("in the selected range")
+    expect(page.get_by_test_id("incident").filter(has_text="worker")).to_have_count(0)
+    page.get_by_role("link", name="Back to now").click()
+    expect(page.get_by_test_id("verdict")).to_contain_text("ongoing")
+
+
+def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> None:
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    page.goto(url)
+    page.get_by_test_id("incident").filter(has_text=DATABASE).get_by_role(
+        "link"
+    ).click()
+    expect(page).to_have_url(re.compile("/incidents/[0-9a-f]{16}$"))
+    expect(page.locator(".incident-path li")).to_contain_text([DATABASE, ROUTE, "web"])
+    expect(page.locator(".incident-path .cause")).to_have_text(DATABASE)
+    affected, healthy = (page.locator(".waterfall").nth(at) for at in (0, 1))
+    expect(affected.locator("[aria-current]")).to_contain_text("errorSELECT")
+    expect(healthy).not_to_contain_text("error")
+    metric = page.get_by_test_id("metric-change")
+    expect(metric).to_contain_text("1 → 40")
+    # A negative value stays inside its sparkline.
+    line, frame = (metric.locator(name).bounding_box() for name in ("path", "svg"))
+    assert line["height"] <= frame["height"] + 4
+    accessible(page)
+
+    page.get_by_role("button", name="Copy as Markdown").click()
+    expect(page.get_by_text("Copied")).to_be_visible()
+    markdown = page.evaluate("navigator.clipboard.readText()")
+    assert f"[Incident page]({page.url})" in markdown
+    assert r"GET /\<b\>\*books\*" in markdown
+    assert "(1 → 40)" in markdown
+
+    for address in (page.url, url, f"{url}/service?name=api"):
+        phone.goto(address)
+        _loaded(phone)
+        fits(phone)
+
+
+def test_service_page_leads_with_its_incidents(page: Page, url: str) -> None:
+    page.goto(f"{url}/service?name=api")
+    expect(page.get_by_role("heading", level=2).nth(0)).to_have_text("Incidents")
+    expect(page.get_by_role("heading", level=2).nth(1)).to_have_text("Findings")
+    expect(page.get_by_test_id("incident").filter(has_text="api 2")).to_be_visible()
+    labels = page.locator(".service-charts .chart").first.locator(".chart-deployment")
+    expect(labels).to_contain_text(["2", "rolled back to 1"])
+    first, second = (each.bounding_box() for each in labels.all())
+    assert first["x"] + first["width"] <= second["x"] + 1
+
+
+def test_range_and_environment_persist_across_views(page: Page, url: str) -> None:
+    page.goto(f"{url}/?lookback=15m&environment=prod")
+    navigation = page.get_by_role("navigation", name="Main")
+    navigation.get_by_role("link", name="Traces").click()
+    expect(page).to_have_url(re.compile("traceql=.*prod.*lookback=15m"))
+    navigation.get_by_role("link", name="Status").click()
+    expect(page).to_have_url(f"{url}/about")
+    page.keyboard.type("ge")
+    expect(page).to_have_url(f"{url}/errors?lookback=15m&environment=prod")
+    expect(navigation.locator("[aria-current]")).to_have_text("Errors")
