@@ -218,7 +218,7 @@ sections:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
       returns: ConcurrentChanges
     /api/zs/findings:
-      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result. With `incidents=true`, a finding that an incident explains has its `incidentId`.
+      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result. With `incidents=true`, a finding that an incident explains has its `incidentId`, except in a partial result.
       query: start end since service environment preview incidents
       returns: RankedFindings
     /api/zs/errors:

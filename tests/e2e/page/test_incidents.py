@@ -64,7 +64,7 @@ def test_overview_leads_with_the_ongoing_incident(page: Page, url: str) -> None:
     expect(finding).to_have_count(1)
     expect(finding).to_be_hidden()
     expect(page.locator(".chart-deployment bdi")).to_contain_text(
-        ["api 2", "api rolled back to 1"]
+        ["2 (api)", "1 rollback (api)"]
     )
     # An incident within one minute has one time, not an empty range.
     assert not any(
@@ -118,7 +118,7 @@ def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> No
     assert r"GET /\<b\>\*books\*" in markdown
     assert "(1 → 40)" in markdown
 
-    for address in (page.url, url, f"{url}/service?name=api"):
+    for address in (page.url, f"{url}/service?name=api"):
         phone.goto(address)
         _loaded(phone)
         fits(phone)
@@ -130,9 +130,24 @@ def test_service_page_leads_with_its_incidents(page: Page, url: str) -> None:
     expect(page.get_by_role("heading", level=2).nth(1)).to_have_text("Findings")
     expect(page.get_by_test_id("incident").filter(has_text="api 2")).to_be_visible()
     labels = page.locator(".service-charts .chart").first.locator(".chart-deployment")
-    expect(labels).to_contain_text(["2", "rolled back to 1"])
+    expect(labels).to_contain_text(["2", "1 rollback"])
     first, second = (each.bounding_box() for each in labels.all())
     assert first["x"] + first["width"] <= second["x"] + 1
+    # Labels are above the plot, where they hide no values.
+    label = labels.first.locator("bdi").bounding_box()
+    plot = page.locator(".service-charts .u-over").first.bounding_box()
+    assert label["y"] + label["height"] <= plot["y"] + 1
+
+
+def test_phone_lists_causes_before_the_timeline(phone: Page, url: str) -> None:
+    phone.goto(url)
+    phone.get_by_role("button", name="Live").click()
+    expect(phone.get_by_test_id("incident").nth(1)).to_be_in_viewport(ratio=1)
+    lane = phone.locator(".lane").last
+    title = lane.locator("figcaption").bounding_box()
+    value = lane.locator(".u-value").last.bounding_box()
+    assert title["x"] + title["width"] + 8 <= value["x"]
+    fits(phone)
 
 
 def test_range_and_environment_persist_across_views(page: Page, url: str) -> None:

@@ -1,6 +1,6 @@
 """The logs and OTLP metrics that changed with an incident.
 
-`docs/internals/incidents.md` describes the method.
+`docs/internals/incident-evidence.md` describes the method.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ _MIN_BASELINE_STEPS: Final = 3
 _MIN_LOG_FACTOR: Final = 3
 _MIN_SHIFT_RATIO: Final = 1 / 3
 _MIN_EVIDENCE: Final = {True: 2.0, False: 8.0}
-"""The required log-likelihood ratio, by whether the records are warnings or worse."""
+"""The required log-likelihood ratio, by whether it is a rise in warnings or errors."""
 
 _MAX_EXAMPLE_CHARS: Final = 300
 _MAX_WORDS: Final = 6
@@ -97,14 +97,15 @@ async def concurrent_changes(
     stores: tuple[LogReader | None, MetricStore | None],
     now_ns: int,
 ) -> ConcurrentChanges:
-    """Compare the telemetry of the services at fault, or of the caller of a dependency."""
+    """Compare the telemetry of the services at fault, and of a caller that saw the fault."""
     logs, metrics = stores
     start_ns, environment = int(incident["startTimeUnixNano"]), incident["environment"]
     earlier = max(0, start_ns - _MAX_PERIOD_NS), start_ns
     others = (await finder.incidents(earlier, "", environment))["incidents"]
     periods = periods_of(incident, others, now_ns)
     names = [each["name"] for each in incident["causes"] if each["kind"] == "service"]
-    if not names or incident["causes"][0]["kind"] == "dependency":
+    is_dependency = incident["causes"][0]["kind"] == "dependency"
+    if not names or is_dependency or incident["effect"] == "failing":
         names.insert(0, incident["series"]["service"])
     services = [*dict.fromkeys(names)][:MAX_SERVICES]
     result = ConcurrentChanges(services=services, logs=[], metrics=[], complete=True)
@@ -119,7 +120,7 @@ async def concurrent_changes(
         result["complete"] = False
     # New warnings come first, and histograms last: they mostly restate the symptom.
     result["logs"].sort(
-        key=lambda c: (not c["warning"], c["during"] < c["before"], -c["score"])
+        key=lambda c: (c["during"] < c["before"], not c["warning"], -c["score"])
     )
     result["metrics"].sort(key=lambda c: (c["kind"] == "histogram", -c["score"]))
     del result["logs"][MAX_CHANGES:], result["metrics"][MAX_CHANGES:]
@@ -160,7 +161,7 @@ async def _add_logs(
             score = _rate_evidence((usual, count), (before_ns, during_ns))
             if (
                 max(rates) >= _MIN_LOG_FACTOR * min(rates)
-                and score >= _MIN_EVIDENCE[bool(severity)]
+                and score >= _MIN_EVIDENCE[severity > 0 and rates[1] > rates[0]]
             ):
                 result["logs"].append(
                     {

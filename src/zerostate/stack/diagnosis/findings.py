@@ -267,7 +267,7 @@ def _aggregate(
             analysed = len(sample) + len(others)
         ranked.append(
             {
-                **finding,
+                **finding,  # type: ignore[typeddict-item]  # it lacks the optional keys
                 "service": window.name_of(service),
                 "affected": len(members),
                 "analysed": max(len(members), analysed),

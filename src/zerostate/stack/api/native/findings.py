@@ -64,7 +64,8 @@ class FindingsApi:
         params = request.query_params
         window = await parse_window(params, self._reader, self._clock.wall_ns())
         body = await self._ranker.findings(window, params.get("service", ""))
-        if (param := get_param(params, "incidents")) and parse_bool(*param):
+        param = get_param(params, "incidents")
+        if param and parse_bool(*param) and not window.is_preview:
             times = window.start_ns, window.end_ns
             found = await self._finder.incidents(times, "", window.environment)
             body["findings"] = [

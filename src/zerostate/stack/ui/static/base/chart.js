@@ -146,7 +146,8 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
         width: holder.clientWidth || 300,
         height: heightPx,
         cursor: { drag: { x: Boolean(onSelect), y: false, setScale: false }, y: false, ...(lane && { sync: { key: "lanes", filters: { pub: (type) => type.startsWith("mousem") || type === "mouseleave" } } }) },
-        ...(lane && { padding: [8, 16, lane === "last" ? 0 : 8, 0] }),
+        // Deployments are labelled above the plot, where they hide no values.
+        padding: lane ? [lane === "first" ? 24 : 8, 16, lane === "last" ? 0 : 8, 0] : [deployments ? 18 : null, null, null, null],
         legend: { live: true, markers: { width: 0, fill: (_plot, at) => (at ? canvasColour(series[at - 1].colour ?? "--accent", series[at - 1].className) : "") } },
         scales: { y: { range } },
         axes: [

@@ -104,7 +104,13 @@ function columns(page, services, recent, onEnvironments) {
     return result ? list(result, figures, false) : [];
   }));
   pastCard.hidden = true;
-  const serviceTable = asyncSection(page, Promise.all([metrics, events]), ([figures, result]) => [...drawServices(figures, stoppedServices(result?.incidents ?? [], figures.current), context), samplingNotice(signal)]);
+  // The first view of the table does not wait for the incidents, which take longer.
+  const serviceTable = asyncSection(page, Promise.all([metrics, page.pending ? events : null]), ([figures, known]) => {
+    const draw = (/** @type {Incidents | null} */ result) => drawServices(figures, stoppedServices(result?.incidents ?? [], figures.current), context);
+    const table = h("div", {}, ...draw(known));
+    if (!page.pending) void events.then((result) => stoppedServices(result?.incidents ?? [], figures.current).size && table.replaceChildren(...draw(result)));
+    return [table, samplingNotice(signal)];
+  });
   return [
     [statusCard, alertCard, timeline, pastCard],
     [

@@ -53,7 +53,7 @@ export function drawTimeline(page, { steps, services }, found) {
   const charts = lanes.map(({ values, colour, ...options }, at) => {
     const isLast = at === lanes.length - 1;
     const series = [{ label: options.title, values, colour }];
-    return timeChart({ ...options, timesS, endS: steps.endMs / 1000, series, lane: isLast ? "last" : at ? "middle" : "first", heightPx: isLast ? 94 : 54, periods, deployments, onSelect });
+    return timeChart({ ...options, timesS, endS: steps.endMs / 1000, series, lane: isLast ? "last" : at ? "middle" : "first", heightPx: isLast ? 94 : at ? 54 : 70, periods, deployments, onSelect });
   });
   return [...charts, h("p", { class: "hint" }, "All services. Shaded periods are incidents (red for failures, amber for delays), and dashed lines are deployments. Drag to select a range.")];
 }

@@ -56,7 +56,7 @@ export async function show(page) {
     h(
       "div",
       { class: "view-head incident-actions" },
-      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, link(buildUrl("/", viewParams(rangeAround(incident))), "Overview"), " / Incident"),
+      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, link(incident.status === "ongoing" ? "/" : buildUrl("/", viewParams(rangeAround(incident))), "Overview"), " / Incident"),
       incident.status === "ongoing" && liveControl(page, reload),
       source,
       copyButton(markdown, "as Markdown", "Copy as Markdown"),

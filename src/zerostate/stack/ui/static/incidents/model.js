@@ -61,7 +61,7 @@ export function periodOf({ startTimeUnixNano, endTimeUnixNano }) {
  */
 export function rangeAround(incident, marginMs = MARGIN_MS) {
   const { startMs, endMs } = periodOf(incident);
-  return { startMs: startMs - marginMs, endMs: endMs + marginMs, lookback: "", environment: incident.environment };
+  return { startMs: startMs - marginMs, endMs: Math.min(endMs + marginMs, Math.max(endMs, Date.now())), lookback: "", environment: incident.environment };
 }
 
 /**
@@ -113,7 +113,8 @@ export function axisOf({ series }) {
 export function deploymentMarks(deployments, hasService = true) {
   return deployments.map(({ service, version, timeUnixNano, rollback }) => ({
     timeS: Number(timeUnixNano) / 1e9,
-    label: [hasService && service, rollback && "rolled back to", version].filter(Boolean).join(" "),
+    // The version comes first, because a narrow chart cuts off the rest.
+    label: [version, rollback && "rollback", hasService && `(${service})`].filter(Boolean).join(" "),
   }));
 }
 
