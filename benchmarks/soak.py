@@ -52,7 +52,6 @@ VIEWS = {
     "overview": (
         f"zs/services?{HOUR}&step=1m",
         "zs/services?since=2m",
-        f"zs/operations?{HOUR}",
         f"zs/findings?{HOUR}&incidents=true",
         f"zs/incidents?{HOUR}",
         "v3/trace-summaries?{search}&query.searchDepth=100",
@@ -68,6 +67,7 @@ VIEWS = {
     ),
     "services": (
         f"zs/service-graph?{HOUR}",
+        f"zs/operations?{HOUR}&{SERVICE}",
         f"zs/durations?{HOUR}&{SERVICE}",
         f"zs/self-time?{HOUR}&q={OF_SERVICE}",
     ),

@@ -96,6 +96,8 @@ def test_histograms_merge_across_scales_and_bucket_layouts(with_store):
 
     assert group["values"]["count"] == [10, 10, 10, 5]
     assert group["values"]["avg"] == [3, 12, None, None]
+    first, second = group["values"]["count"][:2]
+    assert group["values"]["sum"][:2] == [3 * first, 12 * second]
     assert group["values"]["p50"] == pytest.approx([3, 12, -4 + 2 * 5 / 6, 6.25])
     assert group["values"]["p99"] == pytest.approx([3.98, 15.92, 1.95, 20])
     assert group["lowerBounds"] == {"p90": [3], "p95": [3], "p99": [3]}

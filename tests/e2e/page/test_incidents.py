@@ -81,6 +81,7 @@ def test_lanes_align_and_dragging_selects_a_range(page: Page, url: str) -> None:
     expect(page.locator(".lane .chart-period")).to_have_count(12)
     boxes = [each.bounding_box() for each in page.locator(".lane .u-over").all()]
     assert len({(box["x"], box["width"]) for box in boxes}) == 1
+    assert boxes[2]["y"] < page.get_by_test_id("incident").last.bounding_box()["y"]
     box = boxes[1]
     page.mouse.move(box["x"] + box["width"] * 0.05, box["y"] + 10)
     page.mouse.down()
@@ -103,6 +104,7 @@ def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> No
     expect(page.locator(".incident-path .cause")).to_have_text(DATABASE)
     affected, healthy = (page.locator(".waterfall").nth(at) for at in (0, 1))
     expect(affected.locator("[aria-current]")).to_contain_text("errorSELECT")
+    expect(healthy.locator("[aria-current]")).to_contain_text("SELECT")
     expect(healthy).not_to_contain_text("error")
     metric = page.get_by_test_id("metric-change")
     expect(metric).to_contain_text("1 → 40")

@@ -182,9 +182,8 @@ def test_services_are_split_by_namespace_and_filtered_by_environment(
 
     page.goto(ui)
     page.get_by_label("Environment").select_option("test")
-    # Once among the recent traces, and once among the slowest operations.
     expect(page.locator(".home").get_by_text(re.compile("GET ."))).to_have_text(
-        ["GET /ads/test"] * 2
+        ["GET /ads/test"]
     )
     expect(page.locator(".home-services").get_by_role("rowheader")).to_have_text(
         ["twin"]

@@ -240,11 +240,8 @@ async def _add_metrics(
 
 
 def _is_alias(one: MetricChange, other: MetricChange) -> bool:
-    return (
-        one["before"] != 0
-        and math.isclose(one["before"], other["before"], rel_tol=0.01)
-        and math.isclose(one["during"], other["during"], rel_tol=0.01)
-    )
+    pairs = (one["before"], other["before"]), (one["during"], other["during"])
+    return all(a and math.isclose(a, b, rel_tol=0.01) for a, b in pairs)
 
 
 def _metric_changes(

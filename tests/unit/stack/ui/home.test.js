@@ -6,7 +6,7 @@ import test from "node:test";
 import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
-import { byUrgency, excludeFrequentQuery, groupByRoot, slowest, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
+import { byUrgency, excludeFrequentQuery, groupByRoot, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
@@ -55,38 +55,6 @@ test("byUrgency sorts by errors, then by calls", () => {
     { service: "job", errors: 0, calls: 0, spans: { errors: 2, calls: 2 } },
   ];
   assert.deepEqual(byUrgency(services).map(({ service }) => service), ["job", "busy", "idle"]);
-});
-
-test("slowest omits a client operation that has a server side", () => {
-  const [client, server, inner] = [
-    { service: "web", kind: "client", p95: 9 },
-    { service: "shop", kind: "server", p95: 8 },
-    { service: "web", kind: "internal", p95: 10 },
-  ];
-  assert.deepEqual(slowest([client, server, inner], 5), [inner, server]);
-  assert.deepEqual(slowest([client], 5), [client]);
-});
-
-test("slowest includes database calls", () => {
-  const [web, shop, query] = [
-    { service: "web", kind: "server", p95: 12 },
-    { service: "shop", kind: "server", p95: 11 },
-    { service: "shop", kind: "client", p95: 10 },
-  ];
-  assert.deepEqual(slowest([query, shop, web], 5), [web, shop, query]);
-  assert.deepEqual(slowest([query, shop, web], 2), [web, shop]);
-});
-
-test("slowest lists a shared internal operation once", () => {
-  const of = (service, operation, kind, p95) => ({ service, operation, kind, p95 });
-  const all = [of("a", "close", "internal", 9), of("b", "close", "internal", 8), of("a", "GET /", "server", 7), of("b", "GET /", "server", 6)];
-  assert.deepEqual(slowest(all, 5), [all[0], all[2], all[3]]);
-});
-
-test("slowest omits long polls and wrappers of requests", () => {
-  const of = (kind, p95) => ({ service: "mailer", kind, p95, slowest: { duration: p95 } });
-  const [poll, wrapper, request, query] = [of("client", 5000), of("internal", 99), of("server", 100), of("client", 40)];
-  assert.deepEqual(slowest([poll, wrapper, request, query], 5), [request, query]);
 });
 
 test("groupByRoot groups traces and excludeFrequentQuery excludes frequent roots", () => {

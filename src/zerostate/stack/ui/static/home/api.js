@@ -3,9 +3,10 @@
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Operation, Service, TraceGroup } from "./model.js" */
+/** @import { Service, TraceGroup } from "./model.js" */
 import { getJson, getSummaries } from "../base/api.js";
 import { ofEnvironment, spanFilter } from "../base/queries.js";
+import { buildUrl } from "../base/timerange.js";
 import { requestFitted } from "../services/api.js";
 import { stepsOf } from "../services/steps.js";
 import { CURRENT_MIN, excludeFrequentQuery, groupByRoot } from "./model.js";
@@ -35,20 +36,12 @@ const POINTS = 90;
  * @returns {Promise<ServiceMetrics>}
  */
 export async function getServiceMetrics(range, signal) {
+  const { endMs, environment } = range;
   const [whole, current] = await Promise.all([
     requestFitted("services", stepsOf(range, POINTS), {}, signal),
-    range.lookback && getJson(`/api/zs/services?${metricsParams({ ...range, startMs: range.endMs - CURRENT_MIN * 60_000 })}`, signal),
+    range.lookback && getJson(buildUrl("/api/zs/services", { start: (Math.floor(endMs) - CURRENT_MIN * 60_000) * 1000, end: Math.ceil(endMs) * 1000, environment }), signal),
   ]);
   return { ...whole, current: current ? current.services : null };
-}
-
-/**
- * @param {TimeRange} range
- * @param {AbortSignal} signal
- * @returns {Promise<Operation[]>}
- */
-export async function getOperationMetrics(range, signal) {
-  return (await getJson(`/api/zs/operations?${metricsParams(range)}`, signal)).operations;
 }
 
 /**
@@ -94,11 +87,6 @@ export function newestLoader(range, minGroups, signal, recent) {
     recent.kinds = groupByRoot(summaries).slice(0, minGroups);
     return { kinds: recent.kinds, preview: false };
   };
-}
-
-/** @param {TimeRange} range */
-function metricsParams({ startMs, endMs, environment }) {
-  return new URLSearchParams({ start: String(Math.floor(startMs) * 1000), end: String(Math.ceil(endMs) * 1000), ...(environment && { environment }) });
 }
 
 /**

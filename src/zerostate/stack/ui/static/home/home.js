@@ -1,5 +1,5 @@
 // @ts-check
-// Overview: the current state, a timeline, incidents, findings, errors, services, recent traces, slow operations and tasks in a time range.
+// Overview: the current state, a timeline, incidents, findings, errors, services, recent traces and tasks in a time range.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Incidents } from "../incidents/model.js" */
@@ -20,16 +20,17 @@ import { samplingNotice } from "../services/sampling.js";
 import { environmentPicker } from "../services/environment.js";
 import { readView, viewParams } from "../services/urls.js";
 import { getTasks } from "../tasks/api.js";
-import { getOperationMetrics, getServiceMetrics, newestLoader } from "./api.js";
+import { getServiceMetrics, newestLoader } from "./api.js";
 import { onboarding } from "./onboarding.js";
-import { drawSlowest, drawTasks, drawTraceGroups } from "./lists.js";
-import { slowest, stoppedServices, verdictOf } from "./model.js";
+import { drawTasks, drawTraceGroups, link } from "./lists.js";
+import { stoppedServices, verdictOf } from "./model.js";
 import { drawServices } from "./services.js";
 import { drawTimeline, drawVerdict } from "./status.js";
 
 const MAX_TRACE_GROUPS = 10;
-const MAX_OPERATIONS = 8;
 const MAX_TASKS = 6;
+
+const allLink = (/** @type {string} */ href) => link(href, "View all");
 
 /** @param {Page} page */
 export async function show(page) {
@@ -113,12 +114,7 @@ function columns(page, services, recent, onEnvironments) {
   });
   return [
     [statusCard, alertCard, timeline, pastCard],
-    [
-      card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable),
-      card("Findings", null, findings.element),
-      taskCard,
-      card("Slowest operations", null, asyncSection(page, getOperationMetrics(range, signal), (result) => drawSlowest(slowest(result, MAX_OPERATIONS), context))),
-    ],
+    [card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable), card("Findings", null, findings.element), taskCard],
     [
       card(
         "Errors",
@@ -132,9 +128,4 @@ function columns(page, services, recent, onEnvironments) {
       ),
     ],
   ];
-}
-
-/** @param {string} href */
-function allLink(href) {
-  return h("a", { href, "data-nav": true }, "View all");
 }

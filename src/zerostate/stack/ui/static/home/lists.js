@@ -1,17 +1,15 @@
 // @ts-check
-// Lists and tables of the Overview.
+// Lists of the Overview.
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { TaskSummary } from "../tasks/api.js" */
-/** @import { Operation, TraceGroup } from "./model.js" */
+/** @import { TraceGroup } from "./model.js" */
 import { h, untrustedText } from "../base/dom.js";
 import { ago, duration, plural } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
-import { ofEnvironment, ofService, quoted, tracesWith } from "../base/queries.js";
-import { formatRate } from "../services/format.js";
-import { serviceUrl } from "../services/urls.js";
+import { ofEnvironment, quoted, tracesWith } from "../base/queries.js";
 import { taskUrl } from "../tasks/api.js";
 import { JUDGEMENTS, STATES } from "../tasks/labels.js";
 
@@ -55,26 +53,6 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
 }
 
 /**
- * @param {Operation[]} operations
- * @param {RenderContext} look
- */
-export function drawSlowest(operations, { range, colour }) {
-  if (!operations.length) return [h("p", { class: "nothing" }, "No spans in this time range.")];
-  const rows = operations.map(({ service, operation, kind, p95, callsPerSecond, estimated }) => {
-    const conditions = [ofService(service, range.environment), `name = ${quoted(operation)}`];
-    return h(
-      "tr",
-      {},
-      nameCell(colour(service), link(serviceUrl({ service, operation, kind }, range), untrustedText(operation)), h("small", {}, untrustedText(service))),
-      h("td", { class: "n" }, link(tracesWith(range, ...conditions, `duration >= ${Math.floor(p95 * 990)}ns`), duration(p95 * 1000))),
-      h("td", { class: "n" }, link(tracesWith(range, ...conditions), formatRate({ callsPerSecond, estimated }))),
-    );
-  });
-  const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), h("th", { scope: "col", class: "n" }, "p95"), h("th", { scope: "col", class: "n" }, "Rate"));
-  return [h("div", { class: "scroll" }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)))];
-}
-
-/**
  * @param {TaskSummary[]} tasks
  * @param {RenderContext} look
  */
@@ -102,16 +80,6 @@ export function drawTasks(tasks, { nowMs }) {
   return [h("ul", { class: "entries" }, ...items)];
 }
 
-/**
- * Render a row header with its service colour.
- *
- * @param {string} colour
- * @param {...Node} name
- */
-export function nameCell(colour, ...name) {
-  return h("th", { scope: "row" }, h("div", { class: "named" }, h("i", { class: `dot ${colour}` }), h("span", {}, ...name)));
-}
-
 /** @param {Summary} trace */
 function traceDuration({ minStartTimeUnixNano, maxEndTimeUnixNano }) {
   return duration(Number(nanos(maxEndTimeUnixNano) - nanos(minStartTimeUnixNano)));
@@ -121,6 +89,6 @@ function traceDuration({ minStartTimeUnixNano, maxEndTimeUnixNano }) {
  * @param {string} href
  * @param {...(Node | string)} children
  */
-function link(href, ...children) {
+export function link(href, ...children) {
   return h("a", { href, "data-nav": true }, ...children);
 }

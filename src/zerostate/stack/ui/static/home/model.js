@@ -22,14 +22,7 @@ import { formatRatio } from "../services/format.js";
  *
  * @typedef {Metrics & {start: number}} Point `start` is in microseconds since the Unix epoch.
  * @typedef {Metrics & {service: string, spans?: Metrics, rootOperations?: string[], points: Point[]}} Service `spans` aggregates the root operations of a service, or else all its spans, and is present only if it received no requests.
- * @typedef {Metrics & {service: string, operation: string, kind: string, slowest?: {duration: number}}} Operation
  */
-
-/** Minimum ratio of server to client latency for two operations to count as the same call. */
-const SERVER_SHARE = 0.8;
-
-/** Minimum ratio of their latencies for an internal operation to count as a wrapper of a request. */
-const WRAPPER_SHARE = 0.9;
 
 /** The length of "now". */
 export const CURRENT_MIN = 2;
@@ -90,41 +83,6 @@ export function verdictOf({ incidents, enoughData, notice }, current) {
 export function byUrgency(services) {
   const metrics = (/** @type {Service} */ service) => service.spans ?? service;
   return [...services].sort((a, b) => metrics(b).errors - metrics(a).errors || metrics(b).calls - metrics(a).calls);
-}
-
-/**
- * Return the slowest operations by p95. A client operation is skipped if another service appears to
- * have the matching server operation, so database calls remain. An internal operation shared by
- * several services is listed only for the slowest, and one that merely wraps a request is skipped.
- * So is a client operation that outlasts every other span of its service: it runs in the background,
- * like a worker's long poll.
- *
- * @param {Operation[]} operations
- * @param {number} count
- */
-export function slowest(operations, count) {
-  const servers = operations.filter(({ kind }) => kind === "server");
-  const hasServerSide = (/** @type {Operation} */ { service, p95 }) =>
-    servers.some((candidate) => candidate.service !== service && candidate.p95 <= p95 && candidate.p95 >= p95 * SERVER_SHARE);
-  /** @type {Map<string, number>} */
-  const longest = new Map();
-  for (const { service, kind, slowest: span } of operations) {
-    if (kind !== "client" && span) longest.set(service, Math.max(longest.get(service) ?? 0, span.duration));
-  }
-  const isNoise = (/** @type {Operation} */ { service, kind, p95 }) =>
-    kind === "client"
-      ? p95 * SERVER_SHARE > (longest.get(service) ?? Infinity)
-      : kind === "internal" && servers.some((server) => server.service === service && Math.min(p95, server.p95) >= Math.max(p95, server.p95) * WRAPPER_SHARE);
-  const sorted = operations.toSorted((a, b) => b.p95 - a.p95);
-  /** @type {Operation[]} */
-  const ranked = [];
-  for (const candidate of sorted) {
-    if (ranked.length === count) break;
-    if (isNoise(candidate)) continue;
-    if (candidate.kind === "internal" && ranked.some(({ kind, operation }) => kind === candidate.kind && operation === candidate.operation)) continue;
-    if (candidate.kind !== "client" || !hasServerSide(candidate)) ranked.push(candidate);
-  }
-  return ranked;
 }
 
 /**

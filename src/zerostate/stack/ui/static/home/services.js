@@ -13,7 +13,7 @@ import { ESTIMATE_HINT, RED_RATIO, failureClass, formatMicros, formatRate, forma
 import { conditionsOf } from "../services/queries.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
-import { nameCell } from "./lists.js";
+import { link } from "./lists.js";
 import { CURRENT_MIN, byUrgency } from "./model.js";
 
 /** Maximum rows; the Services view lists the rest. */
@@ -63,7 +63,7 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
   return h(
     "tr",
     {},
-    nameCell(colour(name), h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, untrustedText(name)), note),
+    h("th", { scope: "row" }, h("div", { class: "named" }, h("i", { class: `dot ${colour(name)}` }), h("span", {}, link(serviceUrl({ service: name }, range), untrustedText(name)), note))),
     metricCell(metrics ? formatRate(metrics) : "0", tracesWith(range, ...conditions), rates, `peak ${rate(top(rates))}`),
     metricCell(
       metrics ? formatRatio(metrics.errorRatio) : "–",

@@ -13,15 +13,13 @@ import { asyncSection, card, setTitle } from "../base/page.js";
 import { PREFIX, routePath } from "../base/prefix.js";
 import { ofService, quoted, tracesWith } from "../base/queries.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
+import { link } from "../home/lists.js";
 import { serviceUrl, viewParams } from "../services/urls.js";
 import { getOutline } from "../trace/api.js";
 import { buildTrace } from "../trace/model.js";
 import { getIncidents } from "./list.js";
 import { STATUSES, attributesText, axisOf, changeText, deploymentMarks, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
 import { waterfall } from "./waterfall.js";
-
-/** @type {(href: string, ...children: (Node | string)[]) => HTMLElement} */
-const link = (href, ...children) => h("a", { href, "data-nav": true }, ...children);
 
 /** @param {Page} page */
 export async function show(page) {
@@ -143,6 +141,10 @@ function traces(page, { example, healthyExample }) {
   const draw = ([names, pair]) => {
     const scaleNs = Math.max(1, ...pair.map(({ durationNs }) => durationNs));
     const colour = serviceColours(names);
+    // Both sides mark the same operation, if the healthy trace has it.
+    const marked = pair[0].bySpanId.get(example.spanId);
+    const twin = pair[1]?.spans.find(({ service, name, summary }) => service === marked?.service && name === marked.name && summary === marked.summary);
+    if (twin) examples[1] = { ...examples[1], spanId: twin.spanId };
     return pair.map((trace, at) => {
       const action = at ? link(buildUrl("/compare", { a: example.traceId, b: trace.traceId }), "Compare traces") : link(buildUrl(`/trace/${trace.traceId}`, { span: example.spanId }), "Open trace");
       return card(`${at ? "Healthy" : "Affected"} trace: ${duration(trace.durationNs)}`, action, ...waterfall(trace, examples[at], scaleNs, colour));
