@@ -1,16 +1,18 @@
 """Every backend yields the incidents, deployments and causes of the reference implementation."""
 
 import asyncio
+from math import inf
 
 import pytest
 
-from kit.stack.spans import T0_NS
+from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.clock import SystemClock
 from zerostate.stack.diagnosis import minute_charges
 from zerostate.stack.diagnosis.causes import SpanSet, find_causes
 from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.store.memory import MemoryStore
+from zerostate.stack.store.span_samples import samples_of
 from zerostate.stack.traceql import parse
 
 _TRAFFIC = traffic(
@@ -53,3 +55,41 @@ def test_diagnoses_equal_the_reference(query_shared_store, monkeypatch, max_span
         ("1", True),
     ]
     assert causes.causes[0]["name"] == DATABASE
+
+
+def test_clickhouse_counts_only_the_minutes_that_changed(
+    clickhouse_addresses, monkeypatch
+):
+    from zerostate.stack.store.clickhouse import span_samples
+    from zerostate.stack.store.clickhouse.store import ClickHouseStore
+
+    monkeypatch.setattr(span_samples, "SETTLE_S", 0)
+    count, counted = span_samples.ClickHouseSamples.count, []
+
+    def recorded(*arguments):
+        counted.append(count(*arguments))
+        return counted[-1]
+
+    async def census(store):
+        counted.clear()
+        table = await samples_of(store.reader).census(T0_NS, T0_NS + 400 * 10**9)
+        minutes = {at for each in counted for at in each["minute"].to_pylist()}
+        return sum(table["spans"].to_pylist()), len(minutes)
+
+    async def run():
+        store = ClickHouseStore.open(clickhouse_addresses(), keep_s=inf)
+        try:
+            await store.write(traffic(rate=0.1, length_s=300))
+            store.views.backfill()
+            (spans, minutes), again = await census(store), await census(store)
+            await store.write(
+                batch(of_service("late", span(1, 1, "GET", start_ms=150_000)))
+            )
+            # The oldest minute is always counted, because its spans may have expired.
+            assert (minutes >= 5, again) == (True, (spans, 1))
+            assert await census(store) == (spans + 1, 2)
+        finally:
+            await store.aclose()
+
+    monkeypatch.setattr(span_samples.ClickHouseSamples, "count", recorded)
+    asyncio.run(run())

@@ -29,6 +29,7 @@ from zerostate.stack.store.clickhouse.schema import (
     engine_of,
     prepare,
 )
+from zerostate.stack.store.clickhouse.span_samples import ClickHouseSamples
 from zerostate.stack.store.clickhouse.table import ClickHouseBackend
 from zerostate.stack.store.clickhouse.views import Views
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
@@ -69,7 +70,7 @@ class ClickHouseStore:
         self.views = Views(client, schema)
         self.maintenance = Maintenance(client, schema, self.views)
         self.backend = ClickHouseBackend(client, schema, self.views)
-        self.reader = SqlReader(self.backend)
+        self.reader = SqlReader(self.backend, ClickHouseSamples)
         self.logs = LogsTable(client, schema, keep_s)
         self.log_writer = self.logs
         self.eraser = ClickHouseEraser(client, schema, self.views, self.logs)

@@ -74,7 +74,7 @@ _Result = TypeVar("_Result")
 
 
 class SqlSamples:
-    """A backend may override `count` and `read`, which run in a query thread."""
+    """A backend may override `counts`, `count` and `read`, which run in a query thread."""
 
     def __init__(
         self, run: Callable[[Callable[[BackendSnapshot], Any]], Awaitable[Any]]
@@ -108,6 +108,9 @@ class SqlSamples:
             lambda each: _spans(each.of_traces(trace_ids), BUCKETS)
         )
 
+    def counts(self, spans: SpanRange, snapshot: BackendSnapshot) -> Iterator[pa.Table]:
+        return snapshot.partial_results(spans, "census", self.count)
+
     def count(self, selection: BackendSelection) -> pa.Table:
         statement, columns = _census_query()
         names = zip(statement.named_selects, CENSUS.types, strict=True)
@@ -121,7 +124,7 @@ class SqlSamples:
 
     def _census(self, spans: SpanRange, snapshot: BackendSnapshot) -> pa.Table:
         parts = [CENSUS.empty_table()]
-        for part in snapshot.partial_results(spans, "census", self.count):
+        for part in self.counts(spans, snapshot):
             parts.append(part)
             if sum(map(len, parts)) >= MAX_CENSUS_ROWS:
                 break
