@@ -17,7 +17,7 @@ from zerostate.trace_analysis.statements import (
 )
 
 _CONNECTION: Final = re.compile(keys.CONNECTION_NAMES)
-_URL: Final = re.compile(r"(?:\w+://(?:[^/@]*@)?)?([^/?#]*)([^?#]*)\??([^#]*)")
+_URL: Final = re.compile(r"(?:\w+://(?:[^/?#]*@)?)?([^/?#]*)([^?#]*)\??([^#]*)")
 _PAGING: Final = re.compile(
     r"page|offset|cursor|token|marker|after|before|skip|start|since", re.IGNORECASE
 )
@@ -202,7 +202,7 @@ def _client_call(name: str, attributes: Mapping[str, object]) -> Call:
         name,
         is_read=is_read,
         is_batched=any(map(_BATCH_WORDS.fullmatch, words)),
-        is_blocking=is_blocking or any(map(BLOCKING.fullmatch, words)),
+        is_blocking=is_blocking or any(map(BLOCKING.fullmatch, words[:1] + words[-1:])),
         is_write=not is_read and any(map(_WRITE_VERBS.fullmatch, words)),
     )
 

@@ -177,6 +177,26 @@ CALL_KEYS: Final = (
 STATUS_KEYS: Final = (*HTTP_STATUS, *RPC_STATUS, *PROXY_FLAGS)
 """The attributes that determine the status of a call."""
 
+EPHEMERAL: Final = frozenset(
+    (
+        *("service.instance.id", "container.id", "k8s.pod.uid", "faas.instance"),
+        *("process.pid", "process.parent_pid", "process.creation.time"),
+        *("thread.id", "thread.name", "client.port", "source.port"),
+        *("network.local.port", *PEER_KEYS["port"][1:]),
+    )
+)
+"""The attributes that change with every restart, thread or connection."""
+
+MEASURE_SUFFIXES: Final = (".port", ".size", "_length", "-length")
+"""The endings of attributes whose values are numbers, even if they are recorded as text."""
+
+
+def is_outcome(key: str) -> bool:
+    """Return whether an attribute or field describes the result of a span."""
+    prefixes = "status", "error", "exception", "otel.status"
+    suffixes = "status_code", "status_text", "statusMessage"
+    return key.startswith(prefixes) or key.endswith(suffixes)
+
 
 def first_text(attributes: Mapping[str, object], *keys: str) -> str:
     """Return the first non-empty value among `keys` as a string, or an empty string."""

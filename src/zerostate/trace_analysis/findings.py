@@ -12,9 +12,7 @@ from itertools import pairwise
 from typing import Final
 
 from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.agent_findings import (
-    agent_loops,
-)
+from zerostate.trace_analysis.agent_findings import agent_loops
 from zerostate.trace_analysis.call_peers import Peer
 from zerostate.trace_analysis.call_status import Fault, status_of
 from zerostate.trace_analysis.calls import CallKind

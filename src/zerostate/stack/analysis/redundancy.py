@@ -5,6 +5,7 @@ from functools import reduce
 from typing import Final
 
 from zerostate.stack.analysis.attribute_comparison import Counts
+from zerostate.stack.store.service_identity import ENVIRONMENT_KEYS, NAMESPACE_KEY
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -13,41 +14,10 @@ from zerostate.stack.traceql.syntax import (
     Type,
     Unary,
 )
+from zerostate.trace_analysis.conventions import EPHEMERAL, ROUTE, is_outcome
 
-_OUTCOME_PREFIXES: Final = ("status", "error", "exception", "otel.status")
-"""Prefixes of failure attributes. Selecting by any of them makes the others redundant."""
-_OUTCOME_SUFFIXES: Final = ("status_code", "status_text", "statusMessage")
-
-_EPHEMERAL: Final = frozenset(
-    (
-        "service.instance.id",
-        "container.id",
-        "k8s.pod.uid",
-        "faas.instance",
-        "process.pid",
-        "process.parent_pid",
-        "process.creation.time",
-        "thread.id",
-        "thread.name",
-        "client.port",
-        "source.port",
-        "network.peer.port",
-        "network.local.port",
-        "net.peer.port",
-        "net.sock.peer.port",
-    )
-)
-"""Attributes that change with every restart, thread or connection."""
-
-_SERVICE: Final = frozenset(
-    (
-        "service.name",
-        "service.namespace",
-        "deployment.environment",
-        "deployment.environment.name",
-    )
-)
-_IDENTITY: Final = _SERVICE | {"name", "kind", "http.route"}
+_SERVICE: Final = frozenset(("service.name", NAMESPACE_KEY, *ENVIRONMENT_KEYS))
+_IDENTITY: Final = _SERVICE | {"name", "kind", *ROUTE}
 """Fields that identify a service or an operation."""
 
 
@@ -59,7 +29,7 @@ def scopes(condition: Expression | None) -> Iterator[tuple[Expression, Expressio
     terms = list(_conjuncts(condition))
     fields = [set(field_names(term)) for term in terms]
     context = [
-        not any(name == "duration" or _is_outcome(name) for name in names)
+        not any(name == "duration" or is_outcome(name) for name in names)
         for names in fields
     ]
     identity = [names <= _IDENTITY for names in fields]
@@ -96,7 +66,7 @@ def redundancy_test(
 ) -> Callable[[str], bool]:
     """Return a predicate for the scoped attribute names that are redundant with `condition`."""
     fields = set(field_names(condition))
-    is_by_outcome = any(map(_is_outcome, fields))
+    is_by_outcome = any(map(is_outcome, fields))
 
     def separates_resources(label: str) -> bool:
         values = selected.values.get(label, {}).keys()
@@ -115,8 +85,8 @@ def redundancy_test(
         name = rest if dot and scope in ("span", "resource") else label
         return (
             name in fields
-            or name in _EPHEMERAL
-            or (is_by_outcome and _is_outcome(name))
+            or name in EPHEMERAL
+            or (is_by_outcome and is_outcome(name))
             or (is_by_resource and label.startswith("instrumentation:"))
             or (is_by_resource and separates_resources(label))
         )
@@ -136,7 +106,3 @@ def field_names(condition: Expression | None) -> Iterator[str]:
         case Binary(left=left, right=right):
             yield from field_names(left)
             yield from field_names(right)
-
-
-def _is_outcome(name: str) -> bool:
-    return name.startswith(_OUTCOME_PREFIXES) or name.endswith(_OUTCOME_SUFFIXES)

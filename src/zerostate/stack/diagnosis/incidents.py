@@ -28,7 +28,7 @@ from zerostate.stack.store.analysis import analysis_of
 from zerostate.stack.store.span_metrics import MINUTE_NS
 from zerostate.stack.store.span_samples import samples_of
 from zerostate.trace_analysis.changes.charges import Charges
-from zerostate.trace_analysis.changes.detection import ADOPTION_S, QUIET_S
+from zerostate.trace_analysis.changes.detection import ADOPTION_S, QUIET_S, STEP_S
 from zerostate.trace_analysis.changes.incidents import (
     MAX_IDLE_S,
     Incident,
@@ -98,7 +98,8 @@ class IncidentFinder:
         start_ns, end_ns = times
         margin_ns = _SURROUNDING_MINUTES * MINUTE_NS
         first = max(0, start_ns - margin_ns) // MINUTE_NS
-        last = min(end_ns + margin_ns, max(end_ns, self._clock.wall_ns())) // MINUTE_NS
+        now_ns = max(end_ns, self._clock.wall_ns())
+        last = min(end_ns + margin_ns, now_ns) // MINUTE_NS
         async with self._lock:
             if self._generation != self._analysis.generation:
                 self._reset()
@@ -107,7 +108,7 @@ class IncidentFinder:
             )
             census = await asyncio.to_thread(Census, table, first, last)
             minutes, is_complete = await asyncio.to_thread(self._select, census, times)
-            found = await self._find(minutes, census.counts, times)
+            found = await self._find(minutes, census.counts, times, now_ns)
         selected = [
             each
             for each in found
@@ -157,7 +158,10 @@ class IncidentFinder:
             each
             for each in body["incidents"]
             if each["id"] == incident_id
-            or incident_id[8:] in self._known[each["id"]].resources
+            or (
+                (known := self._known.get(each["id"]))
+                and incident_id[8:] in known.resources
+            )
             or incident_id[8:]
             in _digests(each["environment"], *(node["name"] for node in each["path"]))
         ]
@@ -199,14 +203,14 @@ class IncidentFinder:
         return minutes, is_complete
 
     async def _find(
-        self, minutes: set[int], counts: Counts, times: tuple[int, int]
+        self, minutes: set[int], counts: Counts, times: tuple[int, int], now_ns: int
     ) -> list[schemas.Incident]:
         """Analyse `minutes`, and add those that the end of an incident needs."""
         start_s, end_s = (at_ns / NS_PER_S for at_ns in times)
         while True:
             found, more = [], set[int]()
             for own in _stretches(minutes, counts):
-                incidents, last_s = await self._analyse(own, counts)
+                incidents, last_s = await self._analyse(own, counts, now_ns)
                 is_stale = self._clock.wall_ns() / NS_PER_S - last_s > MAX_IDLE_S
                 for each in incidents:
                     is_open = each.status is Status.ONGOING
@@ -225,12 +229,15 @@ class IncidentFinder:
                 return list(map(incident_json, self._ids(found, minutes), found))
             minutes |= more
 
-    async def _analyse(self, minutes: list[int], counts: Counts) -> _Stretch:
-        version = [version_of(counts, minute) for minute in minutes]
+    async def _analyse(
+        self, minutes: list[int], counts: Counts, now_ns: int
+    ) -> _Stretch:
+        until_s = min(now_ns, (minutes[-1] + 1) * MINUTE_NS) // NS_PER_S + 1
+        version = until_s // STEP_S, [version_of(counts, minute) for minute in minutes]
         entry = self._stretches.get(minutes[0])
         if entry is None or entry[0] != version:
             parts = await self._minutes.load(minutes, counts)
-            entry = version, await asyncio.to_thread(_stretch, parts)
+            entry = version, await asyncio.to_thread(_stretch, parts, until_s)
             size_bytes = _INCIDENT_BYTES * len(entry[1].incidents)
             self._stretches.put(
                 minutes[0], entry, size_bytes + _MINUTE_BYTES * len(parts)
@@ -283,9 +290,11 @@ def _digests(environment: str, *resources: str) -> frozenset[str]:
     return frozenset(_digest(environment, name) for name in resources)
 
 
-def _stretch(parts: Sequence[Charges]) -> _Stretch:
+def _stretch(parts: Sequence[Charges], until_s: int) -> _Stretch:
     with CPU_LIMITER:
-        timeline = Timeline(Charges.join(parts))
+        # After a request from a clock that is ahead, all other spans would seem overdue.
+        last = parts[-1].where(parts[-1].rows["request_start_s"] < until_s)
+        timeline = Timeline(Charges.join([*parts[:-1], last]))
         return _Stretch(find_incidents(timeline), timeline.end_s)
 
 
@@ -304,9 +313,8 @@ def _stretches(minutes: set[int], counts: Iterable[int]) -> Iterator[list[int]]:
 
 def _is_named(name: str, service: str) -> bool:
     """Compare a display name with a filter; either may include a namespace."""
-    return service in ("", name) or (
-        name.endswith(f"/{service}") or service.endswith(f"/{name}")
-    )
+    is_qualified = name.endswith(f"/{service}") and "://" not in name
+    return service in ("", name) or is_qualified or service.endswith(f"/{name}")
 
 
 def _concerns(incident: schemas.Incident, service: str) -> bool:

@@ -4,38 +4,28 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-from zerostate.stack.analysis.attribute_comparison import (
-    Counts,
-    Value,
-    differences,
-)
+from zerostate.stack.analysis.attribute_comparison import Counts, Value, differences
 from zerostate.stack.diagnosis.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import (
-    StoredSpan,
-    Trace,
-)
+from zerostate.stack.store import StoredSpan, Trace
 from zerostate.stack.store.failure_shapes import VERSION_KEY
 from zerostate.stack.store.service_identity import Service
 from zerostate.stack.store.span_samples import columns_of
+from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.changes.attribution import Attribution, attribute
-from zerostate.trace_analysis.changes.spans import Spans, keys_of
+from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Spans, keys_of
 from zerostate.trace_analysis.changes.symptoms import Effect
 
 _MIN_SHARE: Final = 0.5
 """Minimum share of the slow requests that must have the value."""
 
 _MAX_VALUE_CHARS: Final = 100
-_RESOURCE_KEYS: Final = (
-    VERSION_KEY,
-    "k8s.pod.name",
-    "host.name",
-    "cloud.availability_zone",
-)
-"""Resource attributes to compare, in order of preference: a deployment changes them all."""
-
-_INCIDENTAL: Final = ("thread.", "port", "status_code", "size", "length", "http.route")
-"""Parts of the names of attributes that describe the handling or the result of a request."""
+_RESOURCE_KEYS: Final = [
+    key
+    for field in ("version", "instance", "host", "zone")
+    for key in ORIGIN_KEYS[field]
+    if key not in keys.EPHEMERAL
+]
 
 Operation: TypeAlias = tuple[Service, str, int]
 
@@ -99,11 +89,8 @@ class Comparison:
 
 
 def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
-    return (
-        trace.services[index],
-        trace.rows[index].span.name,
-        trace.rows[index].span.kind,
-    )
+    span = trace.rows[index].span
+    return trace.services[index], span.name, span.kind
 
 
 def _spans(traces: Sequence[AnalysedTrace], operation: Operation) -> list[StoredSpan]:
@@ -151,9 +138,8 @@ def _values(row: StoredSpan) -> Iterator[tuple[str, str, str]]:
         if (
             isinstance(text, str)
             and len(text) <= _MAX_VALUE_CHARS
-            and not any(
-                key.startswith(part) or key.endswith(part) for part in _INCIDENTAL
-            )
+            and not (key in keys.EPHEMERAL or key in keys.ROUTE or keys.is_outcome(key))
+            and not key.endswith(keys.MEASURE_SUFFIXES)
         ):
             yield "span", key, text
 

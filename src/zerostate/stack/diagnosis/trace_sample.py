@@ -8,12 +8,7 @@ from typing import Final, Generic, NamedTuple, Self, TypeVar, cast, final
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.store import (
-    MetricsQuery,
-    OperationMetrics,
-    Reader,
-    Trace,
-)
+from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader, Trace
 from zerostate.stack.store.analysis import Analysis, SpanRange, TraceSize
 from zerostate.stack.store.matching import all_of
 from zerostate.stack.store.omissions import collect_omissions, repeat_omissions
@@ -109,6 +104,14 @@ class Window:
             wants_preview and _weight(rows) >= LARGE_SPANS,
             start_ns,
         )
+
+    def named(self, service: str) -> dict[Service, str]:
+        """Return the `names` that a plain or qualified name selects; all if it is empty."""
+        return {
+            each: name
+            for each, name in self.names.items()
+            if service in ("", name, each.name, each.qualified_name)
+        }
 
     def name_of(self, service: Service) -> str:
         return next(

@@ -55,6 +55,28 @@ def test_burst_does_not_hide_other_errors_of_its_operation(monkeypatch):
     assert body["complete"]
 
 
+@pytest.mark.parametrize(
+    ("service", "expected"),
+    [
+        ("bank", ["eu/bank", "us/bank"]),
+        ("us/bank", ["us/bank"]),
+        ("eu/shop", ["shop"]),
+        ("us/shop", []),
+    ],
+)
+def test_errors_of_a_plain_or_qualified_service(service, expected):
+    groups = (
+        of_service(name, _failure(n, "late"), resource=(("service.namespace", space),))
+        for n, (space, name) in enumerate(
+            [("eu", "bank"), ("us", "bank"), ("eu", "shop")], 1
+        )
+    )
+
+    body = _get("errors", *groups, service=service)
+
+    assert sorted(each["service"] for each in body["groups"]) == expected
+
+
 def test_frames_group_errors_whatever_their_message_and_line(monkeypatch):
     monkeypatch.setattr(error_search, "MAX_EXACT_TRACES", 10)
     spans = [_failure(n, "user " + "x" * n, line=n) for n in range(1, 41)]
@@ -153,6 +175,28 @@ def test_only_the_later_version_is_a_regression(old_ms, new_ms, expected):
     )
 
     assert [finding["subject"] for finding in body["findings"]] == expected
+
+
+@pytest.mark.parametrize(
+    ("key", "is_found"), [("portfolio", True), ("thread.name", False)]
+)
+def test_slow_attribute_is_not_an_incidental_one(key, is_found):
+    spans = (
+        span(
+            n,
+            1,
+            "GET /",
+            start_ms=n * 1000,
+            duration_ms=900 if n % 2 else 10,
+            kind=SpanKind.SERVER,
+            attributes=((key, "ab"[n % 2]),),
+        )
+        for n in range(1, 41)
+    )
+
+    body = _get("findings", of_service("shop", *spans))
+
+    assert [each["subject"] for each in body["findings"]] == [f"{key} = b"] * is_found
 
 
 def test_stall_does_not_hide_or_change_a_regression():

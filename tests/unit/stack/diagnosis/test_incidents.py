@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import httpx
 from starlette.applications import Starlette
 
-from kit.stack.spans import T0_NS, batch
+from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.stack.api.routes import query_routes
@@ -91,6 +91,20 @@ def test_id_survives_late_spans_that_revise_the_cause(tmp_path):
         assert first["id"] == second["id"] == last["id"]
         assert (second["status"], second["endTimeUnixNano"]) == ("ongoing", None)
         assert last["status"] == "no_data"
+
+    asyncio.run(run())
+
+
+def test_request_from_a_clock_that_is_ahead_is_no_incident(tmp_path):
+    clock = _Clock()
+    clock.now_s = 125
+    # The worker has not yet exported its last five seconds.
+    spans = traffic(during(120, 125, is_consumed=False), rate=1, length_s=125)
+    ahead = batch(of_service("browser", span(7, 1, "click", start_ms=170_000)))
+
+    async def run():
+        async with _stack(tmp_path, spans, ahead, clock=clock) as (_, get):
+            assert (await get(0, 125))["incidents"] == []
 
     asyncio.run(run())
 

@@ -53,7 +53,14 @@ class ErrorGroupsApi:
         order = _ORDERS[_choice(params, "sort", _ORDERS, "impact")]
         window = await parse_window(params, self._reader, self._clock.wall_ns())
         grouping = await self._triage.groups(window)
-        groups = [group for group in grouping.body["groups"] if _matches(group, params)]
+        service = params.get("service", "")
+        names = {service, *window.named(service).values()}
+        groups = [
+            group
+            for group in grouping.body["groups"]
+            if (not service or names & {group["service"], group["reportedBy"]})
+            and _matches(group, params)
+        ]
         counts = dict(Counter(group["status"] for group in groups))
         if prefix := params.get("group"):
             key = find_group((group["id"] for group in groups), prefix)
@@ -86,8 +93,6 @@ def _choice(
 
 
 def _matches(group: ErrorGroup, params: QueryParams) -> bool:
-    if params.get("service", "") not in ("", group["service"], group["reportedBy"]):
-        return False
     texts = [group["title"], group["operation"], group["message"], *group["frames"]]
     texts += (endpoint["name"] for endpoint in group["endpoints"])
     text = "\n".join(texts).casefold()
