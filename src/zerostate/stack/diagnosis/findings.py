@@ -111,11 +111,7 @@ class FindingRanker:
         return body | {"preview": window.is_preview}
 
     async def _analyse(self, window: Window, service: str) -> RankedFindings:
-        services = {
-            each
-            for each, name in window.names.items()
-            if service in ("", name, each.name, each.qualified_name)
-        }
+        services = window.named(service)
         rows = [row for row in window.rows if row.identity in services]
         if not rows:
             return {"findings": [], "analysedTraces": 0, "preview": False}

@@ -68,7 +68,7 @@ class Comparison:
             ]
 
     def example(self, suspect: Suspect) -> tuple[AnalysedTrace, int]:
-        """Return the newest slow trace that has the value, and its span at `cause`."""
+        """Return a slow trace that has the value, and its span at `cause`."""
         for trace, index in self._examples:
             if any(_has(row, suspect) for row in _spans([trace], suspect.operation)):
                 return trace, index

@@ -14,9 +14,7 @@ from typing import Final, NamedTuple, final
 
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
-from zerostate.stack.analysis.attribute_comparison import (
-    MIN_SPANS,
-)
+from zerostate.stack.analysis.attribute_comparison import MIN_SPANS
 from zerostate.stack.diagnosis.latency_comparison import Comparison, Operation, Suspect
 from zerostate.stack.diagnosis.schemas import RankedFinding
 from zerostate.stack.diagnosis.trace_sample import (
@@ -27,10 +25,7 @@ from zerostate.stack.diagnosis.trace_sample import (
 )
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
-from zerostate.stack.store import (
-    Durations,
-    OperationMetrics,
-)
+from zerostate.stack.store import Durations, OperationMetrics
 from zerostate.stack.store.analysis import TIMEOUT, Analysis
 from zerostate.stack.store.failure_shapes import VERSION_KEY
 from zerostate.stack.store.omissions import has_omission
@@ -40,7 +35,10 @@ from zerostate.trace_analysis.finding import MAX_SUBJECT_CHARS
 from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
 
 MAX_OPERATIONS: Final = 8
-"""Maximum number of slow modes of operations to investigate, by the time that they cost."""
+"""Maximum number of slow modes of operations to investigate, by the time that they cost.
+
+A request counts with at most a second, so that one stall cannot take all places.
+"""
 
 MIN_REQUESTS: Final = 5
 MIN_SLOWDOWN: Final = 3
@@ -78,6 +76,7 @@ class _Explanation(NamedTuple):
     suspect: Suspect
     chain: list[Operation]
     evidence: str
+    min_median_ns: float
     trace_id: bytes
     span_id: bytes
     start_ns: int
@@ -111,11 +110,8 @@ class LatencyAnalyser:
             ranks[operation] += 1
             if operation in explained:
                 continue
-            key, finding, explanation = (
-                (*scope, operation, ranks[operation]),
-                None,
-                None,
-            )
+            key = *scope, operation, ranks[operation]
+            finding = explanation = None
             earlier = self._investigations.get(key)
             is_valid = False
             if earlier and _is_steady(earlier, window, modes):
@@ -157,21 +153,25 @@ class LatencyAnalyser:
         operation: Operation,
         modes: _Modes,
     ) -> tuple[_Explanation, RankedFinding] | None:
-        samples = []
-        slow = f">= {modes.threshold_ns}ns && duration < {modes.ceiling_ns}ns"
-        fast = f"< {modes.threshold_ns}ns"
-        for test, limit in ((slow, _SLOW_TRACES), (fast, _FAST_TRACES)):
-            text = f"{_requests(window, operation)} && duration {test}"
-            spans = window.spans(condition_of(text))
-            ids = await self._analysis.newest_traces(spans, limit)
-            samples.append(await sample_traces(self._analysis, ids))
+        lasted = f"{_requests(window, operation)} && duration"
+        slow, fast = (
+            window.spans(condition_of(f"{lasted} {test}"))
+            for test in (
+                f">= {modes.threshold_ns}ns && duration < {modes.ceiling_ns}ns",
+                f"< {modes.threshold_ns}ns",
+            )
+        )
+        # The newest slow requests may all stem from one stall.
+        sample = await self._analysis.sampled_traces(slow, _SLOW_TRACES)
+        ids = sample.trace_ids, await self._analysis.newest_traces(fast, _FAST_TRACES)
+        samples = [await sample_traces(self._analysis, each) for each in ids]
         if min(map(len, samples)) < MIN_SPANS:
             return None
         comparison = await asyncio.to_thread(Comparison, operation, *samples)
         allowed = {(row.identity, row.operation, row.kind) for row in rows}
         suspects = [each for each in comparison.suspects if each.operation in allowed]
         for suspect in suspects[:_MAX_TRIALS]:
-            explanation = _explain(suspect, comparison)
+            explanation = _explain(suspect, comparison, modes)
             if finding := await _confirm(self._analysis, window, explanation):
                 return explanation, finding
         return None
@@ -211,7 +211,7 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
                 modes = _Modes(
                     floor_ns, ceiling_ns or MAX_DURATION_NS, below - fast, fast
                 )
-                ranked.append((-modes.slow * slow_ns, operation, modes))
+                ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns
     return [(operation, modes) for _, operation, modes in sorted(ranked)]
 
@@ -228,7 +228,7 @@ def _requests(window: Window, operation: Operation) -> str:
     )
 
 
-def _explain(suspect: Suspect, comparison: Comparison) -> _Explanation:
+def _explain(suspect: Suspect, comparison: Comparison, modes: _Modes) -> _Explanation:
     trace, index = comparison.example(suspect)
     span, cause = trace.rows[index].span, comparison.cause
     assert cause is not None  # noqa: S101  # suspects come from it
@@ -240,8 +240,16 @@ def _explain(suspect: Suspect, comparison: Comparison) -> _Explanation:
         f"About {format_duration(round(cause.added_s * NS_PER_S))} more is spent in"
         f" {cause.series.service}, {where[:MAX_SUBJECT_CHARS]}."
     )
+    # A stall that is far slower than the typical request says nothing about it.
+    least_ns = modes.threshold_ns / 2
     return _Explanation(
-        suspect, comparison.chain, evidence, span.trace_id, span.span_id, span.start_ns
+        suspect,
+        comparison.chain,
+        evidence,
+        least_ns,
+        span.trace_id,
+        span.span_id,
+        span.start_ns,
     )
 
 
@@ -255,8 +263,10 @@ async def _confirm(
         condition_of(has_value),
     )
     affected, others = round(slow.weight), round(fast.weight)
-    if min(affected, others) < MIN_REQUESTS or not _is_slower(
-        slow.median_ns, fast.median_ns
+    if (
+        min(affected, others) < MIN_REQUESTS
+        or slow.median_ns < explanation.min_median_ns
+        or not _is_slower(slow.median_ns, fast.median_ns)
     ):
         return None
     is_version = suspect.scope == "resource" and suspect.key == VERSION_KEY
@@ -280,6 +290,8 @@ async def _confirm(
         "spanIds": [explanation.span_id.hex()],
         "affected": affected,
         "analysed": affected + others,
+        "count": affected,
+        "precision": "estimated",
         "totalNano": str(added_ns * affected),
         "timesUnixNano": [str(explanation.start_ns)],
     }

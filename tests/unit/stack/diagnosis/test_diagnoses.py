@@ -8,7 +8,7 @@ from kit.stack.cli_client import asked, store_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from kit.stack.traffic import during, traffic
-from zerostate.stack.diagnosis import error_search, trace_sample
+from zerostate.stack.diagnosis import error_search, latency_findings, trace_sample
 from zerostate.stack.otlp import Event, SpanKind
 
 _RANGE = {"start": str(T0_NS), "end": str(T0_NS + 60 * 10**9)}
@@ -199,18 +199,25 @@ def test_slow_attribute_is_not_an_incidental_one(key, is_found):
     assert [each["subject"] for each in body["findings"]] == [f"{key} = b"] * is_found
 
 
-def test_stall_does_not_hide_or_change_a_regression():
-    regression = during(30, 60, version="2", own=200)
+@pytest.mark.parametrize(
+    ("stall", "last_s", "max_operations"),
+    [
+        (during(40, 45, cache=9_000), 60, 8),
+        (during(46, 55, cache=300), 55, 8),
+        (during(40, 45, cache=9_000), 55, 2),
+    ],
+    ids=["before-a-rollback", "as-slow-and-newest", "in-many-operations"],
+)
+def test_stall_does_not_hide_or_change_a_regression(
+    monkeypatch, stall, last_s, max_operations
+):
+    monkeypatch.setattr(latency_findings, "MAX_OPERATIONS", max_operations)
+    regression = during(15, 55, version="2", own=200)
+    groups = traffic(regression, stall, length_s=last_s).resource_spans
 
-    def regressions(*faults):
-        groups = traffic(*faults, length_s=60).resource_spans
-        findings = _get("findings", *groups)["findings"]
-        return [
-            (each["subject"], each["evidence"].partition(" more is ")[2])
-            for each in findings
-            if each["kind"] == "latency_regression"
-        ]
+    findings = _get("findings", *groups)["findings"]
 
-    expected = [("service.version = 2", "spent in api, as self time of GET /books.")]
-    assert regressions(regression) == expected
-    assert regressions(regression, during(50, 55, cache=9_000)) == expected
+    [found] = (each for each in findings if each["kind"] == "latency_regression")
+    assert found["subject"] == "service.version = 2"
+    assert found["evidence"].endswith("spent in api, as self time of GET /books.")
+    assert found["count"] == found["affected"] >= 70
