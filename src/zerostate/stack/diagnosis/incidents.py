@@ -98,8 +98,7 @@ class IncidentFinder:
         start_ns, end_ns = times
         margin_ns = _SURROUNDING_MINUTES * MINUTE_NS
         first = max(0, start_ns - margin_ns) // MINUTE_NS
-        now_ns = max(end_ns, self._clock.wall_ns())
-        last = min(end_ns + margin_ns, now_ns) // MINUTE_NS
+        last = min(end_ns + margin_ns, max(end_ns, self._clock.wall_ns())) // MINUTE_NS
         async with self._lock:
             if self._generation != self._analysis.generation:
                 self._reset()
@@ -108,7 +107,7 @@ class IncidentFinder:
             )
             census = await asyncio.to_thread(Census, table, first, last)
             minutes, is_complete = await asyncio.to_thread(self._select, census, times)
-            found = await self._find(minutes, census.counts, times, now_ns)
+            found = await self._find(minutes, census.counts, times)
         selected = [
             each
             for each in found
@@ -203,14 +202,14 @@ class IncidentFinder:
         return minutes, is_complete
 
     async def _find(
-        self, minutes: set[int], counts: Counts, times: tuple[int, int], now_ns: int
+        self, minutes: set[int], counts: Counts, times: tuple[int, int]
     ) -> list[schemas.Incident]:
         """Analyse `minutes`, and add those that the end of an incident needs."""
         start_s, end_s = (at_ns / NS_PER_S for at_ns in times)
         while True:
             found, more = [], set[int]()
             for own in _stretches(minutes, counts):
-                incidents, last_s = await self._analyse(own, counts, now_ns)
+                incidents, last_s = await self._analyse(own, counts)
                 is_stale = self._clock.wall_ns() / NS_PER_S - last_s > MAX_IDLE_S
                 for each in incidents:
                     is_open = each.status is Status.ONGOING
@@ -229,10 +228,12 @@ class IncidentFinder:
                 return list(map(incident_json, self._ids(found, minutes), found))
             minutes |= more
 
-    async def _analyse(
-        self, minutes: list[int], counts: Counts, now_ns: int
-    ) -> _Stretch:
-        until_s = min(now_ns, (minutes[-1] + 1) * MINUTE_NS) // NS_PER_S + 1
+    async def _analyse(self, minutes: list[int], counts: Counts) -> _Stretch:
+        now_ns = self._clock.wall_ns()
+        is_current = now_ns // MINUTE_NS == minutes[-1]
+        until_s = (
+            now_ns if is_current else (minutes[-1] + 1) * MINUTE_NS
+        ) // NS_PER_S + 1
         version = until_s // STEP_S, [version_of(counts, minute) for minute in minutes]
         entry = self._stretches.get(minutes[0])
         if entry is None or entry[0] != version:
