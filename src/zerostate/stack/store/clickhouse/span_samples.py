@@ -6,6 +6,7 @@ from typing import Final, cast, final
 
 import numpy as np
 import pyarrow as pa
+from typing_extensions import override
 
 from zerostate.stack.store.analysis import SpanRange
 from zerostate.stack.store.clickhouse.minutes import SETTLE_S
@@ -26,6 +27,7 @@ class ClickHouseSamples(SqlSamples):
     _counted: tuple[dict[int, int], pa.Table] = {}, CENSUS.empty_table()
     """The version of each counted minute, and the counts. Replaced, never modified."""
 
+    @override
     def counts(self, spans: SpanRange, snapshot: BackendSnapshot) -> Iterator[pa.Table]:
         backend = cast("ClickHouseBackend", snapshot)
         if not backend.views.are_complete:
