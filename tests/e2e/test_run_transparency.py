@@ -294,3 +294,40 @@ def test_help_and_version_work_without_the_cli_extra(option, expected):
     output = subprocess.check_output([sys.executable, "-c", code, option], text=True)
 
     assert expected in output
+
+
+def test_program_can_remove_its_import_finder_and_pass_on_replaced_functions(tmp_path):
+    source = """
+import os, pickle, sys
+class Finder:
+    def find_spec(*_): pass
+sys.meta_path.insert(0, finder := Finder())
+import colorsys
+assert sys.meta_path.pop(0) is finder
+
+for function in (os._exit, os.execv, os.execve, sys.exit):
+    assert pickle.loads(pickle.dumps(function)) is function
+class Options:
+    exit, abort = sys.exit, os._exit
+try:
+    Options().exit(3)
+except SystemExit as error:
+    Options().abort(error.code + 4)
+"""
+    done = run(tmp_path, {"job.py": source})
+    assert done.returncode == 7, done.stderr
+    assert "exit code 7" in done.stderr
+
+
+@pytest.mark.slow
+def test_handler_that_exits_during_the_final_flush_does_not_wait_for_it(tmp_path):
+    source = """
+import os, signal
+from zerostate.telemetry import TelemetryHandle
+from zerostate.telemetry.recorder import RecorderProvider
+signal.signal(signal.SIGINT, lambda *_: os._exit(9))
+RecorderProvider.shutdown = lambda *_: signal.raise_signal(signal.SIGINT)
+TelemetryHandle._wait_for_shutdown = lambda *_: print("waits for itself", flush=True)
+"""
+    done = run(tmp_path, {"job.py": source}, "--output", "run.jsonl", "job.py")
+    assert (done.returncode, done.stdout) == (9, "")

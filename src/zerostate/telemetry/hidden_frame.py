@@ -1,7 +1,9 @@
-"""Context manager that keeps a wrapper out of the tracebacks that a program prints."""
+"""Means to keep a program from noticing that a function has been wrapped."""
 
+import functools
+from collections.abc import Callable
 from types import TracebackType
-from typing import Final, final
+from typing import Any, Final, final
 
 
 @final
@@ -22,3 +24,17 @@ class _HiddenFrame:
 
 HIDDEN_FRAME: Final = _HiddenFrame()
 """Removes the frame of the ``with`` statement from an exception that leaves it."""
+
+
+@final
+class _BuiltIn(staticmethod):  # type: ignore[type-arg]  # any signature
+    """Like a built-in function, it is pickled by name and does not become a method."""
+
+    def __reduce__(self) -> str:
+        return self.__name__
+
+
+def replace_built_in(module: object, name: str, wrapper: Callable[..., object]) -> None:
+    replacement: Any = _BuiltIn(functools.update_wrapper(wrapper, vars(module)[name]))
+    replacement.__module__ = vars(module)["__name__"]  # `os` instead of `posix`
+    setattr(module, name, replacement)

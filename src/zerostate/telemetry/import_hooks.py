@@ -44,9 +44,10 @@ class _Finder:
         target: ModuleType | None = None,  # noqa: ARG004  # likewise
     ) -> ModuleSpec | None:
         finders: list[Any] = sys.meta_path
-        if finders[0] is not _Finder and _Finder in finders:
-            # A finder that was added later, such as pytest's, could hide an import.
-            # The caller's iteration is unaffected, because later finders stay in place.
+        if type(finders[0]).__name__ == "AssertionRewritingHook" and _Finder in finders:
+            # pytest's finder would hide the import of a plugin. Any other stays first,
+            # because its owner may remove it by position. The caller's iteration is
+            # unaffected, because later finders stay in place.
             finders[:] = sorted(finders, key=lambda finder: finder is not _Finder)
         if name not in _PENDING or name in _SEARCHING:
             return None

@@ -107,7 +107,9 @@ class Exits:
 
     def _finish(self, *, code: int | None = None, failure: str = "") -> None:
         if self._finished_pid == os.getpid():
-            self._telemetry.shutdown(self._timeout_s)  # waits for the first call
+            # A signal handler cannot wait for the flush that it has interrupted.
+            if self._finisher != (os.getpid(), threading.get_ident()):
+                self._telemetry.shutdown(self._timeout_s)  # waits for the first call
             return
         self._finished_pid = os.getpid()
         self._finisher = os.getpid(), threading.get_ident()

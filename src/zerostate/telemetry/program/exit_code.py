@@ -1,12 +1,11 @@
 """The code of the `SystemExit` that ends the program, which exit handlers cannot see."""
 
-import functools
 import gc
 import sys
 from collections.abc import Callable
 from typing import Any
 
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME, replace_built_in
 
 
 def observe_exit(on_exit: Callable[[int], None]) -> None:
@@ -42,9 +41,8 @@ def _instantiate_on_exit() -> None:
     # `sys.exit` creates the exception object only if a handler needs it.
     original = sys.exit
 
-    @functools.wraps(original)
     def handled_exit(status: Any = None, /) -> Any:  # noqa: ANN401  # passed on
         with HIDDEN_FRAME:
             original(status)
 
-    sys.exit = handled_exit
+    replace_built_in(sys, "exit", handled_exit)

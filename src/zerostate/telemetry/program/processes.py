@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn
 from opentelemetry import trace
 
 from zerostate.telemetry.environment import CONTEXT_VARIABLES, child_environment
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.hidden_frame import HIDDEN_FRAME, replace_built_in
 
 _POSITION_OF_ENV: Final = 10
 """Index of ``env`` among the positional arguments of `subprocess.Popen`."""
@@ -96,7 +96,6 @@ def before_immediate_exit(callback: Callable[[int], None]) -> None:
     """Call `callback` with the status of ``os._exit``, which skips exit handlers."""
     original = os._exit
 
-    @functools.wraps(original)
     def exit_after_callback(status: int) -> NoReturn:
         try:
             if isinstance(status, int):
@@ -104,7 +103,7 @@ def before_immediate_exit(callback: Callable[[int], None]) -> None:
         finally:
             original(status)
 
-    os._exit = exit_after_callback
+    replace_built_in(os, "_exit", exit_after_callback)
 
 
 def before_termination(callback: Callable[[str, Callable[[], None]], None]) -> None:
@@ -180,19 +179,18 @@ def around_exec(
                 for name in changes.keys() & os.environ.keys():
                     os.putenv(name, os.environ[name])
 
-    @functools.wraps(execv)
     def traced_execv(path: Any, argv: Any, /) -> None:  # noqa: ANN401  # passed on
         with HIDDEN_FRAME:
             replace(path, argv, None, functools.partial(execv, path, argv))
 
-    @functools.wraps(execve)
     def traced_execve(path: Any, argv: Any, env: Any) -> None:  # noqa: ANN401  # passed on
         with HIDDEN_FRAME:
             replace(path, argv, env, functools.partial(execve, path, argv, env))
 
-    vars(os).update(execv=traced_execv, execve=traced_execve)
+    replace_built_in(os, "execv", traced_execv)
+    replace_built_in(os, "execve", traced_execve)
     if execve in os.supports_fd:
-        os.supports_fd.add(traced_execve)
+        os.supports_fd.add(os.execve)
 
 
 def _runs_python(path: str, argv: Sequence[str]) -> bool:
