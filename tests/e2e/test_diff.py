@@ -48,6 +48,10 @@ class Books(unittest.TestCase):
         query("book", COUNT)
         if COUNT == 1:
             self.skipTest("not yet")
+
+class Orders(unittest.IsolatedAsyncioTestCase):
+    async def test_async(self):
+        query("orders", COUNT)
 """
 
 PYTEST = ["-m", "pytest", "-p", "zerostate.pytest_plugin"]
@@ -94,9 +98,10 @@ def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments, variables
         if change["is_regression"]
     }
     assert regressions.pop("list") == ["multiplied_call", "test_shop.py:8 in query"]
+    assert regressions.pop("async")[0] == "multiplied_call"
     assert regressions.pop("fails_later")[0] == "new_error"
     assert not regressions
-    assert (report["compared"], len(report["added"])) == (3, 1)
+    assert (report["compared"], len(report["added"])) == (4, 1)
 
 
 def test_outcomes_of_a_worker_of_the_parallel_django_runner_are_counted():

@@ -1,6 +1,7 @@
 """``zerostate diff``: the command's definition and options."""
 
 from functools import partial
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -12,6 +13,12 @@ from zerostate.errors import ConfigError
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
+
+
+def _print_skill(*, is_wanted: bool) -> None:
+    if is_wanted:
+        print_text(Path(__file__).with_name("SKILL.md").read_text("utf-8").splitlines())
+        raise typer.Exit(EXIT_OK)
 
 
 def diff(
@@ -34,6 +41,15 @@ def diff(
         bool, typer.Option("--markdown", help="Print Markdown, for a pull request.")
     ] = False,
     as_json: Json = False,
+    _skill: Annotated[
+        bool,
+        typer.Option(
+            "--skill",
+            help="Print the skill file for coding agents, and exit.",
+            callback=_print_skill,
+            is_eager=True,
+        ),
+    ] = False,
     url: StackUrl = DEFAULT_UI_URL,
     _verbose: Verbose = False,
 ) -> int:

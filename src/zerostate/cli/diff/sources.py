@@ -131,7 +131,8 @@ def _read_file(path: Path) -> Iterable[list[TraceSpan]]:
 
 def _documents(path: Path) -> Iterator[Any]:
     """Yield the JSON values in a file, whether each is on one line or indented."""
-    with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
+    with path.open("rb") as raw:
+        file = gzip.GzipFile(fileobj=raw) if raw.peek(2)[:2] == b"\x1f\x8b" else raw
         chunks, size = [], 0
         while chunk := file.read(1 << 20):
             chunks.append(chunk)

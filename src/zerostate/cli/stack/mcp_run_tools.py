@@ -1,6 +1,7 @@
 """The MCP tools that compare runs and search logs; see `mcp_server` for the conventions."""
 
 import json
+import os
 from typing import Any, Final, final
 
 from zerostate.cli.diff.rendering import text_lines
@@ -9,6 +10,7 @@ from zerostate.cli.query import QueryClient, trace_prefix
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack import logs
 from zerostate.cli.stack.mcp_responses import join_page
+from zerostate.errors import ConfigError
 from zerostate.stack.api.native.schemas import Logs
 
 MAX_RECORDS: Final = 1000
@@ -40,6 +42,10 @@ class RunTools:
         service, environment: compare only the traces that involve them. Empty for all.
         offset: number of lines to skip, to continue a truncated response.
         """
+        for path in map(os.path.expanduser, (before, after)):
+            # Reading a pipe, such as this server's standard input, would stop the server.
+            if os.path.exists(path) and not os.path.isfile(path):  # noqa: ASYNC240, PTH110, PTH113  # never raise
+                raise ConfigError(f"{path} is not a regular file")
         result = await compare_runs(
             before, after, self._stack, service=service, environment=environment
         )

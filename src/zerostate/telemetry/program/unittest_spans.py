@@ -5,7 +5,7 @@ import os
 from typing import Any, Final
 
 from opentelemetry import trace
-from opentelemetry.context import Context
+from opentelemetry.context import Context, attach, get_current
 
 from zerostate.telemetry.import_hooks import when_imported
 
@@ -28,6 +28,9 @@ def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
         with trace.get_tracer("zerostate.run").start_as_current_span(
             self.id(), Context(), attributes={"test.case.name": self.id()}
         ) as span:
+            # An asynchronous test runs in a context that was copied when it was loaded.
+            if (own := getattr(self, "_asyncioTestContext", None)) is not None:
+                own.run(attach, get_current())
             returned = run(self, result)
             failed, skipped = map(int.__gt__, _outcome_counts(result), before)
             span.set_attribute(_STATUS, "skipped" if skipped else "pass")

@@ -17,6 +17,9 @@ from zerostate.trace_analysis.runs.executions import (
 MAX_WARM_UP_CALLS: Final = 2
 """Calls of one statement by which a test may warm a cache that another worker has filled."""
 
+MAX_WARM_UP_TESTS: Final = 3
+"""Tests of one worker that may run a statement which counts as a one-time query."""
+
 
 class ChangeKind(StrEnum):
     NEW_ERROR = "new_error"
@@ -150,10 +153,10 @@ def difference(
                 for error in summary.errors.values()
             ]
     result = Difference(len(common), added, sorted(old.keys() - new.keys()), changes)
-    if not any(summary.calls for summary in (*old.values(), *new.values())):
+    if not any(summary.calls for summary in new.values()):
         result.notes.append(
-            "Neither run has a query or a call. Install the OpenTelemetry instrumentations"
-            " of the database driver and the HTTP client."
+            "The later run has no query or call. Install the OpenTelemetry"
+            " instrumentations of the database driver and the HTTP client."
         )
     return result
 
@@ -199,9 +202,7 @@ def _call_changes(old: Summary, new: Summary, moved: set[Subject]) -> Iterator[C
             before, after = old.calls[subject], new.calls[subject]
             kind = ChangeKind.FEWER_CALLS if after else ChangeKind.REMOVED_CALL
             location = old.location(subject, new)
-            yield Change(
-                kind, subject.text, False, before, after, location=location
-            )  # a record
+            yield Change(kind, subject.text, False, before, after, location=location)
     for subject, count in sorted(
         (new.calls - old.calls).items(), key=lambda i: i[::-1]
     ):
@@ -249,8 +250,16 @@ def _moved_calls(
 
     def is_moved(subject: Subject) -> bool:
         counts = [calls[subject] for calls in by_process.values()]
-        is_small = max(gains[subject].values()) <= MAX_WARM_UP_CALLS
-        return (max if is_small else sum)(counts) <= totals[subject] and all(
+        tests = Counter(old[op].executions[0].process for op in callers[subject])
+        # A statement that many tests always run is not cached.
+        is_per_worker = max(gains[subject].values()) <= MAX_WARM_UP_CALLS and (
+            max(tests.values(), default=0) <= MAX_WARM_UP_TESTS
+            or any(
+                old[op].calls[subject] > new[op].calls[subject]
+                for op in new.keys() & callers[subject]
+            )
+        )
+        return (max if is_per_worker else sum)(counts) <= totals[subject] and all(
             any(
                 _precedes(old, caller, gainer) and not _precedes(new, caller, gainer)
                 for caller in callers[subject]

@@ -170,6 +170,22 @@ def test_one_time_query_may_move_only_if_the_order_explains_it(diff, after, expe
     assert kinds(diff, [unit("a", TYPE), unit("b")], after) == expected
 
 
+def test_statement_of_many_tests_moves_to_a_worker_only_if_a_test_loses_it(diff):
+    first, *others = (unit(name, TYPE) for name in "acde")
+    before, gainer = [first, *others, unit("b")], unit("b", TYPE, worker=2)
+    assert kinds(diff, before, [first, *others, gainer]) == ["new_call!"]
+    assert kinds(diff, before, [unit("a"), *others, gainer]) == ["moved_call"]
+
+
+def test_later_run_without_any_call_gets_a_note(diff):
+    assert "The later run has no query" in diff([unit("t", BOOKS)], [unit("t")])[1]
+
+
+def test_skill_is_printed_without_arguments(capfd):
+    assert main(["diff", "--skill"]) == 0
+    assert capfd.readouterr().out.startswith("---\nname: zerostate\n")
+
+
 @pytest.mark.parametrize(
     ("before", "after", "expected"),
     [
@@ -222,6 +238,11 @@ def test_compressed_and_indented_files_are_read(tmp_path):
     assert (
         main(["diff", str(tmp_path / "a.json"), str(tmp_path / "b.gz"), "--check"]) == 0
     )
+
+
+def test_recording_is_read_although_its_name_says_that_it_is_compressed(tmp_path):
+    file = write(tmp_path / "run.jsonl.gz", [unit("t", BOOKS)])
+    assert main(["diff", file, file, "--check"]) == 0
 
 
 @pytest.mark.parametrize(

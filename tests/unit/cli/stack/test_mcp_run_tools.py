@@ -1,6 +1,7 @@
 """The MCP tools `diff_runs` and `search_logs`."""
 
 import asyncio
+import os
 import time
 from functools import partial
 
@@ -30,6 +31,12 @@ def test_diff_runs_compares_two_stored_traces():
     assert "GET / (shop)\n! new call, 0 → 1: SELECT a FROM t" in text
     with pytest.raises(ConfigError, match="no spans"):
         asyncio.run(compare(environment="prod"))
+
+
+def test_diff_runs_does_not_read_a_pipe_such_as_the_standard_input(tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with pytest.raises(ConfigError, match="not a regular file"):
+        asyncio.run(RunTools(stack_client).diff_runs(str(pipe), str(pipe)))
 
 
 @pytest.mark.parametrize(
