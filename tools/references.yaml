@@ -103,7 +103,7 @@ variables:
     OTEL_EXPORTER_OTLP_METRICS_PROTOCOL: ["that of spans", "Protocol of the SDK's metric exporter, which this or any other OTLP variable for metrics selects."]
   Under opentelemetry-instrument:
     OTEL_PYTHON_CONFIGURATOR: ["`zerostate`", "Configurator that starts tracing."]
-    OTEL_METRICS_EXPORTER: ["", "Metric exporters, which the OpenTelemetry SDK runs."]
+    OTEL_METRICS_EXPORTER: ["", "Metric exporters, which the OpenTelemetry SDK runs. Under `zerostate run` the default is `otlp`, and `none` disables metrics."]
     OTEL_LOGS_EXPORTER: ["", "Log exporters, which the OpenTelemetry SDK runs."]
     OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED: ["`false`", "`true` attaches the SDK's handler to the root logger."]
 
