@@ -331,3 +331,16 @@ TelemetryHandle._wait_for_shutdown = lambda *_: print("waits for itself", flush=
 """
     done = run(tmp_path, {"job.py": source}, "--output", "run.jsonl", "job.py")
     assert (done.returncode, done.stdout) == (9, "")
+
+
+@pytest.mark.slow
+def test_import_hooks_see_a_plugin_that_pytest_rewrites(tmp_path):
+    files = {
+        "sitecustomize.py": "from zerostate.telemetry.import_hooks import when_imported\n"
+        "when_imported('plugin', lambda module: vars(module).update(seen=True))",
+        "plugin.py": "",
+        "test_it.py": "import plugin\ndef test_seen(): assert plugin.seen",
+    }
+    variables = {"PYTHONPATH": str(tmp_path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    done = run(tmp_path, files, "--tree", "-m", "pytest", "-p", "plugin", **variables)
+    assert done.returncode == 0, done.stdout

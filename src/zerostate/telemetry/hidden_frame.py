@@ -5,6 +5,8 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Final, final
 
+from typing_extensions import override
+
 
 @final
 class _HiddenFrame:
@@ -30,6 +32,7 @@ HIDDEN_FRAME: Final = _HiddenFrame()
 class _BuiltIn(staticmethod):  # type: ignore[type-arg]  # any signature
     """Like a built-in function, it is pickled by name and does not become a method."""
 
+    @override
     def __reduce__(self) -> str:
         return self.__name__
 
