@@ -196,6 +196,12 @@ class _Activator:
                 options = self._options | _OPTIONS.get(entry.name, {})
                 instrumentor.instrument(skip_dep_check=True, **options)
                 _yield_to_program(instrumentor, entry.module)
+                if entry.name == "sqlite3":
+                    from zerostate.telemetry.program import sqlite  # noqa: PLC0415  # imports sqlite3
+
+                    # A release without these proxies is still traced.
+                    with suppress(AttributeError):
+                        sqlite.repair_proxies(lambda: is_automatic(entry.module))
         except ModuleNotFoundError:
             pass  # the instrumented library is not installed
         except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
