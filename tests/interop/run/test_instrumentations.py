@@ -205,3 +205,72 @@ def test_any_application_gets_one_server_span(command, environment, tmp_path):
     spans = [span for _, span in received_spans(receiver)]
     requests = [span for span in spans if span.name in {"GET", "GET /"}]
     assert [span.kind for span in requests] == [spans[0].SPAN_KIND_SERVER]
+
+
+SQLITE = """
+import sqlite3
+source, copy = sqlite3.connect(":memory:"), sqlite3.connect(":memory:")
+with source:
+    source.execute("CREATE TABLE t (x)")
+    source.executemany("INSERT INTO t VALUES (?)", [(1,), (2,)])
+source.backup(copy)
+copy.row_factory = sqlite3.Row
+assert [row["x"] for row in copy.execute("SELECT x FROM t")] == [1, 2]
+class Own(sqlite3.Connection):
+    def execute(self, statement):
+        return "own"
+own = sqlite3.connect(":memory:", factory=Own)
+assert own.execute("VACUUM") == "own"
+cursor = own.cursor()
+cursor.execute("VALUES (3)")
+assert next(cursor) == (3,)
+"""
+
+
+def test_sqlite_works_as_it_does_untraced_and_shortcuts_have_spans(
+    environment, tmp_path
+):
+    record(environment, tmp_path, [], SQLITE)
+    receiver = record(environment, tmp_path, OURS, SQLITE)
+
+    names = [span.name for _, span in received_spans(receiver)]
+    assert names == ["CREATE", "INSERT", "SELECT", "VALUES"]
+
+
+UWSGI = """
+import socket, subprocess
+listener = socket.create_server(("127.0.0.1", 0))
+command = "uwsgi --master -p 2 --socket-timeout 120 -w served --http-socket"
+# By default, a worker that is still busy ends without running Python's exit handlers.
+graceful = "--hook-master-start=unix_signal:15 gracefully_kill_them_all"
+server = subprocess.Popen([*command.split(), f"fd://{listener.fileno()}", graceful],
+                          pass_fds=[listener.fileno()])
+try:
+    # A worker waits for the request of its connection, so the other gets the second.
+    clients = [socket.create_connection(listener.getsockname(), 120) for _ in range(2)]
+    for client in reversed(clients):
+        client.sendall(b"GET / HTTP/1.0\\r\\n\\r\\n")
+        assert b" 200 " in client.makefile("rb").read()
+finally:
+    server.terminate()
+server.wait()
+"""
+
+
+def test_each_worker_of_uwsgi_has_its_own_traces(environment, tmp_path):
+    (tmp_path / "shop.py").write_text(APPLICATIONS)
+    (tmp_path / "served.py").write_text("from shop import flask as application")
+    receiver = record(environment, tmp_path, OURS, UWSGI)
+
+    spans = [span for _, span in received_spans(receiver)]
+    assert [span.kind for span in spans] == [spans[0].SPAN_KIND_SERVER] * 2
+    assert spans[0].trace_id != spans[1].trace_id
+
+
+def test_a_message_explains_missing_request_spans_under_uwsgi(environment, tmp_path):
+    (tmp_path / "served.py").write_text(f"{APPLICATIONS}\napplication = wsgi")
+    (tmp_path / "job.py").write_text(UWSGI)
+    command = [*OURS, "--output", "run.jsonl", "job.py"]
+    done = run_in(environment, tmp_path, command)
+
+    assert done.stderr.count("requests were not traced; under uWSGI") == 1

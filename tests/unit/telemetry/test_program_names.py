@@ -40,3 +40,13 @@ def test_describe_program_recognises_the_processes_of_joblib():
 
     assert describe_program(["python", "-m", f"{package}.popen_loky_posix"]).is_worker
     assert describe_program(["python", "-c", tracker]).is_internal
+
+
+def test_describe_program_recognises_uwsgi(monkeypatch):
+    assert describe_program(["python", "/bin/uwsgi", "--ini", "shop.ini"]).is_server
+    assert not describe_program([]).is_server
+
+    monkeypatch.setenv("UWSGI_RELOADS", "0")
+
+    assert describe_program([]).is_server
+    assert not describe_program(["python", "job.py"]).is_server

@@ -36,6 +36,9 @@ _DEFAULT_RECEIVER: Final = "http://127.0.0.1:4318"
 _DEFAULTS: Final = {
     "OTEL_BSP_SCHEDULE_DELAY": "500",
     "ZEROSTATE_STACK_SAMPLING": "true",
+    # Without these, uWSGI's workers never export, or repeat each other's span ids.
+    "UWSGI_ENABLE_THREADS": "1",
+    "UWSGI_PY_CALL_UWSGI_FORK_HOOKS": "1",
 }
 
 

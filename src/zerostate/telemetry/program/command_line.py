@@ -22,7 +22,9 @@ SERVER_PACKAGES: Final = frozenset(
     }
 )
 
-_SERVER_COMMANDS: Final = SERVER_PACKAGES | {"dramatiq", "waitress-serve"}
+_SERVER_COMMANDS: Final = SERVER_PACKAGES.union(
+    {"dramatiq", "pyuwsgi", "uwsgi", "waitress-serve"}
+)
 
 _SERVER_SUBCOMMANDS: Final = {
     "celery": {"worker", "beat"},
@@ -66,6 +68,9 @@ class Program(NamedTuple):
 
 def describe_program(interpreter_arguments: Sequence[str]) -> Program:
     """Describe the program of a process, given its ``sys.orig_argv``."""
+    # uWSGI sets this variable, and embeds Python without a command line.
+    if not any(interpreter_arguments) and "UWSGI_RELOADS" in os.environ:
+        return _program("uwsgi", "uwsgi", ())
     words = list(interpreter_arguments[1:])
     while words and words[0].startswith("-") and words[0] != "-":
         option = words.pop(0)

@@ -1,5 +1,6 @@
 """Request spans for ASGI and WSGI applications whose framework has no instrumentation."""
 
+import atexit
 import functools
 import sys
 from collections.abc import Callable
@@ -66,6 +67,17 @@ def trace_web_servers(
     for interface in ("asgi", "wsgi"):
         hook = functools.partial(_patch_granian, middleware, interface)
         when_imported(f"granian.{interface}", hook)
+    atexit.register(_explain_uwsgi, note)
+
+
+def _explain_uwsgi(note: Callable[[str], None]) -> None:
+    # It loads and calls the application from C, where no hook can wrap it.
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", lambda: 0)
+    if worker_id() == 1 and f"{_PACKAGE}.wsgi" not in sys.modules:
+        note(
+            "requests were not traced; under uWSGI, install the framework's instrumentation"
+            f" or wrap the application in {_PACKAGE}.wsgi.OpenTelemetryMiddleware"
+        )
 
 
 def _patch_granian(
