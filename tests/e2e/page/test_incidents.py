@@ -126,6 +126,30 @@ def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> No
         fits(phone)
 
 
+def test_last_step_before_a_gap_is_drawn(page: Page, url: str) -> None:
+    page.goto(f"{url}/about")
+    width_px = page.evaluate(
+        """async () => {
+          const { timeChart } = await import("/static/base/chart.js");
+          const series = [{ label: "a", values: [null, 1, null, null], colour: "--bad" }];
+          const steps = { timesS: [0, 60, 120, 180], endS: 240 };
+          const chart = timeChart({ title: "", ...steps, series, format: String });
+          document.body.append(chart);
+          while (!chart.querySelector("canvas")) await new Promise(requestAnimationFrame);
+          await new Promise(requestAnimationFrame);
+          const canvas = chart.querySelector("canvas");
+          const { width, height } = canvas;
+          const { data } = canvas.getContext("2d").getImageData(0, 0, width, height);
+          const columns = new Set();
+          for (let at = 0; at < data.length; at += 4) {
+            if (data[at] > data[at + 2] + 80) columns.add((at / 4) % width);
+          }
+          return columns.size;
+        }"""
+    )
+    assert 250 < width_px < 400
+
+
 def test_service_page_leads_with_its_incidents(page: Page, url: str) -> None:
     page.goto(f"{url}/service?name=api")
     expect(page.get_by_role("heading", level=2).nth(0)).to_have_text("Incidents")

@@ -30,7 +30,7 @@ export function microsUnit(us) {
 /**
  * @param {number[]} values The axis includes these and zero.
  * @param {(value: number) => string} format
- * @param {(highest: number) => Unit} [unitOf] Defaults to the unit in which `format` shows the
+ * @param {(highest: number) => Unit | undefined} [unitOf] Defaults to the unit in which `format` shows the
  *   highest tick, if that is a decimal multiple.
  * @returns {{ticks: number[], labels: string[]}}
  */

@@ -16,6 +16,8 @@ const MAX_MARKER_FACTOR = 2;
 /** Upper bound for the width of a character in an axis label. */
 const LABEL_CHAR_PX = 7.5;
 
+const TICKS_S = [1, 5, 15, 30, ...[1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((min) => min * 60), ...[1, 2, 5, 10, 30, 90, 365].map((days) => days * DAY_S)];
+
 /** The width of the value axis of lanes, which must align. */
 const LANE_AXIS_PX = 62;
 
@@ -46,7 +48,7 @@ const TIME_FORMATS = [
  * @property {number} [endS] The end of the last step. If set, each value is drawn across its step.
  * @property {Series[]} series
  * @property {(value: number) => string} format
- * @property {(highest: number) => import("./axis.js").Unit} [unit] Selects the unit of the value axis.
+ * @property {(highest: number) => import("./axis.js").Unit | undefined} [unit] Selects the unit of the value axis.
  * @property {Promise<{timeS: number, label: string}[]>} [deployments] Drawn as vertical lines.
  * @property {Period[] | Promise<Period[]>} [periods] Drawn as shaded bands.
  * @property {"first" | "middle" | "last"} [lane] The position in a stack of low charts that share a time axis and a cursor.
@@ -140,7 +142,6 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
     const axis = { stroke: text, grid: { stroke: line, width: 1 }, ticks: { stroke: line, width: 1 } };
     const bars = isBars && uPlot.paths.bars ? { paths: uPlot.paths.bars({ size: [0.9, 60] }) } : {};
     const stepped = endS && uPlot.paths.stepped ? { paths: uPlot.paths.stepped({ align: 1, alignGaps: 1 }), points: { show: false } } : {};
-    const columns = [timesS, ...series.map(({ values }) => values)];
     plot = new uPlot(
       {
         width: holder.clientWidth || 300,
@@ -151,7 +152,7 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
         legend: { live: true, markers: { width: 0, fill: (_plot, at) => (at ? canvasColour(series[at - 1].colour ?? "--accent", series[at - 1].className) : "") } },
         scales: { y: { range } },
         axes: [
-          { ...axis, values: TIME_FORMATS, space: lane ? 60 : 70, ...(lane && (lane === "last" ? { size: 48 } : { size: 0, values: () => [], ticks: { show: false } })) },
+          { ...axis, values: TIME_FORMATS, incrs: TICKS_S, space: 62, ...(lane && (lane === "last" ? { size: 48 } : { size: 0, values: () => [], ticks: { show: false } })) },
           { ...axis, splits: () => yAxis.ticks, values: () => yAxis.labels, size: () => (lane ? LANE_AXIS_PX : 20 + LABEL_CHAR_PX * Math.max(...yAxis.labels.map(({ length }) => length))) },
         ],
         series: [
@@ -178,7 +179,7 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
           ],
         },
       },
-      /** @type {uPlot.AlignedData} */ (endS ? columns.map((values, at) => [...values, at ? values.at(-1) : endS]) : columns),
+      /** @type {uPlot.AlignedData} */ (endS ? [[...timesS, endS], ...series.map(({ values }) => closed(values))] : [timesS, ...series.map(({ values }) => values)]),
       holder,
     );
     // The legend is a table only for its layout.
@@ -205,6 +206,12 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
     },
   );
   return h("figure", { class: lane ? "chart lane" : "chart" }, h("figcaption", {}, title), holder, valuesTable(title, timesS, series, format));
+}
+
+/** @param {(number | null)[]} values The last one is repeated at the end of its step, up to which its line extends. */
+function closed(values) {
+  const last = values.findLastIndex((value) => value !== null);
+  return [...values, null].with(last + 1, values[last] ?? null);
 }
 
 /**

@@ -4,6 +4,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { Changes, Incident } from "./model.js" */
 import { ApiError, getJson, getServices } from "../base/api.js";
+import { microsUnit } from "../base/axis.js";
 import { sparkline, timeChart } from "../base/chart.js";
 import { serviceColours } from "../base/colours.js";
 import { copyButton, displayName, h, notice, untrustedText } from "../base/dom.js";
@@ -93,6 +94,7 @@ function signalCard(page, incident) {
     endS,
     series: [{ label: displayName(caller || series.resource), values: series.values.slice(skipped), colour: series.unit === "failure_ratio" ? "--bad" : "--accent" }],
     format,
+    unit: (top) => (series.unit === "seconds" ? { ...microsUnit(top * 1e6), size: microsUnit(top * 1e6).size / 1e6 } : undefined),
     heightPx: 210,
     periods: [{ ...periodOf(incident), className: severityOf(incident) }],
     deployments: getIncidents(shownRange, page.signal).then(({ deployments }) => deploymentMarks(deployments), () => []),

@@ -45,7 +45,7 @@ export const STATUSES = {
 };
 
 /** @type {Record<string, string>} */
-const SIGNALS = { own_work: "Time in its own code", transit: "Time in transit", call: "Time in calls", connection: "Wait for a connection", queue_wait: "Wait in the queue" };
+const SIGNALS = { own_work: "Time in its own code", transit: "Time in transit", call: "Time in calls", connection: "Wait for a connection", queue_wait: "Wait so far, by time of sending" };
 
 /** Links from an incident include this much time on either side. */
 const MARGIN_MS = 300_000;
