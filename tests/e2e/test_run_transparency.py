@@ -338,9 +338,10 @@ def test_import_hooks_see_a_plugin_that_pytest_rewrites(tmp_path):
     files = {
         "sitecustomize.py": "from zerostate.telemetry.import_hooks import when_imported\n"
         "when_imported('plugin', lambda module: vars(module).update(seen=True))",
+        "first.py": "import colorsys  # reaches our finder\npytest_plugins = ['plugin']",
         "plugin.py": "",
         "test_it.py": "import plugin\ndef test_seen(): assert plugin.seen",
     }
     variables = {"PYTHONPATH": str(tmp_path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    done = run(tmp_path, files, "--tree", "-m", "pytest", "-p", "plugin", **variables)
+    done = run(tmp_path, files, "--tree", "-m", "pytest", "-p", "first", **variables)
     assert done.returncode == 0, done.stdout
