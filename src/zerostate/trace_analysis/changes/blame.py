@@ -54,7 +54,7 @@ def blame(  # noqa: PLR0911  # a list of rules
     timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
 ) -> Blame:
     """Attribute a symptom, given those of its environment that start at about the same time."""
-    series = symptom.series
+    series, rows, baseline = symptom.series, symptom.rows, symptom.baseline
     if series.signal is Signal.QUEUE or symptom.effect is Effect.SILENT:
         return Blame(symptom, series.server)
     if _is_relay_slow(symptom, others):
@@ -73,11 +73,11 @@ def blame(  # noqa: PLR0911  # a list of rules
             for each in others
         )
         is_refused = symptom.effect is Effect.FAILING and (
-            median(symptom.rows["time_s"]) < _MIN_POOL_WAIT_S
+            median(rows["time_s"]) < _MIN_POOL_WAIT_S
         )
         if not (has_slow_queries or is_refused or is_shared):
             return Blame(symptom, series.service, Mechanism.POOL)
-    elif makes_more_calls(symptom.rows, symptom.baseline):
+    elif makes_more_calls(rows, baseline) and not are_retries(rows, baseline):
         return Blame(symptom, series.service, Mechanism.MORE_CALLS)
     if series.signal is Signal.TRANSIT and (
         place := _place(timeline, symptom, "callee")
@@ -113,6 +113,13 @@ def makes_more_calls(rows: Array, baseline: Array) -> bool:
     is_new = not baseline["calls"].any()
     return bool(calls >= CALLS.limit(usual)) and (
         is_new or (calls / usual) ** 2 >= slowdown
+    )
+
+
+def are_retries(rows: Array, baseline: Array) -> bool:
+    """Return whether requests make more calls than usual, and now have failed ones."""
+    return median(rows["calls"]) > max(1, median(baseline["calls"])) and (
+        median(rows["has_error"] * 1) > median(baseline["has_error"] * 1)
     )
 
 

@@ -59,7 +59,7 @@ CHARGE: Final = np.dtype(
         *((name, "f8") for name in ("start_s", "request_start_s")),
         *((name, "f4") for name in ("time_s", "request_time_s", "weight")),
         *((name, "i4") for name in ("series", "label", "origin", "callee", "calls")),
-        *((name, "?") for name in ("failed", "request_failed")),
+        *((name, "?") for name in ("failed", "has_error", "request_failed")),
     ],
     align=True,
 )
@@ -68,7 +68,8 @@ CHARGE: Final = np.dtype(
 A request is a span at which work enters a service, and ``caller`` is the request above it,
 or 0. ``span``, ``start_s`` and ``label`` describe the step that failed or took most of
 the time. ``callee`` is the origin of the other side, or -1. ``failed`` is set only where
-a failure originated. Each request has exactly one row of `Signal.OWN`.
+a failure originated, and ``has_error`` also where a call passed one on or was retried.
+Each request has exactly one row of `Signal.OWN`.
 """
 
 _MAX_DETACHED_DEPTH: Final = 3
@@ -299,6 +300,7 @@ class _Forest:
             ~failed[self.request[at]] | self.is_entry[at]
         )
         is_failure &= ~is_propagated[at] & ~is_handled
+        has_error = failed[at] & ~is_handled
         time_s = np.where(self.fact("is_blocking")[at], 0, self_s[at])
         _, groups = combine(self.request[at], rows["series"])
         step_s = np.bincount(steps, time_s)[steps]
@@ -307,6 +309,7 @@ class _Forest:
         is_outer = ~self.is_call[self.parent[at]] | self.is_entry[at]
         rows["calls"] = np.bincount(groups, is_outer)
         rows["failed"] = np.bincount(groups, is_failure) > 0
+        rows["has_error"] = np.bincount(groups, has_error) > 0
         return rows, has_failed_call
 
     def _are_copies(self) -> Array:

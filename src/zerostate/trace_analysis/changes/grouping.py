@@ -144,7 +144,10 @@ def _explains(  # noqa: PLR0911  # a list of rules
         return not _is_silence(cause) and group.start_s - cause.start_s <= ONSET_S
     if first.series.signal is Signal.QUEUE:
         is_queue = cause.symptoms[0].series.signal is Signal.QUEUE
-        return not is_queue and bool(waiting & set(consumers(timeline, first)))
+        # A producer that was held up sends its messages at once when it is released.
+        is_released = abs(group.start_s - cause.end_s) <= _LEAD_S
+        ends = consumers(timeline, first) + [first.series.service] * is_released
+        return not is_queue and not waiting.isdisjoint(ends)
     if group.has(Mechanism.DEPLOYMENT) or group.end_s > cause.end_s + _AFTERMATH_S:
         return False
     delay_s = group.start_s - cause.start_s

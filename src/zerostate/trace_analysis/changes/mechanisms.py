@@ -6,7 +6,12 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.blame import Blame, Mechanism, makes_more_calls
+from zerostate.trace_analysis.changes.blame import (
+    Blame,
+    Mechanism,
+    are_retries,
+    makes_more_calls,
+)
 from zerostate.trace_analysis.changes.charges import Label, Series, Signal
 from zerostate.trace_analysis.changes.detection import MIN_BASELINE
 from zerostate.trace_analysis.changes.grouping import Group, consumers
@@ -78,8 +83,12 @@ def describe(
     if effect is Effect.FAILING:
         error = f" with {shorten(label.error)}" if label.error else ""
         return f"{step} failed{error}"
+    calls, earlier = (round(median(each["calls"])) for each in (rows, usual))
+    if are_retries(rows, usual):
+        return (
+            f"{operation} retried {step}, with {calls} calls instead of {earlier or 1}"
+        )
     if series.signal is not Signal.OWN and makes_more_calls(rows, usual):
-        calls, earlier = (round(median(each["calls"])) for each in (rows, usual))
         return f"{operation} made {calls} calls instead of {earlier}, mostly {step}"
     now, before = seconds(median(rows["time_s"])), median(usual["time_s"])
     times = f"{now} instead of {seconds(before)}" if usual["calls"].any() else now
@@ -219,16 +228,20 @@ def _waits(
                 " for each other call in flight."
             )
             yield Mechanism.CONTENTION, text
+    limit = []
+    if series.signal is Signal.TRANSIT and is_complete:
+        limit = list(_limit(timeline, series, series.server, start_s, group.end_s))
     starts_s = main.rows["start_s"]
     ends_s = np.sort(starts_s + main.rows["time_s"])
     gap_s = median(np.diff(starts_s))
-    if len(starts_s) >= MIN_BASELINE and median(np.diff(ends_s)) < gap_s / 5:
+    # Short requests that queue behind a long one also end together.
+    if limit:
+        yield from limit
+    elif len(starts_s) >= MIN_BASELINE and median(np.diff(ends_s)) < gap_s / 5:
         yield (
             Mechanism.BLOCKED,
             "Calls that started at different times ended together, as after a lock or a pause.",
         )
-    if series.signal is Signal.TRANSIT and is_complete:
-        yield from _limit(timeline, series, series.server, start_s, group.end_s)
     yield from _load(
         rows[rows["series"] == main.code],
         start_s,
@@ -251,6 +264,7 @@ def _limit(
     signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
     rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
     rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
+    rows = rows[~np.isin(rows["caller"], rows["request"])]
     if len(rows) < MIN_BASELINE or rows["weight"].max() > 1:
         return
     rows["time_s"] = rows["request_time_s"]
@@ -258,10 +272,12 @@ def _limit(
     limit = int(running.max())
     busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
     if min(np.mean(running == limit), busy_ratio) >= _AT_LIMIT_SHARE:
-        yield (
-            Mechanism.CONCURRENCY_LIMIT,
-            f"{service} handled at most {limit} at a time while others waited.",
-        )
+        text = f"{service} handled at most {limit} at a time while others waited"
+        shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
+        if np.count_nonzero(shares) > 1:
+            name = timeline.series[shares.argmax()].operation
+            text += f", and spent {100 * shares.max():.0f} % of that time on {name}"
+        yield Mechanism.CONCURRENCY_LIMIT, f"{text}."
 
 
 def _load(

@@ -118,15 +118,19 @@ class Shape(NamedTuple):
         name = re.sub(ID_IN_NAME, r"\1?", name[:MAX_TEXT_CHARS])
         status = status_of({} if error is None else attributes)
         if error is not None:
+            # The first of several lines may be only a heading.
+            error = "" if "\n" in error and status.text else error
             error = error or status.text or first_text(attributes, "error.type")
         shape = cls(
             name, kind, name, (error or "").partition("\n")[0][:MAX_TEXT_CHARS], scope
         )
         if kind == Kind.PRODUCER:
             return shape._replace(peer=queue_of(attributes))
-        if kind == Kind.CONSUMER:
-            operation = first_text(attributes, *keys.MESSAGING_OPERATION)
-            return shape._replace(is_blocking=bool(BLOCKING.fullmatch(operation)))
+        operation = first_text(attributes, *keys.MESSAGING_OPERATION)
+        # Some instrumentations record the processing of a message as a client span.
+        if kind == Kind.CONSUMER or (kind, operation) == (Kind.CLIENT, "process"):
+            is_blocking = bool(BLOCKING.fullmatch(operation))
+            return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
         if kind == Kind.SERVER or call is None or call.kind is CallKind.TOOL:
             return shape

@@ -35,7 +35,8 @@ WAIT: Final = Scale(margin=1.0)
 """Queues exist to absorb short waits."""
 
 CALLS: Final = Scale(margin=2, ratio=2.5)
-_OCCURRENCE: Final = Scale(margin=0.5)
+_OCCURRENCE: Final = Scale(margin=0.1)
+"""Ones are far above this margin, which adds evidence if the baseline has only zeros."""
 
 MIN_REQUEST_SLOWDOWN: Final = 1.25
 """A slow step matters only if it makes its requests this much slower."""
