@@ -147,7 +147,10 @@ def _explains(  # noqa: PLR0911  # a list of rules
         # A producer that was held up sends its messages at once when it is released.
         is_released = abs(group.start_s - cause.end_s) <= _LEAD_S
         ends = consumers(timeline, first) + [first.series.service] * is_released
-        return not is_queue and not waiting.isdisjoint(ends)
+        # A consumer that does not resume after the cause has ended is another incident.
+        resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()
+        is_stranded = resumed_s > cause.end_s + QUIET_S
+        return not (is_queue or is_stranded or waiting.isdisjoint(ends))
     if group.has(Mechanism.DEPLOYMENT) or group.end_s > cause.end_s + _AFTERMATH_S:
         return False
     delay_s = group.start_s - cause.start_s

@@ -135,7 +135,11 @@ def test_job_in_a_client_span_is_the_consumers_work(time_s, error, status, cause
     assert incident.causes[0].name == cause
 
 
-def test_backlog_of_a_released_producer_belongs_to_what_held_it_up():
+@pytest.mark.parametrize(
+    ("last_job_s", "causes"),
+    [(200, ["mysql"]), (139, ["mysql", "worker"])],
+)
+def test_backlog_belongs_to_an_outage_if_its_consumer_resumes(last_job_s, causes):
     spans, free_s = _Recording(), 0
     for at in range(200):
         sent_s = (_FAULT_S.stop if at in _FAULT_S else at) + 0.01
@@ -143,8 +147,10 @@ def test_backlog_of_a_released_producer_belongs_to_what_held_it_up():
         spans.add(top, "web UPDATE", Kind.CLIENT, (at, sent_s), _DB)
         message = spans.add(top, "web send", Kind.PRODUCER, (sent_s, sent_s), _QUEUE)
         free_s = max(free_s, sent_s) + 0.2
-        spans.add(message, "worker job", Kind.CONSUMER, (free_s - 0.2, free_s))
+        if sent_s < last_job_s:
+            spans.add(message, "worker job", Kind.CONSUMER, (free_s - 0.2, free_s))
 
-    [incident] = spans.incidents()
+    found = spans.incidents()
 
-    assert [each.name for each in incident.causes] == ["mysql", "jobs", "worker"]
+    assert [each.causes[0].name for each in found] == causes
+    assert "jobs" in [each.name for each in found[-1].causes]
