@@ -55,6 +55,21 @@ def bad_deployment():
         yield request
 
 
+def memory_use():
+    """Return an export of a gauge that rises with the bad deployment."""
+    first_ns = time.time_ns() - 420 * 10**9
+    points = [
+        {
+            "timeUnixNano": first_ns + second * 10**9,
+            "asInt": 900 if second > 180 else 10,
+        }
+        for second in range(0, 240, 5)
+    ]
+    metrics = [{"name": "process.memory.usage", "gauge": {"dataPoints": points}}]
+    group = {"resource": resource("bank")["resource"]}
+    return {"resourceMetrics": [group | {"scopeMetrics": [{"metrics": metrics}]}]}
+
+
 def check(response, expected):
     if schema := expected.get("content", {}).get("application/json", {}).get("schema"):
         validate(response.json(), schema | {"components": SPEC["components"]})
@@ -103,6 +118,8 @@ def test_native_responses_match_their_schemas(tmp_path):
         httpx.Client(base_url=stack.ready["ui"]) as client,
     ):
         client.post("/api/zs/import", json={"resourceSpans": spans}).raise_for_status()
+        metrics_url = stack.ready["otlp_http"] + "/v1/metrics"
+        client.post(metrics_url, json=memory_use()).raise_for_status()
         backtest = SPEC["paths"]["/api/zs/alerts/check"]["post"]["responses"]["200"]
         yaml = {"Content-Type": "application/yaml"}
         check(
