@@ -48,7 +48,7 @@ def seal_document(identity: Identity, document: bytes) -> bytes:
     return seal(identity, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=document)
 
 
-# Each peer opens a task's manifest several times, and a job's tasks share one.
+# Each peer opens a task's manifest several times.
 @lru_cache(maxsize=MAX_CACHED)
 def open_manifest(data: bytes, *, requester: PeerId) -> Manifest:
     """Return the manifest in the envelope `data`, signed by `requester`.

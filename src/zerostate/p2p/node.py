@@ -412,6 +412,16 @@ class PeerNode:
         """Return the connected peers."""
         return self._context.presence.peers()
 
+    def responsive(self) -> frozenset[PeerId]:
+        """Return the connected peers whose next ping or response is not overdue."""
+        config, host = self._context.config, self._context.host
+        since_s = (
+            trio.current_time() - config.ping_interval_s - config.ping_timeout_s / 2
+        )
+        return frozenset(
+            p for p in self.connected() if host.last_received_s(p) >= since_s
+        )
+
     def stats(self) -> Mapping[str, int]:
         """Return all counters; zero counters may be omitted."""
         refused = {f"refused.{reason}": n for reason, n in self._codec.refused.items()}

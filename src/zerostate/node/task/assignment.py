@@ -21,7 +21,6 @@ from zerostate.errors import (
     TaskInterruptedError,
     ZeroStateError,
 )
-from zerostate.execution.manifest import Manifest
 from zerostate.execution.signed_manifest import seal_manifest
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
@@ -87,7 +86,6 @@ class Assignments:
         """Register the handlers. Results without an active assignment are passed to `late`."""
         self._parts = parts
         self._late = late
-        self._sealed: tuple[Manifest, bytes] | None = None
         self._assigned: dict[TaskId, Assignment] = {}
         self._lost_assignments: dict[TaskId, Assignment] = {}
         peers, continues = parts.peers, parts.continues
@@ -121,6 +119,7 @@ class Assignments:
             raise ExecutorBusyError(f"{MAX_ASSIGNED} tasks are already in progress")
         last_error: ZeroStateError = NoExecutorError("all bids have expired")
         attempts = timeouts = 0
+        connected = self._parts.peers.connected()
         until_ns = self._parts.clock.monotonic_ns() + round(
             ASSIGNMENT_BUDGET_S * NS_PER_S
         )
@@ -148,7 +147,8 @@ class Assignments:
             ) as exc:
                 last_error = exc
                 timeouts += is_no_response(exc)
-                self._record_declined(bid, report.task_id, exc)
+                if not self._is_offline(bid.executor, connected):
+                    self._record_declined(bid, report.task_id, exc)
                 notes.declined(bid.executor, exc)
         raise last_error
 
@@ -198,11 +198,11 @@ class Assignments:
         Raises:
             PeerLostError: The executor disconnected.
             TaskDeadlineError: The deadline expired.
-            TaskInterruptedError: The connection was lost while this node was suspended.
+            TaskInterruptedError: It did so while this node was suspended or offline.
         """
         is_lost = was_absent = False
         clock, returned_s = self._parts.clock, -math.inf
-        awake_ns = clock.wall_ns()
+        awake_ns, connected = clock.wall_ns(), self._parts.peers.connected()
 
         def wake() -> None:
             # The wall clock, because the monotonic one stops while a machine sleeps.
@@ -221,6 +221,7 @@ class Assignments:
                     is_lost = True  # in case the deadline expires during the wait
                     wake()
                     was_absent = trio.current_time() - returned_s < 2 * MIN_ABSENCE_S
+                    was_absent |= self._is_offline(assignment.executor, connected)
                     worked_s = trio.current_time() - started_s
                     is_lost = not await self._resumes(assignment, worked_s)
                 nursery.cancel_scope.cancel()
@@ -240,7 +241,7 @@ class Assignments:
             return assignment.result
         if is_lost and was_absent:
             raise TaskInterruptedError(
-                f"this node was suspended, and lost its connection to {assignment.executor}"
+                f"this node was suspended or offline, and lost {assignment.executor}"
             )
         if is_lost:
             raise PeerLostError(
@@ -286,7 +287,7 @@ class Assignments:
             guild_id=guild_id,
             requester=self._parts.peers.peer_id,
             executor=bid.executor,
-            manifest=self._seal(priced_files.manifest),
+            manifest=seal_manifest(self._parts.identity, priced_files.manifest),
             input_sha256=files.input_sha256.hex(),
             input_bytes=len(files.input),
         )
@@ -313,11 +314,10 @@ class Assignments:
             raise failure_of(assignment.result)
         return assignment
 
-    def _seal(self, manifest: Manifest) -> bytes:
-        # The tasks of a job have equal manifests.
-        if self._sealed is None or self._sealed[0] != manifest:
-            self._sealed = manifest, seal_manifest(self._parts.identity, manifest)
-        return self._sealed[1]
+    def _is_offline(self, executor: PeerId, earlier: frozenset[PeerId]) -> bool:
+        """Return whether all other peers have fallen silent, if there were any `earlier`."""
+        responsive = self._parts.peers.responsive()
+        return bool(earlier - {executor}) and not responsive - {executor}
 
     def _record_declined(
         self, bid: Bid, task_id: TaskId, failure: ZeroStateError

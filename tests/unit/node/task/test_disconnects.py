@@ -3,9 +3,15 @@
 import pytest
 import trio
 
+from kit.guild.world import id_of
 from kit.node.assignments import open_assignments
 from kit.node.executor_world import open_executor
-from zerostate.errors import NotAMemberError, PeerLostError, TaskInterruptedError
+from zerostate.errors import (
+    NotAMemberError,
+    P2PError,
+    PeerLostError,
+    TaskInterruptedError,
+)
 from zerostate.node.task.transfer import DISCONNECT_GRACE_S, PROBE_INTERVAL_S
 
 
@@ -99,3 +105,35 @@ async def test_disconnect_during_own_suspension_is_an_interruption(autojump_cloc
         nursery.start_soon(suspend)
         with pytest.raises(TaskInterruptedError, match="suspended"):
             await harness.assignments.wait_for_result(assignment, 5000)
+
+
+@pytest.mark.parametrize(
+    ("silent", "error"), [("b", PeerLostError), ("bcde", TaskInterruptedError)]
+)
+async def test_executor_is_not_at_fault_if_all_peers_fall_silent(
+    autojump_clock, silent, error
+):
+    async with open_assignments() as harness:
+        harness.does("b", harness.accept)
+        assignment = await harness.assign("b")
+        for name in silent:
+            harness.world.host(name).freeze()
+        with pytest.raises(error):
+            await harness.assignments.wait_for_result(assignment, 5000)
+        for name in silent:
+            harness.world.host(name).thaw()
+
+
+@pytest.mark.parametrize(("silent", "lost"), [("b", 1), ("bcde", 0)])
+async def test_unanswered_request_does_not_count_if_all_peers_fall_silent(
+    autojump_clock, silent, lost
+):
+    async with open_assignments() as harness:
+        for name in silent:
+            harness.world.host(name).freeze()
+        with pytest.raises(P2PError):
+            await harness.assign("b")
+        for name in silent:
+            harness.world.host(name).thaw()
+
+        assert harness.history.of(id_of("b")).lost == lost
