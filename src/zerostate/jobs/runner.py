@@ -162,6 +162,7 @@ class JobRunner:
         spot_check_by: Where tasks are checked unless they specify it: the node's setting.
         check_cost: The part of the attempts' price that paid for checks.
         undecided_reason: The reason of the last undecided check.
+        warning: The node's last warning about a task.
         mismatches: Number of results that failed a spot check, by executor.
         running: Number of tasks that an executor has accepted and not finished.
         compiling: Ids of those whose executor is compiling the module.
@@ -186,7 +187,7 @@ class JobRunner:
         self.mismatches: Final = Counter[str]()
         self.spot_check_by: object = None
         self.check_cost = 0
-        self.undecided_reason = ""
+        self.undecided_reason = self.warning = ""
         self.running = 0
         self.compiling: Final = set[str]()
         self.retried = 0
@@ -255,6 +256,7 @@ class JobRunner:
     def _count(self, part: Part, attempt: Attempt) -> None:
         if attempt.task_id not in part.counted:
             self._budget.cost += attempt.price
+        self.warning = str(attempt.report.get("warning", self.warning))
         if check := attempt.spot_check:
             self.spot_checks[check.verdict] += 1
             self.mismatches.update(executor for executor, _ in check.mismatches)

@@ -1,10 +1,13 @@
 """Failover when an executor disconnects: the task is completed and paid once."""
 
+import pytest
 import trio
 
 from kit.node.task_world import IDENTITIES, open_world
 from kit.stack.recorded_task import recording_of
+from zerostate.errors import WorkerLostError
 from zerostate.execution.examples import sha256_module
+from zerostate.execution.session import TaskSession
 from zerostate.node.storage.earnings import UnpaidSummary
 
 PRICE = {"price": {"base": 11, "per_gigafuel": 0, "max_total": 11}}
@@ -142,4 +145,45 @@ async def test_executor_reconnecting_after_failover_writes_off_task(
             await written_off.wait()
         assert earnings.all_unpaid() == UnpaidSummary(0, 0, (), unwanted=1)
         assert await paid_by(world) == {SECOND: 11}
+        assert_verified(world, report)
+
+
+@pytest.mark.parametrize(
+    ("broken", "settings", "outcome"),
+    [
+        (["executor"], TWO_EXECUTORS, "ok"),
+        pytest.param(["executor"], {}, "worker_lost", marks=pytest.mark.slow),
+        pytest.param(
+            ["executor", "member"],
+            TWO_EXECUTORS,
+            "worker_lost",
+            marks=pytest.mark.slow,
+        ),
+    ],
+    ids=["another executor", "no other", "all broken"],
+)
+async def test_task_is_reassigned_after_its_worker_is_lost(
+    tmp_path, monkeypatch, broken, settings, outcome
+):
+    request, crashes = TaskSession._request, []
+
+    async def crash(session, command, *arguments, **options):
+        name = session._config.cache_dir.parent.name
+        if command == "execute" and name in broken:
+            crashes.append(name)
+            if outcome != "ok" and crashes == broken:
+                timeout = "zerostate.node.task.executor_selection.FORMATION_TIMEOUT_S"
+                monkeypatch.setattr(timeout, 0.2)
+            raise WorkerLostError("the worker was killed by signal 9")
+        return await request(session, command, *arguments, **options)
+
+    monkeypatch.setattr(TaskSession, "_request", crash)
+    async with open_world(tmp_path, **settings) as world:
+        report = await world.run(sha256_module(), manifest=PRICE)
+
+        assert (report.outcome, crashes) == (outcome, broken)
+        assert report.error_code == (None if outcome == "ok" else outcome)
+        assert report.kept_in is not None
+        assert await paid_by(world) == ({SECOND: 11} if outcome == "ok" else {})
+        assert len(world.layers["requester"].pending) == 0
         assert_verified(world, report)

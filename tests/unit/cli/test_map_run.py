@@ -237,3 +237,13 @@ def test_program_receives_the_name_of_its_input(node):
     write("in/2024/é.csv", "text")
     run("in")
     assert node.manifests[0]["env"] == {"ZEROSTATE_INPUT": "2024/é.csv"}
+
+
+def test_warning_of_the_node_is_printed_once(node, capsys):
+    submit = node._submit
+    node._submit = lambda *arguments: {**submit(*arguments), "warning": "old seed"}
+    write("in/a", "a")
+    write("in/b", "b")
+
+    assert run("in") == 0
+    assert capsys.readouterr().err.count("warning: old seed") == 1

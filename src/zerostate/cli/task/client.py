@@ -64,7 +64,9 @@ class Request:
     """Whether to print every stage and the full report."""
 
     def lines(self, response: Response) -> Iterator[Line]:
-        return all_lines(response) if self.details else short_lines(response)
+        yield from all_lines(response) if self.details else short_lines(response)
+        if warning := response.get("warning"):
+            yield one_line(f"warning: {warning}"), False
 
 
 def submit(

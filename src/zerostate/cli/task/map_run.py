@@ -100,6 +100,8 @@ def run_map(
         print_json(summary)
     else:
         print_text(job.lines(len(inputs), output_dir, _peer_names(client)))
+    if runner.warning:
+        print_notes([one_line(f"warning: {runner.warning}")])
     if job.error is not None:
         print_notes(failure_lines(job.error))
     if job.completed == len(inputs):

@@ -60,6 +60,9 @@ class Assignment:
     needs_replacement: bool = False
     """Whether the task failed in a way that reassigning it may overcome."""
 
+    may_retry: bool = False
+    """Whether the limits on attempts allow another executor."""
+
     has_failed: bool = False
     """Whether the executor, rather than the module, caused a failure."""
 

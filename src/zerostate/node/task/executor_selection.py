@@ -82,6 +82,8 @@ class Task:
     """Grace period during which the task also waits for disconnected executors."""
     ballot: Ballot | None = None
     """Set if the task checks the result of another."""
+    crashed: set[PeerId] = field(default_factory=set)
+    """Executors whose worker died during the task, which may not run it again."""
 
 
 @final
@@ -98,7 +100,7 @@ class _Search:
     """The rejections that one task has received so far."""
 
     excluded: frozenset[PeerId] = frozenset()
-    """Executors that may not run the task, because it checks their result."""
+    """Executors that may not run the task, because they have already done so."""
 
     refused: dict[PeerId, tuple[Member, ZeroStateError]] = field(default_factory=dict)
     seen: set[PeerId] = field(default_factory=set)
@@ -234,7 +236,7 @@ class ExecutorSelector:
         return self._pools[needs]
 
     async def _find_from(self, entry: QueueEntry, task: Task) -> AcceptedTask:
-        excluded = frozenset(task.ballot.excluded if task.ballot else ())
+        excluded = frozenset(task.ballot.excluded if task.ballot else task.crashed)
         search, executor = _Search(excluded), task.report.executor
         while True:
             await entry.turn()
@@ -254,8 +256,8 @@ class ExecutorSelector:
                     # The pool backs off from that executor; another one may be free.
                     task.report.executor = executor
                     continue
-                # A check holds up a result, so it does not wait for absent executors.
-                is_absent = task.ballot and isinstance(exc, GuildNotFormedError)
+                # A result is being held, so do not wait for absent executors.
+                is_absent = excluded and isinstance(exc, GuildNotFormedError)
                 if entry.is_retryable(exc) and not is_absent:
                     task.report.executor = executor
                     search.waits += 1

@@ -1,4 +1,4 @@
-"""Reassignment of a task whose executor disconnected, timed out or failed a spot check."""
+"""Reassignment of a task whose executor disconnected, timed out, crashed or was contradicted."""
 
 from dataclasses import replace
 
@@ -9,6 +9,7 @@ from zerostate.errors import (
     SpotCheckError,
     TaskDeadlineError,
     TaskInterruptedError,
+    WorkerLostError,
     ZeroStateError,
 )
 from zerostate.node.task.assignment import Assignments
@@ -88,6 +89,6 @@ def _stage(cause: ZeroStateError, executor: str) -> tuple[str, str]:
         return "task.rejected", f"{cause}; searching for another executor"
     if isinstance(cause, TaskDeadlineError):
         return "task.lost", f"{executor} timed out; task requeued"
-    if isinstance(cause, TaskInterruptedError):
+    if isinstance(cause, TaskInterruptedError | WorkerLostError):
         return "task.lost", f"{cause}; task requeued"
     return "task.lost", f"{executor} disconnected; searching for another executor"

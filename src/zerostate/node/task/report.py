@@ -34,6 +34,11 @@ from zerostate.units import Minor
 
 PREVIEW_BYTES: Final = 256
 
+_OLD_SEED_WARNING: Final = (
+    "an executor of an earlier release takes part, so random bytes do not depend on the"
+    " arguments or variables; to exclude it, require the capability seed-2 in the manifest"
+)
+
 _NO_RESPONSE_ERRORS: Final = (PeerLostError, PeerUnreachableError, RequestTimeoutError)
 
 _DISCONNECT_CODES: Final = frozenset(
@@ -147,6 +152,7 @@ class TaskReport:
     is_outstanding: bool = False
     """Whether an executor has accepted the task and may still send its result."""
     is_in_job: bool = False
+    has_old_seed: bool = False
     spot_check: str | None = None
     """The verdict of the last spot check."""
     spot_check_reason: str = ""
@@ -187,6 +193,7 @@ class TaskReport:
         }
         return {
             **({"spot_check": check} if self.spot_check or self.checks else {}),
+            **({"warning": _OLD_SEED_WARNING} if self.has_old_seed else {}),
             "trace_id": self.trace_id,
             "task": {
                 "id": self.task_id,

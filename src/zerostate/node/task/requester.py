@@ -17,9 +17,11 @@ from zerostate.errors import (
     SpotCheckDisputeError,
     TaskDeadlineError,
     TaskInterruptedError,
+    WorkerLostError,
     ZeroStateError,
 )
 from zerostate.ids import TaskId, new_task_id
+from zerostate.node import messages_pb2 as pb
 from zerostate.node.progress import BufferedProgress, Progress
 from zerostate.node.storage.disk import STDIN_NAME
 from zerostate.node.storage.pending_tasks import PendingTask, split_files
@@ -35,6 +37,7 @@ from zerostate.node.task.assignment_state import Assignment
 from zerostate.node.task.check_records import Ballot, load_checks
 from zerostate.node.task.completion import TaskCompletion
 from zerostate.node.task.context import RequesterContext
+from zerostate.node.task.cross_checks import after_restart
 from zerostate.node.task.executor_selection import AcceptedTask, ExecutorSelector, Task
 from zerostate.node.task.failover import find_another
 from zerostate.node.task.late_results import LateResults
@@ -42,6 +45,7 @@ from zerostate.node.task.proof import TaskProofs
 from zerostate.node.task.report import (
     TaskReport,
     classify_outcome,
+    failure_of,
     is_disconnect,
 )
 from zerostate.node.task.spot_checks import SpotChecker
@@ -308,7 +312,8 @@ class Requester:
         pending = self._parts.pending.get(task.report.task_id)
         reassign = partial(find_another, self._selector, self._assignments, task)
         if pending is None or pending.expected is None:
-            accepted = await self._selector.find(task)
+            first = await after_restart(task, self._parts.archive)
+            accepted = await self._selector.find(first)
         else:
             task.report.executor = pending.expected.executor
             task.report.is_outstanding = True
@@ -322,14 +327,24 @@ class Requester:
             executors_left = 1  # the ballot starts another check if necessary
         for attempts_left in reversed(range(MAX_ATTEMPTS)):
             executors_left -= not accepted.assignment.returned.is_set()
+            assignment = accepted.assignment
+            assignment.may_retry = executors_left > 0 and attempts_left > 0
             try:
                 with self._selector.at_work(accepted, task):
                     await self._run_by(accepted, task)
             except ZeroStateError as exc:
-                may_retry = executors_left > 0 and attempts_left > 0
-                if not (accepted.assignment.needs_replacement and may_retry):
+                if not (assignment.needs_replacement and assignment.may_retry):
                     raise
-                accepted = await reassign(accepted, exc)
+                try:
+                    accepted = await reassign(accepted, exc)
+                except ZeroStateError:
+                    if assignment.result and assignment.executor in task.crashed:
+                        # It is the outcome after all, so archive and raise it.
+                        within = TraceCarrier.inject()
+                        await self._take(
+                            assignment.result, assignment, task.report, within
+                        )
+                    raise
             else:
                 return
 
@@ -352,7 +367,7 @@ class Requester:
 
     async def _receive_result(self, accepted: AcceptedTask, task: Task) -> None:
         """Wait for the result, verify it, and update the executor's history."""
-        assignment = accepted.assignment
+        assignment, peers = accepted.assignment, self._parts.peers
         report, executor = task.report, assignment.executor
         within = TraceCarrier.inject()
         try:
@@ -362,19 +377,19 @@ class Requester:
                     assignment, task.submission.deadline_s
                 )
                 report.is_outstanding = False
+                # The client of a job retries this itself, under a new task id.
+                is_crash = (
+                    result.outcome == WorkerLostError.code and not task.submission.job
+                )
+                if is_crash and assignment.may_retry and len(peers.connected()) > 1:
+                    task.crashed.add(executor)
+                    raise failure_of(result)
                 if self._checker is not None:
                     run = partial(self._run_check, accepted)
                     await self._checker.check(assignment, result, task, run)
-                again = split_files(assignment.files, STDIN_NAME)
-                try:
-                    await self._proofs.take(
-                        result, assignment.expected, report, within=within, again=again
-                    )
-                finally:
-                    is_persisted = report.kept_in is not None or not result.receipt
-                    assignment.is_persisted = is_persisted
-                    report.is_outstanding = not is_persisted
-                    assignment.taken.set()
+                seed_version = assignment.files.manifest.seed_version
+                report.has_old_seed = seed_version < task.files.manifest.seed_version
+                await self._take(result, assignment, report, within)
         except SpotCheckDisputeError:
             raise  # either executor may be honest, so their histories do not change
         except TaskInterruptedError:  # this node was absent, not the executor
@@ -383,14 +398,31 @@ class Requester:
         except ZeroStateError as exc:
             # The client of a job retries a timeout itself.
             is_late = isinstance(exc, TaskDeadlineError) and not task.submission.job
-            assignment.needs_replacement = (
-                is_disconnect(exc) or is_late or assignment.is_rejected
-            )
+            is_void = assignment.is_rejected or executor in task.crashed
+            assignment.needs_replacement = is_disconnect(exc) or is_late or is_void
             ending = classify_outcome(exc, is_proved=report.receipt_verified)
             assignment.has_failed = ending != "completed"
             self._parts.history.record(executor, ending)
             raise
         self._parts.history.record(executor, classify_outcome(None, is_proved=True))
+
+    async def _take(
+        self,
+        result: pb.TaskResult,
+        assignment: Assignment,
+        report: TaskReport,
+        within: TraceCarrier,
+    ) -> None:
+        report.executor = assignment.executor
+        again = split_files(assignment.files, STDIN_NAME)
+        try:
+            await self._proofs.take(
+                result, assignment.expected, report, within=within, again=again
+            )
+        finally:
+            assignment.is_persisted = report.kept_in is not None or not result.receipt
+            report.is_outstanding = not assignment.is_persisted
+            assignment.taken.set()
 
 
 def _held_bytes(task: Task) -> int:
