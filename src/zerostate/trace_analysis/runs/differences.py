@@ -158,7 +158,24 @@ def difference(
             "The later run has no query or call. Install the OpenTelemetry"
             " instrumentations of the database driver and the HTTP client."
         )
+    tests = [operation for operation in common if not operation.service]
+    if _in_order(old, tests) != _in_order(new, tests) and any(
+        change.is_regression
+        and 0 < (change.after or 0) - (change.before or 0) <= MAX_WARM_UP_CALLS
+        for operation in tests
+        for change in changes[operation]
+    ):
+        result.notes.append(
+            "The tests ran in a different order, so one or two additional calls may only"
+            " fill a cache. To rule that out, record both runs in the same order."
+        )
     return result
+
+
+def _in_order(
+    run: Mapping[Operation, Summary], tests: Iterable[Operation]
+) -> list[Operation]:
+    return sorted(tests, key=lambda test: run[test].executions[0].start_ns)
 
 
 def _changes(old: Summary, new: Summary, moved: set[Subject]) -> list[Change]:

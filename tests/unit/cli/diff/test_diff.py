@@ -177,6 +177,16 @@ def test_statement_of_many_tests_moves_to_a_worker_only_if_a_test_loses_it(diff)
     assert kinds(diff, before, [unit("a"), *others, gainer]) == ["moved_call"]
 
 
+def test_small_gain_in_a_different_order_fails_with_a_note(diff):
+    before, note = [unit("a", TYPE), unit("b")], "ran in a different order"
+    code, output = diff(before, [unit("b", BOOKS), unit("a", TYPE)], "--check")[:2]
+    assert code == 1
+    assert note in output
+    assert note not in diff(before, [unit("a", TYPE), unit("b", BOOKS)])[1]
+    assert note not in diff(before, [unit("b", *[BOOKS] * 3), unit("a", TYPE)])[1]
+    assert note not in diff(before, [unit("b", TYPE), unit("a")])[1]
+
+
 def test_later_run_without_any_call_gets_a_note(diff):
     assert "The later run has no query" in diff([unit("t", BOOKS)], [unit("t")])[1]
 
