@@ -172,6 +172,11 @@ def _cd(words: list[str]) -> None:
     assert (ROOT / words[0]).is_dir(), words
 
 
+def _uv(words: list[str]) -> None:
+    assert words[:1] == ["tool"], words
+    _pip(words[1:])
+
+
 def _pip(words: list[str]) -> None:
     """Check that the extras exist; `make setup` covers the installation."""
     assert words[0] == "install"
@@ -243,6 +248,7 @@ _RULES = {
     "/opt/zerostate/bin/pip": _pip,
     "export": _export,
     "source": _source,
+    "uv": _uv,
     "python": _python,
     "python3": _python,
     ".venv/bin/python": _python,
