@@ -199,6 +199,7 @@ sections:
       query: state service environment traceId minDuration limit
       returns: RunningList
     /api/zs/traces/{trace_id}/outline: The spans of a trace without attributes, as one array per field. `states` marks unfinished spans by index, and `unshared` lists the missing parents that a peer does not share.
+    /api/zs/traces/{trace_id}/conversation: The GenAI `calls` of a trace, or of its span `spanId`, with the `input` and `output` messages from attributes, events and log records. It is `truncated` beyond 10,000 log records.
     /api/zs/traces/{trace_id}/spans/{span_id}: The spans with this ID as OTLP JSON.
     /api/zs/traces/{trace_id}/spans/{span_id}/profile: The stack samples of a span, as its hottest `lines`, a `flameGraph` and, while it runs, its `position`. 404 if it has none.
     /api/zs/traces/{trace_id}/error-origin:
@@ -330,7 +331,7 @@ sections:
     /api/v3/operations: Operations of `service`, with their span kinds.
     /api/v3/traces: Trace search, in OTLP JSON.
     /api/v3/traces/{trace_id}: One trace in OTLP JSON. `running=true` includes its unfinished spans.
-    /api/v3/trace-summaries: Trace search that returns one summary per trace. With `query.namespaces=true`, colliding service names appear as `namespace/name`.
+    /api/v3/trace-summaries: Trace search that returns one summary per trace. With `query.namespaces=true`, colliding service names appear as `namespace/name`. `query.titles=true` adds a `title` with the route as its `name`, the `service` that has the route if it is not the root's, the `status`, and whether the request `failed`.
   Tempo API:
     /tempo/ready: {summary: Readiness check., media: text/plain}
     /tempo/api/echo: {summary: Connection test., media: text/plain}

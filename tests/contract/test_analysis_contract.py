@@ -137,3 +137,21 @@ def test_sample_has_the_traces_of_lowest_rank_in_the_range(query_store):
         )
         for first, last, limit in cases
     ]
+
+
+def test_titles_have_route_of_backend_and_status_of_root(query_store):
+    def proxy(trace, status):
+        values = {"http.method": "GET", "url.path": "/b/7", "http.status_code": status}
+        return span(trace, 1, "GET", attributes=tuple(values.items()))
+
+    handler = {"parent": 1, "kind": SpanKind.SERVER, "error": True}
+    route = (("http.route", "/b/{id}"),)
+    spans = batch(
+        of_service("proxy", proxy(1, 200), proxy(2, "502")),
+        of_service("api", *(span(n, 2, attributes=route, **handler) for n in (1, 3))),
+    )
+    ids = list(map(trace_id, (1, 2, 3)))
+    assert query_store([spans], lambda reader: analysis_of(reader).titles(ids)) == {
+        ids[0]: ("GET /b/{id}", "api", "200", False),
+        ids[1]: ("GET /b/7", "", "502", True),
+    }

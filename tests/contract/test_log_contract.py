@@ -9,6 +9,7 @@ from kit.stack.logs import log_request, text_record
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
+from zerostate.stack.store.log_templates import fill_template
 from zerostate.stack.store.logs import LogReader
 
 TRACE, SPAN = b"t" * 16, b"s" * 8
@@ -149,6 +150,30 @@ def test_words_match_event_name_of_record_without_body(with_store):
         return await find_bodies(store.logs, words=("CLICK",))
 
     assert list(map(bool, with_store(scenario))) == [False, False]
+
+
+@pytest.mark.parametrize("other_keys", [0, 40], ids=["columns", "overflow"])
+def test_words_match_template_as_displayed(with_store, other_keys):
+    record = text_record(
+        "Order {OrderId} of {@User}: {Count,5:N0} {Paid} {Gone} {{Note}}"
+    )
+    record.attributes.add(key="OrderId").value.string_value = 'A-77 "ü"'
+    record.attributes.add(key="User").value.string_value = "{Note}"
+    record.attributes.add(key="Count").value.int_value = 12
+    record.attributes.add(key="Paid").value.bool_value = True
+    record.attributes.add(key="Note").value.string_value = "unreferenced"
+    other = text_record("plain {text}")
+    for number in range(other_keys):
+        other.attributes.add(key=f"key{number}").value.int_value = number
+    message = 'Order A-77 "ü" of {Note}: 12 true {Gone} {{Note}}'
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(log_request(other, other, record))
+        words = (message.upper(), "a-77", "Order {OrderId}", "unreferenced")
+        pages = [await store.logs.find(LogQuery(words=(word,))) for word in words]
+        return [[fill_template(log.record) for log in page.logs] for page in pages]
+
+    assert with_store(scenario) == [[message], [message], [message], []]
 
 
 def test_words_match_backslashes_and_quotes_in_structured_body(with_store):

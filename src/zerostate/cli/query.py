@@ -373,6 +373,9 @@ def _parse_links(response: object) -> tuple[LinkedTrace, ...]:
         known = merged[trace_id].span_names if trace_id in merged else ()
         names = tuple(dict.fromkeys([*known, *link["spanNames"]]))
         merged[trace_id] = LinkedTrace(
-            trace_id, link["rootOperationName"], link["rootServiceName"], names
+            trace_id,
+            link.get("title", link["rootOperationName"]),
+            link["rootServiceName"],
+            names,
         )
     return tuple(merged.values())

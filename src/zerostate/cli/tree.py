@@ -15,7 +15,8 @@ from zerostate.trace_analysis.critical_path import (
     time_on_path,
 )
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
-from zerostate.trace_analysis.span_summary import summary_of, token_usage
+from zerostate.trace_analysis.span_summary import summary_of, token_usage, tokens_text
+from zerostate.trace_analysis.trace_title import EntrySpan, title_of
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -106,6 +107,26 @@ def lines_with_ids(trace: Trace, shares: Mapping[str, float]) -> list[str]:
     ] + token_lines(trace)
 
 
+def title_text(name: str, status: str) -> str:
+    """Return the title of a trace with its status, such as ``GET /books (200)``."""
+    suffix = f" ({display_name(status, MAX_NAME_CHARS)})" if status else ""
+    return display_name(name, MAX_NAME_CHARS) + suffix
+
+
+def title_lines(trace: Trace) -> list[str]:
+    """Return the line with the route and the status, if the trace is of a request."""
+    title = title_of(
+        EntrySpan(
+            root, s.start_ns, s.service, s.name, s.status == "ERROR", s.attributes
+        )
+        for s in trace.spans
+        if (root := not s.parent_span_id) or s.kind == "SERVER"
+    )
+    if title is None or not (title.status or title.service):
+        return []
+    return [f"Request: {title_text(title.name, title.status)}"]
+
+
 def token_lines(trace: Trace) -> list[str]:
     """Return the line with the token totals, if the trace has GenAI calls."""
     usage = token_usage(
@@ -114,9 +135,7 @@ def token_lines(trace: Trace) -> list[str]:
     if usage is None:
         return []
     calls = format_count(usage.calls, "model call")
-    return [
-        f"Tokens: {usage.input_tokens:,} input, {usage.output_tokens:,} output in {calls}"
-    ]
+    return [f"Tokens: {tokens_text(usage[1:], ', ')} in {calls}"]
 
 
 def _aligned(

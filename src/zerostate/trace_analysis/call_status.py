@@ -67,8 +67,7 @@ class Status(NamedTuple):
 def status_of(attributes: Mapping[str, object]) -> Status:
     """Return the status of a failed client span. Only `STATUS_KEYS` and `URL` are read."""
     # gRPC reports its errors in responses whose HTTP status is 200.
-    rpc = first_of(attributes, keys.RPC_STATUS)
-    if (code := _GRPC_CODES.get(rpc.upper().replace("_", ""))) is not None:
+    if (code := grpc_status(attributes)) is not None:
         fault = _GRPC_FAULTS.get(keys.GRPC_STATUSES[code], Fault.CALLER)
         if code or not http_status(attributes):
             return Status(f"gRPC status {code}", fault)
@@ -85,6 +84,11 @@ def status_of(attributes: Mapping[str, object]) -> Status:
     elif re.fullmatch(r"4\d\d", http):
         fault = Fault.CALLER
     return Status(f"HTTP {http}", fault)
+
+
+def grpc_status(attributes: Mapping[str, object]) -> int | None:
+    name = first_of(attributes, keys.RPC_STATUS)
+    return _GRPC_CODES.get(name.upper().replace("_", ""))
 
 
 def http_status(attributes: Mapping[str, object]) -> str:

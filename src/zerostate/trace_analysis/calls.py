@@ -111,20 +111,20 @@ def queue_of(attributes: Mapping[str, object]) -> str:
     return keys.first_of(attributes, keys.QUEUE)
 
 
-def duplicate_calls(calls: Iterable[TimedCall]) -> set[Hashable]:
-    """Return the keys of the spans that repeat a sibling, as a driver's repeat an ORM's.
+def duplicate_calls(calls: Iterable[TimedCall]) -> dict[Hashable, Hashable]:
+    """Map the key of each span that repeats a sibling, as a driver's an ORM's, to the sibling's.
 
     A span is a duplicate if, of the siblings that enclose it in time, the last to end is
     from another instrumentation. Concurrent queries of one instrumentation all count.
     """
     outermost: dict[Hashable, TimedCall] = {}
-    duplicates = set()
+    duplicates = {}
     for call in sorted(calls, key=lambda c: (c.start_ns, -c.end_ns, c.scope)):
         outer = outermost.setdefault(call.group, call)
         if call.end_ns > outer.end_ns:
             outermost[call.group] = call
         elif call.scope != outer.scope:
-            duplicates.add(call.key)
+            duplicates[call.key] = outer.key
     return duplicates
 
 

@@ -148,11 +148,39 @@ OUTPUT_TOKENS: Final = (
     "gen_ai.usage.completion_tokens",
     "llm.token_count.completion",
 )
-AI_MESSAGES: Final = (
-    "gen_ai.input.messages",
-    "gen_ai.output.messages",
-    "gen_ai.prompt.0.role",
+CACHE_READ_TOKENS: Final = (
+    "gen_ai.usage.cache_read.input_tokens",
+    "gen_ai.usage.cache_read_input_tokens",
+    "gen_ai.usage.input_tokens.cached",
+    "gen_ai.usage.details.cache_read_tokens",
+    "llm.token_count.prompt_details.cache_read",
 )
+CACHE_WRITE_TOKENS: Final = (
+    "gen_ai.usage.cache_write.input_tokens",
+    "gen_ai.usage.cache_creation.input_tokens",
+    "gen_ai.usage.cache_creation_input_tokens",
+    "gen_ai.usage.details.cache_write_tokens",
+    "llm.token_count.prompt_details.cache_write",
+)
+REASONING_TOKENS: Final = (
+    "gen_ai.usage.reasoning.output_tokens",
+    "gen_ai.usage.output_tokens.reasoning",
+    "gen_ai.usage.details.reasoning_tokens",
+    "llm.token_count.completion_details.reasoning",
+)
+AI_INSTRUCTIONS: Final = "gen_ai.system_instructions"
+AI_INPUT: Final = ("gen_ai.input.messages", "gen_ai.prompt")
+AI_OUTPUT: Final = ("gen_ai.output.messages", "gen_ai.completion")
+"""A list of messages, and the prefix of the older ``gen_ai.completion.0.role``."""
+AI_MESSAGES: Final = (AI_INPUT[0], AI_OUTPUT[0], f"{AI_INPUT[1]}.0.role")
+AI_CHOICE_EVENT: Final = "gen_ai.choice"
+AI_MESSAGE_EVENTS: Final = {
+    **{f"gen_ai.{r}.message": r for r in ("system", "user", "assistant", "tool")},
+    AI_CHOICE_EVENT: "assistant",
+}
+"""The default role of each event that holds one message, as in conventions up to 1.36."""
+AI_EVENT_CONTENT: Final = "gen_ai.event.content"
+EVENT_NAME: Final = "event.name"
 
 LOG_MESSAGE: Final = ("logfire.msg",)
 

@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from zerostate.trace_analysis import conventions as keys
@@ -11,6 +11,7 @@ from zerostate.trace_analysis.conventions import first_text
 
 MAX_SUMMARY_CHARS: Final = 300
 
+_LABELS: Final = ("input", "output", "cache read", "cache write", "reasoning")
 _SCHEME_AND_CREDENTIALS: Final = re.compile(r"\A\w+://(?:[^/?#]*@)?")
 
 
@@ -18,6 +19,9 @@ class TokenUsage(NamedTuple):
     calls: int
     input_tokens: int
     output_tokens: int
+    cache_read_tokens: int = 0
+    cache_write_tokens: int = 0
+    reasoning_tokens: int = 0
 
 
 def summary_of(name: str, attributes: Mapping[str, object]) -> str:
@@ -52,15 +56,11 @@ def token_usage(
     innermost spans with a usage count.
     """
     parents: dict[Hashable, Hashable] = {}
-    usages: dict[Hashable, tuple[int, int]] = {}
+    usages: dict[Hashable, list[int]] = {}
     for span_id, parent_id, attributes in spans:
         parents[span_id] = parent_id
-        counts = (
-            _count(attributes, keys.INPUT_TOKENS),
-            _count(attributes, keys.OUTPUT_TOKENS),
-        )
-        if counts != (None, None):
-            usages[span_id] = counts[0] or 0, counts[1] or 0
+        if counts := _token_counts(attributes):
+            usages[span_id] = [count or 0 for count in counts]
     ancestors: set[Hashable] = set()
     for span_id in usages:
         ancestor = parents[span_id]
@@ -77,17 +77,29 @@ def _model(name: str, attributes: Mapping[str, object]) -> str:
     model = first_text(attributes, *keys.MODEL)
     tool = first_text(attributes, *keys.TOOL)
     parts = [part for part in (model, tool) if part not in name]
-    counts = [
-        f"{count:,} {direction}"
-        for direction, names in (
-            ("input", keys.INPUT_TOKENS),
-            ("output", keys.OUTPUT_TOKENS),
-        )
-        if (count := _count(attributes, names)) is not None
-    ]
-    if counts:
-        parts.append(f"{' + '.join(counts)} tokens")
+    if counts := _token_counts(attributes):
+        parts.append(f"{tokens_text(counts, ' + ')} tokens")
     return ", ".join(parts)
+
+
+def _token_counts(attributes: Mapping[str, object]) -> list[int | None]:
+    """Return the counts in the order of `TokenUsage`; an empty list without a usage."""
+    totals = [_count(attributes, k) for k in (keys.INPUT_TOKENS, keys.OUTPUT_TOKENS)]
+    if totals == [None, None]:
+        return []
+    parts = keys.CACHE_READ_TOKENS, keys.CACHE_WRITE_TOKENS, keys.REASONING_TOKENS
+    return totals + [_count(attributes, names) for names in parts]
+
+
+def tokens_text(counts: Sequence[int | None], separator: str) -> str:
+    """Format the counts of `TokenUsage`, as in ``900 input (800 cache read), 50 output``."""
+    texts = []
+    for total, parts in ((0, (2, 3)), (1, (4,))):
+        if counts[total] is not None:
+            text = f"{counts[total]:,} {_LABELS[total]}"
+            details = [f"{counts[at]:,} {_LABELS[at]}" for at in parts if counts[at]]
+            texts.append(f"{text} ({', '.join(details)})" if details else text)
+    return separator.join(texts)
 
 
 def _request(name: str, attributes: Mapping[str, object]) -> str:

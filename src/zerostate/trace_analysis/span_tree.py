@@ -43,6 +43,7 @@ class SpanTree:
         entries: For each span, the span at which the request entered its service.
         calls: The outgoing calls, by start time. Where an ORM and its driver both record
             a call, only the outer span counts.
+        duplicates: The sibling in `calls` that each of the other spans of a call repeats.
         steps: The calls of models and tools and the waits for connections, by start time.
             Unlike `calls`, they may be nested in calls and contain them.
     """
@@ -66,6 +67,7 @@ class SpanTree:
             ):
                 self.entries[index] = self.entries[parent]
         self._calls_above: dict[int | None, int | None] = {}
+        self.duplicates: dict[Hashable, Hashable] = {}
         self.calls, self.steps = (
             dict(sorted(calls.items(), key=lambda item: self.start_ns(item[0])))
             for calls in self._read_calls()
@@ -93,8 +95,8 @@ class SpanTree:
                 calls[index], enclosing[index] = call, index
         queries = [i for i, call in calls.items() if call.kind is CallKind.QUERY]
         if len({self.spans[index].scope for index in queries}) > 1:
-            duplicates = duplicate_calls(map(self._timed_call, queries))
-            calls = {i: call for i, call in calls.items() if i not in duplicates}
+            self.duplicates = duplicate_calls(map(self._timed_call, queries))
+            calls = {i: call for i, call in calls.items() if i not in self.duplicates}
         return calls, steps
 
     def _timed_call(self, index: int) -> TimedCall:

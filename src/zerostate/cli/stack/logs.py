@@ -69,6 +69,8 @@ def _row(record: Mapping[str, object]) -> tuple[str, ...]:
 
 
 def _message(record: Mapping[str, object]) -> str:
+    if filled := record.get("message"):
+        return str(filled)
     match record.get("body"):
         case {"stringValue": str(text)} if text:
             return text

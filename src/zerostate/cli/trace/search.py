@@ -14,6 +14,7 @@ from zerostate.cli.options import duration_ns_of, seconds_of
 from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.text import columns, display_name, format_time
+from zerostate.cli.tree import title_text
 from zerostate.errors import ConfigError, QueryError
 from zerostate.units import GO_UNITS, NS_PER_S, format_duration
 
@@ -96,6 +97,10 @@ class TraceSummary:
     service: str
     """Service of the root span. `service` and `name` are empty if the root span is missing."""
     name: str
+    title: str = ""
+    """The route of the request, or else `name`."""
+    status: str = ""
+    """The HTTP or gRPC status of the request."""
 
     @classmethod
     def parse(cls, raw: object) -> Self:
@@ -109,6 +114,8 @@ class TraceSummary:
                 **rest,
             } if start.isdecimal() and end.isdecimal():
                 errors = rest.get("errorSpanCount")
+                title = rest.get("title")
+                title = title if isinstance(title, dict) else {}
                 return cls(
                     trace_id=trace_id,
                     start_ns=int(start),
@@ -117,6 +124,8 @@ class TraceSummary:
                     errors=errors if isinstance(errors, int) else 0,
                     service=str(rest.get("rootServiceName", "")),
                     name=str(rest.get("rootOperationName", "")),
+                    title=str(title.get("name", rest.get("rootOperationName", ""))),
+                    status=str(title.get("status", "")),
                 )
         raise QueryError("invalid response from the stack: expected a list of traces")
 
@@ -145,7 +154,8 @@ async def search_page(
     params = (await _resolve_service(query, conditions)).params(start_ns, limit)
     params |= {"query.pageToken": token} if token else {}
     response = await query.request(
-        "/api/v3/trace-summaries", params | {"query.namespaces": "true"}
+        "/api/v3/trace-summaries",
+        params | {"query.namespaces": "true", "query.titles": "true"},
     )
     match response:
         case {"summaries": list(summaries), **rest}:
@@ -310,5 +320,5 @@ def _row(trace: TraceSummary) -> tuple[str, ...]:
         display_name(trace.service, MAX_NAME_CHARS)
         if has_root
         else "(root span missing)",
-        display_name(trace.name, MAX_NAME_CHARS) if has_root else "",
+        title_text(trace.title or trace.name, trace.status) if has_root else "",
     )

@@ -15,7 +15,7 @@ from zerostate.cli.trace.findings import (
     fetch_trace_findings,
     trace_finding_lines,
 )
-from zerostate.cli.tree import path_shares
+from zerostate.cli.tree import path_shares, title_lines
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Logs
 
@@ -75,6 +75,7 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
         urls={"trace": trace_url},
         shows_critical_path=True,
     )
+    print_lines((line, False) for line in title_lines(trace))
     if origin:
         print_lines([(origin_line(origin), True)])
     lines = trace_finding_lines(findings)

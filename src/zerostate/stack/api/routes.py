@@ -68,7 +68,7 @@ def query_routes(
         *IncidentsApi(finder, clock, (logs, metrics)).routes(),
         *jobs.routes(),
         *LinksApi(reader).routes(),
-        *OutlinesApi(live).routes(),
+        *OutlinesApi(live, logs).routes(),
         *ProfilesApi(live).routes(),
         *RunningApi(running).routes(),
         *SpansApi(reader, clock).routes(),

@@ -41,6 +41,7 @@ from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import Fault, http_status, status_of
 from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.error_fingerprint import root_cause
 from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
 from zerostate.units import NS_PER_S
 
@@ -195,6 +196,11 @@ class ErrorDiagnoser:
         }
         events = _exception_events(span)
         exception = dict(events[-1].attributes if events else log or ())
+        kind, message, stacktrace = exception_fields(exception)
+        # The chain of a call without a response only describes the caller's HTTP client.
+        root = root_cause(kind, message, "" if caller else stacktrace)
+        if (root.type, root.message) != (kind, message):
+            result["message"] = shortened(": ".join(filter(None, root[:2])))
         endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
         return Cause(result, caller, has_orphans, row, exception, impact, endpoint)
 
@@ -407,6 +413,11 @@ def shortened(text: str) -> str:
 
 def _exception_events(span: Span) -> list[Event]:
     return [event for event in span.events if event.name == "exception"]
+
+
+def exception_fields(attributes: Mapping[str, AnyValue]) -> list[str]:
+    names = "type", "message", "stacktrace"
+    return [first_text(attributes, f"exception.{name}") for name in names]
 
 
 def exception_text(attributes: Attributes) -> str:

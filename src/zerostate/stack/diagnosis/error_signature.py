@@ -9,7 +9,7 @@ from zerostate.stack.diagnosis.error_origin import (
     HANDLED_NOTE,
     MAX_MESSAGE_CHARS,
     Cause,
-    shortened,
+    exception_fields,
 )
 from zerostate.stack.diagnosis.schemas import ErrorOrigin
 from zerostate.stack.diagnosis.trace_sample import Window, quoted
@@ -150,19 +150,15 @@ class Failure(NamedTuple):
         span, resource = cause.row.span, cause.row.origin.resource
         own = Service.of(resource)
         is_own = cause.origin["service"] in (own.name, own.qualified_name)
-        kind, message, stacktrace = _exception_fields(cause)
+        kind, message, stacktrace = exception_fields(cause.exception)
         # The frames of a call without a response are the caller's, which is not at fault.
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
-        origin = cause.origin
-        if (root.type, root.message) != (kind, message):
-            text = ": ".join(filter(None, (root.type, root.message)))
-            origin = origin | {"message": shortened(text)}
         return cls(
-            fingerprint=(origin["service"], own[:2], *_details(cause, root)),
+            fingerprint=(cause.origin["service"], own[:2], *_details(cause, root)),
             digest=_digest(cause),
             ignores_message=bool(cause.caller or root.is_located),
             signature=Signature.of(cause),
-            origin=origin,
+            origin=cause.origin,
             title=_title(cause, root, is_own=is_own),
             frames=[
                 f"{function} ({path.rpartition('/')[2]}:{line})".lstrip().removesuffix(
@@ -181,11 +177,6 @@ class Failure(NamedTuple):
             version=first_text(dict(resource.attributes), VERSION_KEY),
             weight=weight_of(span.trace_state),
         )
-
-
-def _exception_fields(cause: Cause) -> list[str]:
-    names = "type", "message", "stacktrace"
-    return [first_text(cause.exception, f"exception.{name}") for name in names]
 
 
 def _class_name(root: RootCause) -> str:
@@ -216,7 +207,7 @@ def _digest(cause: Cause) -> str:
     from their groups at the next change of the fingerprint.
     """
     span, attributes = cause.row.span, dict(cause.row.span.attributes)
-    texts = (span.name, span.status.message, *_exception_fields(cause))
+    texts = (span.name, span.status.message, *exception_fields(cause.exception))
     parts = (
         cause.row.origin.service_name,
         cause.origin["service"] if span.kind == SpanKind.CLIENT else "",

@@ -13,6 +13,7 @@ from zerostate.stack.store.failure_shapes import failed_traces_of
 from zerostate.stack.store.matching import all_of
 from zerostate.stack.store.omissions import report_omission
 from zerostate.stack.store.records import SeriesQuery, Trace, TraceQuery
+from zerostate.stack.store.summaries import trace_title
 from zerostate.stack.traceql.syntax import (
     Expression,
     Field,
@@ -23,6 +24,7 @@ from zerostate.stack.traceql.syntax import (
     Type,
     Unary,
 )
+from zerostate.trace_analysis.trace_title import Title
 from zerostate.units import NS_PER_S
 
 TIMEOUT: Final = "analysis timeout"
@@ -106,6 +108,9 @@ class Analysis(Protocol):
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         """Return the sizes of the stored traces among `trace_ids`."""
 
+    async def titles(self, trace_ids: Sequence[bytes]) -> dict[bytes, Title]:
+        """Return the titles of those traces whose root span is stored."""
+
     async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         """Load the stored traces among `trace_ids`."""
 
@@ -165,6 +170,10 @@ class PlainAnalysis:
             )
             for key, trace in (await self._reader.outlined_traces(trace_ids)).items()
         }
+
+    async def titles(self, trace_ids: Sequence[bytes]) -> dict[bytes, Title]:
+        traces = (await self.traces(trace_ids)).items()
+        return {key: title for key, trace in traces if (title := trace_title(trace))}
 
     async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         return {

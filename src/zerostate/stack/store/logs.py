@@ -29,7 +29,7 @@ class LogQuery:
         service: The service name, or None for any.
         severity_min: The minimum severity (see `log_severity`); 0 matches all.
         words: Substrings that the body, or else the event name, must contain,
-            case-insensitive.
+            case-insensitive. A template also matches with its values filled in.
         tags: Conditions on record, resource or scope attributes.
         has_exception: Require ``exception.type`` or ``exception.message`` in the record.
         trace_id: The trace id; empty disables the filter.

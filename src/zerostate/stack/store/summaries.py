@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.records import (
     ServiceSpans,
     StoredSpan,
@@ -10,11 +10,28 @@ from zerostate.stack.store.records import (
     TraceSummary,
 )
 from zerostate.stack.store.shared_ids import separate_shared_ids
+from zerostate.trace_analysis.trace_title import EntrySpan, Title, title_of
 
 
 def root_of(trace: Trace) -> StoredSpan | None:
     """Return the earliest span without a parent, or None if the root span is missing."""
     return next((row for row in trace.spans if not row.span.parent_span_id), None)
+
+
+def trace_title(trace: Trace) -> Title | None:
+    """Return the title of a trace that was loaded with its attributes."""
+    return title_of(
+        EntrySpan(
+            not span.parent_span_id,
+            span.start_ns,
+            row.origin.service_name,
+            span.name,
+            span.status.code == StatusCode.ERROR,
+            dict(span.attributes),
+        )
+        for row in trace.spans
+        if not (span := row.span).parent_span_id or span.kind == SpanKind.SERVER
+    )
 
 
 def summary_of(trace: Trace) -> TraceSummary:

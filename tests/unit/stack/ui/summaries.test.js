@@ -4,7 +4,6 @@ import { test } from "node:test";
 import { rateUnit, valueAxis } from "./static/base/axis.js";
 import { duration, rate } from "./static/base/format.js";
 import { formatJson } from "./static/base/values.js";
-import { exchangeOf, repeatedCounts } from "./static/trace/messages.js";
 import { buildTrace, rowsOf } from "./static/trace/model.js";
 import { rulerTicks } from "./static/trace/zoom.js";
 
@@ -25,12 +24,6 @@ test("folds exclude failed spans, other statements and short runs", () => {
 test("formatJson keeps large integers and strings intact", () => {
   assert.equal(formatJson('{"a":[9007199254740993, {}],"b,":"\\" {"}'), '{\n  "a": [\n    9007199254740993,\n    {}\n  ],\n  "b,": "\\" {"\n}');
   assert.equal(formatJson('{"a": tru'), null);
-});
-
-test("only the history of the same conversation counts as repeated", () => {
-  const messages = (texts) => ({ stringValue: JSON.stringify(texts.map((content) => ({ role: "user", parts: [{ type: "text", content }] }))) });
-  const call = (input, output) => exchangeOf({ attributes: [{ key: "gen_ai.input.messages", value: messages(input) }, { key: "gen_ai.output.messages", value: messages(output) }] });
-  assert.deepEqual(repeatedCounts([call(["a"], ["b"]), call(["x", "a"], ["y"]), call(["a", "b", "a"], ["c"])]), [0, 0, 2]);
 });
 
 test("axes have round ticks in one unit", () => {

@@ -38,6 +38,7 @@ from zerostate.stack.api.responses import (
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import Reader, Trace, TraceQuery
+from zerostate.stack.store.analysis import analysis_of
 from zerostate.stack.store.matching import overlapping
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import SpansetExpression
@@ -46,6 +47,7 @@ _SEARCH_PARAMS: Final = (
     *("serviceName", "operationName", "attributes", "traceql", "durationMin"),
     *("durationMax", "startTimeMin", "startTimeMax", "overlap", "searchDepth"),
     *("numTraces", "order", "pageToken", "rawTraces", "rootDuration", "namespaces"),
+    "titles",
 )
 _KNOWN_PARAMS: Final = frozenset(
     f"query.{spelling}"
@@ -134,10 +136,14 @@ class V3Api:
         param = get_param(request.query_params, "query.namespaces")
         if param is not None and parse_bool(*param):
             traces = await qualify_services(self._reader, traces)
+        param = get_param(request.query_params, "query.titles")
+        ids = [trace.trace_id for trace in traces if param and parse_bool(*param)]
+        titles = await analysis_of(self._reader).titles(ids) if ids else {}
 
         def summaries() -> Response:
             items = [
                 summarise(trace, with_root_duration=with_root_duration)
+                | ({"title": t._asdict()} if (t := titles.get(trace.trace_id)) else {})
                 for trace in traces
             ]
             return json_response(

@@ -10,6 +10,7 @@ from zerostate.stack.api.native.schemas import Link, Links
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, root_of
+from zerostate.stack.store.analysis import analysis_of
 
 MAX_SPAN_NAMES: Final = 50
 
@@ -30,6 +31,7 @@ class LinksApi:
         traces = await self._reader.outlined_traces(
             [*{link.trace_id for link in links}]
         )
+        titles = await analysis_of(self._reader).titles([*traces])
         # Merge the links from several spans of this trace to the same remote span.
         ends: dict[tuple[str, bytes, bytes], list[str]] = {}
         for link in links:
@@ -51,4 +53,6 @@ class LinksApi:
                     "spanNames": list(dict.fromkeys(names))[:MAX_SPAN_NAMES],
                 }
             )
+            if (title := titles.get(other)) and root and title.name != root.span.name:
+                rows[-1]["title"] = title.name
         return json_response(Links(links=rows))

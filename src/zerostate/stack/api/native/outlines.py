@@ -1,7 +1,9 @@
 """Endpoints of the trace view: a columnar outline, with span details loaded on demand."""
 
+import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import final
 
 import pyarrow as pa
@@ -13,12 +15,13 @@ from starlette.routing import BaseRoute, Route
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.semconv.attributes import PEER_SHARES_SPANS
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
+from zerostate.stack.api.native.conversation import MAX_MESSAGE_LOGS, conversation_json
 from zerostate.stack.api.native.outline_columns import outline_columns
 from zerostate.stack.api.native.span_summaries import (
     MAX_SUMMARISED_SPANS,
     summary_fields,
 )
-from zerostate.stack.api.params import bounded, parse_span_id
+from zerostate.stack.api.params import bounded, get_param, parse_span_id
 from zerostate.stack.api.responses import (
     build_in_thread,
     columnar_response,
@@ -29,6 +32,7 @@ from zerostate.stack.api.responses import (
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import LiveReader
 from zerostate.stack.store import Reader, SpanOutline, Trace, separate_outlines
+from zerostate.stack.store.logs import LogPage, LogQuery, LogReader
 from zerostate.stack.store.result_memory import TooManySpansError
 from zerostate.stack.traceql.syntax import Attribute, Scope, TextSearch
 
@@ -41,13 +45,15 @@ class OutlinesApi:
     another to parse. The outline omits attributes and is a tenth of the size.
     """
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: Reader, logs: LogReader | None = None) -> None:
         self._reader = reader
+        self._logs = logs
 
     def routes(self) -> list[BaseRoute]:
         endpoints = {
             "outline": self._outline,
             "spans/{span_id}": self._spans,
+            "conversation": self._conversation,
             "mentions": self._mentions,
             "values": self._values,
         }
@@ -103,6 +109,21 @@ class OutlinesApi:
         if not spans:
             raise TraceNotFoundError("span not found")
         return lazy_response(traces_to_otlp([Trace(trace_id, spans)]))
+
+    async def _conversation(self, request: Request) -> Response:
+        trace_id = await self._trace_id(request)
+        param = get_param(request.query_params, "spanId")
+        span_id = parse_span_id(*param) if param else b""
+        if span_id:
+            rows = await self._reader.spans(trace_id, span_id)
+        else:
+            rows = trace.spans if (trace := await self._reader.trace(trace_id)) else ()
+        if not rows:
+            raise TraceNotFoundError("No traces found")
+        query = LogQuery(trace_id=trace_id, span_id=span_id, limit=MAX_MESSAGE_LOGS)
+        query = replace(query, oldest_first=True)
+        page = await self._logs.find(query) if self._logs else LogPage(())
+        return lazy_response(await asyncio.to_thread(conversation_json, rows, page))
 
     async def _mentions(self, request: Request) -> Response:
         text = _required(request, "text")

@@ -83,6 +83,7 @@ class Link(TypedDict):
     ownSpanIds: NotRequired[list[str]]
     rootServiceName: str
     rootOperationName: str
+    title: NotRequired[str]
     spanNames: list[str]
 
 

@@ -32,6 +32,7 @@ from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.exception_shapes import EXCEPTION_KEYS, RESOURCE_KEYS, SCHEMA
 from zerostate.stack.store.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.store.log_severity import severity_sql
+from zerostate.stack.store.log_templates import MAX_TEMPLATE_CHARS, PLACEHOLDER, TOKENS
 from zerostate.stack.store.logs import (
     LogPage,
     LogQuery,
@@ -67,6 +68,18 @@ _CONTENT_HASH: Final = ("cityHash64(TraceId, SpanId, Body)",)
 """Replaces `_ARRIVAL` for tables without parts, such as views, to keep pages stable."""
 
 _SEVERITY: Final = severity_sql("SeverityNumber", "SeverityText")
+
+_NAME: Final = f"extract(token, '^{PLACEHOLDER}')"
+_FILLED: Final = f"""
+    if(match(Body, '{PLACEHOLDER}') AND lengthUTF8(Body) <= {MAX_TEMPLATE_CHARS},
+        arrayStringConcat(arrayMap(token -> leftUTF8(multiIf(
+            {_NAME} = '', token,
+            mapContains(LogAttributes, {_NAME}), LogAttributes[{_NAME}],
+            mapContains(LogAttributes, replaceOne({_NAME}, '@', '')),
+            LogAttributes[replaceOne({_NAME}, '@', '')],
+            token
+        ), {MAX_TEMPLATE_CHARS}), extractAll(Body, '{TOKENS}'))), '')"""
+"""The message of a template; see `log_templates.fill_template`."""
 
 _GROUP_BYTES: Final = 8 * 1024 * 1024
 _MAX_CONCURRENT_INSERTS: Final = 2
@@ -244,7 +257,11 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
         terms.append(exp.or_(*values, dialect="clickhouse"))
     message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
     terms += (
-        _mentions(exp.condition(message, "clickhouse"), word) for word in query.words
+        exp.or_(
+            _mentions(exp.condition(message, "clickhouse"), word),
+            _contains(exp.Var(this=_FILLED), word),
+        )
+        for word in query.words
     )
     attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
     terms += [

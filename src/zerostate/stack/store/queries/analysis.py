@@ -30,10 +30,12 @@ from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.failed_spans import failed_traces_query
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
+from zerostate.stack.store.queries.titles import find_titles
 from zerostate.stack.store.queries.trace_sample import sample_of
 from zerostate.stack.store.records import DEFAULT_TIMEOUT_S, Trace, TraceQuery
 from zerostate.stack.store.span_metrics import BUCKETS_PER_OCTAVE, nearest_rank
 from zerostate.stack.traceql.syntax import Expression, Field, Intrinsic, Type
+from zerostate.trace_analysis.trace_title import Title
 from zerostate.units import NS_PER_US
 
 MAX_FAILED_TRACES: Final = 500_000
@@ -81,6 +83,9 @@ class SqlAnalysis:
         return await self._run(
             lambda snapshot: snapshot.sizes(trace_ids, partial(_sizes, snapshot))
         )
+
+    async def titles(self, trace_ids: Sequence[bytes]) -> dict[bytes, Title]:
+        return await self._run(partial(find_titles, trace_ids))
 
     async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         if not trace_ids:

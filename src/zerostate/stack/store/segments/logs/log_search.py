@@ -14,9 +14,11 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.exception_shapes import EXCEPTION_KEYS
 from zerostate.stack.store.log_severity import severity_sql
+from zerostate.stack.store.log_templates import MAX_TEMPLATE_CHARS, PLACEHOLDER, TOKENS
 from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog, json_escaped
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
+from zerostate.stack.store.segments.format.columns import attribute_key
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
@@ -50,6 +52,24 @@ _CONTAINS: Final = parse_one(
 
 A regular expression is a third faster than lower-casing each body.
 """
+
+_NAME: Final = f"nullif(regexp_extract(token, '^{PLACEHOLDER}', 1), '')"
+_FILLED: Final = parse_one(
+    f"""
+    CASE WHEN contains(body, '{{') AND NOT body_is_json
+        AND length(body) <= {MAX_TEMPLATE_CHARS}
+    THEN array_to_string(list_transform(regexp_extract_all(body, '{TOKENS}'), token ->
+        left(coalesce(
+            CASE ltrim({_NAME}, '@') WHEN '' THEN NULL END,
+            json_extract_string(attributes, '/' || {_NAME}),
+            json_extract_string(attributes, '/' || ltrim({_NAME}, '@')),
+            token
+        ), {MAX_TEMPLATE_CHARS})
+    ), '') ELSE '' END
+    """,
+    dialect="duckdb",
+)
+"""The message of a template; see `log_templates.fill_template`."""
 
 _SPACED_PUNCTUATION: Final = re.compile(r"\s*([\[\]{}:,])\s*")
 
@@ -108,7 +128,10 @@ class LogConditions:
                 )
         if query.has_exception:
             terms.append(_has_exception(segments))
-        terms += map(_contains, query.words)
+        for word in query.words:
+            pattern = exp.convert(f"(?i){escape(word)}")
+            filled = exp.RegexpLike(this=_filled(segments), expression=pattern)
+            terms.append(exp.or_(_contains(word), filled))
         terms += [tag.condition(segments) for tag in self._tags]
         return exp.and_(*terms)
 
@@ -137,6 +160,20 @@ def _has_exception(segments: Sequence[Segment]) -> exp.Expr:
         member = exp.convert(f'[{{,]"{escape(key)}":"[^"]')
         terms.append(exp.RegexpLike(this=exp.column("attributes"), expression=member))
     return exp.or_(*terms)
+
+
+def _filled(segments: Sequence[Segment]) -> exp.Expr:
+    """Return `_FILLED` with a case for each attribute that has a column."""
+    texts: dict[str, list[exp.Expr]] = {}
+    for name in sorted({name for s in segments for name in s.labels.columns.values}):
+        text = exp.cast(exp.column(name, quoted=True), "TEXT")
+        texts.setdefault(attribute_key(name).removeprefix("@"), []).append(text)
+    filled = _FILLED.copy()
+    by_name = next(case for case in filled.find_all(exp.Case) if case.this)
+    for key, (first, *others) in texts.items():
+        value = exp.Coalesce(this=first, expressions=others)
+        by_name.append("ifs", exp.If(this=exp.convert(key), true=value))
+    return filled
 
 
 def _contains(word: str) -> exp.Expr:

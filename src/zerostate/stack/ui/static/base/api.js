@@ -1,6 +1,7 @@
 // @ts-check
 // Client for the same-origin query API: Jaeger's api_v3 and /api/zs.
 
+/** @import { Title } from "./trace_title.js" */
 import { withPrefix } from "./prefix.js";
 
 /**
@@ -9,6 +10,7 @@ import { withPrefix } from "./prefix.js";
  * @property {string} traceId
  * @property {string} [rootServiceName] Absent if the root span is missing.
  * @property {string} [rootOperationName]
+ * @property {Title} [title] Absent if the root span is missing.
  * @property {string} [rootDurationNano] Present only if requested.
  * @property {string} minStartTimeUnixNano
  * @property {string} maxEndTimeUnixNano
@@ -24,6 +26,7 @@ import { withPrefix } from "./prefix.js";
  * @property {string[]} ownSpanIds The linked spans in this trace.
  * @property {string} rootServiceName Empty if the root span is missing.
  * @property {string} rootOperationName
+ * @property {string} [title] The route, if it differs from `rootOperationName`.
  * @property {string[]} spanNames Empty when the other trace is not stored.
  */
 
@@ -193,7 +196,7 @@ export async function getOperations(service, signal) {
  * @returns {Promise<Summary[]>}
  */
 export async function getSummaries(query, signal) {
-  const body = await getJson(`/api/v3/trace-summaries?${query}`, signal);
+  const body = await getJson(`/api/v3/trace-summaries?${query}&query.titles=true`, signal);
   return body.summaries ?? [];
 }
 

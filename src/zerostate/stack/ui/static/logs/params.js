@@ -13,6 +13,7 @@ import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
  * @property {number} severityNumber
  * @property {string} [severityText]
  * @property {AnyValue} body
+ * @property {string} [message] The body with its values filled in, if it is a template.
  * @property {string} [eventName]
  * @property {KeyValue[]} attributes
  * @property {string} [traceId]
@@ -66,16 +67,16 @@ export function severity({ severityNumber, severityText = "" }) {
 /**
  * Return a record's body, or its event name if it has no body.
  *
- * @param {Pick<Log, "body" | "eventName">} log
+ * @param {Pick<Log, "body" | "message" | "eventName">} log
  */
-export function logMessage({ body, eventName = "" }) {
-  return displayValue(body).text || eventName;
+export function logMessage({ body, message, eventName = "" }) {
+  return message ?? (displayValue(body).text || eventName);
 }
 
 /**
  * Return a one-line summary: the first line of a string, or a structured body in full.
  *
- * @param {Pick<Log, "body" | "eventName">} log
+ * @param {Pick<Log, "body" | "message" | "eventName">} log
  */
 export function logSummary(log) {
   const text = logMessage(log).trim();

@@ -107,7 +107,7 @@ function spanLink({ traceId, spanId }) {
 function logDetails(log) {
   const { attributes, resource, scope, traceId, spanId, droppedAttributesCount } = log;
   const text = logMessage(log);
-  const ids = [["Trace ID", traceId], ["Span ID", spanId], ["Event", log.eventName], ["Severity", log.severityText], ["Scope", `${scope.name ?? ""} ${scope.version ?? ""}`.trim()]];
+  const ids = [["Template", log.message && log.body.stringValue], ["Trace ID", traceId], ["Span ID", spanId], ["Event", log.eventName], ["Severity", log.severityText], ["Scope", `${scope.name ?? ""} ${scope.version ?? ""}`.trim()]];
   const facts = ids.flatMap(([name, value]) => (value ? [h("dt", {}, name), h("dd", {}, untrustedText(value))] : []));
   const parts = [
     h("p", { class: "log-body" }, longText(text), text ? copyButton(text, "message") : false),

@@ -88,7 +88,7 @@ function parameters({ query, range: { startMs, endMs, lookback }, sort }, limit,
 export async function findTraces(request, limit, next, signal) {
   /** @type {(query: string) => Promise<ResultPage<Summary>>} */
   const find = async (query) => {
-    const body = await getJson(`/api/v3/trace-summaries?${parameters({ ...request, query }, limit, next)}&query.rootDuration=true`, signal);
+    const body = await getJson(`/api/v3/trace-summaries?${parameters({ ...request, query }, limit, next)}&query.rootDuration=true&query.titles=true`, signal);
     return { items: body.summaries ?? [], next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
   };
   if (!/^\s*(\{\s*\}\s*)?$/.test(request.query)) return find(request.query);

@@ -149,7 +149,7 @@ export function scatterChart(points, colour, onSelect, navigate) {
       element.style.setProperty("--y", `${y}px`);
     }
     tip.classList.toggle("on-left", x > axes.width / 2);
-    tip.replaceChildren(h("b", {}, untrustedText(name)), h("span", {}, untrustedText(service)), `${duration(durationNs)}${isError ? ", with errors" : ""}`);
+    tip.replaceChildren(h("b", {}, untrustedText(name)), h("span", {}, untrustedText(service)), `${duration(durationNs)}${isError ? ", failed" : ""}`);
   };
 
   keepDrawn(holder, draw);
@@ -195,7 +195,7 @@ function legend(services, points, colour) {
     { class: "scatter-legend" },
     ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), untrustedText(name, "", "Root span missing"))),
     services.length > shown.length && h("span", {}, mark(OTHER_SHAPE, "svc-none"), `${services.length - shown.length} more services`),
-    points.some(({ isError }) => isError) && h("span", {}, mark(SHAPES[0], "with-errors"), "Errors (outlined)"),
+    points.some(({ isError }) => isError) && h("span", {}, mark(SHAPES[0], "with-errors"), "Failed (outlined)"),
     h("small", {}, "Drag to filter by time and duration"),
   );
 }

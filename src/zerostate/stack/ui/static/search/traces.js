@@ -5,6 +5,7 @@
 /** @import { Point } from "./scatter.js" */
 import { h, untrustedText } from "../base/dom.js";
 import { ago, dateMinute, dateTime, duration, number, plural, shortId } from "../base/format.js";
+import { hasFailed, statusMark, titleName, titleService } from "../base/trace_title.js";
 
 /** Show the total duration too if it exceeds the root span's by this factor. */
 const TOTAL_DURATION_FACTOR = 1.05;
@@ -54,8 +55,8 @@ export function tracePoint(summary) {
     atMs: Number(BigInt(summary.minStartTimeUnixNano) / 1000n) / 1000,
     durationNs: lengthNs(summary),
     service: summary.rootServiceName ?? "",
-    name: summary.rootOperationName ?? "",
-    isError: summary.errorSpanCount > 0,
+    name: titleName(summary) ?? "",
+    isError: hasFailed(summary),
   };
 }
 
@@ -77,7 +78,7 @@ function traceRow(summary, longestNs, colour) {
   const start = BigInt(summary.minStartTimeUnixNano);
   // A root span always has a service, but its name may be empty.
   const root = summary.rootServiceName
-    ? [untrustedText(summary.rootOperationName ?? "", "root-name"), untrustedText(summary.rootServiceName, "root-service")]
+    ? [untrustedText(titleName(summary) ?? "", "root-name"), statusMark(summary.title), untrustedText(titleService(summary.title, summary.rootServiceName), "root-service")]
     : [h("span", { class: "root-name absent" }, "Root span missing")];
   const [ownNs, wholeNs] = [rootNs(summary), lengthNs(summary)];
   const outlastsRoot = wholeNs > ownNs * TOTAL_DURATION_FACTOR;
@@ -141,7 +142,8 @@ function chips(summary, colour) {
 /** @param {Summary} summary */
 function marks(summary) {
   const badges = [];
-  if (summary.errorSpanCount > 0) badges.push(h("span", { class: "mark error" }, plural(summary.errorSpanCount, "error")));
+  const look = hasFailed(summary) ? { class: "mark error" } : { class: "mark quiet", title: "Spans failed, but the request succeeded" };
+  if (summary.errorSpanCount > 0) badges.push(h("span", look, plural(summary.errorSpanCount, "error")));
   if (summary.orphanSpanCount > 0) {
     const title = "Spans with a missing parent";
     badges.push(h("span", { class: "mark orphan", title }, plural(summary.orphanSpanCount, "orphan")));

@@ -3,6 +3,7 @@
 
 /** @import { KeyValue, OtlpSpan, ResourceSpans, Scope } from "../base/otlp.js" */
 /** @import { LogPage } from "../logs/rows.js" */
+/** @import { Title } from "../base/trace_title.js" */
 /** @import { Profile } from "./profile.js" */
 /** @import { Span, Trace } from "./model.js" */
 import { getJson } from "../base/api.js";
@@ -34,9 +35,12 @@ import { PROFILE_EVENT } from "./profile.js";
  * @property {string[]} [unshared] IDs of the missing parents that another peer does not share.
  * @property {Record<string, string>} [summaries] Statement, URL, model or topic, by span ID.
  * @property {Record<string, number>} [templates] By span ID; equal for calls that differ only in their arguments.
+ * @property {Title} [title]
+ * @property {Record<string, [number, string][]>} [events] Offsets from the span's start and names, by span ID.
+ * @property {Record<string, string>} [duplicates] By span ID, the sibling that records the same call.
  * @property {boolean} [summariesOmitted] The trace is too large for the fields derived from attributes.
  * @property {boolean} [hasMessages] Whether a span has GenAI messages.
- * @property {{calls: number, input: number, output: number}} [tokens]
+ * @property {{calls: number, input: number, output: number, text: string}} [tokens]
  *
  * @typedef {"running" | "abandoned" | "ended"} SpanState An ended span has not been exported yet.
  *
@@ -54,7 +58,11 @@ import { PROFILE_EVENT } from "./profile.js";
  * @property {number[]} duration
  * @property {string} spanIds
  *
- * @typedef {{raw: OtlpSpan, resource: KeyValue[], scope: Scope, profile?: Profile}} Contents The complete span data.
+ * @typedef {{raw: OtlpSpan, resource: KeyValue[], scope: Scope, profile?: Profile, messages?: Exchange}} Contents The complete span data.
+ *
+ * @typedef {[string, [string, string][]]} Message A role and parts. Each part is a label, which is empty for plain text, and a text.
+ * @typedef {{spanId: string, input: Message[], output: Message[], repeated: number}} Exchange The messages of
+ *   one model call. The first `repeated` inputs are the history of an earlier call.
  */
 
 /**
@@ -108,19 +116,29 @@ export async function getValues(traceId, attribute, signal) {
 }
 
 /**
+ * @param {string} traceId
+ * @param {AbortSignal} signal
+ * @returns {Promise<{calls: Exchange[], truncated: boolean}>}
+ */
+export const getConversation = (traceId, signal, spanId = "") => getJson(traceApiUrl(traceId, `conversation${spanId && `?spanId=${spanId}`}`), signal);
+
+/**
  * @param {Trace} trace
  * @param {Span} span
  * @param {AbortSignal} signal
  * @returns {Promise<Contents>}
  */
 export async function getContents(trace, span, signal) {
-  const body = await getJson(traceApiUrl(trace.traceId, `spans/${span.storedId}`), signal);
+  const [body, conversation] = await Promise.all([
+    getJson(traceApiUrl(trace.traceId, `spans/${span.storedId}`), signal),
+    trace.hasMessages || trace.summariesOmitted ? getConversation(trace.traceId, signal, span.storedId) : null,
+  ]);
   const candidates = [...contentsOf(body.result?.resourceSpans ?? [])];
   const startNs = rawStartNs(trace, span);
   // IDs may be shared by a client/server pair or by malformed spans.
   const match = candidates.find(({ raw }) => nanos(raw.startTimeUnixNano) === startNs && kindName(raw.kind) === span.kind);
-  const contents = match ?? candidates[0];
-  if (!contents?.raw.events?.some((event) => event.name === PROFILE_EVENT)) return contents;
+  const contents = { ...(match ?? candidates[0]), messages: conversation?.calls[0] };
+  if (!contents.raw?.events?.some((event) => event.name === PROFILE_EVENT)) return contents;
   // Malformed samples are shown as an ordinary event.
   const profile = await getJson(traceApiUrl(trace.traceId, `spans/${span.storedId}/profile`), signal).catch(() => undefined);
   return { ...contents, profile };
@@ -141,7 +159,7 @@ export function getLogs(trace, span, signal) {
  * @param {ResourceSpans[]} blocks
  * @returns {Generator<Contents>}
  */
-export function* contentsOf(blocks) {
+function* contentsOf(blocks) {
   for (const { resource, scopeSpans } of blocks) {
     for (const { scope, spans } of scopeSpans ?? []) {
       for (const raw of spans ?? []) yield { raw, resource: resource?.attributes ?? [], scope: scope ?? {} };

@@ -84,7 +84,9 @@ async function candidates(trace, page) {
     "query.startTimeMax": new Date(startMs + LOOKBACK_MS).toISOString(),
     "query.searchDepth": String(MAX_CANDIDATES),
   });
-  return baselineCandidates(await getSummaries(query, page.signal), { ...root, service, traceId: trace.traceId });
+  const found = await getSummaries(query, page.signal);
+  // A very large trace has no title, and is compared by its root span.
+  return baselineCandidates(trace.title ? found : found.map((each) => ({ ...each, title: undefined })), { name: trace.title?.name ?? root.name, service, traceId: trace.traceId });
 }
 
 /** @param {Page} page */
@@ -121,7 +123,7 @@ function noBaseline(trace, page) {
 function drawComparison(page, current, baseline, others, colour) {
   const [whole, other] = [operationsOf(current), operationsOf(baseline)];
   const differences = differencesOf(whole, other);
-  const name = titleSpan(current)?.name ?? "";
+  const name = current.title?.name ?? titleSpan(current)?.name ?? "";
   const swap = h("a", { href: buildUrl("/compare", { a: baseline.traceId, b: current.traceId }), "data-nav": true }, "Swap");
   const head = h("header", { class: "view-head" }, h("h1", {}, "Compare ", untrustedText(name)), swap);
   const pair = h("div", { class: "cards pair" }, card("This trace", current), card("Baseline", baseline, chooser(page, current, baseline, others)));

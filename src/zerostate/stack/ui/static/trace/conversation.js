@@ -1,39 +1,35 @@
 // @ts-check
 // GenAI conversations: the Conversation tab, and the messages of one span.
 
-/** @import { OtlpSpan } from "../base/otlp.js" */
-/** @import { Exchange, Message } from "./messages.js" */
+/** @import { Exchange, Message } from "./api.js" */
 /** @import { TraceContext } from "./trace.js" */
-import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { duration, plural } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
 import { batchedList, formatJson, longText, section } from "../base/values.js";
-import { contentsOf } from "./api.js";
-import { exchangeOf, repeatedCounts } from "./messages.js";
+import { getConversation } from "./api.js";
 
 /** Characters of a message shown before it is expanded. */
 const MAX_MESSAGE_CHARS = 2000;
 
 /** @param {TraceContext} traceContext */
 export function draw({ page, trace }) {
-  const loading = getJson(`/api/v3/traces/${trace.traceId}`, page.signal);
-  const content = asyncSection(page, loading, (body) => {
-    const exchanges = new Map([...contentsOf(body.result?.resourceSpans ?? [])].map(({ raw }) => [raw.spanId, exchangeOf(raw)]));
+  const content = asyncSection(page, getConversation(trace.traceId, page.signal), (body) => {
+    const exchanges = new Map(body.calls.map((exchange) => [exchange.spanId, exchange]));
     const calls = trace.spans.flatMap((span) => {
       const exchange = exchanges.get(span.storedId);
-      return exchange && exchange.input.length + exchange.output.length ? { span, exchange } : [];
+      return exchange ? { span, exchange } : [];
     });
-    if (!calls.length) return [h("p", { class: "hint" }, "No finished span of this trace has GenAI messages.")];
-    const repeated = repeatedCounts(calls.map(({ exchange }) => exchange));
+    const limit = body.truncated ? [h("p", { class: "hint" }, "This trace has too many log records; later messages may be missing.")] : [];
+    if (!calls.length) return [h("p", { class: "hint" }, "No finished span of this trace has GenAI messages. Most instrumentations record them only on request."), ...limit];
     const item = (/** @type {number} */ at) => {
       const { span, exchange } = calls[at];
       const link = h("a", { href: `/trace/${trace.traceId}?span=${span.spanId}`, "data-nav": true }, untrustedText(span.name));
       const facts = [span.summary, duration(span.durationNs), span.service].filter(Boolean).join(" · ");
       const error = span.status === "ERROR" && h("span", { class: "mark error" }, "ERROR");
-      return h("li", { class: "card" }, h("p", {}, link, " ", error, " ", untrustedText(facts, "aside")), messageList(exchange, repeated[at]));
+      return h("li", { class: "card" }, h("p", {}, link, " ", error, " ", untrustedText(facts, "aside")), messageList(exchange, exchange.repeated));
     };
-    return [batchedList([...calls.keys()], item)];
+    return [...limit, batchedList([...calls.keys()], item)];
   }, "conversation");
   return { nodes: [content] };
 }
@@ -41,11 +37,10 @@ export function draw({ page, trace }) {
 /**
  * Render the messages of a span. The history up to the model's previous response is collapsed.
  *
- * @param {OtlpSpan} raw
+ * @param {Exchange} exchange
  */
-export function messageSection(raw) {
-  const exchange = exchangeOf(raw);
-  const earlier = exchange.input.findLastIndex(({ role }) => role === "assistant") + 1;
+export function messageSection(exchange) {
+  const earlier = exchange.input.findLastIndex(([role]) => role === "assistant") + 1;
   return section("Messages", messageList(exchange, earlier), exchange.input.length + exchange.output.length);
 }
 
@@ -60,8 +55,8 @@ function messageList({ input, output }, earlier) {
 }
 
 /** @param {Message} message */
-function messageItem({ role, parts }) {
-  const items = parts.map(({ label, text }) => {
+function messageItem([role, parts]) {
+  const items = parts.map(([label, text]) => {
     const json = formatJson(text);
     return h("div", {}, label && untrustedText(label, "aside"), h("p", { class: json ? "value" : "" }, longText(json ?? text, "empty", MAX_MESSAGE_CHARS)));
   });

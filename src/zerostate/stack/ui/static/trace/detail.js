@@ -15,7 +15,7 @@ import { stackTrace } from "../base/stack_trace.js";
 import { MAX_ITEMS, attributeTable, batchedList, longText, section } from "../base/values.js";
 import { logList } from "../logs/rows.js";
 import { messageSection } from "./conversation.js";
-import { rawStartNs } from "./model.js";
+import { queueWaitNs, rawStartNs } from "./model.js";
 import { lengthNs } from "./critical_path.js";
 import { PROFILE_EVENT, profileSection } from "./profile.js";
 import { selfNs } from "./self_time.js";
@@ -74,7 +74,7 @@ export function spanDetail(props, listener) {
  * @param {(spanId: string) => void} onSelect
  * @returns {Node[]}
  */
-function contentsParts(trace, span, { raw, resource, scope, profile }, logs, onSelect) {
+function contentsParts(trace, span, { raw, resource, scope, profile, messages }, logs, onSelect) {
   const { links = [] } = raw;
   const events = (raw.events ?? []).filter((event) => !profile || event.name !== PROFILE_EVENT);
   const attributes = (raw.attributes ?? []).filter((kv) => kv.key !== WARNINGS_KEY);
@@ -84,7 +84,7 @@ function contentsParts(trace, span, { raw, resource, scope, profile }, logs, onS
     errors(span, raw),
     ...warnings(raw),
     profile ? profileSection(profile, span.state === "running") : null,
-    messageSection(raw),
+    messages ? messageSection(messages) : null,
     logs,
     section("Attributes", attributeTable(attributes), attributes.length),
     section("Events", batchedList(events, (event) => eventItem(trace, span, event)), events.length),
@@ -121,6 +121,7 @@ function facts({ trace, span, path }, onSelect) {
   add("Kind", span.kind);
   add("Status", h("span", { class: span.status === "ERROR" ? "mark error" : "" }, span.status));
   add("Start", `+${duration(span.offsetNs)}`, h("small", {}, dateTime(trace.startNs + BigInt(span.offsetNs))));
+  if (queueWaitNs(span)) add("Queue wait", duration(queueWaitNs(span)));
   if (span.clockOffsetNs) add("Clock skew", clockText(trace, span));
   add(span.state in STATE_NOTES ? "Elapsed" : "Duration", h("span", { class: "elapsed" }, elapsedText(span)), h("small", {}, STATE_NOTES[span.state] ?? ""));
   if (span.children.length && !span.state) add("Self time", duration(selfNs(span)), h("small", {}, "excluding children"));
@@ -261,7 +262,7 @@ function linksTo(span, links) {
   const incoming = links.filter((link) => link.direction === "in" && link.ownSpanIds.includes(span.storedId));
   const item = (/** @type {TraceLink} */ link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-    const name = link.rootServiceName ? untrustedText(link.rootOperationName) : `trace ${shortId(link.traceId)}`;
+    const name = link.rootServiceName ? untrustedText(link.title ?? link.rootOperationName) : `trace ${shortId(link.traceId)}`;
     return h("li", { class: "span-link" }, h("a", { href, "data-nav": true }, name), " ", untrustedText(link.rootServiceName, "aside", ""));
   };
   const part = section("Linked from", batchedList(incoming, item), incoming.length);

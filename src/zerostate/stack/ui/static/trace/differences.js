@@ -95,11 +95,11 @@ export function defaultBaseline(others, services) {
  * Return the baseline candidates for a trace.
  *
  * @param {Summary[]} traces
- * @param {{traceId: string, service: string, name: string}} root Root of the inspected trace.
+ * @param {{traceId: string, service: string, name: string}} root Root service and title of the inspected trace.
  * @returns {Summary[]} Other traces with the same root, shortest first.
  */
 export function baselineCandidates(traces, { traceId, service, name }) {
   return traces
-    .filter((summary) => summary.rootServiceName === service && summary.rootOperationName === name && summary.traceId !== traceId)
+    .filter((summary) => summary.rootServiceName === service && (summary.title?.name ?? summary.rootOperationName) === name && summary.traceId !== traceId)
     .sort((a, b) => summaryNs(a) - summaryNs(b));
 }

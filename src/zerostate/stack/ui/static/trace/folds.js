@@ -1,7 +1,7 @@
 // @ts-check
 // Folding of repeated sibling spans into one row. Pure.
 
-/** @import { Span, TreeNode } from "./model.js" */
+/** @import { Span, Trace, TreeNode } from "./model.js" */
 
 /** Shorter runs are easier to read unfolded. */
 const MIN_RUN = 5;
@@ -49,7 +49,7 @@ function foldOf(members, key) {
   const [first] = members;
   const endNs = members.reduce((end, span) => Math.max(end, span.offsetNs + span.durationNs), 0);
   const summary = members.every((span) => span.summary === first.summary) ? first.summary : `${first.summary}, …`;
-  const fold = { ...first, key, spanId: `fold-${first.spanId}`, isFold: true, summary, durationNs: endNs - first.offsetNs, children: members };
+  const fold = { ...first, key, spanId: `fold-${first.spanId}`, isFold: true, summary, events: [], durationNs: endNs - first.offsetNs, children: members };
   for (const span of members) span.fold = fold;
   return fold;
 }
@@ -62,3 +62,12 @@ export function foldedChildren(node) {
   if (node.type === "span" && node.isFold) return node.children;
   return node.children.flatMap((child) => (!child.fold ? child : child.fold.children[0] === child ? child.fold : []));
 }
+
+/** @param {Span} span */
+export const hasOnlyDuplicates = ({ children }) => children.length > 0 && children.every((child) => child.isDuplicate);
+
+/**
+ * @param {Trace} trace
+ * @returns {Span[]} The rows that start collapsed.
+ */
+export const foldedRows = ({ folds, spans }) => [...folds, ...spans.filter(hasOnlyDuplicates)];

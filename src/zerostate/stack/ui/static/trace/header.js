@@ -9,6 +9,7 @@ import { dateTime, duration, escapeName, number, percent, plural, shortId, trunc
 import { setTitle } from "../base/page.js";
 import { refreshElement } from "../base/poll.js";
 import { buildUrl } from "../base/timerange.js";
+import { statusMark, titleService } from "../base/trace_title.js";
 import { traceFindings } from "../findings/findings.js";
 import { getErrorOrigin, getValues } from "./api.js";
 import { titleSpan } from "./model.js";
@@ -45,7 +46,7 @@ export function head(traceContext) {
   return h(
     "header",
     { class: "trace-head", "data-trace-id": trace.traceId },
-    h("div", { class: "head-top" }, named, facts(trace, root)),
+    h("div", { class: "head-top" }, named, facts(trace, root), detailsToggle()),
     errorSummary(traceContext),
     criticalPathSummary(traceContext),
     traceFindings(trace.traceId, traceContext.page.signal),
@@ -53,6 +54,19 @@ export function head(traceContext) {
     clocks(traceContext),
     linkedTraces(traceContext),
   );
+}
+
+/** On a phone, the timeline comes first, and this button shows the rest; see trace.css. */
+function detailsToggle() {
+  const button = h("button", { type: "button", class: "head-toggle", "aria-expanded": "false" }, "Details");
+  button.addEventListener("click", () => (button.ariaExpanded = String(button.ariaExpanded !== "true")));
+  return button;
+}
+
+/** @param {Trace} trace Without a root span, the outcome is unknown, so any error counts. */
+function hasFailed(trace) {
+  const root = titleSpan(trace);
+  return trace.title?.failed ?? (root?.status === "ERROR" || Boolean(root?.parentSpanId));
 }
 
 /**
@@ -72,7 +86,7 @@ export async function headUpdate(header, traceContext, previous) {
     refreshElement(header.querySelector("h1"), heading(trace, root));
     refreshElement(header.querySelector(".head-facts"), facts(trace, root));
     refreshElement(header.querySelector("[data-testid=where-time-went]"), summary);
-    if (trace.errorCount !== previous.errorCount) {
+    if (trace.errorCount !== previous.errorCount || hasFailed(trace) !== hasFailed(previous)) {
       header.querySelector(".where.failed")?.remove();
       header.querySelector(".head-top")?.after(errorSummary(traceContext) ?? "");
     }
@@ -92,9 +106,10 @@ export async function headUpdate(header, traceContext, previous) {
  */
 function heading(trace, root) {
   const hasRoot = root !== null && !root.parentSpanId;
-  const title = root ? untrustedText(root.name, "title-name") : "Empty trace";
-  setTitle(`${truncate(escapeName(root?.name ?? ""), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
-  return h("h1", {}, title, root && untrustedText(root.service, "title-service"), !hasRoot && h("span", { class: "mark orphan" }, "Root span missing"));
+  const name = trace.title?.name ?? root?.name ?? "";
+  const title = root ? untrustedText(name, "title-name") : "Empty trace";
+  setTitle(`${truncate(escapeName(name), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
+  return h("h1", {}, title, statusMark(trace.title), root && untrustedText(titleService(trace.title, root.service), "title-service"), !hasRoot && h("span", { class: "mark orphan" }, "Root span missing"));
 }
 
 /**
@@ -122,14 +137,14 @@ function facts(trace, root) {
   return h(
     "dl",
     { class: "head-facts" },
-    fact("Start", dateTime(trace.startNs)),
+    fact("Start", dateTime(trace.startNs), "minor"),
     outlastsRoot ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs)) : null,
     fact(running ? "Elapsed" : outlastsRoot ? "Total duration" : "Duration", duration(trace.durationNs)),
-    fact("Services", number(trace.services.size)),
-    fact("Depth", number(trace.depth)),
+    fact("Services", number(trace.services.size), "minor"),
+    fact("Depth", number(trace.depth), "minor"),
     fact("Spans", number(trace.spans.length)),
-    fact("Errors", number(trace.errorCount), trace.errorCount ? "bad" : ""),
-    trace.tokens ? fact("Tokens", `${number(trace.tokens.input)} input, ${number(trace.tokens.output)} output`) : null,
+    fact("Errors", number(trace.errorCount), trace.errorCount && hasFailed(trace) ? "bad" : ""),
+    trace.tokens ? fact("Tokens", trace.tokens.text, "minor") : null,
     running ? fact("Running", number(running)) : null,
     abandoned ? fact("Abandoned", number(abandoned), "warn") : null,
     trace.orphanCount ? fact("Orphans", number(trace.orphanCount), "warn") : null,
@@ -171,7 +186,7 @@ function criticalPathSummary({ trace, path }) {
 /** @param {TraceContext} traceContext */
 function errorSummary({ page, trace }) {
   if (!trace.errorCount) return null;
-  const line = h("p", { class: "where failed", "data-testid": "where-it-failed" });
+  const line = h("p", { class: `where failed ${hasFailed(trace) ? "" : "within"}`, "data-testid": "where-it-failed" });
   // Fetch after the first paint, so that a large trace is not delayed.
   afterPaint()
     .then(() => getErrorOrigin(trace.traceId, page.signal))
@@ -255,7 +270,7 @@ function linkList(title, links) {
   const items = traces.slice(0, MAX_LINKS).map((link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
     const absent = link.spanNames.length ? "Root span missing" : "Trace not found";
-    const name = link.rootServiceName ? untrustedText(link.rootOperationName) : absent;
+    const name = link.rootServiceName ? untrustedText(link.title ?? link.rootOperationName) : absent;
     return h(
       "li",
       { "data-testid": "linked-trace", "data-trace-id": link.traceId },

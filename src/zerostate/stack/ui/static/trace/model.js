@@ -29,6 +29,8 @@ const ID_DIGITS = 16;
  * @property {Span[]} children Ordered by start.
  * @property {Span | null} fold The row that stands for this span and its repetitions.
  * @property {boolean} isFold Whether this is such a row; see `foldRepeats`.
+ * @property {boolean} isDuplicate Whether it repeats a sibling's call. That sibling is then its `parent`.
+ * @property {[number, string][]} events Offsets from its start, and names.
  *
  * @typedef {object} MissingParent Placeholder for a parent span that was not received.
  * @property {"missing"} type
@@ -49,6 +51,8 @@ const ID_DIGITS = 16;
  * @property {Span[]} spans Ordered by start.
  * @property {Span[]} folds
  * @property {Outline["tokens"]} tokens
+ * @property {Outline["title"]} title
+ * @property {boolean} hasMessages
  * @property {boolean} summariesOmitted
  * @property {Map<string, Span>} bySpanId The first span with each ID.
  * @property {Map<string, number>} services Span count by service.
@@ -84,7 +88,7 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
   /** @type {Map<string, Span>} */
   const bySpanId = new Map();
   for (const span of read) if (!bySpanId.has(span.spanId)) bySpanId.set(span.spanId, span);
-  const { roots, orphanCount } = linkParents(spans, bySpanId, new Set(outline.unshared));
+  const { roots, orphanCount } = linkParents(spans, bySpanId, new Set(outline.unshared), outline.duplicates ?? {});
   const preOrder = rowsOf(roots, new Set()).map(({ node }) => node);
   const depth = measureDepth(preOrder);
   return {
@@ -93,6 +97,8 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
     spans,
     folds: foldRepeats(preOrder, outline.templates ?? {}),
     tokens: outline.tokens,
+    title: outline.title,
+    hasMessages: Boolean(outline.hasMessages),
     summariesOmitted: Boolean(outline.summariesOmitted),
     bySpanId,
     services: countByService(outline),
@@ -147,6 +153,8 @@ function readSpans(outline, isUnadjusted) {
       children: [],
       fold: null,
       isFold: false,
+      isDuplicate: false,
+      events: outline.events?.[spanId] ?? [],
     };
   });
 }
@@ -167,16 +175,20 @@ function byStart(a, b) {
  * @param {Span[]} spans Ordered by start.
  * @param {Map<string, Span>} bySpanId
  * @param {Set<string>} unshared IDs of the parents that are expected to be missing.
+ * @param {Record<string, string>} duplicates
  * @returns {{roots: TreeNode[], orphanCount: number}}
  */
-function linkParents(spans, bySpanId, unshared) {
+function linkParents(spans, bySpanId, unshared, duplicates) {
   /** @type {TreeNode[]} */
   const roots = [];
   /** @type {Map<string, MissingParent>} */
   const missing = new Map();
   let orphanCount = 0;
   for (const span of spans) {
-    const parent = bySpanId.get(span.parentSpanId);
+    const original = bySpanId.get(duplicates[span.spanId]);
+    // Folding must not hide a failure.
+    span.isDuplicate = original !== undefined && (span.status !== "ERROR" || original.status === "ERROR");
+    const parent = span.isDuplicate ? original : bySpanId.get(span.parentSpanId);
     if (parent && !isAncestor(span, parent)) {
       span.parent = parent;
       parent.children.push(span);
@@ -261,7 +273,7 @@ function measureDepth(preOrder) {
   let levels = 0;
   for (const node of preOrder) {
     if (node.parent && node.type === "span") node.depth = node.parent.depth + 1;
-    levels = Math.max(levels, node.depth + 1);
+    if (node.type !== "span" || !node.isDuplicate) levels = Math.max(levels, node.depth + 1);
   }
   return levels;
 }
@@ -298,4 +310,14 @@ export function rowsOf(roots, collapsed, kept = null, isFolding = false) {
  */
 export function titleSpan(trace) {
   return trace.spans.find((span) => !span.parentSpanId) ?? trace.spans[0] ?? null;
+}
+
+/**
+ * Return the time between the end of a producer span and the start of its consumer, or 0.
+ *
+ * @param {Span} span
+ */
+export function queueWaitNs({ parent, kind, service, offsetNs }) {
+  if (parent?.type !== "span" || parent.kind !== "PRODUCER" || (kind !== "CONSUMER" && service === parent.service)) return 0;
+  return Math.max(0, offsetNs - parent.offsetNs - parent.durationNs);
 }

@@ -5,8 +5,10 @@
 /** @import { MissingParent, Span } from "./model.js" */
 /** @import { Viewport } from "./zoom.js" */
 import { displayName, h } from "../base/dom.js";
-import { duration, number, percent } from "../base/format.js";
+import { duration, number, percent, plural } from "../base/format.js";
 import { lengthNs } from "./critical_path.js";
+import { hasOnlyDuplicates } from "./folds.js";
+import { queueWaitNs } from "./model.js";
 
 /** Indentation stops at this depth so that names stay legible. */
 const MAX_INDENT = 40;
@@ -19,6 +21,9 @@ const MARGIN_PX = 12;
 
 /** Gap between a bar and its label. */
 const LABEL_GAP_PX = 8;
+
+/** A queue wait that fills this share of the track has space for its label. */
+const LABELLED_WAIT = 0.3;
 
 const MISSING = "Span not received: it has not been exported yet, or its process crashed.";
 
@@ -40,14 +45,17 @@ export class SpanRow {
   #state = h("span", {}, "");
   #kind = h("span", { class: "kind" }, "");
   #service = h("bdi", { class: "span-service" }, "");
+  #duplicates = h("span", { class: "duplicates", title: "Another instrumentation recorded the same call" }, "");
+  #wait = h("span", { class: "queue-wait" }, "");
   #bar = h("span");
   #label = h("span", {}, "");
-  #track = h("div", { class: "cell track", role: "gridcell" }, this.#bar, this.#label);
+  #track = h("div", { class: "cell track", role: "gridcell" }, this.#wait, this.#bar, this.#label);
   /** @type {HTMLElement[]} */ #underlines = [];
+  /** @type {HTMLElement[]} */ #markers = [];
   element = h(
     "div",
     { class: "row", role: "row", "data-testid": "span-row" },
-    h("div", { class: "cell name", role: "gridcell" }, this.#indent, this.#toggle, this.#stripe, this.#count, this.#name, this.#summary, this.#mark, this.#state, this.#kind, this.#service),
+    h("div", { class: "cell name", role: "gridcell" }, this.#indent, this.#toggle, this.#stripe, this.#count, this.#name, this.#summary, this.#duplicates, this.#mark, this.#state, this.#kind, this.#service),
     this.#track,
   );
 
@@ -69,6 +77,7 @@ export class SpanRow {
     write(this.#count, span.isFold ? `${number(span.children.length)} ×` : "");
     this.#summary.title = displayName(span.summary);
     write(this.#summary, this.#summary.title);
+    write(this.#duplicates, span.isDuplicate ? "duplicate" : hasOnlyDuplicates(span) ? `+${plural(span.children.length, "duplicate")}` : "");
     write(this.#mark, failed ? "ERROR" : "");
     write(this.#state, span.state === "ended" ? "" : span.state.toUpperCase());
     this.#state.className = `state ${span.state}`;
@@ -83,7 +92,17 @@ export class SpanRow {
   drawTrack(span, { viewport, durationNs, path, pathNs = durationNs }) {
     /** @param {number} ns */
     const place = (ns) => ((durationNs ? ns / durationNs : 0) - viewport.from) / (viewport.to - viewport.from);
-    this.#drawBar(place(span.offsetNs), durationNs ? place(span.offsetNs + span.durationNs) : 1, span.isFold ? foldText(span) : elapsedText(span));
+    const start = place(span.offsetNs);
+    const waitNs = span.isFold ? 0 : queueWaitNs(span);
+    const queued = this.#drawWait(place(span.offsetNs - waitNs), start, waitNs);
+    this.#drawBar(start, durationNs ? place(span.offsetNs + span.durationNs) : 1, span.isFold ? foldText(span) : elapsedText(span), queued);
+    const events = span.events.filter(([ns]) => Math.abs(place(span.offsetNs + ns) - 0.5) <= 0.5);
+    for (const spare of this.#markers.splice(events.length)) spare.remove();
+    for (const [at, [ns, name]] of events.entries()) {
+      const marker = (this.#markers[at] ??= this.#track.appendChild(h("span", { "data-testid": "event-marker" })));
+      Object.assign(marker, { className: name === "exception" ? "event-marker thrown" : "event-marker", title: `${displayName(name)} at +${duration(ns)}` });
+      marker.style.left = length(place(span.offsetNs + ns), MARGIN_PX);
+    }
     const segments = path && durationNs ? mergeSegments(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)])) : [];
     const title = `${percent(lengthNs(path) / pathNs)} of the critical path`;
     for (const spare of this.#underlines.splice(segments.length)) spare.remove();
@@ -95,22 +114,43 @@ export class SpanRow {
   }
 
   /**
+   * Draw the time in a queue as a line that leads to the bar.
+   *
+   * @param {number} from Fraction of the viewport.
+   * @param {number} to
+   * @param {number} waitNs
+   * @returns {number} The fraction at which the line starts.
+   */
+  #drawWait(from, to, waitNs) {
+    const text = waitNs ? `queued ${duration(waitNs)}` : "";
+    write(this.#wait, to < 0 || from > 1 ? "" : text);
+    if (!text) return to;
+    this.#wait.title = text;
+    this.#wait.classList.toggle("short", Math.min(to, 1) - Math.max(from, 0) < LABELLED_WAIT);
+    stretch(this.#wait, from, to);
+    return from;
+  }
+
+  /**
    * Draw the bar and its duration label.
    *
    * @param {number} from Fraction of the viewport; may be outside 0 to 1.
    * @param {number} to
    * @param {string} text
+   * @param {number} queued Start of the queue wait, which the label must not cover.
    */
-  #drawBar(from, to, text) {
+  #drawBar(from, to, text, queued) {
     this.#bar.hidden = to < 0 || from > 1;
     if (to < 0) return this.#drawLabel(`← ${text}`, "out-before", {});
     if (from > 1) return this.#drawLabel(`${text} →`, "out-after", {});
     stretch(this.#bar, from, to);
     const beside = (/** @type {number} */ share) => length(share, MARGIN_PX + LABEL_GAP_PX);
     // Put the label on the side with more space, which matters on narrow screens.
-    const [before, after] = [from, 1 - to];
-    if (Math.max(before, after) < 0.3) this.#drawLabel(text, "inside", { left: beside(Math.max(from, 0)) });
-    else this.#drawLabel(text, "", after >= before ? { left: beside(to) } : { right: beside(1 - from) });
+    const [before, after] = [queued, 1 - to];
+    const isShort = to - from < 0.15;
+    if (Math.max(before, after) < 0.3 && isShort) this.#drawLabel(text, "inside", { right: beside(Math.max(1 - from, 0)) });
+    else if (Math.max(before, after) < 0.3) this.#drawLabel(text, "inside", { left: beside(Math.max(from, 0)) });
+    else this.#drawLabel(text, "", after >= before ? { left: beside(to) } : { right: beside(1 - queued) });
   }
 
   /**

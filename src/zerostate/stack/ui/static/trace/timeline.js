@@ -7,6 +7,7 @@
 /** @import { Viewport } from "./zoom.js" */
 import { h } from "../base/dom.js";
 import { withAncestors } from "./filters.js";
+import { foldedRows } from "./folds.js";
 import { rowsOf } from "./model.js";
 import { SpanRow, missingRow } from "./span_row.js";
 import { FULL_VIEWPORT, byKey, clampViewport, moved, rulerTicks, scaled } from "./zoom.js";
@@ -62,7 +63,7 @@ export class Timeline {
     this.listener = listener;
     this.viewport = FULL_VIEWPORT;
     this.#rowIndices = rowIndicesOf(trace);
-    this.#collapsed = new Set(trace.folds.map(({ key }) => key));
+    this.#collapsed = new Set(foldedRows(trace).map(({ key }) => key));
     const name = h("div", { class: "cell name", role: "columnheader" }, "Span");
     const ruler = h("div", { class: "ruler", role: "row", "aria-rowindex": 1 }, name, this.#ticks);
     this.element = h("div", { class: "grid", role: "treegrid", "aria-label": "Trace spans" }, ruler, this.#body);
@@ -93,7 +94,7 @@ export class Timeline {
     const hadFocus = this.#body.contains(document.activeElement);
     const collapsed = [...this.trace.spans, ...this.trace.roots, ...this.trace.folds].filter((node) => this.#collapsed.has(node.key));
     // A new fold starts collapsed only if that hides no existing row.
-    collapsed.push(...trace.folds.filter((fold) => !fold.children.some(({ spanId }) => this.trace.bySpanId.has(spanId))));
+    collapsed.push(...foldedRows(trace).filter((fold) => !fold.children.some(({ spanId }) => this.trace.bySpanId.has(spanId))));
     this.#collapsed = new Set(collapsed.flatMap((node) => successor(node)?.key ?? []));
     this.#active = successor(this.#active);
     this.#selected = this.#selected && (trace.bySpanId.get(this.#selected.spanId) ?? null);
@@ -158,6 +159,7 @@ export class Timeline {
   markFound(matches) {
     this.#matches = new Set(matches);
     for (const node of withAncestors(this.#matches)) if (node.type === "span" && node.fold) this.#matches.add(node.fold);
+    for (const node of this.#matches) if (node.type === "span" && node.isDuplicate && node.parent) this.#matches.add(node.parent);
     this.#draw();
   }
 

@@ -1,0 +1,72 @@
+"""Tests of trace titles."""
+
+import pytest
+
+from zerostate.trace_analysis.trace_title import EntrySpan, Title, title_of
+
+
+def root(name="GET", path="/books/7", *, is_failed=False, **attributes):
+    values = {"http.request.method": "GET", "url.path": path} | attributes
+    return EntrySpan(True, 5, "proxy", name, is_failed, values)
+
+
+def server(route, start_ns=1, **attributes):
+    values = {"http.route": route} | attributes
+    return EntrySpan(False, start_ns, "api", "handler", False, values)
+
+
+@pytest.mark.parametrize(
+    ("spans", "name", "service"),
+    [
+        ([root(), server("/books/{id}")], "GET /books/{id}", "api"),
+        (
+            [root("ingress", "/v1/books/7"), server("/books/:id")],
+            "GET /books/:id",
+            "api",
+        ),
+        ([root(), server("/auth"), server("/books/<id>", 2)], "GET /books/<id>", "api"),
+        ([root("GET /**"), server("/books/{id}")], "GET /books/{id}", "api"),
+        ([root("/"), server("/books/{id}")], "GET /books/{id}", "api"),
+        (
+            [root(), server(r"^books/(\d+)$", **{"url.path": "/books/7"})],
+            r"GET ^books/(\d+)$",
+            "api",
+        ),
+        ([root("GET /books/:n"), server("/books/{id}")], "GET /books/:n", ""),
+        ([root(), server("/stock/{id}"), server("/{id}")], "GET /books/7", ""),
+        (
+            [root("HTTP GET", "", **{"url.full": "http://u:p@h/a?token=1"})],
+            "GET /a",
+            "",
+        ),
+        ([root("Books#show", **{"http.route": "/books/:id"})], "GET /books/:id", ""),
+        ([root("checkout")], "checkout", ""),
+        ([EntrySpan(True, 0, "cron", "sync", False, {}), server("/a")], "sync", ""),
+    ],
+)
+def test_title_is_route_that_serves_root_path(spans, name, service):
+    assert title_of(spans) == Title(name, service, "", failed=False)
+
+
+@pytest.mark.parametrize(
+    ("span", "status", "failed"),
+    [
+        (root(**{"http.status_code": 404}), "404", False),
+        (root(**{"http.response.status_code": "502"}), "502", True),
+        (root(**{"rpc.grpc.status_code": 0}), "OK", False),
+        (
+            root(
+                is_failed=True, **{"rpc.grpc.status_code": 14, "http.status_code": 200}
+            ),
+            "UNAVAILABLE",
+            True,
+        ),
+    ],
+)
+def test_title_has_outcome_of_root_span(span, status, failed):
+    failed_call = server("/other")._replace(is_failed=True)
+    assert title_of([span, failed_call])[2:] == (status, failed)
+
+
+def test_trace_without_root_has_no_title():
+    assert title_of([server("/books")]) is None
