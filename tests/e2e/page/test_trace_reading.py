@@ -31,24 +31,13 @@ RuntimeError: request failed"""
 def proxied(trace, path, route, status, **fields):
     request = ("http.request.method", "GET"), ("url.path", path)
     attributes = *request, ("http.response.status_code", status)
-    times = {"kind": SpanKind.SERVER, "duration_ms": 400}
-    return (
-        of_service(
-            "read-proxy",
-            span(trace, 1, "GET", attributes=attributes, error=status >= 500, **times),
-        ),
-        of_service(
-            "read-api",
-            span(
-                trace,
-                2,
-                "view",
-                parent=1,
-                attributes=(("http.route", route),),
-                **times,
-                **fields,
-            ),
-        ),
+    times = {"kind": SpanKind.SERVER, "duration_ms": 1400}
+    resource = (("deployment.environment.name", "reading"),)
+    root = span(trace, 1, "GET", attributes=attributes, error=status >= 500, **times)
+    routed = (("http.route", route),)
+    view = span(trace, 2, "view", parent=1, attributes=routed, **times, **fields)
+    return of_service("read-proxy", root, resource=resource), of_service(
+        "read-api", view
     )
 
 
@@ -64,7 +53,7 @@ def send_logs(stack, *records):
 def _traces(stack: StackProcess) -> None:
     sql = ("db.system", "postgresql"), ("db.statement", "SELECT * FROM books")
     call = {"parent": 2, "kind": SpanKind.CLIENT, "attributes": sql}
-    miss = Event(T0_NS + 200 * MS_NS, "cache miss")
+    miss = Event(T0_NS + 700 * MS_NS, "cache miss")
     values = {"type": "RuntimeError", "message": "request failed", "stacktrace": CHAIN}
     thrown = Event(
         T0_NS, "exception", tuple((f"exception.{k}", v) for k, v in values.items())
@@ -74,12 +63,12 @@ def _traces(stack: StackProcess) -> None:
         *proxied(LOAN, "/books/7", "/books/{id}", 200, events=(miss,)),
         of_service(
             "read-api",
-            span(LOAN, 3, "orm", start_ms=10, duration_ms=300, **call),
+            span(LOAN, 3, "orm", start_ms=10, duration_ms=1300, **call),
             scope="orm",
         ),
         of_service(
             "read-api",
-            span(LOAN, 4, "driver", start_ms=11, duration_ms=298, **call),
+            span(LOAN, 4, "driver", start_ms=11, duration_ms=1298, **call),
             scope="driver",
         ),
         of_service(
@@ -90,7 +79,7 @@ def _traces(stack: StackProcess) -> None:
                 6,
                 "publish",
                 parent=2,
-                start_ms=390,
+                start_ms=1390,
                 duration_ms=10,
                 kind=SpanKind.PRODUCER,
             ),
@@ -102,7 +91,7 @@ def _traces(stack: StackProcess) -> None:
                 7,
                 "process",
                 parent=6,
-                start_ms=2400,
+                start_ms=3400,
                 duration_ms=20,
                 kind=SpanKind.CONSUMER,
             ),
@@ -148,9 +137,11 @@ def test_timeline_shows_waits_events_and_duplicates(page: Page, ui: str):
     wait, label = (
         row("process").locator(s).bounding_box() for s in (".queue-wait", ".bar-label")
     )
-    assert label["x"] > wait["x"] + 100, "the duration must not cover the wait's label"
+    assert not wait["x"] - label["width"] < label["x"] < wait["x"] + 100, (
+        "labels overlap"
+    )
     marker = row("view").get_by_test_id("event-marker")
-    expect(marker).to_have_attribute("title", "cache miss at +200 ms")
+    expect(marker).to_have_attribute("title", "cache miss at +700 ms")
     point, bar = marker.bounding_box(), row("view").locator(".bar").bounding_box()
     assert point["x"] + point["width"] / 2 == pytest.approx(
         bar["x"] + bar["width"] / 2, abs=1
@@ -202,3 +193,16 @@ def test_conversation_reads_logged_messages(page: Page, ui: str, stack: StackPro
     expect(page.locator(".conversation")).to_contain_text(
         re.compile(r"900 input \(800 cache read\).*Any Austen")
     )
+
+
+def test_overview_lists_routes_and_counts_failed_requests(page: Page, ui: str):
+    page.goto(f"{ui}/?environment=reading")
+    loan, broken = (
+        page.locator(
+            f'.entries li:has(> a[href^="/trace/{n:032x}"]):has-text("read-proxy")'
+        )
+        for n in (LOAN, BROKEN)
+    )
+    expect(loan).to_contain_text("GET /books/{id}")
+    expect(loan.locator(".mark.error")).to_have_count(0)
+    expect(broken.locator(".mark.error")).to_have_text("failed")

@@ -40,5 +40,5 @@ def test_token_usage_ignores_spans_that_aggregate_their_descendants():
         return {"gen_ai.usage.input_tokens": tokens, "gen_ai.usage.output_tokens": 1}
 
     spans = [(1, 0, usage(30)), (2, 1, {}), (3, 2, usage(10)), (4, 1, usage(20))]
-    assert token_usage(spans) == (2, 30, 2)
+    assert token_usage(spans) == (2, 30, 2, 0, 0, 0)
     assert token_usage([(1, 0, {})]) is None

@@ -10,6 +10,7 @@ import { ago, duration, plural } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
 import { ofEnvironment, quoted, tracesWith } from "../base/queries.js";
+import { hasFailed } from "../base/trace_title.js";
 import { taskUrl } from "../tasks/api.js";
 import { JUDGEMENTS, STATES } from "../tasks/labels.js";
 
@@ -30,8 +31,10 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
     const [newest] = traces;
     const service = newest.rootServiceName;
     const others = new Set(traces.map(({ rootServiceName }) => rootServiceName)).size - 1;
-    const failed = traces.filter(({ errorSpanCount }) => errorSpanCount).length;
-    const name = operation === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedText(operation, "main");
+    const failed = traces.filter(hasFailed).length;
+    // Behind a proxy, all routes have the same root operation.
+    const route = newest.title?.service ? ` && (name = ${quoted(newest.title.name)} || span.http.route = ${quoted(newest.title.name.replace(/^\S+ /, ""))})` : "";
+    const name = operation === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedText(newest.title?.name ?? operation, "main");
     return h(
       "li",
       {},
@@ -43,9 +46,8 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
         service !== undefined && h("span", {}, untrustedText(service), others > 0 && ` and ${plural(others, "other")}`),
         h("span", {}, traceDuration(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
-        // Not red: a request with a failed span may have succeeded, for example after a retry.
-        failed > 0 && h("span", { class: "mark quiet" }, traces.length > 1 ? `error spans in ${failed} of ${traces.length}` : "error spans"),
-        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}`, ofEnvironment(range.environment)), "Similar traces"),
+        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of last ${traces.length} failed` : "failed"),
+        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}${route}`, ofEnvironment(range.environment)), "Similar traces"),
       ),
     );
   });

@@ -86,7 +86,7 @@ export function byUrgency(services) {
 }
 
 /**
- * @typedef {object} TraceGroup Traces with the same root operation, across services (every peer sends
+ * @typedef {object} TraceGroup Traces with the same title, across services (every peer sends
  *   heartbeats, for example).
  * @property {string | undefined} operation Undefined if the root span is missing.
  * @property {Summary[]} traces Newest first.
@@ -101,9 +101,10 @@ export function groupByRoot(summaries) {
   const kinds = new Map();
   for (const summary of summaries) {
     const operation = summary.rootOperationName;
-    const kind = kinds.get(operation) ?? { operation, traces: [] };
+    const title = summary.title?.name ?? operation;
+    const kind = kinds.get(title) ?? { operation, traces: [] };
     kind.traces.push(summary);
-    kinds.set(operation, kind);
+    kinds.set(title, kind);
   }
   return [...kinds.values()];
 }
