@@ -17,6 +17,9 @@ from zerostate.stack.otlp import Event, SpanKind
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
 LOAN, BROKEN, CHAT = 0xD7A1, 0xD7A2, 0xD7A3
+LOGGED_NS = time.time_ns() - 3 * 3600 * 10**9
+"""Before the default time range, in which other tests count the records."""
+
 CHAIN = """Traceback (most recent call last):
   File "/app/db.py", line 3, in load
 KeyError: 'isbn'
@@ -101,7 +104,7 @@ def _traces(stack: StackProcess) -> None:
 
 
 def test_search_titles_traces_and_marks_only_failed_requests_red(page: Page, ui: str):
-    page.goto(f'{ui}/search?q={{resource.service.name="read-proxy"}}')
+    page.goto(f"{ui}/search?service=read-proxy")
     loan, broken = (
         page.locator(f'.trace-row[data-trace-id="{n:032x}"]') for n in (LOAN, BROKEN)
     )
@@ -165,10 +168,10 @@ def test_phone_shows_timeline_first_and_details_on_request(phone: Page, ui: str)
 
 
 def test_log_template_is_filled_in(page: Page, ui: str, stack: StackProcess):
-    record = text_record("Order {OrderId} was declined", time.time_ns() - 10**10)
+    record = text_record("Order {OrderId} was declined", LOGGED_NS)
     record.attributes.add(key="OrderId").value.string_value = "<b>Q-7731"
     send_logs(stack, record)
-    page.goto(f"{ui}/logs?words=Q-7731")
+    page.goto(f"{ui}/logs?words=Q-7731&lookback=6h")
     page.get_by_text("Order <b>Q-7731 was declined").click()
     expect(page.get_by_test_id("log")).to_contain_text("Order {OrderId} was declined")
 
@@ -181,7 +184,7 @@ def test_conversation_reads_logged_messages(page: Page, ui: str, stack: StackPro
     )
     send(stack, of_service("read-api", span(CHAT, 1, "chat m", attributes=attributes)))
     ids = {"trace_id": trace_id(CHAT), "span_id": span_id(1)}
-    record = text_record("", time.time_ns(), **ids)
+    record = text_record("", LOGGED_NS, **ids)
     record.attributes.add(key="event.name").value.string_value = "gen_ai.user.message"
     record.body.kvlist_value.values.add(
         key="content"
@@ -206,3 +209,11 @@ def test_overview_lists_routes_and_counts_failed_requests(page: Page, ui: str):
     expect(loan).to_contain_text("GET /books/{id}")
     expect(loan.locator(".mark.error")).to_have_count(0)
     expect(broken.locator(".mark.error")).to_have_text("failed")
+
+
+def test_phone_search_gives_whole_line_to_title(phone: Page, ui: str):
+    phone.goto(f"{ui}/search?service=read-proxy")
+    name = phone.locator(f'.trace-row[data-trace-id="{LOAN:032x}"] .root-name')
+    name.scroll_into_view_if_needed()
+    assert name.evaluate("e => e.scrollWidth <= e.clientWidth")
+    expect(phone.locator(".root-service:visible")).to_have_count(0)
