@@ -49,27 +49,32 @@ RECORDING = Path(__file__).parents[1] / "examples/shop/recording/shop.jsonl.gz"
 SEGMENT_COPIES = 6
 SEGMENT_NS = 265 * 10**9
 HOUR_NS = 3_600 * 10**9
+CURRENT_NS = 120 * 10**9
 
 REFRESH_NS = 5 * 10**9
 RARE_REFRESHES = 6
 """The overview looks for rare root operations in the last minute at every sixth refresh."""
 
 ERRORS, FINDINGS = "zs/errors?{times}", "zs/findings?{times}"
-SEARCH = "v3/trace-summaries?{search}&query.searchDepth=100&query.traceql="
+INCIDENTS = "zs/incidents?{times}"
+SEARCH = (
+    "v3/trace-summaries?{search}&query.searchDepth=100&query.titles=true&query.traceql="
+)
 VIEWS = {
     "overview": (
         "zs/services?{times}&step={step}",
-        "zs/operations?{times}",
+        "zs/services?{current}",
+        INCIDENTS,
         "zs/tasks?{times}&limit=6",
         SEARCH + "{{kind!=client}}",
         ERRORS,
-        FINDINGS,
+        FINDINGS + "&incidents=true",
     ),
     "errors": (ERRORS,),
     "findings": (FINDINGS,),
-    "incidents": ("zs/incidents?{times}",),
+    "incidents": (INCIDENTS,),
 }
-RANGES = {"1h": (HOUR_NS, "2m"), "all": (None, "30m")}
+RANGES = {"1h": (HOUR_NS, "1m"), "all": (None, "10m")}
 """The length of each time range, and the step that the UI chooses for it."""
 
 
@@ -207,8 +212,11 @@ async def measure(path: Path, view: str, length: str, live: int, shops: int) -> 
 
         def paths() -> list[str]:
             times = f"start={clock.now_ns - length_ns}&end={clock.now_ns}"
+            current = f"start={clock.now_ns - CURRENT_NS}&end={clock.now_ns}"
             return [
-                each.format(times=times, search=search(length_ns), step=step)
+                each.format(
+                    times=times, current=current, search=search(length_ns), step=step
+                )
                 for each in VIEWS[view]
             ]
 
