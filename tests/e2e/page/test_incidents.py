@@ -63,6 +63,9 @@ def test_overview_leads_with_the_ongoing_incident(page: Page, url: str) -> None:
     expect(rows.filter(has=finding)).to_contain_text("cache")
     expect(finding).to_have_count(1)
     expect(finding).to_be_hidden()
+    # So are the errors of the failing database.
+    expect(page.get_by_role("link", name="1 explained by incidents")).to_be_visible()
+    expect(page.get_by_test_id("error-group")).to_have_count(0)
     expect(page.locator(".chart-deployment bdi")).to_contain_text(
         ["2 (api)", "1 rollback (api)"]
     )

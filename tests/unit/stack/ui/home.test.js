@@ -7,6 +7,7 @@ import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
 import { byUrgency, excludeFrequentQuery, groupByRoot, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
+import { isSymptom } from "./static/incidents/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
@@ -41,6 +42,16 @@ test("stoppedServices omits a service that has recovered or returned", () => {
   const stop = (name, status) => ({ status, effect: "silent", causes: [{ name, kind: "service" }, { name: "mail", kind: "queue" }] });
   const incidents = [stop("a", "became_baseline"), stop("b", "became_baseline"), stop("c", "recovered"), stop("d", "ongoing")];
   assert.deepEqual([...stoppedServices(incidents, [{ service: "a" }, { service: "d" }])], ["b", "d"]);
+});
+
+test("isSymptom needs the period and a failing endpoint of one incident", () => {
+  const operations = [{ service: "api", operation: "GET /a", failed: 7 }, { service: "api", operation: "GET /b", failed: 0 }];
+  const incidents = [{ startTimeUnixNano: "100e9", endTimeUnixNano: "130e9", operations }];
+  const group = { status: "open", firstSeenUnixNano: "99e9", lastSeenUnixNano: "130e9", endpoints: [{ service: "api", name: "GET /a" }] };
+  assert.equal(isSymptom(group, incidents), true);
+  for (const change of [{ firstSeenUnixNano: "50e9" }, { lastSeenUnixNano: "140e9" }, { status: "regressed" }, { endpoints: [{ service: "api", name: "GET /b" }] }]) {
+    assert.equal(isSymptom({ ...group, ...change }, incidents), false);
+  }
 });
 
 test("totalOf weights error ratios by calls, and takes the highest p95", () => {

@@ -5,6 +5,7 @@
 import { h, untrustedText } from "../base/dom.js";
 import { ago, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
+import { isSymptom } from "../incidents/model.js";
 import { viewParams } from "../services/urls.js";
 import { FILTERS } from "./listing.js";
 
@@ -69,16 +70,17 @@ export function incompleteNotice({ complete, preview, analysedTraces }) {
 }
 
 /**
- * Render the Overview's list of unresolved groups. Background errors are only counted, unless there are no others.
+ * Render the Overview's list of unresolved groups. The symptoms of incidents are only counted, as are background errors if there are others.
  *
- * @param {ErrorGroups} result
+ * @param {ErrorGroups & {incidents?: import("../incidents/model.js").Incident[]}} result
  * @param {TimeRange} range
  */
 export function drawErrorSummary(result, range) {
   const groups = result.groups.filter(({ status }) => FILTERS.unresolved.statuses.includes(status));
   if (!groups.length) return [h("p", { class: "nothing" }, `No ${result.groups.length ? "unresolved " : ""}errors in this time range.`), ...incompleteNotice(result)];
-  const foreground = groups.filter(({ impact }) => impact !== "background");
-  const listed = (foreground.length ? foreground : groups).slice(0, MAX_LISTED);
+  const own = groups.filter((group) => !isSymptom(group, result.incidents ?? []));
+  const foreground = own.filter(({ impact }) => impact !== "background");
+  const listed = (foreground.length ? foreground : own).slice(0, MAX_LISTED);
   const items = listed.map((group) =>
     h(
       "li",
@@ -97,6 +99,7 @@ export function drawErrorSummary(result, range) {
     ),
   );
   const rest = groups.length - listed.length;
-  const more = h("p", { class: "hint" }, h("a", { href: buildUrl("/errors", viewParams(range)), "data-nav": true }, plural(rest, "more error group")));
+  const label = `${plural(rest, listed.length ? "more error group" : "error group")}${own.length < groups.length ? `, ${number(groups.length - own.length)} explained by incidents` : ""}`;
+  const more = h("p", { class: "hint" }, h("a", { href: buildUrl("/errors", viewParams(range)), "data-nav": true }, label));
   return [h("ul", { class: "entries" }, ...items), ...(rest ? [more] : []), ...incompleteNotice(result)];
 }

@@ -91,6 +91,8 @@ function columns(page, services, recent, onEnvironments) {
   // Only the first card reports a failure of the incident analysis.
   const events = found.catch(() => null);
   const findings = rankedFindings(page, range);
+  // A preview does not wait for the incidents, which take longer.
+  const loadErrors = (/** @type {boolean} */ preview) => analysisLoader("errors", range, signal)(preview).then(async (result) => (result.preview ? result : { ...result, incidents: (await events)?.incidents }));
   /** @type {(result: Incidents, metrics: ServiceMetrics, isOngoing: boolean) => Node[]} */
   const list = ({ incidents }, { environments = [] }, isOngoing) =>
     incidentList(incidents.filter(({ status }) => (status === "ongoing") === isOngoing), findings.all, !range.environment && environments.length > 1);
@@ -116,11 +118,7 @@ function columns(page, services, recent, onEnvironments) {
     [statusCard, alertCard, timeline, pastCard],
     [card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable), card("Findings", null, findings.element), taskCard],
     [
-      card(
-        "Errors",
-        allLink(buildUrl("/errors", viewParams(range))),
-        refinedSection(page, analysisLoader("errors", range, signal), (result) => drawErrorSummary(result, range)),
-      ),
+      card("Errors", allLink(buildUrl("/errors", viewParams(range))), refinedSection(page, loadErrors, (result) => drawErrorSummary(result, range))),
       card(
         "Recent traces",
         allLink(inEnvironment ? tracesWith(range, inEnvironment) : buildUrl("/search", rangeParams(range))),

@@ -50,6 +50,9 @@ const SIGNALS = { own_work: "Time in its own code", transit: "Time in transit", 
 /** Links from an incident include this much time on either side. */
 const MARGIN_MS = 300_000;
 
+/** Requests that are in flight at either end of an incident suffer from it, too. */
+const SLACK_MS = 5000;
+
 /** @param {Incident} incident */
 export function periodOf({ startTimeUnixNano, endTimeUnixNano }) {
   return { startMs: Number(startTimeUnixNano) / 1e6, endMs: endTimeUnixNano ? Number(endTimeUnixNano) / 1e6 : Date.now() };
@@ -79,6 +82,20 @@ export function periodText(incident) {
   const { startMs, endMs } = periodOf(incident);
   const start = dateMinute(BigInt(incident.startTimeUnixNano));
   return `${incident.endTimeUnixNano ? "From" : "Since"} ${start}, for ${duration(Math.max(1, Math.round((endMs - startMs) / 1000)) * 1e9)}`;
+}
+
+/**
+ * Return whether an error group occurred only during one incident, at an endpoint where that failed requests.
+ *
+ * @param {import("../errors/groups.js").ErrorGroup} group
+ * @param {Incident[]} incidents
+ */
+export function isSymptom({ firstSeenUnixNano, lastSeenUnixNano, endpoints, status }, incidents) {
+  return status === "open" && incidents.some((incident) => {
+    const { startMs, endMs } = periodOf(incident);
+    const isDuring = Number(firstSeenUnixNano) / 1e6 >= startMs - SLACK_MS && Number(lastSeenUnixNano) / 1e6 <= endMs + SLACK_MS;
+    return isDuring && incident.operations.some(({ service, operation, failed }) => failed && endpoints.some((each) => each.service === service && each.name === operation));
+  });
 }
 
 /**
