@@ -54,6 +54,10 @@ parameters:
   words@errors: case-insensitive substrings of the title, operation, message, frames or endpoints
   sort@errors: "`impact` (the default), `count`, `last-seen` or `first-seen`"
   group@errors: the `id` of one group or a unique prefix; adds its `stackTrace`
+  silence_id: the `id` of a silence
+  labels: JSON object of the labels that a notification must all have
+  duration: time until the silence expires, such as `2h`; at most `365d`
+  comment: the reason; with `labels`, at most 2,000 characters
   deletion_id: the `id` of a deletion
   query.namespaces: "`true` qualifies service names that collide with their namespace"
   tag: attribute name
@@ -156,6 +160,8 @@ fields:
   refusedRequests: by reason
   otlpHttp: empty if the receiver is disabled
   otlpGrpc: empty if the receiver is disabled
+  Silence.endsAt: when the silence expires
+  topics: what is reported without rules
   waiting: number of undelivered notifications
   endsAt: null if the alert is still firing
   widenedIntervalSeconds: the evaluation interval, if it differs from that of the rule's group
@@ -281,6 +287,16 @@ sections:
     /api/zs/alerts:
       returns: AlertStatus
       summary: The loaded `rules` with their states and alerts, and any reload or webhook `problem`.
+    /api/zs/triage/silences:
+      summary: The active silences. A deletion empties their `labels` and `comment`; they keep working.
+      returns: SilenceList
+    /api/zs/triage/silences/add:
+      summary: Adds a silence, which holds back notifications. Needs the triage permission.
+      query: labels! duration! comment
+      returns: Silence
+    /api/zs/triage/silences/{silence_id}/expire:
+      summary: Ends a silence, and returns the others. Needs the triage permission.
+      returns: SilenceList
     /api/zs/alerts/check:
       summary: Backtests a rules file against stored spans. Each of `rules` has an `error` or the periods in which it would have `fired`.
       query: since@backtest

@@ -13,6 +13,7 @@ import yaml
 from generate_semconv import table
 from starlette.routing import Mount
 
+from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.api.native import schemas
 from zerostate.stack.api.native.deletions import DeletionsApi
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
@@ -65,6 +66,7 @@ def endpoints() -> dict[str, Json]:
     stack_routes = [
         status_route(stub, stub, stub),
         ImportApi(stub).route(),
+        *Silences(stub, stub).routes(),
         *DeletionsApi(stub, stub, stub, stub).routes(),
         *pipeline_stats_routes(stub, stub, stub),
         *PrometheusApi(stub).routes(),

@@ -132,6 +132,8 @@ def test_native_responses_match_their_schemas(tmp_path):
         ):
             response = client.post(path, json=body, timeout=30).raise_for_status()
             check(response, SPEC["paths"][path]["post"]["responses"]["200"])
+        silence = {"labels": '{"service": "bank"}', "duration": "1h"}
+        client.post("/api/zs/triage/silences/add", params=silence).raise_for_status()
         ids = {"message_id": "m", "deletion_id": response.json()["id"]}
         ids["incident_id"] = client.get("/api/zs/incidents").json()["incidents"][0][
             "id"

@@ -1,5 +1,6 @@
 """Browser tests of the Alerts and Status views."""
 
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from playwright.sync_api import Page, expect
 from kit.page.access import accessible
 from kit.page.spans import sample_traces, send
 from kit.processes.stack import StackProcess
+from zerostate.cli.main import main
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -20,6 +22,12 @@ groups:
       - alert: Failures
         expr: ({ status = error } | count_over_time() by (resource.service.name)) > 0
 """
+
+
+def _alerts(*words: str) -> int:
+    # Playwright's event loop occupies this thread.
+    with ThreadPoolExecutor() as pool:
+        return pool.submit(main, ["alerts", *words]).result()
 
 
 def test_firing_alert_links_to_its_traces(page: Page, tmp_path: Path) -> None:
@@ -40,6 +48,39 @@ def test_firing_alert_links_to_its_traces(page: Page, tmp_path: Path) -> None:
         expect(page.get_by_role("link", name="task.run").first).to_be_visible()
         # Leave the page first, or its refresh fails once the stack stops.
         page.goto("about:blank")
+
+
+def test_silences_are_shared_by_the_view_and_the_cli(
+    phone: Page, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(RULES)
+    with StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack:
+        url = "--url", stack.ready["ui"]
+        send(stack, *sample_traces())
+        assert _alerts("silence", "service!=shop", *url) == 2
+        assert _alerts("silence", "service=page-executor", *url) == 0
+        phone.goto(f"{stack.ready['ui']}/alerts")
+        card = phone.get_by_test_id("silences")
+        expect(phone.get_by_test_id("rule")).to_contain_text("Silenced")
+        card.get_by_role("button", name="Expire").click()
+        expect(phone.get_by_test_id("rule")).not_to_contain_text("Silenced")
+        card.get_by_label("Labels").fill("name=GET /cart")
+        card.get_by_role("button", name="Add silence").click()
+        expect(card.get_by_role("alert")).to_contain_text("Expected different labels")
+        card.get_by_label("Labels").fill('name="GET /cart", service = shop')
+        card.get_by_label("Comment").fill("<b>upgrade</b>")
+        card.get_by_role("button", name="Add silence").click()
+        expect(card.get_by_role("listitem")).to_contain_text("<b>upgrade</b>")
+        accessible(phone)
+        phone.goto("about:blank")
+
+        capsys.readouterr()
+        assert _alerts("silences", *url) == 0
+        _, row = capsys.readouterr().out.splitlines()
+        assert "name=GET /cart service=shop" in row
+        assert _alerts("silences", "--expire", row.split()[0], *url) == 0
+        assert "no active silences" in capsys.readouterr().err
 
 
 def test_alerts_view_shows_example_without_rules(phone: Page, ui: str) -> None:

@@ -18,6 +18,7 @@ _CANDIDATES: Final = {
         "chromium",
         "chromium-browser",
     ),
+    "alertmanager": ("prometheus-alertmanager", "alertmanager"),
     "bwrap": ("bwrap",),
     "docker-compose": ("docker-compose",),
     "nginx": ("nginx", "/usr/sbin/nginx"),
@@ -29,6 +30,7 @@ _CANDIDATES: Final = {
 
 def require(
     name: Literal[
+        "alertmanager",
         "bwrap",
         "chromium",
         "docker-compose",
@@ -58,6 +60,9 @@ def cannot_run(name: str, reason: str) -> NoReturn:
 
 
 def _package(name: str) -> str:
-    return {"bwrap": "bubblewrap", "node": "nodejs", "promtool": "prometheus"}.get(
-        name, name
-    )
+    return {
+        "alertmanager": "prometheus-alertmanager",
+        "bwrap": "bubblewrap",
+        "node": "nodejs",
+        "promtool": "prometheus",
+    }.get(name, name)

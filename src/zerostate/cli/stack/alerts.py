@@ -1,6 +1,7 @@
 """``zerostate alerts``: list alerts and backtest alerting rules."""
 
 import datetime as dt
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -19,7 +20,7 @@ from zerostate.cli.text import (
     format_time,
     number,
 )
-from zerostate.errors import QueryError
+from zerostate.errors import ConfigError, QueryError
 from zerostate.stack.alerts.rules import parse_rules
 from zerostate.stack.api.native.schemas import (
     AlertInstance,
@@ -28,10 +29,14 @@ from zerostate.stack.api.native.schemas import (
     CheckedRules,
     Firing,
     Labelled,
+    Silence,
+    SilenceList,
 )
 from zerostate.units import NS_PER_S
 
 _MAX_TEXT_COLUMNS: Final = 100
+
+_SILENCES_PATH: Final = "/api/zs/triage/silences"
 
 DEFAULT_SINCE: Final = "24h"
 
@@ -59,7 +64,70 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
     if status["webhook"] and status["webhook"]["problem"]:
         problem = status["webhook"]["problem"]
         print_notes([f"cannot deliver alerts to the webhook: {problem}"])
+    if (news := status.get("notifications")) and news["problem"]:
+        print_notes([f"cannot check for incidents or errors: {news['problem']}"])
     return EXIT_OK
+
+
+async def add_silence(
+    pairs: list[str], duration: str, comment: str, *, url: str, as_json: bool
+) -> int:
+    labels: dict[str, str] = {}
+    for pair in pairs:
+        name, _, value = map(str.strip, pair.partition("="))
+        # The last two are the operators != and =~ of Alertmanager's matchers.
+        if not (name and value) or name.endswith("!") or value.startswith("~"):
+            raise ConfigError(
+                f"expected LABEL=VALUE, such as service=shop, got {pair!r}"
+            )
+        if name in labels:
+            raise ConfigError(f"label {name!r} is repeated; add one silence per value")
+        labels[name] = value.removeprefix('"').removesuffix('"')
+    params = {"labels": json.dumps(labels), "comment": comment}
+    params["duration"] = f"{seconds_of('--for', duration)}s"
+    async with open_query(url) as query:
+        response = await query.request(f"{_SILENCES_PATH}/add", params, content="")
+    silence = check_response(Silence, response, "a silence")
+    if as_json:
+        print_json(silence)
+    else:
+        print_text(_silence_table([silence]))
+    return EXIT_OK
+
+
+async def list_silences(expire: str | None, *, url: str, as_json: bool) -> int:
+    if expire is not None and not (expire.isascii() and expire.isalnum()):
+        raise ConfigError(f"--expire: expected the ID of a silence, got {expire!r}")
+    async with open_query(url) as query:
+        response = await (
+            query.request(f"{_SILENCES_PATH}/{expire}/expire", content="")
+            if expire
+            else query.request(_SILENCES_PATH)
+        )
+    body = check_response(SilenceList, response, "a list of silences")
+    if as_json:
+        print_json(body)
+    elif body["silences"]:
+        print_text(_silence_table(body["silences"]))
+    else:
+        print_notes(["no active silences"])
+    return EXIT_OK
+
+
+def _silence_table(silences: list[Silence]) -> Iterator[str]:
+    rows = [("ID", "UNTIL", "LABELS", "COMMENT")]
+    for each in silences:
+        until = dt.datetime.fromisoformat(each["endsAt"]).astimezone()
+        labels = " ".join(f"{name}={text}" for name, text in each["labels"].items())
+        rows.append(
+            (
+                one_line(each["id"]),
+                f"{until:%Y-%m-%d %H:%M %Z}",
+                display_name(labels or "(erased by a deletion)", _MAX_TEXT_COLUMNS),
+                one_line(each["comment"]),
+            )
+        )
+    return columns(rows)
 
 
 async def fetch_alerts(query: QueryClient) -> AlertStatus:
@@ -75,7 +143,7 @@ def alert_table(status: AlertStatus) -> Iterator[str]:
             since = dt.datetime.fromisoformat(alert["since"]).timestamp()
             rows.append(
                 (
-                    alert["state"],
+                    alert["state"] + " (silenced)" * alert.get("silenced", False),
                     format_time(int(since) * NS_PER_S),
                     "" if alert["state"] == "resolved" else _value(alert),
                     rule["alert"],

@@ -23,7 +23,7 @@ from zerostate.cli.output import (
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-alerts_app = typer.Typer(help="List alerts and check alerting rules.")
+alerts_app = typer.Typer(help="List and silence alerts, and check alerting rules.")
 
 _MB = 1_000_000
 
@@ -227,6 +227,49 @@ def list_(
     from zerostate.cli.stack.alerts import list_alerts
 
     return run_async(list_alerts(url=url, as_json=as_json), as_json=as_json)
+
+
+@alerts_app.command()
+def silence(
+    labels: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="LABEL=VALUE...",
+            help="Labels that a notification must all have, such as service=shop.",
+        ),
+    ],
+    *,
+    duration: Annotated[
+        str, typer.Option("--for", metavar="TIME", help="Time until it expires.")
+    ] = "2h",
+    comment: Annotated[str, typer.Option(metavar="TEXT", help="The reason.")] = "",
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Hold back notifications for some time. Needs the triage permission."""
+    from zerostate.cli.stack.alerts import add_silence
+
+    return run_async(
+        add_silence(labels, duration, comment, url=url, as_json=as_json),
+        as_json=as_json,
+    )
+
+
+@alerts_app.command()
+def silences(
+    *,
+    expire: Annotated[
+        str | None, typer.Option(metavar="ID", help="End this silence now.")
+    ] = None,
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """List the active silences."""
+    from zerostate.cli.stack.alerts import list_silences
+
+    return run_async(list_silences(expire, url=url, as_json=as_json), as_json=as_json)
 
 
 @alerts_app.command()

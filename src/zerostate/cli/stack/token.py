@@ -74,7 +74,9 @@ def add(
     ] = False,
     triage: Annotated[
         bool,
-        typer.Option("--triage", help="Allow resolving and ignoring error groups."),
+        typer.Option(
+            "--triage", help="Allow resolving error groups and silencing alerts."
+        ),
     ] = False,
     expires: Annotated[
         str | None,

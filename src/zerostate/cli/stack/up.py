@@ -233,7 +233,7 @@ def up(
             envvar=ALERTS_VARIABLE,
             # Errors are reported when the path is opened.
             readable=False,
-            help="Alerting rules file (docs/guides/alerts.md). Default: no alerts.",
+            help="File with a notification destination and alerting rules (docs/guides/alerts.md). Default: no alerts.",
         ),
     ] = None,
     config: Annotated[

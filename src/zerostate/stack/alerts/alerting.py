@@ -19,9 +19,17 @@ from zerostate.stack.alerts.evaluation import (
     update_alerts,
 )
 from zerostate.stack.alerts.measurement import Measurement
+from zerostate.stack.alerts.news import (
+    ERROR_GROUP,
+    INCIDENT,
+    News,
+    is_news,
+    without_text,
+)
 from zerostate.stack.alerts.orphans import orphaned_alerts, unaffected_notifications
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.sender import Post, Sender
+from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.watched_file import WatchedRules
@@ -34,6 +42,13 @@ from zerostate.units import NS_PER_S
 
 POLL_INTERVAL_S: Final = 5.0
 """Maximum interval between polls of the rules file. A reload takes two polls."""
+
+NEWS_INTERVAL_NS: Final = 20 * NS_PER_S
+"""Interval between checks for incidents, for expired silences and for alerts to resend."""
+
+ERRORS_INTERVAL_NS: Final = 60 * NS_PER_S
+
+_TOPICS: Final = {INCIDENT: "incidents", ERROR_GROUP: "errors"}
 
 _log: Final = logging.getLogger(__name__)
 
@@ -64,6 +79,8 @@ class Alerting:
         clock: Clock | None = None,
         post: Post | None = None,
         running: RunningSpans | None = None,
+        news: News | None = None,
+        silences: Silences | None = None,
     ) -> None:
         """Restore the alert state from `directory`. Notifications link to `page_url`.
 
@@ -76,9 +93,14 @@ class Alerting:
         self._webhook = Webhook()
         self.evaluations: Final[dict[str, Evaluation]] = {}
         self.sender: Final = Sender(
-            self.state_store, page_url, self._write, post or self._webhook.post
+            self.state_store, page_url, self._write, post or self._webhook.post, clock
         )
         self.sender.url = watched.rules.webhook
+        self.sender.destination = watched.rules.destination
+        if silences:
+            self.sender.is_silenced = silences.matches
+        self._news = news
+        self._checked: dict[str, int] = {}
         self._reader = adapt_reader(reader)
         self._clock = clock or SystemClock()
         self._running = RunningSpans(clock) if running is None else running
@@ -97,11 +119,13 @@ class Alerting:
 
     async def evaluate_due(self) -> float:
         """Evaluate the groups that are due, and return the seconds until the next call."""
-        if await asyncio.to_thread(self.watched.look) or not self._last_ns:
+        if await asyncio.to_thread(self.watched.look) or not self._checked:
             self._last_ns.clear()
             self._measurements.clear()
-            await self._resolve_removed_rules()
+            async with self._evaluation_lock:
+                await self._resolve_removed_rules()
             self.sender.url = self.watched.rules.webhook
+            self.sender.destination = self.watched.rules.destination
             self.sender.wake()
         for group in self.watched.rules.groups:
             # Align to the interval, so that evaluations are evenly spaced.
@@ -111,6 +135,8 @@ class Alerting:
                 for rule in group.rules:
                     async with self._evaluation_lock:
                         await self._evaluate(group, rule, due_ns)
+        await self._check_news(INCIDENT, NEWS_INTERVAL_NS)
+        await self._check_news(ERROR_GROUP, ERRORS_INTERVAL_NS)
         now_ns = self._clock.wall_ns()
         delays_s = (
             (group.interval_ns - now_ns % group.interval_ns) / NS_PER_S
@@ -118,15 +144,47 @@ class Alerting:
         )
         return min([POLL_INTERVAL_S, *delays_s])
 
+    async def _check_news(self, name: str, interval_ns: int) -> None:
+        """Report the incidents or the error groups, if that is due and enabled."""
+        now_ns = self._clock.wall_ns()
+        if name in self._checked and 0 <= now_ns - self._checked[name] < interval_ns:
+            return
+        self._checked[name] = now_ns
+        self.sender.wake()
+        topic, topics = _TOPICS[name], self.watched.rules.notify
+        if self._news is None or topic not in topics:
+            self.evaluations.pop(name, None)
+            return
+        async with self._evaluation_lock:
+            before = self.state_store.alerts.get(name, {})
+            try:
+                if name == INCIDENT:
+                    after, queue = await self._news.incidents(before, now_ns)
+                else:
+                    after, queue = await self._news.error_groups(
+                        before, now_ns, with_incidents="incidents" in topics
+                    )
+            except Exception as error:  # noqa: BLE001  # a bug must not crash the stack
+                if not isinstance(error, ZeroStateError):
+                    _log.exception("alerts: failed to check %s", topic)
+                self._record_failure(name, topic, now_ns, str(error) or repr(error))
+                return
+            self.evaluations[name] = Evaluation(now_ns)
+            if queue or after != before:
+                await self._record(name, after, queue)
+
     def firing_count(self) -> int:
         return sum(
             alert.state is State.FIRING
-            for alerts in list(self.state_store.alerts.values())
+            for rule_id, alerts in list(self.state_store.alerts.items())
+            if rule_id != INCIDENT
             for alert in alerts.values()
         )
 
     async def erase_orphaned(self) -> None:
         """Resolve and erase the alerts whose label values no stored span has any more.
+
+        Queued notifications about incidents and error groups keep only their links.
 
         Raises:
             QueryError: A query failed.
@@ -153,6 +211,10 @@ class Alerting:
                             if alerts[key].state is State.FIRING
                         ],
                     )
+            for name in _TOPICS:
+                if self._news and (tracked := state.alerts.get(name)):
+                    erased = await self._news.erase(tracked, self._clock.wall_ns())
+                    await self._record(name, *erased)
             queued = await self._orphaned_notifications()
             if queued and self.watched.rules.webhook:
                 if not self.sender.problem:
@@ -161,13 +223,20 @@ class Alerting:
                         "erased alerts"
                     )
                 _log.warning(
-                    "alerts: discarded %d notifications about deleted data, because the "
+                    "alerts: discarded or emptied %d notifications about deleted data, because the "
                     "webhook is failing; its receiver may still show their alerts",
                     len(queued),
                 )
             async with self._write_lock:
-                for number in queued:
-                    await asyncio.to_thread(state.acknowledge, number)
+                orphaned = set(queued)
+                for number, each in list(state.notifications.items()):
+                    if is_news(each):
+                        is_current = number not in orphaned
+                        state.rewrite(
+                            number, without_text(each, keep_labels=is_current)
+                        )
+                    elif number in orphaned:
+                        await asyncio.to_thread(state.acknowledge, number)
                 await asyncio.to_thread(state.vacuum)
 
     async def _orphaned_notifications(self) -> list[int]:
@@ -210,11 +279,13 @@ class Alerting:
             [window] = await measurement.windows(now_ns - group.offset_ns)
             values = measurement.values(window)
         except ZeroStateError as error:
-            self._record_failure(rule, now_ns, str(error))
+            self._record_failure(rule.id, rule.name, now_ns, str(error))
             return
         except Exception as error:  # noqa: BLE001  # a bug must not crash the stack
             _log.exception("alerts: failed to evaluate rule %s", rule.name)
-            self._record_failure(rule, now_ns, f"{type(error).__name__}: {error}")
+            self._record_failure(
+                rule.id, rule.name, now_ns, f"{type(error).__name__}: {error}"
+            )
             return
         self.evaluations[rule.id] = Evaluation(
             now_ns, rule.expression.most_extreme(values)
@@ -232,21 +303,26 @@ class Alerting:
             estimated=window.estimated,
         )
         is_pending = any(alert.state is State.PENDING for alert in after.values())
-        if is_pending or _states(before) != _states(after):
+        # `keep_firing_for` counts from `seen_ns`, also after a restart.
+        is_kept = rule.keep_firing_ns and after != before
+        if is_pending or is_kept or _states(before) != _states(after):
             await self._record(rule.id, after, tuple(state_changes(before, after)))
         else:
             # Only values changed, and they need not be persisted.
             self.state_store.alerts[rule.id] = after
 
-    def _record_failure(self, rule: Rule, now_ns: int, error: str) -> None:
-        previous = self.evaluations.get(rule.id)
+    def _record_failure(self, key: str, name: str, now_ns: int, error: str) -> None:
+        previous = self.evaluations.get(key)
         if previous is None or previous.error != error:
-            _log.warning("alerts: %s: %s", rule.name, error)
-        self.evaluations[rule.id] = Evaluation(now_ns, error=error)
+            _log.warning("alerts: %s: %s", name, error)
+        self.evaluations[key] = Evaluation(now_ns, error=error)
 
     async def _resolve_removed_rules(self) -> None:
         """Resolve the alerts of deleted rules, so that receivers do not show them forever."""
         known = {rule.id for _, rule in self.watched.rules.rules()}
+        known |= {
+            name for name in _TOPICS if _TOPICS[name] in self.watched.rules.notify
+        }
         now_ns = self._clock.wall_ns()
         for rule_id in self.state_store.alerts.keys() - known:
             notifications = [

@@ -21,6 +21,7 @@ from zerostate.stack.alerts.history import (
     firing_periods,
     value_history,
 )
+from zerostate.stack.alerts.news import ERROR_GROUP, INCIDENT
 from zerostate.stack.alerts.rules import Group, Rule, parse_rules
 from zerostate.stack.alerts.search_link import search_query
 from zerostate.stack.alerts.states import Alert, State
@@ -95,6 +96,17 @@ class AlertsApi:
                 for group, rule in watched.rules.rules()
             ],
         }
+        if watched.rules.webhook:
+            checks = map(self._alerting.evaluations.get, (INCIDENT, ERROR_GROUP))
+            status["notifications"] = {
+                "destination": watched.rules.destination,
+                "topics": list(watched.rules.notify),
+                "problem": next((c.error for c in checks if c and c.error), None),
+            }
+        for rule in status["rules"]:
+            for alert in rule["alerts"]:
+                if sender.is_silenced(alert["labels"]):
+                    alert["silenced"] = True
         return json_response(status)
 
     async def _check(self, request: Request) -> Response:
@@ -172,6 +184,7 @@ def _rule_json(group: Group, rule: Rule) -> RuleDefinition:
         "traceql": search_query(rule.expression),
         "rangeSeconds": rule.range_ns / NS_PER_S,
         "forSeconds": rule.hold_ns / NS_PER_S,
+        "keepFiringForSeconds": rule.keep_firing_ns / NS_PER_S,
         "spans": rule.state or "finished",
         "labels": {name: text.text for name, text in rule.labels},
         "annotations": {name: text.text for name, text in rule.annotations},

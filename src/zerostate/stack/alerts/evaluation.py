@@ -94,7 +94,10 @@ def update_alerts(
     for key, alert in before.items():
         if key in after:
             continue
-        if alert.is_active and not may_resolve:
+        # As in Prometheus, the time counts from the first evaluation that was false.
+        false_ns = max(0, now_ns - alert.seen_ns - interval_ns)
+        is_kept = alert.state is State.FIRING and false_ns < rule.keep_firing_ns
+        if is_kept or (alert.is_active and not may_resolve):
             after[key] = alert
         elif retained := on_condition_false(alert, now_ns):
             ended.append((key, retained))

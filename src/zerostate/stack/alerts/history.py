@@ -64,8 +64,9 @@ async def firing_periods(
     interval_ns = backtest_interval_ns(group, rule)
     measurement = Measurement(rule, reader, period.known_from_ns)
     replay = _Replay(group, rule, measurement)
-    # Start early, because an alert may already be pending at the start.
-    first_ns = max(period.start_ns - rule.hold_ns - interval_ns, period.known_from_ns)
+    # Start early, because an alert may already be pending or kept firing at the start.
+    lead_ns = rule.hold_ns + rule.keep_firing_ns + interval_ns
+    first_ns = max(period.start_ns - lead_ns, period.known_from_ns)
     first_ns += -first_ns % interval_ns
     ends_ns = range(
         first_ns - group.offset_ns, period.end_ns - group.offset_ns + 1, interval_ns

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Literal, NewType
+from typing import Final, Literal, NewType, TypeAlias, get_args
 from urllib.parse import urlsplit
 
 import yaml
@@ -26,6 +26,12 @@ DEFAULT_INTERVAL_NS: Final = 60 * NS_PER_S
 DEFAULT_OFFSET_NS: Final = 15 * NS_PER_S
 """Default query offset. Spans arrive in batches, several seconds after they end."""
 
+Destination: TypeAlias = Literal["webhook", "slack", "alertmanager"]
+
+Topic: TypeAlias = Literal["incidents", "errors"]
+
+_ALERTMANAGER_PATH: Final = "/api/v2/alerts"
+
 _Name = NewType("_Name", str)
 _Delay = NewType("_Delay", int)
 _Period = NewType("_Period", int)
@@ -36,6 +42,7 @@ class Rule:
     """An alerting rule.
 
     `hold_ns` is ``for``: how long the condition must hold before the alert fires.
+    `keep_firing_ns` is how long it must then be false before the alert resolves.
     `labels` are added to the series labels.
     """
 
@@ -43,6 +50,7 @@ class Rule:
     expression: Expression
     range_ns: int = DEFAULT_RANGE_NS
     hold_ns: int = 0
+    keep_firing_ns: int = 0
     state: SpanState | None = None
     """The state of the measured spans; None for finished spans."""
     labels: tuple[tuple[str, Template], ...] = ()
@@ -69,6 +77,10 @@ class Group:
 class RulesFile:
     groups: tuple[Group, ...]
     webhook: str | None = None
+    """The URL of the destination, whatever its kind."""
+    destination: Destination = "webhook"
+    notify: tuple[Topic, ...] = ()
+    """What is reported without rules; empty if there is no destination."""
 
     def rules(self) -> Iterator[tuple[Group, Rule]]:
         return ((group, rule) for group in self.groups for rule in group.rules)
@@ -86,7 +98,7 @@ def parse_rules(text: str, path: Path) -> RulesFile:
     """
     source = YamlDocument(text, path)
     if source.root is None:
-        raise source.error(None, "is empty; expected groups:")
+        raise source.error(None, "is empty; expected groups: or webhook:")
     reader = SettingsReader(source, parsers=_PARSERS)
     problems: list[str] = []
     first_lines: dict[str, int] = {}
@@ -118,14 +130,12 @@ def parse_rules(text: str, path: Path) -> RulesFile:
                 with collecting_errors():
                     rules.append(read_rule(rule_node))
             groups.append(group.to_group(tuple(rules)))
-    webhook = source.text(file.webhook, "webhook") if file.webhook else None
-    if webhook is not None and not _is_http_url(webhook):
-        # The value is not quoted, because it may contain a secret.
-        problem = "webhook: expected an HTTP URL such as http://127.0.0.1:9000/alerts"
-        problems += source.error(file.webhook, problem).problems
+    result = RulesFile(tuple(groups))
+    with collecting_errors():
+        result = file.with_destination(result, source)
     if problems:
         raise ConfigError(*problems)
-    return RulesFile(tuple(groups), webhook)
+    return result
 
 
 def _parse_name(text: str) -> str:
@@ -173,6 +183,30 @@ def _is_http_url(text: str) -> bool:
 class _FileSettings:
     groups: tuple[yaml.Node, ...] = ()
     webhook: yaml.Node | None = None
+    slack: yaml.Node | None = None
+    alertmanager: yaml.Node | None = None
+    notify: tuple[Topic, ...] = ("incidents", "errors")
+
+    def with_destination(self, rules: RulesFile, source: YamlDocument) -> RulesFile:
+        for kind in get_args(Destination):
+            if (node := getattr(self, kind)) is None:
+                continue
+            if not _is_http_url(url := source.text(node, kind)):
+                # The value is not quoted, because it may contain a secret.
+                problem = "expected an HTTP URL such as http://127.0.0.1:9000/alerts"
+                raise source.error(node, f"{kind}: {problem}")
+            if rules.webhook:
+                problem = (
+                    f"only one destination is allowed, and {rules.destination} is set"
+                )
+                raise source.error(node, f"{kind}: {problem}")
+            if kind == "alertmanager":
+                url = (
+                    url.rstrip("/").removesuffix(_ALERTMANAGER_PATH)
+                    + _ALERTMANAGER_PATH
+                )
+            rules = RulesFile(rules.groups, url, kind, self.notify)
+        return rules
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,6 +232,7 @@ class _RuleSettings:
     range: _Period = field(default=_Period(DEFAULT_RANGE_NS))
     spans: Literal["finished", "running", "abandoned"] = "finished"
     for_: _Delay = field(default=_Delay(0))
+    keep_firing_for: _Delay = field(default=_Delay(0))
     labels: Mapping[str, yaml.Node] = field(default_factory=dict)
     annotations: Mapping[str, yaml.Node] = field(default_factory=dict)
 
@@ -216,6 +251,7 @@ class _RuleSettings:
             expression=self.expr,
             range_ns=self.range,
             hold_ns=self.for_,
+            keep_firing_ns=self.keep_firing_for,
             state=None if self.spans == "finished" else SpanState(self.spans),
             labels=tuple(templates("labels", self.labels)),
             annotations=tuple(templates("annotations", self.annotations)),

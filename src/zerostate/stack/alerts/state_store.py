@@ -146,6 +146,12 @@ class AlertStateStore:
             # it.
             del self.notifications[number]
 
+    def rewrite(self, number: int, notification: Notification) -> None:
+        """Replace a notification that is still queued. The next write persists it."""
+        if number in self.notifications:
+            self.notifications[number] = notification
+            self._dirty_notifications[number] = notification
+
     def vacuum(self) -> None:
         """Erase removed alerts and notifications from the file.
 

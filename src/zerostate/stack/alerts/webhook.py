@@ -34,7 +34,7 @@ class UnreachableError(DeliveryError):
     """The webhook is down or overloaded, so other notifications would also fail."""
 
 
-def build_payload(notice: Notification, page_url: str) -> dict[str, object]:
+def build_payload(notice: Notification, page_url: str, link: str) -> dict[str, object]:
     """Build the payload in version 4 of Alertmanager's webhook format."""
     labels = dict(sorted(notice.labels.items()))
     group = ", ".join(f"{name}={json.dumps(text)}" for name, text in labels.items())
@@ -56,7 +56,7 @@ def build_payload(notice: Notification, page_url: str) -> dict[str, object]:
                 "annotations": annotations,
                 "startsAt": format_time(notice.starts_ns),
                 "endsAt": format_time(notice.ends_ns) if notice.ends_ns else _ZERO_TIME,
-                "generatorURL": page_url,
+                "generatorURL": link,
                 "fingerprint": fingerprint(labels),
             }
         ],

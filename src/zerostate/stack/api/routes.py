@@ -44,6 +44,7 @@ def query_routes(
     metrics: MetricStore | None = None,
     running: RunningSpans | None = None,
     errors: ErrorTriage | None = None,
+    finder: IncidentFinder | None = None,
 ) -> list[BaseRoute]:
     """Return the ``/api`` routes; any other ``/api`` routes must be mounted before them.
 
@@ -57,7 +58,7 @@ def query_routes(
     errors = errors or ErrorTriage(reader, logs, TriageStore(None), clock)
     running = RunningSpans(clock) if running is None else running
     live = live_reader(reader, running)
-    finder = IncidentFinder(reader, clock)
+    finder = finder or IncidentFinder(reader, clock)
     jobs = JobsApi(reader, clock, running)
     return [
         *CompareApi(reader, clock, logs).routes(),

@@ -53,8 +53,8 @@ def deletion_service(  # one argument for each place
     async def erase_running(_intent: Intent) -> None:
         await upkeep.erase_deleted()
 
-    async def erase_alerts(intent: Intent) -> None:
-        if alerting and intent.deletion.traces:
+    async def erase_alerts(_intent: Intent) -> None:
+        if alerting:
             await alerting.erase_orphaned()
 
     async def erase_queues(intent: Intent) -> None:

@@ -21,6 +21,8 @@ from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import Alerting, WatchedRules
+from zerostate.stack.alerts.news import News
+from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
 from zerostate.stack.api.native.status import status_route
@@ -45,6 +47,7 @@ from zerostate.stack.collector import (
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
+from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
 from zerostate.stack.pipelines import (
     Configuration,
@@ -141,6 +144,9 @@ class _Stack:
             )
             resources.push_async_callback(store.aclose)
             save_retention(config)
+            refuse_loops(
+                configuration.all_pipelines, [port.number for port in listeners.ports]
+            )
             await self._serve(store, rules, configuration, listeners)
 
     async def _serve(
@@ -161,9 +167,6 @@ class _Stack:
         triage = TriageStore(self._config.data_dir, is_read_only=is_read_only)
         shared = store if isinstance(store, SharedStore) else None
         problem = (lambda: "") if is_read_only else partial(_problem, writer, shared)
-        refuse_loops(
-            configuration.all_pipelines, [port.number for port in listeners.ports]
-        )
         pipelines = Pipelines(
             configuration.pipelines,
             writer,
@@ -198,12 +201,19 @@ class _Stack:
         ingest = Ingest(
             with_intake(pipelines, None), Ledger(pipelines=pipelines.accounts)
         )
+        reader = with_logged_exceptions(store.reader, store.logs)
+        finder = IncidentFinder(reader, running.clock)
+        errors = ErrorTriage(store.reader, store.logs, triage, running.clock)
+        silences = Silences(triage, running.clock)
+        page_url = self._config.public_url.rstrip("/") or urls.ui
         alerting = rules and Alerting(
             rules,
-            reader=with_logged_exceptions(store.reader, store.logs),
+            reader=reader,
             directory=self._config.data_dir,
-            page_url=self._config.public_url.rstrip("/") or urls.ui,
+            page_url=page_url,
             running=running,
+            news=News(reader, finder, errors, page_url, silences.matches),
+            silences=silences,
         )
         prometheus = PrometheusApi(
             store.reader,
@@ -230,9 +240,17 @@ class _Stack:
             *pipeline_stats_routes(ingest.ledger, pipelines, store),
             *prometheus.routes(),
             *deletion_routes,
+            *silences.routes(),
         ]
-        errors = ErrorTriage(store.reader, store.logs, triage, running.clock)
-        page = ui_app(store, problem, alerting, stack_routes, running, errors=errors)
+        page = ui_app(
+            store,
+            problem,
+            alerting,
+            stack_routes,
+            running,
+            errors=errors,
+            finder=finder,
+        )
         ingest.auth_failures.on_failure = self._audit and self._audit.export_failure
         descriptors = _descriptor_budget()
         receivers = Receivers(
@@ -243,18 +261,18 @@ class _Stack:
             problem=(lambda: READ_ONLY) if is_read_only else problem,
             max_connections=descriptors.for_connections,
         )
-        guarded = self._guarded(page, listeners, tokens)
-        servers = [listeners.page.web_server(guarded, _REQUESTS_DRAIN_S, descriptors)]
+        servers = [
+            listeners.page.web_server(
+                self._guarded(page, listeners, tokens), _REQUESTS_DRAIN_S, descriptors
+            )
+        ]
         if sampling and listeners.sampling:
             app = sampling.app(listeners.sampling.port, tokens, self._audit)
             servers.append(
                 listeners.sampling.web_server(app, _REQUESTS_DRAIN_S, descriptors)
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
-        for listener in listeners.receivers:
-            if listener.port.protocol == "http":
-                app = receivers.http_app(listener.port)
-                servers.append(listener.web_server(app, _REQUESTS_DRAIN_S, descriptors))
+        servers += _otlp_http_servers(listeners, receivers, descriptors)
         try:
             for listener in listeners.receivers:
                 if listener.port.protocol == "grpc":
@@ -344,6 +362,16 @@ class _Stack:
             os._exit(128 + number)
         self._stopping.set()
         deadline.start()
+
+
+def _otlp_http_servers(
+    listeners: Listeners, receivers: Receivers, descriptors: DescriptorBudget
+) -> list[WebServer]:
+    return [
+        each.web_server(receivers.http_app(each.port), _REQUESTS_DRAIN_S, descriptors)
+        for each in listeners.receivers
+        if each.port.protocol == "http"
+    ]
 
 
 def _with_intake(

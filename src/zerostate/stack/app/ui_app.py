@@ -21,6 +21,7 @@ from zerostate.stack.collector import (
     readiness_route,
 )
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
+from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.running import (
     RunningSpans,
     live_reader,
@@ -39,6 +40,7 @@ def ui_app(
     running: RunningSpans | None = None,
     *,
     errors: ErrorTriage | None = None,
+    finder: IncidentFinder | None = None,
 ) -> ASGIApp:
     running = RunningSpans() if running is None else running
     reader = with_logged_exceptions(store.reader, store.logs)
@@ -63,6 +65,7 @@ def ui_app(
                 metrics=store.metrics,
                 running=running,
                 errors=errors,
+                finder=finder,
             ),
             *tempo_routes(reader),
             *ui_routes(),

@@ -112,6 +112,7 @@ class RuleDefinition(Labelled):
     traceql: str
     rangeSeconds: float
     forSeconds: float
+    keepFiringForSeconds: NotRequired[float]
     spans: NotRequired[str]
 
 
@@ -120,6 +121,7 @@ class AlertInstance(Labelled):
     since: str
     value: float
     traceql: str
+    silenced: NotRequired[bool]
 
 
 class RuleStatus(RuleDefinition):
@@ -136,11 +138,30 @@ class WebhookStatus(TypedDict):
     problem: str | None
 
 
+class NotificationStatus(TypedDict):
+    destination: str
+    topics: list[str]
+    problem: str | None
+
+
+class Silence(TypedDict):
+    id: str
+    labels: dict[str, str]
+    comment: str
+    startsAt: str
+    endsAt: str
+
+
+class SilenceList(TypedDict):
+    silences: list[Silence]
+
+
 class AlertStatus(TypedDict):
     file: str | None
     problem: str | None
     webhook: WebhookStatus | None
     rules: list[RuleStatus]
+    notifications: NotRequired[NotificationStatus]
 
 
 class Firing(Labelled):

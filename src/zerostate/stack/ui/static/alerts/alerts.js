@@ -12,15 +12,17 @@ import { PREFIX } from "../base/prefix.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { history, labelChips } from "./history.js";
 import { EXAMPLE, STATES, alertRange, condition, ownLabels, sortByUrgency, stateAge, valueFormat } from "./labels.js";
+import { silencesCard } from "./silences.js";
 
-/** @typedef {{file: string | null, problem: string | null, webhook: {waiting: number, problem: string | null} | null, rules: Rule[]}} AlertsStatus */
+/** @typedef {{destination: string, topics: string[], problem: string | null}} Notifications */
+/** @typedef {{notifications?: Notifications, file: string | null, problem: string | null, webhook: {waiting: number, problem: string | null} | null, rules: Rule[]}} AlertsStatus */
 
 /** @param {Page} page */
 export function show(page) {
   setTitle("Alerts");
   /** @returns {Promise<AlertsStatus>} */
   const load = () => getJson("/api/zs/alerts", page.signal);
-  const states = (/** @type {AlertsStatus} */ { rules }) => JSON.stringify(rules.map(({ id, value, alerts }) => [id, value, alerts.map(({ state }) => state)]));
+  const states = (/** @type {AlertsStatus} */ { rules, notifications }) => JSON.stringify([notifications, rules.map(({ id, value, alerts }) => [id, value, alerts.map(({ state, silenced }) => [state, silenced])])]);
   const head = h("div", { class: "view-head" }, h("h1", {}, "Alerts"));
   let shown = "";
   /** @type {{key: string, element: HTMLElement} | undefined} */
@@ -37,11 +39,15 @@ export function show(page) {
     return draw(page, status, historyOf);
   };
   const reload = async () => {
-    const status = await load();
+    const [status] = await Promise.all([load(), silences.refresh()]);
     return contentUpdate(content, states(status) !== shown, () => redraw(status));
   };
+  const silences = silencesCard(page, async () => (await reload())(true));
   const content = asyncSection(page, load(), (status) => {
-    if (status.file !== null) head.append(liveControl(page, reload));
+    if (status.file !== null) {
+      head.append(liveControl(page, reload));
+      content.after(silences.element);
+    }
     return redraw(status);
   });
   page.view.replaceChildren(head, content);
@@ -52,7 +58,7 @@ export function show(page) {
  * @param {AlertsStatus} status
  * @param {(rule: Rule) => HTMLElement} historyOf
  */
-function draw(page, { file, problem, webhook, rules }, historyOf) {
+function draw(page, { file, problem, webhook, rules, notifications }, historyOf) {
   if (file === null) return [emptyState()];
   const chosen = page.url.searchParams.get("rule");
   const nowMs = Date.now();
@@ -62,13 +68,18 @@ function draw(page, { file, problem, webhook, rules }, historyOf) {
       { class: "hint" },
       `${plural(rules.length, "rule")} in `,
       h("code", {}, untrustedText(file)),
-      webhook ? ". Notifications go to the webhook and the server log." : ". No webhook configured; notifications go to the server log only.",
+      notifications ? `. Notifications go to ${DESTINATIONS[notifications.destination]} and the server log.` : ". No destination configured; notifications go to the server log only.",
+      notifications?.topics.length ? ` New ${notifications.topics.join(" and ")} are reported without rules.` : "",
     ),
     problem && warning("Invalid rule file; the previous rules remain active.", problem),
-    webhook?.problem && warning(`Webhook delivery failed; ${plural(webhook.waiting, "notification")} queued for retry.`, webhook.problem),
+    webhook?.problem && warning(`Delivery failed; ${plural(webhook.waiting, "notification")} queued for retry.`, webhook.problem),
+    notifications?.problem && warning("The check for incidents or errors failed.", notifications.problem),
     ...sortByUrgency(rules).map((rule) => ruleCard(rule, rule.id === chosen ? historyOf(rule) : null, nowMs)),
   ].filter((node) => node instanceof Node);
 }
+
+/** @type {Record<string, string>} */
+const DESTINATIONS = { webhook: "the webhook", slack: "Slack", alertmanager: "Alertmanager" };
 
 /**
  * @param {string} summary
@@ -129,6 +140,7 @@ function alertItem(rule, alert, nowMs) {
       h("span", {}, `${alert.state === "resolved" ? "Last value" : "Current value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`),
       h("span", {}, stateAge(alert.state, alert.since, nowMs)),
       h("a", { href: traces, "data-nav": true }, "View traces"),
+      alert.silenced && h("span", { class: "mark quiet" }, "Silenced"),
     ),
   );
 }
@@ -159,7 +171,7 @@ function emptyState() {
   return notice(
     "empty",
     "No alert rules configured",
-    h("p", {}, "Alert rules evaluate TraceQL metrics queries and notify a webhook. Save this example as ", h("code", {}, "alerts.yaml"), ":"),
+    h("p", {}, "With only a destination, the stack reports incidents and new errors. Rules add your own conditions. Save this example as ", h("code", {}, "alerts.yaml"), ":"),
     h("div", { class: "command rules-example" }, h("pre", { tabindex: 0 }, EXAMPLE), copyButton(EXAMPLE, "rules")),
     h("p", {}, "Test the rules against stored spans, then restart the stack with --alerts added to its options:"),
     ...[check, "zerostate up --alerts alerts.yaml"].map((command) =>

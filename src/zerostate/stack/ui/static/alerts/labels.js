@@ -13,6 +13,7 @@ import { ago, duration } from "../base/format.js";
  * @property {Record<string, string>} labels
  * @property {Record<string, string>} annotations
  * @property {string} traceql Query for the spans that triggered the alert.
+ * @property {boolean} [silenced]
  *
  * @typedef {object} Rule
  * @property {string} id
@@ -121,8 +122,24 @@ export function alertRange({ rangeSeconds, forSeconds }, { state, since }, nowMs
   return { startMs, endMs: state === "resolved" ? sinceMs : nowMs, lookback: "" };
 }
 
+/**
+ * Parse `name=value` pairs that are separated by spaces or commas. Throws if anything else remains.
+ *
+ * @param {string} text
+ * @returns {Record<string, string>}
+ */
+export function parseMatchers(text) {
+  const pair = /[\s,]*("(?:[^"\\]|\\.)*"|[^\s,="!]+)\s*=\s*("(?:[^"\\]|\\.)*"|[^\s,"~][^\s,"]*)[\s,]*/gy;
+  const pairs = [...text.matchAll(pair)].map((match) => match.slice(1).map((part) => (part.startsWith('"') ? JSON.parse(part) : part)));
+  const labels = Object.fromEntries(pairs);
+  if (text.replace(pair, "") || Object.keys(labels).length < pairs.length) throw new Error('Expected different labels with exact values, such as service=shop name="GET /cart".');
+  return labels;
+}
+
 /** Example rule file. Lines are short so that they do not wrap in the UI. */
-export const EXAMPLE = `# Optional. Without a webhook, alerts appear only in the UI and the log.
+export const EXAMPLE = `# Set one destination to be notified, also of incidents and new errors.
+# slack: https://hooks.slack.com/services/...
+# alertmanager: http://127.0.0.1:9093
 # webhook: http://127.0.0.1:9000/alerts
 groups:
   - name: services

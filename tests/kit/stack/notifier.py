@@ -1,0 +1,102 @@
+"""A store with its incident finder, alerting and silences, driven by a fake clock."""
+
+from contextlib import asynccontextmanager
+
+import httpx
+from starlette.applications import Starlette
+
+from kit.stack.spans import T0_NS
+from kit.stack.traffic import traffic
+from zerostate.stack.access.audit import AuditLog
+from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
+from zerostate.stack.alerts.news import News
+from zerostate.stack.alerts.silences import Silences
+from zerostate.stack.alerts.webhook import UnreachableError
+from zerostate.stack.diagnosis.error_triage import ErrorTriage
+from zerostate.stack.diagnosis.incidents import IncidentFinder
+from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.triage.store import TriageStore
+from zerostate.stack.ui import AccessGuard
+
+PAGE = "http://127.0.0.1:1"
+WEBHOOK = "webhook: http://127.0.0.1:1/hook\n"
+
+
+class Clock:
+    now_s = 0
+
+    def wall_ns(self):
+        return T0_NS + self.now_s * 10**9
+
+    monotonic_ns = wall_ns
+
+
+class Notifier:
+    def __init__(self, store, directory, post):
+        self.store, self.directory, self.clock = store, directory, Clock()
+        self.messages, self.is_up, self.post = [], True, post or self._post
+
+    async def _post(self, _url, content):
+        if not self.is_up:
+            raise UnreachableError("is down")
+        self.messages.append(content)
+
+    def start(self):
+        reader, triage = self.store.reader, TriageStore(self.directory)
+        silences = Silences(triage, self.clock)
+        self.triage = triage
+        self.errors = ErrorTriage(reader, self.store.logs, triage, self.clock)
+        finder = IncidentFinder(reader, self.clock)
+        self.alerting = Alerting(
+            WatchedRules(self.directory / "alerts.yaml"),
+            reader=reader,
+            directory=self.directory,
+            page_url=PAGE,
+            clock=self.clock,
+            post=self.post,
+            news=News(reader, finder, self.errors, PAGE, silences.matches),
+            silences=silences,
+        )
+        api = AlertsApi(self.alerting, reader, lambda: 0, self.clock)
+        app = Starlette(routes=[*silences.routes(), *api.routes()])
+        guard = AccessGuard(
+            app, host="127.0.0.1", audit=AuditLog(self.directory / "audit")
+        )
+        self.http = httpx.AsyncClient(
+            transport=httpx.ASGITransport(guard), base_url="http://127.0.0.1"
+        )
+
+    def restart(self):
+        self.alerting.close()
+        self.start()
+
+    async def tick(self, seconds=20):
+        self.clock.now_s += seconds
+        await self.alerting.evaluate_due()
+        await self.alerting.sender.send_all()
+
+    async def play(self, fault, until_s, *, restarts=False):
+        """Store simulated traffic as it happens."""
+        while (first_s := self.clock.now_s) < until_s:
+            part = traffic(fault, first_s=first_s, length_s=first_s + 20, rate=1)
+            await self.store.write(part)
+            if restarts:
+                self.restart()
+            await self.tick()
+
+    def alerts(self):
+        """Return the alerts that the webhook received."""
+        return [alert for message in self.messages for alert in message["alerts"]]
+
+
+@asynccontextmanager
+async def notifier(directory, text=WEBHOOK, post=None):
+    (directory / "alerts.yaml").write_text(text)
+    store = DurableStore.open(directory / "store", StoreBounds())
+    stack = Notifier(store, directory, post)
+    stack.start()
+    try:
+        yield stack
+    finally:
+        stack.alerting.close()
+        await store.aclose()
