@@ -35,8 +35,8 @@ from zerostate.cli.output import (
     print_json,
     print_notes,
 )
+from zerostate.cli.stack.alert_commands import alerts_app
 from zerostate.cli.stack.commands import (
-    alerts_app,
     backup,
     compare,
     errors,

@@ -1,0 +1,109 @@
+"""Definitions of the ``zerostate alerts`` commands."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from zerostate.cli.options import (
+    DEFAULT_UI_URL,
+    Json,
+    StackUrl,
+    Verbose,
+)
+from zerostate.cli.output import (
+    run_async,
+)
+
+# Heavy modules are imported lazily to keep --help fast.
+# ruff: noqa: PLC0415
+
+alerts_app = typer.Typer(help="List and silence alerts, and check alerting rules.")
+
+
+@alerts_app.command("list")
+def list_(
+    url: StackUrl = DEFAULT_UI_URL,
+    *,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """List a running stack's alerts and their states."""
+    from zerostate.cli.stack.alerts import list_alerts
+
+    return run_async(list_alerts(url=url, as_json=as_json), as_json=as_json)
+
+
+@alerts_app.command()
+def silence(
+    labels: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="LABEL=VALUE...",
+            help="Labels that a notification must all have, such as service=shop.",
+        ),
+    ],
+    *,
+    duration: Annotated[
+        str, typer.Option("--for", metavar="TIME", help="Time until it expires.")
+    ] = "2h",
+    comment: Annotated[str, typer.Option(metavar="TEXT", help="The reason.")] = "",
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Hold back notifications for some time. Needs the triage permission."""
+    from zerostate.cli.stack.alerts import add_silence
+
+    return run_async(
+        add_silence(labels, duration, comment, url=url, as_json=as_json),
+        as_json=as_json,
+    )
+
+
+@alerts_app.command()
+def silences(
+    *,
+    expire: Annotated[
+        str | None, typer.Option(metavar="ID", help="End this silence now.")
+    ] = None,
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """List the active silences."""
+    from zerostate.cli.stack.alerts import list_silences
+
+    return run_async(list_silences(expire, url=url, as_json=as_json), as_json=as_json)
+
+
+@alerts_app.command()
+def check(
+    file: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE",
+            # Errors are reported when the path is opened.
+            readable=False,
+            help="Rules file, as for 'zerostate up --alerts'.",
+        ),
+    ],
+    *,
+    since: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help="Lookback period. Default: 24h."),
+    ] = None,
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Check a rules file, and show when its alerts would have fired.
+
+    The rules are evaluated against the traces of a running stack. If none is reachable
+    and --since is not set, only the file is validated.
+    """
+    from zerostate.cli.stack.alerts import check_rules
+
+    return run_async(
+        check_rules(file, since=since, url=url, as_json=as_json), as_json=as_json
+    )
