@@ -25,6 +25,7 @@ from servers import Server, cpu_when_idle_s, running_jaeger, running_stack
 from workloads import Workload
 
 from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.store.segments.write.memtable import Memtable
 
 NARROW = Workload(is_wide=False, request_spans=512)
 WIDE = Workload(is_wide=True, request_spans=500)
@@ -53,12 +54,21 @@ class Load:
     measured_spans: int
 
 
+def memtable_spans(workload: Workload) -> int:
+    """Return the number of spans that fill a memtable."""
+    bounds, memtable = StoreBounds(), Memtable()
+    requests = replace(workload, is_json=False).requests(bounds.generation_spans)
+    for number, (body, _) in enumerate(requests):
+        memtable.decode([body])
+        memtable.publish([body], range(number, number + 1))
+        if memtable.is_full(bounds):
+            break
+    return memtable.span_count
+
+
 @lru_cache(1)
 def make_load(workload: Workload, memtables: int) -> Load:
-    sample = replace(workload, is_json=False).requests(20_000)
-    span_bytes = sum(len(body) for body, _ in sample) / 20_000
-    bounds = StoreBounds()
-    capacity = int(min(bounds.generation_spans, bounds.generation_bytes / span_bytes))
+    capacity = memtable_spans(workload)
     requests, counts = [], []
     for body, spans in workload.requests(
         int(capacity * (WARM_UP_MEMTABLES + memtables))

@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from zerostate.errors import StoreCorruptError
+from zerostate.stack.server.memory_use import used_bytes
 from zerostate.stack.store.segments.engine import FETCH_BATCH_ROWS, UnreadableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -24,6 +25,10 @@ MAX_CACHED_BYTES: Final = 96 * 10**6
 _LARGE_STORE_RATIO: Final = 0.4
 """Share of the limit that is used for a store that is much larger than it. Most lookups miss
 there anyway, and the newest segments serve the live views."""
+
+_BUSY_PROCESS_BYTES: Final = 450 * 10**6
+"""Above this resident size, the same share applies to any store. Ingestion and concurrent
+queries need the memory more."""
 
 _ROW_BYTES: Final = 110
 """Typical size of a decoded row beyond its uncompressed size in Parquet."""
@@ -98,10 +103,10 @@ class SegmentCache:
                     total_bytes += size_bytes
                     running_bytes[segment] = total_bytes
         # The limit falls by as much as the store exceeds it, so that there is no cliff.
-        limit_bytes = max(
-            min(self._max_bytes, 2 * self._max_bytes - total_bytes),
-            self._max_bytes * _LARGE_STORE_RATIO,
-        )
+        spare_bytes = min(self._max_bytes, 2 * self._max_bytes - total_bytes)
+        if used_bytes() > _BUSY_PROCESS_BYTES:
+            spare_bytes = 0
+        limit_bytes = max(spare_bytes, self._max_bytes * _LARGE_STORE_RATIO)
         admitted = {each for each, size in running_bytes.items() if size <= limit_bytes}
         for segment in set(self._tables) - admitted:
             del self._tables[segment]

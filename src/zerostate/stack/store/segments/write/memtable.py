@@ -16,9 +16,13 @@ from zerostate.stack.store.records import END_OF_TIME_NS, Accepted
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.signal import SPANS, Signal
 
-_MAX_OVERHEAD_BYTES: Final = 48 * 1024 * 1024
-"""Memory that a memtable may use beyond `StoreBounds.generation_bytes`. The offsets of
-tiny attributes, events or resources take many times the size of their requests."""
+_MIN_MEMORY_LIMIT_BYTES: Final = 48 * 1024 * 1024
+"""`StoreBounds.generation_bytes` also limits a memtable's memory, but not below this. The
+memory includes offsets, which for tiny attributes take many times the size of the requests."""
+
+_MAX_MERGED_SPANS: Final = 4_096
+"""Larger tables are not merged for readers. A merge needs three times the memory of its
+requests, and may coincide with the sealing of the same memtable."""
 
 _LONG_RECORD_BYTES: Final = 2_048
 _LONG_RECORDS_BYTES: Final = 16 * 1024 * 1024
@@ -106,7 +110,7 @@ class Memtable:
             or self.body_bytes >= bounds.generation_bytes
             or self.body_bytes
             >= max(_LONG_RECORDS_BYTES, self.span_count * _LONG_RECORD_BYTES)
-            or self._memory_bytes >= bounds.generation_bytes + _MAX_OVERHEAD_BYTES
+            or self._memory_bytes >= max(bounds.generation_bytes, _MIN_MEMORY_LIMIT_BYTES)
         )
 
     def to_segment(self) -> Segment:
@@ -133,7 +137,7 @@ class Memtable:
         if self._signal.has_copies:
             keys = identities(Columns.join(parts))
         while kept and (
-            kept[-1].segment.span_count <= spans
+            kept[-1].segment.span_count <= min(spans, _MAX_MERGED_SPANS)
             or any(_overlap(keys, earlier.identities) for earlier in kept)
         ):
             earlier = kept.pop()

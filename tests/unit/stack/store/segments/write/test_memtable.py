@@ -14,7 +14,7 @@ from zerostate.stack.store.segments.write.memtable import Memtable
     [((Event(0, "x" * 2_000),), False), ((Event(0, ""),) * 1_000, True)],
 )
 def test_memtable_is_full_when_offsets_outgrow_requests(monkeypatch, events, is_full):
-    monkeypatch.setattr(memtable, "_MAX_OVERHEAD_BYTES", 10_000)
+    monkeypatch.setattr(memtable, "_MIN_MEMORY_LIMIT_BYTES", 13_000)
     bodies, table = (
         [batch(of_service("a", span(1, 1, events=events))).payload],
         Memtable(),
