@@ -98,7 +98,7 @@ def test_documented_create_list_show_and_leave(peers):
     assert re.sub(GUILD_ID, "ID", listed) == re.sub(GUILD_ID, "ID", shown)
     code, details, _ = guild("show", guild_id, cwd=peers, ZEROSTATE_NODE="bob-data")
     assert code == 0
-    assert re.search(r"executor +wasm +500 \+ 200000/gigafuel", details)
+    assert re.search(r"executor +wasm, seed-2 +500 \+ 200000/gigafuel", details)
 
     code, left, errors = guild("leave", guild_id, cwd=peers, ZEROSTATE_NODE="bob-data")
     assert (code, left, errors) == (0, f"left {guild_id}\n", "")

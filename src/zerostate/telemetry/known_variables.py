@@ -56,6 +56,7 @@ KNOWN_VARIABLES: Final = frozenset(
         "ZEROSTATE_CORS_ORIGINS",
         "ZEROSTATE_DATA",
         "ZEROSTATE_HOST",
+        "ZEROSTATE_INPUT",
         "ZEROSTATE_JSON_LOGS",
         "ZEROSTATE_KEEP",
         "ZEROSTATE_MAX_DISK",

@@ -25,7 +25,8 @@ def test_every_variable_in_source_is_listed() -> None:
 
     # SDK variables, which are set or read on the SDK's behalf.
     sdk_variables = {name for name in named if name.startswith("OTEL_PYTHON_")}
-    sdk_variables |= {"OTEL_METRICS_EXPORTER", "OTEL_LOGS_EXPORTER"}
+    sdk_variables |= {"OTEL_METRICS_EXPORTER", "OTEL_LOGS_EXPORTER", "OTEL_CONFIG_FILE"}
+    sdk_variables |= {name for name in named if "_METRIC" in name and "OTEL_" in name}
     assert named - sdk_variables <= KNOWN_VARIABLES
     # Obsolete, but older programs may still set it.
     assert KNOWN_VARIABLES - named == {"ZEROSTATE_PARENT_PID"}

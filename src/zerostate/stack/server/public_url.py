@@ -24,8 +24,8 @@ _PREFIX: Final = re.compile(r"(/[\w~-][\w.~-]*)*", re.ASCII)
 """Path segments that need no escaping in a URL, a header or HTML."""
 
 _ROUTE: Final = re.compile(
-    r"/(?:(?:api|static|tempo|trace|task|job)(?:/.*)?|about|alerts|compare|errors|healthz"
-    r"|import|logs|metrics|network|readyz|running|search|services?|service-metrics|tasks)$"
+    r"/(?:(?:api|static|tempo|trace|task|job|incidents)(?:/.*)?|about|alerts|compare|errors"
+    r"|healthz|import|logs|metrics|network|readyz|running|search|services?|service-metrics|tasks)$"
 )
 """One of the stack's own routes at the end of a path."""
 

@@ -110,7 +110,8 @@ class Memtable:
             or self.body_bytes >= bounds.generation_bytes
             or self.body_bytes
             >= max(_LONG_RECORDS_BYTES, self.span_count * _LONG_RECORD_BYTES)
-            or self._memory_bytes >= max(bounds.generation_bytes, _MIN_MEMORY_LIMIT_BYTES)
+            or self._memory_bytes
+            >= max(bounds.generation_bytes, _MIN_MEMORY_LIMIT_BYTES)
         )
 
     def to_segment(self) -> Segment:
