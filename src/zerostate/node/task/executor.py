@@ -273,7 +273,10 @@ class Executor:
                 result = await self._run(request, guild_id, requester, files)
             if result is not None and result.receipt:
                 # Persist the result before the receipt is sent.
-                await self._parts.results.save(result)
+                try:
+                    await self._parts.results.save(result)
+                except StoreUnavailableError as exc:
+                    return _failure(task_id, exc)
             return result
         finally:
             del self._in_progress[task_id]

@@ -1,5 +1,7 @@
 """Executor-side outbox: persists task results and retries until they are acknowledged."""
 
+import errno
+import itertools
 import logging
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
@@ -50,6 +52,9 @@ MAX_BACKOFF_S: Final = 600.0
 
 WRITE_DELAY_S: Final = 1.0
 """Delay between attempts to write a result to a full disk."""
+
+WRITE_ATTEMPTS: Final = 3
+"""Attempts to write a result to a disk that fails for any other reason."""
 
 RESULT_ATTEMPTS: Final = 3
 """Attempts per delivery, so that a briefly overloaded requester does not lose a result."""
@@ -115,24 +120,29 @@ class ResultOutbox:
     async def save(self, result: pb.TaskResult) -> None:
         """Persist a result that has a receipt, and start accepting payment for it.
 
-        Retries until the write succeeds. If the result were sent first, a crash would
-        make this peer reject its payment, which blocks all later payments on the
-        channel.
+        Waits while the disk is full. If the result were sent first, a crash would make
+        this peer reject its payment, which blocks all later payments on the channel.
+
+        Raises:
+            StoreUnavailableError: The disk is broken; the result must not be sent.
         """
         task_id = TaskId(result.task_id)
         data = result.SerializeToString()
         while self._sizes and sum(self._sizes.values()) + len(data) > MAX_BYTES:
             await self._remove(next(iter(self._sizes)))
-        while True:
+        for attempt in itertools.count(1):
             try:
                 await trio.to_thread.run_sync(
                     self._write, task_id, data, limiter=self._io_limiter
                 )
                 break
             except OSError as exc:
-                _logger.warning(
-                    "failed to store the result of %s, will retry: %s", task_id, exc
-                )
+                _logger.warning("failed to store the result of %s: %s", task_id, exc)
+                is_full = exc.errno in {errno.ENOSPC, errno.EDQUOT}
+                if attempt >= WRITE_ATTEMPTS and not is_full:
+                    raise StoreUnavailableError(
+                        f"the executor cannot store the result: {exc.strerror}"
+                    ) from exc
                 await trio.sleep(WRITE_DELAY_S)
         self._sizes[task_id] = len(data)
         await self._record_earnings(result)

@@ -1,5 +1,6 @@
 """The executor's result outbox: persistence and redelivery."""
 
+import errno
 from dataclasses import replace
 
 import pytest
@@ -152,18 +153,28 @@ async def test_result_is_retained_until_earnings_are_persisted(disk):
 
 async def test_save_retries_until_write_succeeds(disk, autojump_clock, monkeypatch):
     """A result sent before it is stored could be paid for, and then lost in a crash."""
-    done, write, errnos = result(), module.replace_atomically, [0, 1]
+    done, write, errnos = result(), module.replace_atomically, [errno.ENOSPC] * 5
 
-    def fail_twice(*args):
+    def fail_at_first(*args):
         if errnos:
             raise OSError(errnos.pop(), "full")
         write(*args)
 
-    monkeypatch.setattr(module, "replace_atomically", fail_twice)
+    monkeypatch.setattr(module, "replace_atomically", fail_at_first)
     async with disk.earnings() as earnings:
         await disk.results(earnings).save(done)
-        assert trio.current_time() >= 2 * module.WRITE_DELAY_S
+        assert trio.current_time() >= 5 * module.WRITE_DELAY_S
         assert len(disk.results(earnings)) == 1
+
+
+async def test_save_gives_up_on_a_broken_disk(disk, autojump_clock):
+    done = result()
+    async with disk.earnings() as earnings:
+        results = disk.results(earnings)
+        (disk.directory / "results").rmdir()
+        with pytest.raises(StoreUnavailableError, match="cannot store the result"):
+            await results.save(done)
+        assert (len(results), earnings.of(done.task_id)) == (0, None)
 
 
 async def test_oldest_result_is_evicted(disk, monkeypatch):
@@ -218,3 +229,14 @@ async def test_result_is_retained_after_duplicate_request(autojump_clock, error_
 
         assert [sent.outcome for _, sent in harness.results] == ["ok", "executor_busy"]
         assert harness.outbox.task_ids == {harness.task_id}
+
+
+async def test_result_that_cannot_be_stored_is_reported_without_receipt(autojump_clock):
+    async def fail(_result):
+        raise StoreUnavailableError("read-only")
+
+    async with open_executor() as harness:
+        harness.outbox.save = fail
+        await harness.send()
+        ((_, sent),) = harness.results
+        assert (sent.outcome, sent.receipt) == ("store_unavailable", b"")
