@@ -33,6 +33,20 @@ def test_unusable_input_is_rejected(root, path):
         label_inputs([root / path], root / "a/out")
 
 
+def test_linked_directories_are_followed_once(root):
+    links = {"a/data": "b", "a/up": ".", "a/self": "a", "b/back": "a", "b/c/loop": "b"}
+    for link, target in {**links, "b/results": "a/out"}.items():
+        (root / link).symlink_to(root / target)
+    labels = label_inputs([root / "a"], root / "a/out")
+    assert list(labels) == ["data/c/y z.csv", "data/x.csv", "x.csv"]
+
+
+def test_broken_link_is_not_skipped(root):
+    (root / "b/gone.csv").symlink_to("missing")
+    with pytest.raises(InputFileError, match=r"gone\.csv: broken symbolic link"):
+        label_inputs([root / "b"], root / "out")
+
+
 def test_directory_with_unrelated_files_is_rejected(root):
     with pytest.raises(ConfigError, match="not empty"):
         open_job_directory(root, "program").__enter__()

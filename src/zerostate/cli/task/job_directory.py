@@ -44,7 +44,7 @@ def label_inputs(paths: Sequence[Path], output_dir: Path) -> dict[str, Path]:
         if path.is_dir():
             if path.is_relative_to(excluded):
                 raise InputFileError(f"input {given}: is part of the output directory")
-            files += _files_below(path, excluded)
+            files += _files_below(path, path.resolve(), {excluded.resolve()})
             roots.append(path)
         elif not path.is_file():
             reason = "not a regular file" if path.exists() else "no such file"
@@ -60,15 +60,21 @@ def label_inputs(paths: Sequence[Path], output_dir: Path) -> dict[str, Path]:
     return {str(path.relative_to(root)): path for path in files}
 
 
-def _files_below(directory: Path, excluded: Path) -> Iterator[Path]:
+def _files_below(directory: Path, root: Path, seen: set[Path]) -> Iterator[Path]:
+    """Follow links, except into or above `root`; `seen` has the directories to skip."""
     try:
         for path in sorted(directory.iterdir()):
-            if path.name.startswith(".") or path == excluded:
+            if path.name.startswith("."):
                 continue
             if path.is_file():
                 yield path
-            elif path.is_dir() and not path.is_symlink():
-                yield from _files_below(path, excluded)
+            elif not path.exists():
+                raise InputFileError(f"input {path}: broken symbolic link")
+            elif path.is_dir() and (target := path.resolve()) not in seen:
+                overlaps = target.is_relative_to(root) or root.is_relative_to(target)
+                if not (overlaps and path.is_symlink()):
+                    seen.add(target)
+                    yield from _files_below(path, root, seen)
     except OSError as exc:
         raise InputFileError(f"input {directory}: {exc.strerror}") from exc
 
