@@ -1,6 +1,7 @@
 """Parsing of a module's standard error into phase markers and log lines, in the worker."""
 
 import json
+import re
 from collections import deque
 from typing import Final, Literal, NamedTuple, final
 
@@ -33,7 +34,8 @@ MAX_PARSED_LINES: Final = 200_000
 MAX_MARKS: Final = 2 * MAX_PHASES + MAX_LINES + 1
 
 _GROUP: Final = "::group::"
-_END_GROUP: Final = "::endgroup::"
+_END_GROUP: Final = ("::endgroup::", "::endgroup")
+_COLOUR: Final = re.compile(r"\x1b\[[0-9;]*[mK]")
 
 Kind = Literal["start", "end", "line", "stop"]
 """The start or end of a phase, a log line, or the point from which writes are ignored."""
@@ -75,7 +77,7 @@ class MarkParser:
             self._marks.append(Mark("stop", "", *self._at))
             return False
         *lines, rest = (self._partial + data).split(b"\n")
-        self._partial = rest[: MAX_LINE_BYTES + 1]
+        self._partial = _last_frame(rest)[: MAX_LINE_BYTES + 1]
         self._parsed += len(lines)
         for line in lines:
             self._parse(line)
@@ -92,11 +94,12 @@ class MarkParser:
         return json.dumps(marks).encode() if marks else b""
 
     def _parse(self, line: bytes) -> None:
-        text = line[:MAX_LINE_BYTES].decode(errors="replace").rstrip()
+        line = _last_frame(line)
+        text = _COLOUR.sub("", line[:MAX_LINE_BYTES].decode(errors="replace")).rstrip()
         command = text.lstrip()
         if command.startswith(_GROUP):
             self._start(command.removeprefix(_GROUP).strip())
-        elif command == _END_GROUP:
+        elif command in _END_GROUP:
             self._end()
         elif text:
             self._log(text + "…" * (len(line) > MAX_LINE_BYTES))
@@ -126,6 +129,11 @@ class MarkParser:
         self._lines, self._log_bytes = self._lines + 1, log_bytes
         self._phase_lines[-1] += 1
         self._marks.append(Mark("line", text, *self._at))
+
+
+def _last_frame(line: bytes) -> bytes:
+    """Drop what a carriage return has overwritten, such as a progress bar."""
+    return line[line.rstrip().rfind(b"\r") + 1 :]
 
 
 def decode_marks(data: bytes) -> list[Mark]:
