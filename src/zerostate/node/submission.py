@@ -4,6 +4,7 @@ import json
 import os
 import re
 import stat
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -147,9 +148,14 @@ def load_files(submission: TaskSubmission) -> TaskFiles:
         if remaining_bytes < 0:
             break
     if remaining_bytes < 0:
+        sizes = Counter({"the module": len(module), "the input": len(task_input)})
+        for name, data in files.items():
+            sizes["/".join(name.split("/")[:2])] += len(data)
+        [(largest, size_bytes)] = sizes.most_common(1)
         raise InputFileError(
-            f"module, input and files exceed {MAX_TASK_BYTES >> 20} MiB in total"
-        ).with_hint("the limit applies per task; split the work into several tasks")
+            f"module, input and files exceed {MAX_TASK_BYTES >> 20} MiB in total;"
+            f" {largest} takes at least {size_bytes >> 20} MiB"
+        ).with_hint("omit files that the task does not need, or split the work")
     if manifest.files:
         task_input = pack(task_input, files)
     if submission.output_dir is not None:

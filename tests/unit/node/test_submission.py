@@ -113,6 +113,14 @@ async def test_total_size_is_limited(tmp_path):
         await builder.read(half, files={"half": half})
 
 
+async def test_size_error_names_the_largest_directory(tmp_path):
+    builder = SubmissionBuilder(tmp_path)
+    part = builder.file("part", bytes(MAX_TASK_BYTES // 2))
+    files = {"app/a.py": builder.module, "app/venv/a": part, "app/venv/lib/b": part}
+    with pytest.raises(InputFileError, match="app/venv takes at least 64 MiB"):
+        await builder.read(files=files)
+
+
 async def test_oversized_module_is_rejected(tmp_path):
     builder = SubmissionBuilder(tmp_path)
     with builder.module.open("r+b") as file:

@@ -112,7 +112,7 @@ _FUEL_UNITS: Final = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
 _MEMORY_UNITS: Final = {"": 1, "b": 1} | {
     prefix + suffix: base**power
     for power, prefix in enumerate("kmg", 1)
-    for suffix, base in (("", 1024), ("ib", 1024), ("b", 1000))
+    for suffix, base in (("", 1024), ("i", 1024), ("ib", 1024), ("b", 1000))
 }
 
 
@@ -126,10 +126,19 @@ def _parse_fuel(text: str) -> int:
 
 
 def _parse_memory(text: str) -> int:
+    from zerostate.execution import manifest  # noqa: PLC0415  # keeps --help fast
+
+    low, high = manifest.MIN_MEMORY_BYTES, manifest.MAX_MEMORY_BYTES
     try:
-        return parse_quantity(text, _MEMORY_UNITS)
+        size_bytes = parse_quantity(text, _MEMORY_UNITS)
     except ValueError as error:
         raise typer.BadParameter(f"{error}; for example, 512MiB") from error
+    if not low <= size_bytes <= high:
+        raise typer.BadParameter(
+            f"{size_bytes:,} bytes is not between {low >> 10}KiB and"
+            f" {high >> 30}GiB; for example, 512MiB"
+        )
+    return size_bytes
 
 
 def _parse_time(text: str) -> float:

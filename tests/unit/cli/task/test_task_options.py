@@ -39,7 +39,7 @@ def test_empty_or_overlapping_directory_is_rejected(package):
     ("parse", "texts", "value"),
     [
         (options._parse_fuel, ["50G", "5e10", "50,000,000,000"], 5 * 10**10),
-        (options._parse_memory, ["512MiB", "512m", "0.5 GiB"], 512 << 20),
+        (options._parse_memory, ["512MiB", "512m", "512Mi", "0.5 GiB"], 512 << 20),
         (options._parse_time, ["90", "90s", "1m30s", "1.5 minutes"], 90),
     ],
 )
@@ -47,6 +47,12 @@ def test_limits_are_parsed_as_people_type_them(parse, texts, value):
     assert set(map(parse, texts)) == {value}
     with pytest.raises(typer.BadParameter):
         parse("plenty")
+
+
+@pytest.mark.parametrize("text", ["512", "2GB"])
+def test_memory_out_of_range_states_the_range(text):
+    with pytest.raises(typer.BadParameter, match="bytes is not between 64KiB and 1GiB"):
+        options._parse_memory(text)
 
 
 def test_limit_options_override_the_manifest_and_the_defaults(tmp_path):
