@@ -187,3 +187,18 @@ async def test_task_is_reassigned_after_its_worker_is_lost(
         assert await paid_by(world) == ({SECOND: 11} if outcome == "ok" else {})
         assert len(world.layers["requester"].pending) == 0
         assert_verified(world, report)
+
+
+async def test_task_leaves_an_executor_that_cannot_store_its_result(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("zerostate.node.task.results.WRITE_DELAY_S", 0)
+    async with open_world(tmp_path, **TWO_EXECUTORS) as world:
+        (results,) = tmp_path.glob("executor*/results")
+        results.rmdir()
+        results.touch()
+        report = await world.run(sha256_module(), manifest=PRICE)
+        assert (report.error_code, report.executor) == (None, SECOND)
+        assert await paid_by(world) == {SECOND: 11}
+        assert_verified(world, report)
+    assert world.stages.count("task.accepted") == 2

@@ -15,6 +15,7 @@ from zerostate.errors import (
     ExecutionError,
     PeerLostError,
     SpotCheckDisputeError,
+    StoreUnavailableError,
     TaskDeadlineError,
     TaskInterruptedError,
     WorkerLostError,
@@ -378,9 +379,8 @@ class Requester:
                 )
                 report.is_outstanding = False
                 # The client of a job retries this itself, under a new task id.
-                is_crash = (
-                    result.outcome == WorkerLostError.code and not task.submission.job
-                )
+                faults = (WorkerLostError.code, StoreUnavailableError.code)
+                is_crash = result.outcome in faults and not task.submission.job
                 if is_crash and assignment.may_retry and len(peers.connected()) > 1:
                     task.crashed.add(executor)
                     raise failure_of(result)
