@@ -138,7 +138,7 @@ class ResultOutbox:
                 break
             except OSError as exc:
                 _logger.warning("failed to store the result of %s: %s", task_id, exc)
-                is_full = exc.errno in {errno.ENOSPC, errno.EDQUOT}
+                is_full = exc.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
                 if attempt >= WRITE_ATTEMPTS and not is_full:
                     raise StoreUnavailableError(
                         f"the executor cannot store the result: {exc.strerror}"
