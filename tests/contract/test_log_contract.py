@@ -39,6 +39,10 @@ def test_find_filters_by_each_condition(with_store):
     ]
     records[2].attributes.add(key="http.route").value.string_value = "/pay"
     records[2].attributes.add(key="n").value.int_value = 7
+    for record, key in zip(
+        records[2:], ("environment", "environment.name"), strict=True
+    ):
+        record.attributes.add(key=f"deployment.{key}").value.string_value = "prod"
     expected = [
         ({}, ["elsewhere", "nothing", "Grüße", "cannot pay", "Paid 5.00 (EUR)"]),
         ({"words": ("PAID", "5.00 (eur)")}, ["Paid 5.00 (EUR)"]),
@@ -55,6 +59,9 @@ def test_find_filters_by_each_condition(with_store):
         ({"tags": (TagCondition.from_text("n", "7"),)}, ["Grüße"]),
         ({"tags": (TagCondition.from_text("service.name", "bank"),)}, ["elsewhere"]),
         ({"tags": (TagCondition.from_text("n", "8"),)}, []),
+        ({"environment": "prod"}, ["nothing", "Grüße"]),
+        ({"environment": "prod", "severity_min": 13}, ["Grüße"]),
+        ({"environment": "test"}, []),
         ({"start_ns": 2, "end_ns": 3}, ["Grüße", "cannot pay"]),
     ]
 

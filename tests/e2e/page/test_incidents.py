@@ -184,6 +184,9 @@ def test_range_and_environment_persist_across_views(page: Page, url: str) -> Non
     navigation = page.get_by_role("navigation", name="Main")
     navigation.get_by_role("link", name="Traces").click()
     expect(page).to_have_url(re.compile("traceql=.*prod.*lookback=15m"))
+    with page.expect_request(re.compile(r"/api/zs/logs\?.*environment=prod")):
+        navigation.get_by_role("link", name="Logs").click()
+    expect(page.get_by_label("Environment")).to_have_value("prod")
     navigation.get_by_role("link", name="Status").click()
     expect(page).to_have_url(f"{url}/about")
     page.keyboard.type("ge")

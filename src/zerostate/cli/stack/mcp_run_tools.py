@@ -1,6 +1,5 @@
 """The MCP tools that compare runs and search logs; see `mcp_server` for the conventions."""
 
-import json
 import os
 from typing import Any, Final, final
 
@@ -16,8 +15,6 @@ from zerostate.stack.api.native.schemas import Logs
 MAX_RECORDS: Final = 1000
 
 _ID_CHARS: Final = 32
-
-_ENVIRONMENT_KEYS: Final = ("deployment.environment.name", "deployment.environment")
 
 
 @final
@@ -75,28 +72,20 @@ class RunTools:
         """
         limit = min(max(limit, 1), MAX_RECORDS)
         filters = {"words": words, "since": since, "severity": severity}
-        filters |= {"service": service, "limit": str(limit)}
-        # The API cannot match either of two keys, so each spelling is a query.
-        tags = [json.dumps({key: environment}) for key in _ENVIRONMENT_KEYS]
-        records: list[Any] = []
-        has_more = is_partial = False
+        filters |= {"service": service, "environment": environment, "limit": str(limit)}
         async with self._stack() as query:
             if trace_id:
                 filters["traceId"] = await _full_trace_id(query, trace_id)
-            for tag in tags if environment else [""]:
-                params = {k: v for k, v in (filters | {"attributes": tag}).items() if v}
-                raw = await query.request("/api/zs/logs", params)
-                page = check_response(Logs, raw, "a list of logs")
-                records += [record for record in page["logs"] if record not in records]
-                has_more |= "nextPageToken" in page
-                is_partial |= "partial" in page
-        records.sort(key=lambda record: -int(record.get("timeUnixNano") or 0))
-        lines = [line for line, _ in logs.lines_of(records[:limit])]
-        if has_more or len(records) > limit:
+            params = {name: value for name, value in filters.items() if value}
+            raw = await query.request("/api/zs/logs", params)
+        page = check_response(Logs, raw, "a list of logs")
+        records: list[Any] = page["logs"]
+        lines = [line for line, _ in logs.lines_of(records)]
+        if "nextPageToken" in page:
             lines.insert(
                 0, "Older records match too; narrow the search or raise limit."
             )
-        if is_partial:
+        if "partial" in page:
             lines.insert(
                 0, "The search was incomplete; matching records may be missing."
             )

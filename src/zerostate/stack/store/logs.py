@@ -12,6 +12,7 @@ from zerostate.stack.store.records import (
     Accepted,
     SpanOrigin,
 )
+from zerostate.stack.store.service_identity import ENVIRONMENT_KEYS
 from zerostate.stack.traceql.tags import TagCondition
 
 
@@ -31,6 +32,7 @@ class LogQuery:
         words: Substrings that the body, or else the event name, must contain,
             case-insensitive. A template also matches with its values filled in.
         tags: Conditions on record, resource or scope attributes.
+        environment: The deployment environment; empty disables the filter.
         has_exception: Require ``exception.type`` or ``exception.message`` in the record.
         trace_id: The trace id; empty disables the filter.
         span_id: The span id; empty disables the filter.
@@ -46,6 +48,7 @@ class LogQuery:
     severity_min: int = 0
     words: tuple[str, ...] = ()
     tags: tuple[TagCondition, ...] = ()
+    environment: str = ""
     has_exception: bool = False
     trace_id: bytes = b""
     span_id: bytes = b""
@@ -55,6 +58,13 @@ class LogQuery:
     after: tuple[int, int] | None = None
     oldest_first: bool = False
     timeout_s: float = DEFAULT_TIMEOUT_S
+
+
+def tag_alternatives(query: LogQuery) -> list[list[TagCondition]]:
+    """Return the conditions on attributes, in groups of which any member must match."""
+    name = query.environment
+    either = [TagCondition.from_value(key, name) for key in ENVIRONMENT_KEYS]
+    return [[tag] for tag in query.tags] + ([either] if name else [])
 
 
 def json_escaped(word: str) -> str:

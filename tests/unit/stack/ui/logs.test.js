@@ -33,13 +33,14 @@ test("readPairs parses quoted values and validatePairs reports invalid input", (
 });
 
 test("log search round-trips through the URL", () => {
-  const address = "/logs?words=%22card+declined%22&severity=error&attributes=n%3D1&lookback=6h";
+  const address = "/logs?words=%22card+declined%22&severity=error&attributes=n%3D1&environment=prod&lookback=6h";
   const search = readSearch(new URL(address, "http://x").searchParams, 21_600_000);
   assert.equal(logsUrl(search), address);
   assert.deepEqual(apiParams(search), {
     words: '"card declined"',
     service: "",
     severity: "error",
+    environment: "prod",
     attributes: '{"n":"1"}',
     start: "1970-01-01T00:00:00.000Z",
     end: "1970-01-01T06:00:00.000Z",

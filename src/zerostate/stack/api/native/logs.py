@@ -100,6 +100,7 @@ class LogsApi:
 
     async def _query(self, params: QueryParams) -> LogQuery:
         query = log_query(params, self._clock.wall_ns())
+        query = replace(query, environment=params.get("environment", ""))
         if param := get_param(params, "traceId"):
             trace_id = await find_trace_id(self._reader, *param)
             return replace(query, trace_id=trace_id)

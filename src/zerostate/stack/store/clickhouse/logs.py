@@ -39,6 +39,7 @@ from zerostate.stack.store.logs import (
     LogVolume,
     StoredLog,
     json_escaped,
+    tag_alternatives,
 )
 from zerostate.stack.store.queries.failed_spans import exception_columns
 from zerostate.stack.store.records import Accepted, SpanOrigin
@@ -265,8 +266,8 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
     )
     attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
     terms += [
-        exp.or_(*(map_matches(exp.column(name), tag) for name in attributes))
-        for tag in stringified_conditions(query.tags)
+        exp.or_(*(map_matches(exp.column(n), tag) for tag in group for n in attributes))
+        for group in map(stringified_conditions, tag_alternatives(query))
     ]
     return exp.and_(*terms).sql("clickhouse")
 

@@ -15,7 +15,13 @@ from zerostate.stack.patterns import escape
 from zerostate.stack.store.exception_shapes import EXCEPTION_KEYS
 from zerostate.stack.store.log_severity import severity_sql
 from zerostate.stack.store.log_templates import MAX_TEMPLATE_CHARS, PLACEHOLDER, TOKENS
-from zerostate.stack.store.logs import LogPage, LogQuery, StoredLog, json_escaped
+from zerostate.stack.store.logs import (
+    LogPage,
+    LogQuery,
+    StoredLog,
+    json_escaped,
+    tag_alternatives,
+)
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.columns import attribute_key
@@ -87,7 +93,8 @@ class LogConditions:
 
     def __init__(self, query: LogQuery) -> None:
         self._query = query
-        self._tags = list(map(TagFilter, query.tags))
+        self._tags = tag_alternatives(query)
+        self._filters = [list(map(TagFilter, group)) for group in self._tags]
         self._trace = trace_fingerprints([query.trace_id] if query.trace_id else [])
 
     def may_match(self, segment: Segment) -> bool:
@@ -99,7 +106,7 @@ class LogConditions:
             and bool(segment.may_contain_traces(self._trace).all())
             and self._may_match_service_and_severity(segment)
             and (not query.has_exception or _may_have_exception(segment))
-            and all(tag.may_occur(segment) for tag in self._tags)
+            and all(any(t.may_occur(segment) for t in each) for each in self._filters)
         )
 
     def _may_match_service_and_severity(self, segment: Segment) -> bool:
@@ -132,15 +139,16 @@ class LogConditions:
             pattern = exp.convert(f"(?i){escape(word)}")
             filled = exp.RegexpLike(this=_filled(segments), expression=pattern)
             terms.append(exp.or_(_contains(word), filled))
-        terms += [tag.condition(segments) for tag in self._tags]
+        terms += (
+            exp.or_(*(t.condition(segments) for t in each)) for each in self._filters
+        )
         return exp.and_(*terms)
 
     def matches_attributes(self, log: StoredLog) -> bool:
+        owners = log.record, log.origin.resource, log.origin.scope
         return all(
-            tag.accepts_any(log.record.attributes)
-            or tag.accepts_any(log.origin.resource.attributes)
-            or tag.accepts_any(log.origin.scope.attributes)
-            for tag in self._query.tags
+            any(tag.accepts_any(owner.attributes) for tag in group for owner in owners)
+            for group in self._tags
         )
 
 

@@ -13,7 +13,7 @@ import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
 import { PREFIX, routePath } from "../base/prefix.js";
 import { ofService, quoted, tracesWith } from "../base/queries.js";
-import { buildUrl, rangeParams } from "../base/timerange.js";
+import { buildUrl } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 import { serviceUrl, viewParams } from "../services/urls.js";
 import { getOutline } from "../trace/api.js";
@@ -169,7 +169,7 @@ function changeCards(incident, { services, logs, metrics, complete }) {
       items.length ? h("ul", { class: "entries" }, ...items) : h("p", { class: "nothing" }, `None found for ${displayName(services.join(", "))}.`),
       h("p", { class: "hint" }, items.length > 0 && "Before → during the incident. A change at the same time need not be its cause. ", !complete && "The comparison timed out, so changes may be missing."),
     );
-  const logsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/logs", { ...params, ...rangeParams(range) });
+  const logsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/logs", { ...params, ...viewParams(range) });
   const metricsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/service-metrics", { ...params, ...viewParams(range) });
   const logItems = logs.map((log) =>
     h(

@@ -11,6 +11,7 @@ import { number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
+import { environmentPicker } from "../services/environment.js";
 import { MIN_FITTED_MIN } from "../services/steps.js";
 import { logPages } from "./rows.js";
 import { SEVERITY_OPTIONS, apiParams, logsUrl, readSearch, validatePairs } from "./params.js";
@@ -84,6 +85,7 @@ function form(page, search, live) {
   for (const select of [service, lowest]) select.addEventListener("change", submit);
   // Changing the time range preserves unsubmitted edits.
   const picker = rangePicker({ ...page, get url() { return new URL(logsUrl(draft()), location.href); } }, search.range);
+  picker.prepend(...environmentPicker(page, []));
   return [h("div", { class: "view-head" }, h("h1", {}, "Logs"), live, picker), element];
 }
 
@@ -179,9 +181,9 @@ function results(page, search, params, response) {
  */
 function emptyState(page, search, { partial }) {
   if (partial) return notice("empty", "Search timed out", h("p", {}, "Narrow the time range or select a service."));
-  const { words, service, severity, attributes, range } = search;
-  if (words || service || severity || attributes) {
-    const all = logsUrl({ words: "", service: "", severity: "", attributes: "", range });
+  const { words, service, severity, attributes, environment, range } = search;
+  if (words || service || severity || attributes || environment) {
+    const all = logsUrl({ words: "", service: "", severity: "", attributes: "", environment: "", range });
     return notice("empty", "No matching logs", h("p", {}, "Widen the time range or ", h("a", { href: all, "data-nav": true }, "clear the filters"), "."));
   }
   const variable = "OTEL_LOGS_EXPORTER=otlp";

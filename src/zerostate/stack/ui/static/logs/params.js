@@ -27,6 +27,7 @@ import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
  * @property {string} service
  * @property {string} severity Minimum severity in lower case; empty for all.
  * @property {string} attributes Space-separated `key=value` pairs.
+ * @property {string} environment
  * @property {TimeRange} range
  */
 
@@ -97,6 +98,7 @@ export function readSearch(params, nowMs) {
     service: text("service"),
     severity: text("severity"),
     attributes: text("attributes"),
+    environment: text("environment"),
     range: readRange(params, nowMs),
   };
 }
