@@ -272,11 +272,11 @@ sections:
       query: start end since q
     /api/zs/logs:
       summary: Matching `logs` as OTLP JSON records, each with its `service`, `resource` and `scope`; paginated.
-      query: start end since service words severity attributes traceId spanId order limit@logs pageToken
+      query: start end since service environment words severity attributes traceId spanId order limit@logs pageToken
       returns: Logs
     /api/zs/logs/volume:
       summary: Record `counts` by severity, in steps of `stepNanos` from `startTimeUnixNano`. `traceId` requires a time range here.
-      query: start end since service words severity attributes traceId spanId
+      query: start end since service environment words severity attributes traceId spanId
     /api/zs/logs/services: The `services` that have logs.
     /api/zs/metrics:
       summary: The OTLP `metrics` with data points in the range, their `services` and `environments`, and the `runtime` charts of `service`.
