@@ -203,9 +203,7 @@ class News:
         if tracked is None:
             # A second check must confirm it: the newest traces are still incomplete.
             return alert
-        if tracked.state is State.RESOLVED and (
-            end_ns or tracked.annotations.get("outcome") != "recovered"
-        ):
+        if tracked.state is State.RESOLVED and end_ns:
             return tracked
         if tracked.state is State.FIRING:
             # The labels identify the alert at the receiver, even if the cause is revised.

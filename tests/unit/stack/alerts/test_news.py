@@ -180,3 +180,15 @@ def test_deletion_erases_the_text_of_queued_and_tracked_items(tmp_path):
             ]
 
     asyncio.run(run())
+
+
+def test_incident_that_continues_after_a_gap_in_the_data_is_reported_again(tmp_path):
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            fault = during(60, 999, query=400)
+            await stack.play(fault, 120)
+            await stack.tick(300)
+            await stack.play(fault, stack.clock.now_s + 60)
+            return [status for status, _ in _names(stack)]
+
+    assert asyncio.run(run()) == ["firing", "resolved", "firing"]
