@@ -15,6 +15,7 @@ from zerostate.stack.alerts.webhook import UnreachableError
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
 from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.triage.store import TriageStore
 from zerostate.stack.ui import AccessGuard
 
@@ -49,7 +50,7 @@ class Notifier:
         finder = IncidentFinder(reader, self.clock)
         self.alerting = Alerting(
             WatchedRules(self.directory / "alerts.yaml"),
-            reader=reader,
+            reader=with_logged_exceptions(reader, self.store.logs),
             directory=self.directory,
             page_url=PAGE,
             clock=self.clock,

@@ -37,6 +37,8 @@ from zerostate.stack.alerts.webhook import Webhook
 from zerostate.stack.running import RunningSpans, StateReader
 from zerostate.stack.store import Reader
 from zerostate.stack.store.failure_log import FailureLog
+from zerostate.stack.store.logged_exceptions import TRUNCATED
+from zerostate.stack.store.omissions import collect_omissions
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.units import NS_PER_S
 
@@ -276,7 +278,8 @@ class Alerting:
             measurement = Measurement(rule, self._reader_of(rule), known_from_ns)
             self._measurements[rule.id] = measurement
         try:
-            [window] = await measurement.windows(now_ns - group.offset_ns)
+            with collect_omissions() as omissions:
+                [window] = await measurement.windows(now_ns - group.offset_ns)
             values = measurement.values(window)
         except ZeroStateError as error:
             self._record_failure(rule.id, rule.name, now_ns, str(error))
@@ -288,7 +291,7 @@ class Alerting:
             )
             return
         self.evaluations[rule.id] = Evaluation(
-            now_ns, rule.expression.most_extreme(values)
+            now_ns, rule.expression.most_extreme(values), omissions.get(TRUNCATED, "")
         )
         before = self.state_store.alerts.get(rule.id, {})
         after = update_alerts(
@@ -299,7 +302,7 @@ class Alerting:
             interval_ns=group.interval_ns,
             # Spans sent while the stack was down are missing, so do not resolve on
             # them.
-            may_resolve=measurement.is_complete(window),
+            may_resolve=measurement.is_complete(window) and TRUNCATED not in omissions,
             estimated=window.estimated,
         )
         is_pending = any(alert.state is State.PENDING for alert in after.values())

@@ -45,6 +45,9 @@ from zerostate.units import NS_PER_S
 MAX_RECORDS: Final = 10_000
 """Maximum number of records that one condition reads, newest first."""
 
+TRUNCATED: Final = "logged exceptions"
+"""The cause of the omission that is reported beyond `MAX_RECORDS`."""
+
 _MAX_TRACE_IDS: Final = 2_000
 """More spans are identified by their random ids alone, to fit a ClickHouse statement."""
 
@@ -166,7 +169,7 @@ class _LogAwareReader:
         )
         if page.is_partial or (page.after and page.after[0] >= times_ns[0]):
             report_omission(
-                "logged exceptions",
+                TRUNCATED,
                 f"only the newest {len(page.logs):,} logged exceptions were searched",
             )
         return list(map(span_of, page.logs))

@@ -241,7 +241,8 @@ class AccessGuard:
             return
         actor = _actor(request, **identity)
         attach(request.scope, self._audit, actor)
-        is_query = self._permission is None
+        # Triage has entries of its own, without the text of the request.
+        is_query = self._permission is None and self._needed(request) != "triage"
         if is_query and request.scope["path"].startswith(_AUDITED_PREFIXES):
             self._audit.query(actor, request.scope)
 

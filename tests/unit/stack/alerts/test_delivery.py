@@ -6,10 +6,12 @@ import json
 import pytest
 
 from kit.stack.alerts import RULES, Stack, rules
+from kit.stack.logs import exception_record, log_request
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.evaluation import Notification
 from zerostate.stack.alerts.payloads import slack_payload
+from zerostate.stack.store import logged_exceptions
 
 _SILENCES = "/api/zs/triage/silences"
 
@@ -140,4 +142,31 @@ def test_silence_changes_are_validated_and_audited_without_text(tmp_path):
 
     audit = (tmp_path / "audit" / "triage.jsonl").read_text()
     assert [json.loads(e)["state"] for e in audit.splitlines()] == ["active", "expired"]
-    assert "shop" not in audit
+    assert not any("shop" in f.read_text() for f in (tmp_path / "audit").iterdir())
+
+
+def test_rule_does_not_resolve_on_a_part_of_the_logged_exceptions(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(logged_exceptions, "MAX_RECORDS", 3)
+    expr = '{ event.exception.message = "full" } | count_over_time() > 0'
+    text = json.dumps(
+        {"groups": [{"name": "g", "rules": [{"alert": "A", "expr": expr}]}]}
+    )
+
+    async def run():
+        async with notifier(tmp_path, text) as stack:
+            await stack.tick(600)
+            for messages in (["full"], ["other"] * 4):
+                now_ns = stack.clock.wall_ns()
+                records = (
+                    exception_record("E", each, now_ns + at)
+                    for at, each in enumerate(messages, 1)
+                )
+                await stack.store.log_writer.write_protobuf(log_request(*records))
+                await stack.tick(60)
+                assert stack.alerting.firing_count() == 1
+            [evaluation] = stack.alerting.evaluations.values()
+            assert "only the newest 3" in evaluation.error
+
+    asyncio.run(run())
