@@ -40,6 +40,12 @@ def test_outline_columns():
     body = _get("1/outline", of_service("web", *spans)).json()
 
     assert _ids(body.pop("spanIds")) == [1, 2, 3]
+    assert body.pop("title") == {
+        "name": "page",
+        "service": "",
+        "status": "",
+        "failed": False,
+    }
     assert body == {
         "traceId": _HEX1,
         "startTimeUnixNano": str(T0_NS),
