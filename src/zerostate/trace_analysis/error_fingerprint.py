@@ -1,6 +1,7 @@
 """The parts of an error that stay the same between its occurrences."""
 
 import re
+from collections import Counter
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -40,7 +41,7 @@ LIBRARY_FUNCTION: Final = re.compile(
     r"|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry"
     r"|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:/debug)?|net/http)\."
     r"|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$"
-    r"|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#"
+    r"|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#"
 )
 
 _COMPREHENSIONS: Final = ("<listcomp>", "<dictcomp>", "<setcomp>")
@@ -72,6 +73,10 @@ _QUALIFIED_FILE: Final = re.compile(r"(?:^|\.(?:java|kt|scala|cs|fs|go)|Source)$
 
 _MINIFIED_COLUMN: Final = 500
 """A frame beyond this column is in minified code, whose names change with each build."""
+
+_OVERFLOW: Final = re.compile(
+    r"StackOverflow|RecursionError|SystemStackError|Maximum call stack size"
+)
 
 _HEADER: Final = re.compile(
     r"\[?((?:[\w$.\\`+]|::)+)(?: \[\w+\]| \(0x\w+\))?(?:: ?(.*))?$"
@@ -132,8 +137,11 @@ def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
         kind, message = own[1], own[2] or ""
     for thrown in chain:
         frames: dict[str, Frame] = {}
+        candidates = [*_application_frames(thrown.frames)]
+        if _OVERFLOW.search(kind) or _OVERFLOW.match(message):
+            candidates = _cycle(candidates) or candidates
         # Recursion and nested lambdas count once.
-        for frame in _application_frames(thrown.frames):
+        for frame in candidates:
             if len(frames) < MAX_FRAMES:
                 frames.setdefault(_stable_name(frame), frame)
         if frames:
@@ -152,6 +160,12 @@ def _application_frames(frames: list[Frame]) -> Iterator[Frame]:
             or frame.function in _COMPREHENSIONS
         ):
             yield frame._replace(path=path)
+
+
+def _cycle(frames: list[Frame]) -> list[Frame]:
+    """Return the frames that recur, by name, because a stack overflows at any of them."""
+    counts = Counter(frames)
+    return sorted((frame for frame in counts if counts[frame] > 1), key=_stable_name)
 
 
 def _stable_name(frame: Frame) -> str:

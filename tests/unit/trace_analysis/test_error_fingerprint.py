@@ -184,3 +184,48 @@ def test_web_ui_recognises_the_same_libraries(pattern):
         Path(zerostate.__file__).with_name("stack") / "ui/static/base/stack_frames.js"
     )
     assert f"= /{pattern.pattern}/;" in script.read_text().replace("\\/", "/")
+
+
+def java_location(kind, functions):
+    lines = "".join(f"\n\tat shop.{name}(Shop.java:7)" for name in functions)
+    return root_cause(kind, "", kind + lines).location
+
+
+@pytest.mark.parametrize(
+    "proxy",
+    ["Cart_$$_javassist_seam_42", "Cart_$$_jvst5e1_a", "Cart$Proxy$_$$_WeldSubclass"],
+)
+def test_generated_subclasses_do_not_distinguish_errors(proxy):
+    functions = ["Cart.total", f"{proxy}.total", "Shop.pay"]
+
+    assert java_location("Oops", functions) == ("shop.Cart.total", "shop.Shop.pay")
+
+
+@pytest.mark.parametrize("innermost", [[], ["A.c"], ["A.b", "A.c"], ["A.log", "A.c"]])
+def test_a_stack_overflow_is_located_by_its_cycle(innermost):
+    functions = [*innermost, *["A.a", "A.b", "A.c"] * 5, "A.main"]
+
+    location = java_location("java.lang.StackOverflowError", functions)
+
+    assert location == ("shop.A.a", "shop.A.b", "shop.A.c")
+
+
+def test_a_stack_overflow_in_python_is_located_by_its_cycle():
+    def even(n):
+        return odd(n)
+
+    def odd(n):
+        return even(n)
+
+    locations = set()
+    for start in (even, odd):
+        with pytest.raises(RecursionError) as raised:
+            start(1)
+        text = "".join(traceback.format_exception(raised.value))
+        locations.add(root_cause("RecursionError", "", text).location)
+
+    assert [len(location) for location in locations] == [2]
+
+
+def test_another_error_within_a_recursion_keeps_its_innermost_frame():
+    assert java_location("Oops", ["A.leaf", "A.a", "A.a"])[0] == "shop.A.leaf"
