@@ -217,3 +217,19 @@ def test_phone_search_gives_whole_line_to_title(phone: Page, ui: str):
     name.scroll_into_view_if_needed()
     assert name.evaluate("e => e.scrollWidth <= e.clientWidth")
     expect(phone.locator(".root-service:visible")).to_have_count(0)
+
+
+@pytest.mark.parametrize(("callers", "title"), [(1, "GET /loans/{id}"), (2, "GET")])
+def test_single_request_without_its_caller_is_titled_by_route(
+    page: Page, ui: str, stack: StackProcess, callers, title
+):
+    trace = 0xD7B0 + callers
+    attributes = ("http.request.method", "GET"), ("http.route", "/loans/{id}")
+    fields = {"parent": 9, "kind": SpanKind.SERVER, "attributes": attributes}
+    spans = [span(trace, 1 + at, "GET", **fields) for at in range(callers)]
+    send(stack, of_service("read-api", *spans), ago_min=180)
+
+    page.goto(f"{ui}/trace/{trace:032x}")
+
+    expect(page.locator("h1 .title-name")).to_have_text(title)
+    expect(page.locator("h1")).to_contain_text("Root span missing")

@@ -18,11 +18,14 @@ def root_of(trace: Trace) -> StoredSpan | None:
     return next((row for row in trace.spans if not row.span.parent_span_id), None)
 
 
-def trace_title(trace: Trace) -> Title | None:
-    """Return the title of a trace that was loaded with its attributes."""
+def trace_title(trace: Trace, remote_parent_id: bytes = b"") -> Title | None:
+    """Return the title of a trace that was loaded with its attributes.
+
+    A server span whose parent is `remote_parent_id` counts as the root.
+    """
     return title_of(
         EntrySpan(
-            not span.parent_span_id,
+            not span.parent_span_id or span.parent_span_id == remote_parent_id,
             span.start_ns,
             row.origin.service_name,
             span.name,

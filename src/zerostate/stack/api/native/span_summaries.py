@@ -47,8 +47,12 @@ def summary_fields(trace: Trace) -> dict[str, object]:
         (span.span_id, span.parent_span_id, attributes)
         for span, attributes in zip(spans, all_attributes, strict=True)
     )
+    # A caller may propagate its context without exporting its own span.
+    known = {span.span_id for span in spans}
+    tops = [s.parent_span_id for s in spans if s.parent_span_id not in known]
+    title = trace_title(trace, tops[0] if len(tops) == 1 else b"")
     fields: dict[str, object] = {
-        "title": (title := trace_title(trace)) and title._asdict(),
+        "title": title and title._asdict(),
         "events": {s.span_id.hex(): marks for s in spans if (marks := _markers(s))},
         "duplicates": {ids[key]: ids[outer] for key, outer in tree.duplicates.items()},
         "summaries": summaries,
