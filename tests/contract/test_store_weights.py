@@ -103,7 +103,9 @@ def test_extrapolated_series_equal_those_of_the_unsampled_spans(query_store):
         return {
             series.labels: series.values[0]
             for series in page.series
-            if "resource.service.name" not in dict(series.labels)
+            if {"resource.service.name", "rootServiceName"}.isdisjoint(
+                dict(series.labels)
+            )
         }
 
     async def compare(reader):

@@ -107,7 +107,10 @@ def errors(
     environment: Environment = "",
     status: Annotated[
         Literal["unresolved", "regressed", "resolved", "ignored", "all"],
-        typer.Option(help="The groups to list."),
+        typer.Option(
+            metavar="STATUS",
+            help="The groups to list: unresolved, regressed, resolved, ignored or all.",
+        ),
     ] = "unresolved",
     words: Annotated[
         str,
@@ -117,7 +120,9 @@ def errors(
     ] = "",
     sort: Annotated[
         Literal["impact", "count", "last-seen", "first-seen"],
-        typer.Option(help="The order of the groups."),
+        typer.Option(
+            metavar="ORDER", help="Order by impact, count, last-seen or first-seen."
+        ),
     ] = "impact",
     group: Annotated[
         str | None,
@@ -138,7 +143,7 @@ def errors(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List failures, grouped by their root cause, or change the status of groups.
+    """List failures by root cause, or resolve and ignore them.
 
     A failed trace counts once, however many spans propagate its error. An ID may be
     abbreviated. --resolve, --ignore and --reopen can be repeated.
