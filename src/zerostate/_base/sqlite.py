@@ -47,7 +47,10 @@ class Schema:
 
 @contextmanager
 def opening(
-    target: Path | str, *statements: str, lock_wait_s: float = 5.0
+    target: Path | str,
+    *statements: str,
+    lock_wait_s: float = 5.0,
+    factory: type[sqlite3.Connection] = sqlite3.Connection,
 ) -> Iterator[sqlite3.Connection]:
     """Connect to a path, or a URI given as a string, and execute `statements`.
 
@@ -59,6 +62,7 @@ def opening(
         isolation_level=None,
         check_same_thread=False,
         uri=isinstance(target, str),
+        factory=factory,
     )
     try:
         # On macOS, fsync does not flush the cache of the drive. Other systems ignore this.

@@ -4,10 +4,12 @@ import os
 import sqlite3
 import zlib
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, final
 from urllib.parse import quote
+
+from typing_extensions import override
 
 from zerostate._base.platform import terminal
 from zerostate._base.sqlite import open_store, opening, require_supported, transaction
@@ -128,7 +130,25 @@ def open_unlocked(
         return opening(f"{uri}&immutable=1")
     # In this mode the index of the write-ahead log is kept on the heap.
     vfs = "win32-none" if os.name == "nt" else "unix-none"
-    return opening(f"{uri}&vfs={vfs}", "pragma locking_mode=exclusive")
+    return opening(
+        f"{uri}&vfs={vfs}", "pragma locking_mode=exclusive", factory=_WithoutCheckpoint
+    )
+
+
+@final
+class _WithoutCheckpoint(sqlite3.Connection):
+    """A read-only connection that does not attempt a checkpoint when it is closed.
+
+    The checkpoint would fail, but on Windows only after 1.4 seconds of retries.
+    """
+
+    @override
+    def close(self) -> None:
+        # SQLite checks for an interrupt before it copies a page. Python 3.11 cannot set
+        # SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE.
+        with suppress(sqlite3.ProgrammingError):
+            self.interrupt()
+        super().close()
 
 
 def last_log_id(db: sqlite3.Connection) -> int:
