@@ -7,9 +7,10 @@ rule runs, and each viewer requests the data of every view of the UI every 5 sec
 Prints one line per minute. Exits with 1 if a request failed, if the resident memory
 exceeded `MAX_MEMORY_MB`, or if it grew in the second half of the run.
 
-`--viewer-cost` instead takes five minutes to compare the CPU time without a viewer, with one
-and with five. With `--against CHECKOUT`, a stack of that code receives the same traffic. The
-viewers poll one stack at a time, while the other is measured without any.
+`--viewer-cost` instead takes under four minutes to measure the idle memory, the CPU time
+without a viewer, and what polling findings, errors and the service graph adds to it. It
+sends no metrics. With `--against CHECKOUT`, a stack of that code receives the same traffic.
+The viewers poll one stack at a time, while the other is measured without any.
 """
 
 import argparse
@@ -43,8 +44,11 @@ TICK_S = 0.1
 METRICS_INTERVAL_S = 15
 REFRESH_S = 5
 
-BACKLOG_S = 180
-"""`--viewer-cost` starts by sending this much past traffic at full speed."""
+TIMEOUT_S = 60
+
+IDLE_S = 15
+BACKLOG_S = 150
+"""After the idle time, `--viewer-cost` sends this much past traffic at full speed."""
 
 PHASE_S = 44
 """The time in which two memtables are sealed."""
@@ -55,6 +59,7 @@ groups:
     rules:
       - alert: Errors
         expr: "{ status = error } | rate() by (resource.service.name) > 50"
+        for: 1m
 """
 
 SERVICE, HOUR = f"service={SERVICES[0]}", "since=1h"
@@ -95,23 +100,23 @@ VIEWS = {
 class Phase(NamedTuple):
     label: str
     viewers: int
-    paths: list[str]
+    parameters: str = ""
+    length_ratio: float = 1
 
 
 ANALYSES = [f"zs/{name}?{HOUR}" for name in ("findings", "errors", "service-graph")]
-ALL = [*ANALYSES, f"zs/incidents?{HOUR}"]
 PHASES = (
-    Phase("1 viewer of findings, errors, graph", 1, ANALYSES),
-    Phase("1 viewer, also of incidents", 1, ALL),
-    Phase("5 such viewers, maxAge as in the UI", 5, [f"{p}&maxAge=5s" for p in ALL]),
-    Phase("5 such viewers, without maxAge", 5, ALL),
+    Phase("1 viewer", 1),
+    Phase("5 viewers, maxAge as in the UI", 5, "&maxAge=5s"),
+    Phase("5 viewers without maxAge", 5, length_ratio=0.5),
 )
-"""Another checkout runs the first two."""
+"""Another checkout runs only the first."""
 
 
 @dataclass
 class Run:
     servers: list[Server]
+    sends_metrics: bool = True
     stopped: threading.Event = field(default_factory=threading.Event)
     caught_up: threading.Event = field(default_factory=threading.Event)
     spans: int = 0
@@ -149,7 +154,7 @@ def exports(run: Run, backlog_s: int) -> Iterator[tuple[str, bytes]]:
             run.trace_id = sent_id
         yield "logs", _json_request("Logs", resources[0], {"logRecords": records})
         ticks = round(METRICS_INTERVAL_S / TICK_S)
-        for resource in resources[tick % ticks :: ticks] * run.caught_up.is_set():
+        for resource in resources[tick % ticks :: ticks] * run.sends_metrics:
             metrics = _metrics(start_ns, now_ns, tick)
             yield "metrics", _json_request("Metrics", resource, {"metrics": metrics})
         due_s, tick = due_s + TICK_S, tick + 1
@@ -179,7 +184,7 @@ def _json_request(noun: str, resource: dict[str, Any], scope: dict[str, Any]) ->
 
 def send(run: Run, backlog_s: int) -> None:
     connections = [
-        http.client.HTTPConnection("127.0.0.1", server.otlp_http_port)
+        http.client.HTTPConnection("127.0.0.1", server.otlp_http_port, TIMEOUT_S)
         for server in run.servers
     ]
     for signal, body in exports(run, backlog_s):
@@ -195,7 +200,8 @@ def refresh(run: Run, server: Server, paths: list[str]) -> None:
         f"query.startTime{name}={at:%Y-%m-%dT%H:%M:%SZ}"
         for name, at in (("Min", now - timedelta(hours=1)), ("Max", now))
     )
-    connection = http.client.HTTPConnection(server.query_url.removeprefix("http://"))
+    address = server.query_url.removeprefix("http://")
+    connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
     for path in paths:
         start_s = time.perf_counter()
         target = "/api/" + path.format(search=search, trace=run.trace_id)
@@ -215,7 +221,7 @@ def viewers(run: Run, server: Server, paths: list[str], count: int) -> Iterator[
             pause_s = REFRESH_S
 
     threads = [
-        threading.Thread(target=view, args=(REFRESH_S * (1 - number / count),))
+        threading.Thread(target=view, args=(REFRESH_S * number / count,))
         for number in range(count)
     ]
     for thread in threads:
@@ -229,8 +235,7 @@ def viewers(run: Run, server: Server, paths: list[str], count: int) -> Iterator[
 
 
 @contextmanager
-def traffic(checkouts: list[Path | None], backlog_s: int = 0) -> Iterator[Run]:
-    """Start a stack of each checkout, and send the same requests to all."""
+def stacks(checkouts: list[Path | None]) -> Iterator[list[Server]]:
     with ExitStack() as cleanup:
         rules = cleanup.enter_context(tempfile.NamedTemporaryFile("w", suffix=".yaml"))
         print(RULES, file=rules, flush=True)
@@ -240,14 +245,22 @@ def traffic(checkouts: list[Path | None], backlog_s: int = 0) -> Iterator[Run]:
             "ZEROSTATE_MAX_LOG_DISK": "10MB",
             "ZEROSTATE_MAX_METRIC_DISK": "10MB",
         }
-        run = Run(
-            [cleanup.enter_context(running_stack(c, **variables)) for c in checkouts]
-        )
-        sender = threading.Thread(target=send, args=(run, backlog_s))
-        sender.start()
-        cleanup.callback(sender.join)
-        cleanup.callback(run.stopped.set)
-        yield run
+        yield [cleanup.enter_context(running_stack(c, **variables)) for c in checkouts]
+
+
+@contextmanager
+def traffic(run: Run, backlog_s: int = 0) -> Iterator[None]:
+    """Send the same requests to all stacks. The block starts after the backlog."""
+    sender = threading.Thread(target=send, args=(run, backlog_s))
+    sender.start()
+    try:
+        while not run.caught_up.wait(1):
+            if run.failures or not sender.is_alive():
+                raise SystemExit(f"the backlog was not accepted: {run.failures[:1]}")
+        yield
+    finally:
+        run.stopped.set()
+        sender.join()
 
 
 def _request(
@@ -295,46 +308,53 @@ def observe(run: Run, minutes: int) -> list[float]:
 
 
 def viewer_cost(against: Path | None, phase_s: int, backlog_s: int) -> int:
-    """Print the CPU time and the response times of each phase and stack."""
+    """Print the memory, and the CPU time and response times of each phase and stack."""
     checkouts = [None, against] if against else [None]
-    with traffic(checkouts, backlog_s) as run:
-        run.caught_up.wait()
-        unwatched, results = defaultdict(list), defaultdict(list)
+    unwatched, results = defaultdict(list), defaultdict(list)
 
-        def measure(server: Server | None, phase: Phase) -> None:
-            before_s = {each: cpu_s(each.pid) for each in run.servers}
-            start_s, before_spans, run.view_times_s = time.monotonic(), run.spans, []
-            with viewers(run, server, phase.paths, phase.viewers):
-                time.sleep(phase_s)
-            elapsed_s = time.monotonic() - start_s
-            rate = (run.spans - before_spans) / elapsed_s
-            for each in run.servers:
-                share = (cpu_s(each.pid) - before_s[each]) / elapsed_s
-                if each is server:
-                    results[each].append((phase.label, share, run.view_times_s, rate))
-                else:
-                    unwatched[each].append(share)
+    def measure(server: Server | None, phase: Phase) -> None:
+        print(f"measuring: {phase.label}", file=sys.stderr)
+        before_s = {each: cpu_s(each.pid) for each in servers}
+        start_s, before_spans, run.view_times_s = time.monotonic(), run.spans, []
+        paths = [path + phase.parameters for path in ANALYSES]
+        with viewers(run, server, paths, phase.viewers):
+            time.sleep(phase_s * phase.length_ratio)
+        elapsed_s = time.monotonic() - start_s
+        rate = (run.spans - before_spans) / elapsed_s
+        for each in servers:
+            used_s = cpu_s(each.pid) - before_s[each]
+            if each is server:
+                results[each].append(
+                    (phase.label, used_s / elapsed_s, run.view_times_s, rate)
+                )
+            else:
+                unwatched[each].append((used_s, elapsed_s))
 
-        for server, phases in zip(run.servers, (PHASES, PHASES[:2]), strict=False):
-            # Loads the caches, and finds the routes that an earlier version lacks.
-            failures = len(run.failures)
-            refresh(run, server, ALL)
-            if any(": 404 " in each for each in run.failures[failures:]):
-                del run.failures[failures:]
-                phases = phases[:1]  # noqa: PLW2901  # it cannot serve these viewers
-            for phase in phases:
-                measure(server, phase)
-        if not against:
-            measure(None, Phase("", 0, []))
-        for checkout, server in zip(checkouts, run.servers, strict=True):
-            base = statistics.fmean(unwatched[server])
-            print(f"{checkout or 'this checkout'}: peak", end=" ")
-            print(f"{memory_mb(server.pid, 'VmHWM'):.0f} MB")
-            print(f"  {'':36}    CPU   added  views: median    max  spans/s")
-            print(f"  {'no viewer':36} {base:6.1%}")
+    with stacks(checkouts) as servers:
+        time.sleep(min(IDLE_S, phase_s))
+        idle_mb = {each: memory_mb(each.pid) for each in servers}
+        run = Run(servers, sends_metrics=False)
+        with traffic(run, backlog_s):
+            for server, phases in zip(servers, (PHASES, PHASES[:1]), strict=False):
+                # The first refresh fills the caches. A viewer then pauses.
+                refresh(run, server, ANALYSES)
+                time.sleep(min(REFRESH_S, phase_s))
+                for phase in phases:
+                    measure(server, phase)
+            if not against:
+                measure(None, Phase("no viewer", 0))
+        for checkout, server in zip(checkouts, servers, strict=True):
+            used_s, elapsed_s = map(sum, zip(*unwatched[server], strict=True))
+            base = used_s / elapsed_s
+            print(
+                f"{checkout or 'this checkout'}: idle {idle_mb[server]:.0f} MB,"
+                f" peak {memory_mb(server.pid, 'VmHWM'):.0f} MB\n"
+                f"  {'':32}    CPU   added  views: median    max  spans/s\n"
+                f"  {'no viewer':32} {base:6.1%}"
+            )
             for label, share, times_s, rate in results[server]:
                 print(
-                    f"  {label:36} {share:6.1%} {share - base:7.1%}"
+                    f"  {label:32} {share:6.1%} {share - base:7.1%}"
                     f" {statistics.median(times_s) * 1e3:11,.0f} ms"
                     f" {max(times_s) * 1e3:6,.0f} {rate:8,.0f}"
                 )
@@ -355,9 +375,11 @@ def main() -> int:
     if arguments.viewer_cost or arguments.against:
         return viewer_cost(arguments.against, arguments.phase_s, arguments.backlog_s)
     paths = [path for name in arguments.views for path in VIEWS[name]]
-    with traffic([None]) as run, viewers(run, run.servers[0], paths, arguments.viewers):
-        samples_mb = observe(run, arguments.minutes)
-        peak_mb = memory_mb(run.servers[0].pid, "VmHWM")
+    with stacks([None]) as servers:
+        run = Run(servers)
+        with traffic(run), viewers(run, servers[0], paths, arguments.viewers):
+            samples_mb = observe(run, arguments.minutes)
+        peak_mb = memory_mb(servers[0].pid, "VmHWM")
     quarter = len(samples_mb) // 4
     third_mb = statistics.median(samples_mb[-2 * quarter : -quarter])
     last_mb = statistics.median(samples_mb[-quarter:])
