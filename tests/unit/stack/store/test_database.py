@@ -25,3 +25,9 @@ def test_database_that_was_closed_before_its_first_query_stays_closed():
 
     with pytest.raises(StoreUnavailableError, match="closed"):
         database.cursor()
+
+
+@pytest.mark.parametrize("arguments", [({"threads": -1},), ({}, "threads=-1")])
+def test_failure_to_start_is_a_store_error(arguments):
+    with pytest.raises(StoreUnavailableError, match="cannot start DuckDB"):
+        Database(*arguments).cursor()

@@ -50,9 +50,13 @@ class Database:
             import duckdb  # noqa: PLC0415  # see the class docstring
         except (ImportError, OSError) as error:
             raise StoreUnavailableError(f"cannot load DuckDB: {error}") from error
-        connection = duckdb.connect(config=self._config)
-        for setting in self._settings:
-            connection.execute(f"SET {setting}")
+        try:
+            connection = duckdb.connect(config=self._config)
+            for setting in self._settings:
+                connection.execute(f"SET {setting}")
+        # A thread that cannot be started is reported as a RuntimeError.
+        except (duckdb.Error, RuntimeError, MemoryError) as error:
+            raise StoreUnavailableError(f"cannot start DuckDB: {error}") from error
         return connection
 
 

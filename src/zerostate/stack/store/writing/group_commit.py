@@ -159,7 +159,7 @@ class GroupCommitQueue:
             if result.set_running_or_notify_cancel():
                 try:
                     result.set_result(work())
-                except Exception as error:  # noqa: BLE001 - propagated to the caller
+                except BaseException as error:  # noqa: BLE001 - propagated to the caller
                     result.set_exception(error)
 
         self._workers.submit(job)
@@ -204,7 +204,7 @@ class GroupCommitQueue:
             result = self._store([request.body for request in group])
         except StoreError as error:
             result = error
-        except Exception as bug:  # noqa: BLE001 - must be propagated to the callers
+        except BaseException as bug:  # noqa: BLE001 - must be propagated to the callers
             _log.exception("unexpected error while storing requests")
             result = StoreUnavailableError(f"cannot store request: {bug!r}")
         # The loop may have been closed without `aclose`.

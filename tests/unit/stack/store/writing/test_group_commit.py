@@ -167,3 +167,19 @@ def test_small_group_waits_for_the_clients_of_the_previous_one(linger_bytes, exp
         return groups.sizes
 
     assert asyncio.run(asyncio.wait_for(test(), 10)) == expected
+
+
+def test_worker_survives_a_base_exception():
+    class Panic(BaseException):
+        """Native libraries raise such exceptions."""
+
+    async def test(writes, groups):
+        groups.error = Panic()
+        with pytest.raises(StoreUnavailableError, match="Panic"):
+            await writes.write(b"a")
+        with pytest.raises(Panic):
+            await writes.run(lambda: groups([]))
+        groups.error = None
+        assert await writes.write(b"b") == STORED
+
+    run(test)
