@@ -27,7 +27,7 @@ from zerostate.errors import (
     TraceNotFoundError,
 )
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store.context.result_memory import TooManySpansError
+from zerostate.stack.store.context.result_memory import TooManySpansError, reserve
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -123,7 +123,12 @@ def columnar_response(content: Mapping[str, object]) -> Response:
     Numeric columns may be Arrow arrays without nulls.
     """
     # Encoding element by element would take ten times as long.
-    return _encoded_response(_encode_chunked(content, 1), 200)
+    parts = []
+    for name, item in content.items():
+        parts += [b",", f"{_encode(name)}:".encode(), _encode_chunked(item, 0).encode()]
+    return Response(
+        b"".join([b"{", *parts[1:], b"}"]), 200, HEADERS, "application/json"
+    )
 
 
 def _encode_chunked(content: object, levels: int) -> str:
@@ -188,6 +193,7 @@ async def build_in_thread(build: Callable[[], _Result]) -> _Result:
 
     def work() -> _Result:
         with CPU_LIMITER:
+            reserve(0)  # Raises if the request has ended in the meantime.
             return build()
 
     return await asyncio.to_thread(work)

@@ -70,6 +70,7 @@ from zerostate.stack.server.request_limit import RequestLimit
 from zerostate.stack.server.reverse_proxy import BehindProxy
 from zerostate.stack.server.sd_notify import SystemdNotifier
 from zerostate.stack.store import ProtobufWriter, Store, open_store
+from zerostate.stack.store.context.cancellation import RetainingExecutor
 from zerostate.stack.store.factory import SharedStore, damaged_files
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.store.segments.write.segment_store import READ_ONLY
@@ -125,6 +126,7 @@ class _Stack:
         self._audit = AuditLog(config.audit_log) if config.audit_log else None
 
     async def run(self) -> None:
+        asyncio.get_running_loop().set_default_executor(RetainingExecutor())
         config = self._config
         rules = WatchedRules(config.alerts) if config.alerts else None
         file = config.pipelines

@@ -21,7 +21,7 @@ from zerostate.stack.otlp import (
 )
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.context import cancellation
-from zerostate.stack.store.context.result_memory import ResultMemory, reserve
+from zerostate.stack.store.context.result_memory import ResultMemory, attempt, reserve
 
 _LARGE, _SMALL = b"\x01" * 16, b"\x02" * 16
 _LARGE_SPANS = 400
@@ -173,3 +173,37 @@ def test_query_is_retried_when_other_requests_release_the_memory():
     with ThreadPoolExecutor(1) as threads:
         asyncio.run(run(threads))
     assert attempts == [memory.free_bytes - memory.request_bytes, memory.free_bytes]
+
+
+@pytest.mark.parametrize("kind", ["query", "response"])
+def test_cancelled_request_holds_its_memory_until_its_thread_ends(kind):
+    memory, started, release = ResultMemory(), Event(), Event()
+    free_bytes = memory.free_bytes
+
+    def work():
+        started.set()
+        release.wait()
+
+    async def request(threads):
+        with memory.request(), attempt():
+            reserve(10**6)
+            if kind == "query":
+                await cancellation.run_in_thread(threads, work)
+            else:
+                await responses.build_in_thread(work)
+
+    async def run(threads):
+        asyncio.get_running_loop().set_default_executor(
+            cancellation.RetainingExecutor()
+        )
+        task = asyncio.create_task(request(threads))
+        await asyncio.to_thread(started.wait)
+        task.cancel()
+        await asyncio.wait([task])
+        held_bytes = free_bytes - memory.free_bytes
+        release.set()
+        return held_bytes
+
+    with ThreadPoolExecutor(1) as threads:
+        assert asyncio.run(run(threads)) == 10**6
+    assert memory.free_bytes == free_bytes

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, Future
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
@@ -13,12 +13,15 @@ from time import monotonic
 from typing import Any, Final, TypeAlias, TypeVar, final
 from weakref import WeakKeyDictionary
 
+from typing_extensions import override
+
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.store.context.result_memory import (
     MemoryContendedError,
     admit,
     attempt,
     is_admitted,
+    retain,
     retry_turn,
 )
 
@@ -59,6 +62,22 @@ class CancelToken:
             yield
         finally:
             del _thread_state.token
+
+
+@final
+class RetainingExecutor(ThreadPoolExecutor):
+    """A loop's default executor, whose jobs `retain` the memory of their request.
+
+    A thread cannot be stopped, so its work goes on after a timeout or a disconnect.
+    """
+
+    @override
+    def submit(
+        self, function: Callable[..., _Result], /, *args: object, **kwargs: object
+    ) -> Future[_Result]:
+        job = super().submit(function, *args, **kwargs)
+        job.add_done_callback(retain())
+        return job
 
 
 def current_token() -> CancelToken:
@@ -114,6 +133,7 @@ async def _run_once(threads: Executor, function: Callable[[], _Result]) -> _Resu
         return await asyncio.wrap_future(job)
     except asyncio.CancelledError:
         token.cancel()
+        job.add_done_callback(retain())
         task = asyncio.current_task()
         if not is_overdue or (task and task.cancelling()):
             raise

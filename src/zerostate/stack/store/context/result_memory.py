@@ -1,7 +1,7 @@
 """A memory budget for the spans and log records that queries load as Python objects."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from threading import Lock
@@ -63,6 +63,9 @@ class _Reservation:
         self.held_bytes = 0
         self.is_admitted = False
         self._is_closed = False
+        self._charged_bytes = 0
+        """Exceeds `held_bytes` while workers may still use what has been released."""
+        self._workers = 0
 
     def add(self, delta_bytes: int) -> None:
         memory = self.memory
@@ -75,21 +78,32 @@ class _Reservation:
                     f"the result exceeds the memory limit of {memory.request_bytes // 10**6} "
                     "MB; lower the limit of the search, or page through /api/zs/spans"
                 )
-            if delta_bytes > memory.free_bytes:
+            missing_bytes = max(0, self.held_bytes + delta_bytes - self._charged_bytes)
+            if missing_bytes > memory.free_bytes:
                 raise MemoryContendedError(
                     "other queries are using the memory for results; try again later"
                 )
             self.held_bytes += delta_bytes
-            memory.free_bytes -= delta_bytes
+            self._charged_bytes += missing_bytes
+            memory.free_bytes -= missing_bytes
 
     def can_reserve_limit(self) -> bool:
-        return self.memory.free_bytes + self.held_bytes >= self.memory.request_bytes
+        return self.memory.free_bytes + self._charged_bytes >= self.memory.request_bytes
 
     def shrink(self, held_bytes: int) -> None:
         with self.memory.lock:
-            released_bytes = max(0, self.held_bytes - held_bytes)
-            self.held_bytes -= released_bytes
-            self.memory.free_bytes += released_bytes
+            self.held_bytes = min(self.held_bytes, held_bytes)
+            self._release()
+
+    def add_workers(self, count: int) -> None:
+        with self.memory.lock:
+            self._workers += count
+            self._release()
+
+    def _release(self) -> None:
+        if not self._workers:
+            self.memory.free_bytes += self._charged_bytes - self.held_bytes
+            self._charged_bytes = self.held_bytes
 
     def close(self) -> None:
         self._is_closed = True
@@ -120,6 +134,17 @@ def reserved_bytes() -> int:
     """Return the memory that is charged to the current request."""
     reservation = _current.get()
     return reservation.held_bytes if reservation else 0
+
+
+def retain() -> Callable[[object], None]:
+    """Keep the current request's memory from other requests until the result is called.
+
+    The result is a callback for the future of a worker thread, which may outlive the request.
+    """
+    if (reservation := _current.get()) is None:
+        return lambda _future: None
+    reservation.add_workers(1)
+    return lambda _future: reservation.add_workers(-1)
 
 
 def admit() -> None:
