@@ -10,7 +10,6 @@ from zerostate.cli.failures import one_line
 from zerostate.cli.text import display_name, fill, format_count
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 from zerostate.trace_analysis.critical_path import (
-    PathSegment,
     critical_path,
     time_on_path,
 )
@@ -150,13 +149,9 @@ def _aligned(
     return [_line(row, width, services, shares) for row in visible]
 
 
-def path_of(trace: Trace) -> tuple[PathSegment, ...]:
-    return critical_path([timed_span(span) for span in trace.spans])
-
-
 def path_shares(trace: Trace) -> dict[str, float]:
     """Return each span's fraction of the critical path by span id; the fractions sum to 1."""
-    on_path = time_on_path(path_of(trace))
+    on_path = time_on_path(critical_path([timed_span(span) for span in trace.spans]))
     total_ns = on_path.total()
     return {trace.spans[index].span_id: ns / total_ns for index, ns in on_path.items()}
 

@@ -64,13 +64,14 @@ def parents_first(spans: Sequence[TimedSpan]) -> dict[int, int | None]:
     children: defaultdict[int | None, list[int]] = defaultdict(list)
     for index in by_id.values():
         children[by_id.get(spans[index].parent_id)].append(index)
+    del by_id  # It is larger than the result.
     parents: dict[int, int | None] = dict.fromkeys(children[None])
     queue = children[None]
     # Breadth-first traversal: the queue grows during iteration.
     for parent in queue:
-        child_indexes = children.get(parent, [])
-        parents |= dict.fromkeys(child_indexes, parent)
-        queue += child_indexes
+        for index in children.pop(parent, ()):
+            parents[index] = parent
+            queue.append(index)
     return parents
 
 
@@ -89,8 +90,9 @@ def clock_offsets(
     """
     bounds: defaultdict[Hashable, list[tuple[Hashable, _Bound]]] = defaultdict(list)
     tightest: dict[tuple[Hashable, Hashable, int], _Bound] = {}
+    clocks = [span.clock for span in spans]
     for index, parent_index in parents.items():
-        if parent_index is None or spans[index].clock == spans[parent_index].clock:
+        if parent_index is None or clocks[index] == clocks[parent_index]:
             continue
         child, parent = spans[index], spans[parent_index]
         for bound in _bounds(child, parent):
@@ -102,10 +104,14 @@ def clock_offsets(
                 tightest[key] = bound
             bounds[child.clock].append((parent.clock, bound))
             bounds[parent.clock].append((child.clock, bound.inverted()))
+    if not any(
+        bound.is_violated_by(0) for each in bounds.values() for _, bound in each
+    ):
+        return dict.fromkeys(parents, 0)
     offsets: dict[Hashable, int] = {}
     # A real root is a better reference than an orphan.
     for index in sorted(parents, key=lambda index: not spans[index].is_root):
-        queue = [spans[index].clock]
+        queue = [clocks[index]]
         for clock in queue:
             if clock not in offsets:
                 offsets[clock] = _offset_ns(
@@ -116,7 +122,7 @@ def clock_offsets(
                     ]
                 )
                 queue += (other for other, _ in bounds[clock])
-    return {index: offsets[spans[index].clock] for index in parents}
+    return {index: offsets[clocks[index]] for index in parents}
 
 
 class _Bound(NamedTuple):

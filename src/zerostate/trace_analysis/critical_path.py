@@ -1,11 +1,14 @@
 """Critical path analysis of a trace."""
 
+from array import array
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
-from operator import attrgetter
-from typing import Final
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from operator import add
+from typing import Final, NamedTuple, TypeAlias, final
 
 from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
 
@@ -18,6 +21,11 @@ _MAX_OVERRUN_RATIO: Final = 0.05
 _RESULT_WAIT: Final = "task.result"
 """The span in which a requester only waits for the executor's spans."""
 
+_NONE: Final = -1
+
+_Column: TypeAlias = "Callable[[Iterable[int]], array[int] | list[int]]"
+"""The constructor of a column of times."""
+
 
 @dataclass(frozen=True, slots=True)
 class PathSegment:
@@ -29,6 +37,15 @@ class PathSegment:
     end_ns: int
     clock_offset_ns: int
     """Clock skew correction added to the span's timestamps; usually 0."""
+
+
+class SegmentColumns(NamedTuple):
+    """The fields of each `PathSegment` of a path, in a tenth of the memory."""
+
+    spans: Sequence[int]
+    starts_ns: Sequence[int]
+    ends_ns: Sequence[int]
+    clock_offsets_ns: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,17 +87,33 @@ def critical_path(spans: Sequence[TimedSpan]) -> tuple[PathSegment, ...]:
             are periods in which no span on the path ran, such as queueing time. There
             are no gaps if the root span covers the entire trace.
     """
+    return tuple(map(PathSegment, *path_columns(spans)))
+
+
+def path_columns(spans: Sequence[TimedSpan]) -> SegmentColumns:
+    """Return `critical_path` by column."""
+    with suppress(OverflowError):
+        return _path_columns(spans, partial(array, "q"))
+    # A client's clock was wrong by centuries.
+    return _path_columns(spans, list)
+
+
+def _path_columns(spans: Sequence[TimedSpan], column: _Column) -> SegmentColumns:
     parents = parents_first(spans)
-    offsets = [0] * len(spans)
+    offsets = column([0]) * len(spans)
     for index, offset_ns in clock_offsets(spans, parents).items():
         offsets[index] = offset_ns
-    starts, ends = _times(spans, parents, offsets)
-    walk = _Walk(parents, starts, ends, offsets, _awaited(parents, starts, ends))
-    walk.run(max(map(ends.__getitem__, parents), default=0))
-    segments = walk.segments
-    del walk, parents, starts, ends  # Sorting a long path needs their memory.
-    segments.sort(key=attrgetter("start_ns"))
-    return tuple(segments)
+    walk = _Walk(parents, *_times(spans, parents, offsets, column), column)
+    del parents
+    walk.run()
+    order = array("i", walk.chronological())
+    indexes = array("i", map(walk.owners.__getitem__, order))
+    return SegmentColumns(
+        indexes,
+        column(map(walk.firsts_ns.__getitem__, order)),
+        column(map(walk.lasts_ns.__getitem__, order)),
+        column(map(offsets.__getitem__, indexes)),
+    )
 
 
 def time_on_path(path: Iterable[PathSegment]) -> Counter[int]:
@@ -92,18 +125,20 @@ def time_on_path(path: Iterable[PathSegment]) -> Counter[int]:
 
 
 def summarise_path(
-    path: Sequence[PathSegment], operation_of: Callable[[int], Hashable]
+    path: SegmentColumns, operation_of: Callable[[int], Hashable]
 ) -> PathSummary | None:
     """Summarise `path`, grouping span indexes by `operation_of`; None if it is empty."""
-    times = time_on_path(path)
-    if not (path_ns := times.total()):
+    if not path.spans:
         return None
-    operations: defaultdict[Hashable, list[int]] = defaultdict(list)
-    for index in times:
-        operations[operation_of(index)].append(index)
+    times = [0] * (max(path.spans) + 1)
+    operations: defaultdict[Hashable, array[int]] = defaultdict(partial(array, "i"))
+    for index, start_ns, end_ns, _ in zip(*path, strict=True):
+        if not times[index]:
+            operations[operation_of(index)].append(index)
+        times[index] += end_ns - start_ns
     top = max(operations.values(), key=lambda spans: sum(map(times.__getitem__, spans)))
-    top_ns = sum(map(times.__getitem__, top))
-    extent_ns = path[-1].end_ns - path[0].start_ns
+    path_ns, top_ns = sum(times), sum(map(times.__getitem__, top))
+    extent_ns = path.ends_ns[-1] - path.starts_ns[0]
     idle_ns = extent_ns - path_ns
     idle_ratio = idle_ns / extent_ns if idle_ns > top_ns else None
     longest = max(top, key=times.__getitem__)
@@ -114,25 +149,24 @@ def _times(
     spans: Sequence[TimedSpan],
     parents: Mapping[int, int | None],
     offsets: Sequence[int],
-) -> tuple[list[int], list[int]]:
+    column: _Column,
+) -> tuple[Sequence[int], Sequence[int]]:
     """Return skew-corrected start and end times, clamped to the parent's if synchronous."""
-    starts, ends = [0] * len(spans), [0] * len(spans)
-    waits = _result_waits(spans, parents, offsets)
+    starts = column(map(add, (span.start_ns for span in spans), offsets))
+    own_ends = column(map(add, (span.duration_ns for span in spans), starts))
+    ends, waits = own_ends[:], _result_waits(spans, parents, offsets)
     for index, parent in parents.items():
-        span = spans[index]
-        start_ns = span.start_ns + offsets[index]
-        ends[index] = start_ns + span.duration_ns
-        if parent is not None:
-            start_ns = max(start_ns, starts[parent])
-            shift_ns = offsets[index] - offsets[parent]
-            if _is_synchronous(span, spans[parent], shift_ns):
-                ends[index] = min(ends[index], ends[parent])
-            elif task_waits := waits.get(parent):
-                following = bisect_left(task_waits, (start_ns,))
-                if following < len(task_waits):
-                    ends[index] = min(ends[index], task_waits[following][1])
-            ends[index] = max(start_ns, ends[index])
-        starts[index] = start_ns
+        if parent is None:
+            continue
+        start_ns, end_ns = max(starts[index], starts[parent]), ends[index]
+        overrun_ns = end_ns - own_ends[parent]
+        if overrun_ns <= 0 or _is_synchronous(spans[index], spans[parent], overrun_ns):
+            end_ns = min(end_ns, ends[parent])
+        elif task_waits := waits.get(parent):
+            following = bisect_left(task_waits, (start_ns,))
+            if following < len(task_waits):
+                end_ns = min(end_ns, task_waits[following][1])
+        starts[index], ends[index] = start_ns, max(start_ns, end_ns)
     return starts, ends
 
 
@@ -147,8 +181,8 @@ def _result_waits(
     Unless it is truncated, it overlaps the payment, and the path skips the execution.
     """
     waits: dict[int, list[tuple[int, int]]] = {}
-    for index, parent in parents.items():
-        if parent is not None and (span := spans[index]).name == _RESULT_WAIT:
+    for index, span in enumerate(spans):
+        if span.name == _RESULT_WAIT and (parent := parents.get(index)) is not None:
             start_ns = span.start_ns + offsets[index]
             waits.setdefault(parent, []).append((start_ns, start_ns + span.duration_ns))
     if not waits:
@@ -161,16 +195,13 @@ def _result_waits(
     return waits
 
 
-def _is_synchronous(child: TimedSpan, parent: TimedSpan, shift_ns: int) -> bool:
-    """Return whether `child`, shifted to the clock of `parent`, ended in time to be awaited.
+def _is_synchronous(child: TimedSpan, parent: TimedSpan, overrun_ns: int) -> bool:
+    """Return whether `child`, which ended `overrun_ns` after `parent`, was still awaited.
 
     Servers and their middleware end spans after sending the response, and so often after
     the caller has ended its own.
     """
-    overlap_ns = parent.start_ns + parent.duration_ns - child.start_ns - shift_ns
-    overrun_ns = child.duration_ns - overlap_ns
-    if overrun_ns <= 0:
-        return True
+    overlap_ns = child.duration_ns - overrun_ns
     if child.is_consumer or overlap_ns <= 0 or overrun_ns > _MAX_OVERRUN_NS:
         return False
     return parent.is_client or overrun_ns <= child.duration_ns * _MAX_OVERRUN_RATIO
@@ -180,60 +211,89 @@ def _awaited(
     parents: Mapping[int, int | None],
     starts: Sequence[int],
     ends: Sequence[int],
-) -> defaultdict[int | None, list[int]]:
-    """Map each span (None: the caller) to the spans it may have awaited, by end time."""
-    awaited: defaultdict[int | None, list[int]] = defaultdict(list)
+) -> "tuple[array[int], array[int]]":
+    """Return a linked list per span of the spans it may have awaited, the last to end first.
+
+    Returns:
+        The head of each span's list, followed by the caller's, and each span's successor.
+    """
+    heads, successors, ancestors = (
+        array("i", [_NONE]) * (len(ends) + 1) for _ in range(3)
+    )
+    for index, parent in parents.items():
+        if parent is not None:
+            ancestors[index] = parent
     # Ties on end time: the longest span first, and parents before children.
     last_first = sorted(parents, key=starts.__getitem__)
     last_first.sort(key=ends.__getitem__, reverse=True)
-    ancestors = dict(parents)
-    has_ended = bytearray(len(ends))
+    has_ended = bytearray(len(heads))
     for index in reversed(last_first):
         visited = []
         waiter = ancestors[index]
-        while waiter is not None and has_ended[waiter]:
+        while has_ended[waiter]:
             visited.append(waiter)
             waiter = ancestors[waiter]
         # Path compression, so that each ancestor is skipped only once.
-        ancestors.update(dict.fromkeys(visited, waiter))
-        awaited[waiter].append(index)
+        for ancestor in visited:
+            ancestors[ancestor] = waiter
+        successors[index], heads[waiter] = heads[waiter], index
         has_ended[index] = True
-    return awaited
+    return heads, successors
 
 
-@dataclass(slots=True)
+@final
 class _Walk:
-    """Backward traversal from the end of a trace."""
+    """Backward traversal from the end of a trace.
 
-    parents: Mapping[int, int | None]
-    starts: Sequence[int]
-    ends: Sequence[int]
-    offsets: Sequence[int]
-    awaited: Mapping[int | None, list[int]]
-    segments: list[PathSegment] = field(default_factory=list)
-    idle: list[tuple[int, int]] = field(default_factory=list)
-    """Intervals not yet attributed to a span, with the earliest last."""
+    It cuts the time into intervals. They are attributed out of order, so they form a
+    linked list: sorting them would take several times their memory.
+    """
 
-    def run(self, now_ns: int) -> None:
+    def __init__(
+        self,
+        parents: Mapping[int, int | None],
+        starts: Sequence[int],
+        ends: Sequence[int],
+        column: _Column,
+    ) -> None:
+        self._parents, self._starts, self._ends = parents, starts, ends
+        self._heads, self._successors = _awaited(parents, starts, ends)
+        self.firsts_ns, self.lasts_ns = column(()), column(())
+        self.owners, self._later = array("i"), array("i")
+        self._earliest = _NONE
+        self._idle = array("i")
+        """Intervals not yet attributed to a span, with the earliest last."""
+
+    def run(self) -> None:
+        now_ns = max(map(self._ends.__getitem__, self._parents), default=0)
         current: int | None = None
         while True:
             last = self._last_ended(current, now_ns)
             if last is not None:
-                now_ns = self._rewind(now_ns, self.ends[last])
+                now_ns = self._rewind(now_ns, self._ends[last])
                 current = last
             elif current is not None:
-                now_ns = self._rewind(now_ns, self.starts[current])
+                now_ns = self._rewind(now_ns, self._starts[current])
                 self._attribute_idle(current)
-                current = self.parents[current]
+                current = self._parents[current]
             else:
+                self._parents = {}  # Frees more memory than the result takes.
                 return
+
+    def chronological(self) -> Iterator[int]:
+        """Yield the intervals that have been attributed."""
+        interval = self._earliest
+        while interval != _NONE:
+            if self.owners[interval] != _NONE:
+                yield interval
+            interval = self._later[interval]
 
     def _last_ended(self, current: int | None, now_ns: int) -> int | None:
         """Return the last span that `current` awaited before `now_ns`."""
-        candidates = self.awaited.get(current, [])
-        while candidates:
-            index = candidates.pop()
-            start_ns, end_ns = self.starts[index], self.ends[index]
+        waiter = _NONE if current is None else current
+        while (index := self._heads[waiter]) != _NONE:
+            self._heads[waiter] = self._successors[index]
+            start_ns, end_ns = self._starts[index], self._ends[index]
             # Without a known waiter, any span that has started continues the path.
             is_eligible = start_ns < now_ns if current is None else end_ns <= now_ns
             if is_eligible and start_ns < end_ns:
@@ -243,17 +303,25 @@ class _Walk:
     def _rewind(self, now_ns: int, target_ns: int) -> int:
         if target_ns >= now_ns:
             return now_ns
-        if self.idle and self.idle[-1][0] == now_ns:
-            now_ns = self.idle.pop()[1]
-        self.idle.append((target_ns, now_ns))
+        if self._idle and self.firsts_ns[self._idle[-1]] == now_ns:
+            self.firsts_ns[self._idle[-1]] = target_ns
+        else:
+            self._earliest = self._add_idle(target_ns, now_ns, self._earliest)
         return target_ns
 
     def _attribute_idle(self, index: int) -> None:
-        ended_ns = self.ends[index]
-        while self.idle and self.idle[-1][0] < ended_ns:
-            start_ns, end_ns = self.idle.pop()
-            self.segments.append(
-                PathSegment(index, start_ns, min(end_ns, ended_ns), self.offsets[index])
-            )
-            if ended_ns < end_ns:
-                self.idle.append((ended_ns, end_ns))
+        ended_ns = self._ends[index]
+        while self._idle and self.firsts_ns[self._idle[-1]] < ended_ns:
+            interval = self._idle.pop()
+            self.owners[interval] = index
+            if ended_ns < (end_ns := self.lasts_ns[interval]):
+                rest = self._add_idle(ended_ns, end_ns, self._later[interval])
+                self.lasts_ns[interval], self._later[interval] = ended_ns, rest
+
+    def _add_idle(self, start_ns: int, end_ns: int, later: int) -> int:
+        self._idle.append(len(self.owners))
+        self.owners.append(_NONE)
+        self.firsts_ns.append(start_ns)
+        self.lasts_ns.append(end_ns)
+        self._later.append(later)
+        return self._idle[-1]

@@ -4,10 +4,10 @@ from zerostate.cli.failures import one_line
 from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import display_name
-from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS, path_of
+from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS, timed_span
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.diagnosis.schemas import Finding, TraceFindings
-from zerostate.trace_analysis.critical_path import summarise_path
+from zerostate.trace_analysis.critical_path import path_columns, summarise_path
 from zerostate.trace_analysis.findings import finding_line
 from zerostate.trace_analysis.span_summary import summary_of
 from zerostate.units import format_duration
@@ -40,7 +40,8 @@ def trace_finding_lines(response: TraceFindings | None) -> list[str]:
 def critical_path_lines(trace: Trace) -> list[str]:
     """Name the operation with the largest share of the critical path, if there is a choice."""
     spans = trace.spans
-    top = summarise_path(path_of(trace), lambda at: (spans[at].service, spans[at].name))
+    path = path_columns([timed_span(span) for span in spans])
+    top = summarise_path(path, lambda at: (spans[at].service, spans[at].name))
     if len(spans) < 2 or top is None:  # noqa: PLR2004  # see the docstring
         return []
     span = spans[top.span]

@@ -26,6 +26,7 @@ from zerostate.stack.store.evaluation import (
 )
 from zerostate.stack.store.evaluation.values import first_label
 from zerostate.stack.store.model.outlines import (
+    SpanLabels,
     collapse_outlines,
     outline_of,
     outline_table,
@@ -93,6 +94,11 @@ class LiveReader(ForwardingReader):
             for row in rows
         ]
         return tuple(collapse_outlines([*stored, *unfinished]))
+
+    async def span_labels(self, trace_id: bytes, of: Expression) -> SpanLabels:
+        if self._running.of_trace(trace_id):
+            return SpanLabels.of(await self.outlines(trace_id, of))
+        return await self._reader.span_labels(trace_id, of)
 
     async def outline_table(self, trace_id: bytes) -> pa.Table:
         return (await self.outline_with_states(trace_id))[0]

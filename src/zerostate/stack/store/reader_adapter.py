@@ -15,6 +15,7 @@ from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, Operatio
 from zerostate.stack.store.capabilities.analysis import Analysis, PlainAnalysis
 from zerostate.stack.store.capabilities.span_samples import PlainSamples, SpanSamples
 from zerostate.stack.store.contract import Reader
+from zerostate.stack.store.model.outlines import SpanLabels
 from zerostate.stack.store.model.records import (
     SpanPage,
     StoredSpan,
@@ -23,6 +24,7 @@ from zerostate.stack.store.model.records import (
     TraceQuery,
 )
 from zerostate.stack.store.queries.reader import SqlReader
+from zerostate.stack.traceql.syntax import Expression
 
 _ADDED_METHODS: Final = ("start_range", "truncated_listings")
 """The methods of `Reader` that release 14f290e9 lacks."""
@@ -54,6 +56,9 @@ class FullReader(Reader, Protocol):
         self, trace_id: bytes
     ) -> tuple[pa.Table, Mapping[int, str]]:
         """Return `outline_table`, and the state of each unfinished span by row index."""
+
+    async def span_labels(self, trace_id: bytes, of: Expression) -> SpanLabels:
+        """Return `SpanLabels.of` the `outlines`, which may take much less memory."""
 
 
 def adapt_reader(reader: Reader) -> FullReader:
@@ -100,6 +105,9 @@ class _PlainReader(ForwardingReader):
         self, trace_id: bytes
     ) -> tuple[pa.Table, Mapping[int, str]]:
         return await self._reader.outline_table(trace_id), {}
+
+    async def span_labels(self, trace_id: bytes, of: Expression) -> SpanLabels:
+        return SpanLabels.of(await self._reader.outlines(trace_id, of))
 
 
 def _implements(reader: Reader, name: str) -> bool:

@@ -24,6 +24,9 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.running.table import Entry
 from zerostate.stack.store.context.result_memory import ResultMemory
+from zerostate.stack.store.model.outlines import SpanLabels
+from zerostate.stack.store.queries import outlines
+from zerostate.stack.traceql.syntax import Attribute, Scope
 from zerostate.testing import FakeClock
 
 TRACE = trace_id(1).hex()
@@ -181,3 +184,25 @@ def test_running_span_that_ends_between_pages_may_be_missing(store, monkeypatch)
         return [len(first.spans), *[len(page.spans) async for page in pages]]
 
     assert asyncio.run(work()) == [1, 0]
+
+
+def test_outline_that_is_loaded_in_two_steps_is_complete(store, monkeypatch):
+    whole = asyncio.run(store.reader.outline_table(trace_id(1)))
+    monkeypatch.setattr(outlines, "_HUGE_SPANS", 3)
+
+    assert asyncio.run(store.reader.outline_table(trace_id(1))) == whole
+
+
+def test_labels_are_those_of_the_longest_copies_in_the_order_of_the_trace():
+    def numbered(number, value, **times):
+        return span(1, number, attributes=(("n", value),), **times)
+
+    first = numbered(1, 10, start_ms=3), numbered(2, 20, start_ms=2, duration_ms=1)
+    second = numbered(2, 21, start_ms=2, duration_ms=9), numbered(3, "x", start_ms=1)
+    store = open_store(*(batch(of_service("web", *each)) for each in (first, second)))
+
+    labels = asyncio.run(
+        store.reader.span_labels(trace_id(1), Attribute(Scope.SPAN, "n"))
+    )
+
+    assert labels == SpanLabels(span_id(3) + span_id(2) + span_id(1), ["x", 21, 10])

@@ -1,8 +1,10 @@
 """Critical path endpoint."""
 
 from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
+from itertools import repeat
+from operator import sub
 from typing import cast, final
 
 import numpy as np
@@ -28,8 +30,8 @@ from zerostate.stack.store import Reader
 from zerostate.stack.store.model.timed_columns import timed_spans_in
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.critical_path import (
-    PathSegment,
-    critical_path,
+    SegmentColumns,
+    path_columns,
     summarise_path,
 )
 
@@ -58,7 +60,7 @@ class CriticalPathApi:
             raise InvalidQueryError("parameter 'form' must be segments or columns")
 
         def build() -> Response:
-            path = critical_path(spans)
+            path = path_columns(spans)
             if form == "segments":
                 return lazy_response(_segments(trace_id, spans, path))
             body = _columns(trace_id, spans, path, _summary(spans, path, services))
@@ -69,18 +71,18 @@ class CriticalPathApi:
 
 
 def _segments(
-    trace_id: bytes, spans: Sequence[TimedSpan], path: Sequence[PathSegment]
+    trace_id: bytes, spans: Sequence[TimedSpan], path: SegmentColumns
 ) -> PathSegments:
     return {
         "traceId": trace_id.hex(),
         "segments": (
             {
-                "spanId": _id_of(spans[segment.span]).hex(),
-                "startTimeUnixNano": str(segment.start_ns),
-                "endTimeUnixNano": str(segment.end_ns),
-                "clockOffsetNano": str(segment.clock_offset_ns),
+                "spanId": _id_of(spans[index]).hex(),
+                "startTimeUnixNano": str(start_ns),
+                "endTimeUnixNano": str(end_ns),
+                "clockOffsetNano": str(offset_ns),
             }
-            for segment in path
+            for index, start_ns, end_ns, offset_ns in zip(*path, strict=True)
         ),
     }
 
@@ -88,36 +90,37 @@ def _segments(
 def _columns(
     trace_id: bytes,
     spans: Sequence[TimedSpan],
-    path: Sequence[PathSegment],
+    path: SegmentColumns,
     summary: PathSummary | None,
 ) -> PathColumns:
     """Encode the critical path as columns, which is ten times smaller for large traces."""
     start_ns = min(span.start_ns for span in spans)
     positions, ids, count = array("i", [-1]) * len(spans), bytearray(), 0
-    for segment in path:
-        if positions[segment.span] < 0:
-            positions[segment.span] = count
-            ids += _id_of(spans[segment.span])
+    for index in path.spans:
+        if positions[index] < 0:
+            positions[index] = count
+            ids += _id_of(spans[index])
             count += 1
     return {
         "traceId": trace_id.hex(),
         "summary": summary,
         "startTimeUnixNano": str(start_ns),
-        "span": _column(path, lambda segment: positions[segment.span]),
-        "start": _column(path, lambda segment: segment.start_ns - start_ns),
-        "duration": _column(path, lambda segment: segment.end_ns - segment.start_ns),
+        "span": pa.array(np.asarray(positions)[np.asarray(path.spans)]),
+        "start": _differences(path.starts_ns, repeat(start_ns)),
+        "duration": _differences(path.ends_ns, path.starts_ns),
         "spanIds": ids.hex(),
     }
 
 
-def _column(
-    path: Sequence[PathSegment], value_of: Callable[[PathSegment], int]
+def _differences(
+    later_ns: Sequence[int], earlier_ns: Iterable[int]
 ) -> pa.Array | list[int]:
     try:
-        return pa.array(np.fromiter(map(value_of, path), np.int64, len(path)))
+        values = map(sub, later_ns, earlier_ns)
+        return pa.array(np.fromiter(values, np.int64, len(later_ns)))
     except OverflowError:
         # A client's clock was wrong by centuries.
-        return list(map(value_of, path))
+        return list(map(sub, later_ns, earlier_ns))
 
 
 def _service_codes(outlines: pa.Table) -> Sequence[int]:
@@ -131,7 +134,7 @@ def _service_codes(outlines: pa.Table) -> Sequence[int]:
 
 def _summary(
     spans: Sequence[TimedSpan],
-    path: Sequence[PathSegment],
+    path: SegmentColumns,
     services: Sequence[int],
 ) -> PathSummary | None:
     top = summarise_path(path, lambda index: (services[index], spans[index].name))

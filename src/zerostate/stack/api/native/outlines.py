@@ -4,8 +4,11 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
+from itertools import repeat
+from operator import eq
 from typing import final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 from starlette.requests import Request
@@ -30,12 +33,11 @@ from zerostate.stack.api.params import bounded, get_param, parse_span_id
 from zerostate.stack.api.responses import (
     build_in_thread,
     columnar_response,
-    json_response,
     lazy_response,
     v3_errors,
 )
 from zerostate.stack.api.trace_ids import find_trace_id
-from zerostate.stack.store import Reader, SpanOutline, Trace, separate_outlines
+from zerostate.stack.store import Reader, Trace
 from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.model.logs import LogPage, LogQuery, LogReader
 from zerostate.stack.store.reader_adapter import adapt_reader
@@ -133,18 +135,23 @@ class OutlinesApi:
     async def _mentions(self, request: Request) -> Response:
         text = _required(request, "text")
         trace_id = await self._trace_id(request)
-        spans = await self._reader.outlines(trace_id, TextSearch(text))
-        matches = [span for span in separate_outlines(spans) if span.value == "true"]
-        return json_response(Mentions(spanIds=_span_ids_hex(matches)))
+        ids, labels = await self._reader.span_labels(trace_id, TextSearch(text))
+        is_match = np.fromiter(map(eq, labels, repeat("true")), bool, len(labels))
+        matches = np.frombuffer(ids, np.uint64)[is_match]
+        return columnar_response(Mentions(spanIds=matches.tobytes().hex()))
 
     async def _values(self, request: Request) -> Response:
         field = _attribute(_required(request, "of"))
         trace_id = await self._trace_id(request)
-        spans = separate_outlines(await self._reader.outlines(trace_id, field))
-        values, indices = _dictionary_encode(span.value for span in spans)
-        return columnar_response(
-            AttributeValues(spanIds=_span_ids_hex(spans), values=values, value=indices)
-        )
+        ids, labels = await self._reader.span_labels(trace_id, field)
+
+        def respond() -> Response:
+            values, indices = _dictionary_encode(labels)
+            return columnar_response(
+                AttributeValues(spanIds=ids.hex(), values=values, value=indices)
+            )
+
+        return await build_in_thread(respond)
 
     async def _trace_id(self, request: Request) -> bytes:
         text = request.path_params["trace_id"]
@@ -163,13 +170,6 @@ def _attribute(text: str) -> Attribute:
     if name and scope in (Scope.SPAN, Scope.RESOURCE):
         return Attribute(Scope(scope), name)
     return Attribute(Scope.ANY, text)
-
-
-def _span_ids_hex(spans: Iterable[SpanOutline]) -> str:
-    ids = bytearray()  # `bytes.join` would need 80 bytes per item.
-    for span in spans:
-        ids += span.span_id
-    return ids.hex()
 
 
 def _dictionary_encode(values: Iterable[object]) -> tuple[list[object], list[int]]:

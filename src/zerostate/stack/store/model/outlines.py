@@ -105,13 +105,30 @@ def outlines_in(
 ) -> list[SpanOutline]:
     """Convert a table of `OUTLINE_COLUMNS`; `labels` become `SpanOutline.value`."""
     columns: dict[str, Iterable[Any]] = {"value": labels or repeat(None)}
-    for name in table.column_names:
+    for name in OUTLINE_COLUMNS.names:
         values = columns[name] = table[name].to_pylist()
         if name in _REPEATED:
             columns[name] = list(map({value: value for value in values}.get, values))
     if columns["span_id"] == columns["stored_id"]:
         columns["span_id"] = columns["stored_id"]  # One object for both.
     return list(map(SpanOutline, *(columns[name] for name in SpanOutline._fields)))
+
+
+class SpanLabels(NamedTuple):
+    """The `SpanOutline.span_id` and `SpanOutline.value` of each span of a trace."""
+
+    span_ids: bytes
+    """Concatenated."""
+
+    values: list[Label]
+
+    @classmethod
+    def of(cls, outlines: Sequence[SpanOutline]) -> "SpanLabels":
+        spans = separate_outlines(outlines)
+        ids = bytearray()  # `bytes.join` would need 80 bytes per item.
+        for span in spans:
+            ids += span.span_id
+        return cls(bytes(ids), [span.value for span in spans])
 
 
 def outline_of(row: StoredSpan, value: Label) -> SpanOutline:

@@ -1,6 +1,6 @@
-"""Span outlines of one trace, fetched with a single query."""
+"""Span outlines of one trace, fetched as one table."""
 
-from collections.abc import Sized
+from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
@@ -15,6 +15,7 @@ from zerostate.stack.store.context.result_memory import reserve
 from zerostate.stack.store.model.dedup import MAX_CORRECTION_NS
 from zerostate.stack.store.model.outlines import (
     OUTLINE_COLUMNS,
+    SpanLabels,
     SpanOutline,
     collapse_outlines,
     outline_table,
@@ -31,7 +32,7 @@ from zerostate.stack.store.queries.backend import (
 )
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.points import label_columns, pop_label
-from zerostate.stack.store.queries.span_ids import span_ids
+from zerostate.stack.store.queries.span_ids import colliding_rows, span_ids
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Expression,
@@ -45,7 +46,8 @@ MAX_OUTLINES: Final = 1_000_000
 
 _OUTLINE_BYTES: Final = 500
 _HUGE_SPANS: Final = 200_000
-"""Above this, caches are evicted in advance: the process would grow faster than it is checked."""
+"""From this size, memory is reserved and caches are evicted before the rest is loaded: the
+process would grow faster than it is checked."""
 
 _BATCH_ROWS: Final = 50_000
 
@@ -71,7 +73,7 @@ _OUTLINE: Final = parse_one(
         coalesce(service_namespace, '') AS namespace,
         CAST(CASE WHEN abs(clock_offset) < {MAX_CORRECTION_NS} THEN clock_offset ELSE 0 END AS BIGINT)
             AS correction_ns
-    FROM {SPANS} LIMIT {MAX_OUTLINES + 1}
+    FROM {SPANS}
     """,  # noqa: S608  # our own names
     dialect="duckdb",
     into=exp.Select,
@@ -89,7 +91,20 @@ def find_outline_table(snapshot: BackendSnapshot, trace_id: bytes) -> pa.Table:
     if _has_unique_ids(table):
         return table
     with CPU_LIMITER:
-        return outline_table(separate_outlines(collapse_outlines(outlines_in(table))))
+        return outline_table(separate_outlines(outlines_in(table)))
+
+
+def find_labels(
+    snapshot: BackendSnapshot, trace_id: bytes, of: Expression
+) -> SpanLabels:
+    """Implement `FullReader.span_labels`. Raises like `find_outlines`."""
+    table = _sorted_table(snapshot, trace_id, _label_columns(of))
+    with CPU_LIMITER:
+        if not _has_unique_ids(table):
+            return SpanLabels.of(outlines_in(table, _labels(table, of)))
+        ids = span_ids(table["span_id"]).tobytes()
+        table = table.drop_columns(OUTLINE_COLUMNS.names)
+        return SpanLabels(ids, list(_labels(table, of)))
 
 
 def find_outlines(
@@ -100,19 +115,7 @@ def find_outlines(
     Raises:
         TooManySpansError: The trace has more than `MAX_OUTLINES` spans.
     """
-    extra: dict[str, Column] = {}
-    if isinstance(of, (Attribute, Field)):
-        extra = label_columns(of, 0)
-    elif of is not None:
-        extra = {"is_met": Column(of, Type.BOOLEAN)}
-
-    def value(*values: object) -> Label:
-        if isinstance(of, (Attribute, Field)):
-            return pop_label(of, list(values))
-        return "true" if values[0] else "false"
-
-    table, outlines = _sorted_table(snapshot, trace_id, extra), []
-    is_unique = _has_unique_ids(table)
+    table, outlines = _sorted_table(snapshot, trace_id, _label_columns(of)), []
     with CPU_LIMITER:
         # In copies, so that the table shrinks as the objects accumulate.
         parts = [
@@ -122,41 +125,76 @@ def find_outlines(
         del table
         while parts:
             part = parts.pop()
-            columns = [part[name].to_pylist() for name in extra]
-            labels = map(value, *columns) if extra else None
-            outlines += outlines_in(part.drop_columns(list(extra)), labels)
-        return tuple(outlines if is_unique else collapse_outlines(outlines))
+            outlines += outlines_in(part, None if of is None else _labels(part, of))
+        return tuple(outlines)
+
+
+def _label_columns(of: Expression | None) -> dict[str, Column]:
+    if isinstance(of, (Attribute, Field)):
+        return label_columns(of, 0)
+    return {} if of is None else {"is_met": Column(of, Type.BOOLEAN)}
+
+
+def _labels(table: pa.Table, of: Expression) -> Iterator[Label]:
+    for part in table.select(list(_label_columns(of))).to_batches(_BATCH_ROWS):
+        for values in zip(*part.to_pydict().values(), strict=True):
+            if isinstance(of, (Attribute, Field)):
+                yield pop_label(of, list(values))
+            else:
+                yield "true" if values[0] else "false"
 
 
 def _sorted_table(
     snapshot: BackendSnapshot, trace_id: bytes, extra: dict[str, Column]
 ) -> pa.Table:
-    """Return the `OUTLINE_COLUMNS` and the `extra` columns, in the order of `Trace.spans`."""
+    """Return the `OUTLINE_COLUMNS` and the `extra` columns of `Trace.spans`, in order."""
     types = empty_spans_table(extra).select(list(extra)).schema
     schema = pa.schema([*OUTLINE_COLUMNS, *types])
     statement = _OUTLINE.select(*extra) if extra else _OUTLINE
-    spans = snapshot.of_traces([trace_id])
-    table = spans.table(statement, _RESOURCE_COLUMNS | extra, schema)
-    _check_size(table)
-    if len(table) > _HUGE_SPANS:
-        make_room(len(table) * _OUTLINE_BYTES)
-    # Sorting in DuckDB would take three times the memory.
-    order = pc.sort_indices(
-        table,
-        [("start_ns", "ascending"), ("stored_id", "ascending"), ("kind", "descending")],
+    spans, columns = snapshot.of_traces([trace_id]), _RESOURCE_COLUMNS | extra
+    table = spans.table(statement.limit(_HUGE_SPANS), columns, schema)
+    reserve(len(table) * _OUTLINE_BYTES, clamp=True)
+    if len(table) == _HUGE_SPANS:
+        del table
+        make_room(MAX_OUTLINES * _OUTLINE_BYTES)
+        table = spans.table(statement.limit(MAX_OUTLINES + 1), columns, schema)
+    if len(table) > MAX_OUTLINES:
+        raise TooManySpansError(
+            f"trace has more than {MAX_OUTLINES:,} spans; use a span search instead"
+        )
+    repeated = colliding_rows(
+        np.zeros(len(table), np.int64), span_ids(table["span_id"])
     )
-    for index, field in enumerate(schema):
-        table = table.set_column(index, field, table[index].take(order))
-    return table
+    if len(repeated):
+        table = pa.concat_tables([table, _merged(table.take(repeated))])
+    # Sorting in DuckDB would take three times the memory.
+    order = (
+        pc.sort_indices(
+            table,
+            [
+                ("start_ns", "ascending"),
+                ("stored_id", "ascending"),
+                ("kind", "descending"),
+            ],
+        )
+        .to_numpy()
+        .view(np.int64)
+    )
+    order = order[~np.isin(order, repeated)]
+    # One column at a time, so that the table is never held twice.
+    arrays = table.columns
+    del table
+    return pa.table([arrays.pop(0).take(order) for _ in schema], schema=schema)
+
+
+def _merged(copies: pa.Table) -> pa.Table:
+    """Apply `collapse_outlines` to a table. Further columns are those of the best copy."""
+    with CPU_LIMITER:
+        outlines = collapse_outlines(outlines_in(copies, range(len(copies))))
+        merged, best = outline_table(outlines), [span.value for span in outlines]
+    rest = copies.drop_columns(OUTLINE_COLUMNS.names).take(best)
+    return pa.table([*merged.columns, *rest.columns], schema=copies.schema)
 
 
 def _has_unique_ids(table: pa.Table) -> bool:
     return bool(np.diff(np.sort(span_ids(table["span_id"]))).all())
-
-
-def _check_size(rows: Sized) -> None:
-    if len(rows) > MAX_OUTLINES:
-        raise TooManySpansError(
-            f"trace has more than {MAX_OUTLINES:,} spans; use a span search instead"
-        )
-    reserve(len(rows) * _OUTLINE_BYTES, clamp=True)

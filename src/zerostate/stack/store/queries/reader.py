@@ -10,7 +10,7 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.store.context.cancellation import run_in_thread
-from zerostate.stack.store.model.outlines import SpanOutline
+from zerostate.stack.store.model.outlines import SpanLabels, SpanOutline
 from zerostate.stack.store.model.records import (
     Dependency,
     Operation,
@@ -27,7 +27,11 @@ from zerostate.stack.store.queries import links_and_dependencies
 from zerostate.stack.store.queries.all_matches import all_trace_ids
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.queries.backend import BackendSnapshot
-from zerostate.stack.store.queries.outlines import find_outline_table, find_outlines
+from zerostate.stack.store.queries.outlines import (
+    find_labels,
+    find_outline_table,
+    find_outlines,
+)
 from zerostate.stack.store.queries.series import find_series
 from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.stack.store.queries.span_search import find_spans
@@ -104,6 +108,9 @@ class SqlReader:
         self, trace_id: bytes, of: Expression | None = None
     ) -> tuple[SpanOutline, ...]:
         return await self._run(lambda snapshot: find_outlines(snapshot, trace_id, of))
+
+    async def span_labels(self, trace_id: bytes, of: Expression) -> SpanLabels:
+        return await self._run(lambda snapshot: find_labels(snapshot, trace_id, of))
 
     async def outline_table(self, trace_id: bytes) -> pa.Table:
         return await self._run(lambda snapshot: find_outline_table(snapshot, trace_id))
