@@ -286,6 +286,31 @@ class Instrumentor:
     assert done.stdout.split() == ["hook", "hook", "loaded", "hook"]
 
 
+def test_missing_module_is_reported_unless_it_is_the_instrumented_library(tmp_path):
+    imports = {
+        "shelf": "absent_dependency",
+        "declared": "absent_dependency",
+        "outdated": "opentelemetry.absent",
+        "unused": "absent_library",
+        "cloud_queue": "cloud.queue",
+    }
+    files = {"job.py": "import shelf, cloud", "lib/shelf.py": "", "lib/cloud.py": ""}
+    for name, module in imports.items():
+        extra = 'Requires-Dist: pytest; extra == "instruments"\n' * (name == "declared")
+        files |= {
+            f"lib/trace_{name}.py": f"import {module}",
+            f"lib/{name}-1.dist-info/METADATA": f"Name: {name}\nVersion: 1\n{extra}",
+            f"lib/{name}-1.dist-info/entry_points.txt": "[opentelemetry_instrumentor]\n"
+            f"{name} = trace_{name}:Instrumentor",
+        }
+    done = run(tmp_path, files, PYTHONPATH="lib")
+
+    pattern = r"(\w+) is not traced: ModuleNotFoundError: No module named '(.*)'"
+    assert dict(re.findall(pattern, done.stderr)) == {
+        name: imports[name] for name in ("shelf", "declared", "outdated")
+    }
+
+
 @pytest.mark.slow
 def test_script_patched_by_gevent_exports_over_tls_without_errors(tmp_path):
     source = f"from gevent import monkey; monkey.patch_all()\n{SPAN}span('green').end()"

@@ -204,10 +204,25 @@ class _Activator:
                     # A release without these proxies is still traced.
                     with suppress(AttributeError):
                         sqlite.repair_proxies(lambda: is_automatic(entry.module))
-        except ModuleNotFoundError:
-            pass  # the instrumented library is not installed
         except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
-            self._note(f"{entry.name} is not traced: {type(error).__name__}: {error}")
+            if not _lacks_library(entry, error):
+                reason = f"{type(error).__name__}: {error}"
+                self._note(f"{entry.name} is not traced: {reason}")
+
+
+def _lacks_library(entry: metadata.EntryPoint, error: Exception) -> bool:
+    """Return whether `error` may only mean that the library of `entry` is not installed."""
+    if not isinstance(error, ModuleNotFoundError):
+        return False
+    missing = (error.name or "").partition(".")[0]
+    if missing in {"opentelemetry", entry.module.partition(".")[0]}:
+        return False
+    # The libraries that the package declares in this extra were found before loading it.
+    requirements = getattr(entry.dist, "requires", None) or ()
+    if any("instruments" in line.partition(";")[2] for line in requirements):
+        return False
+    library = _library(entry)
+    return library is None or library.partition(".")[0] == missing
 
 
 def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  # third-party class
