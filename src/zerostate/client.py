@@ -25,7 +25,7 @@ from typing import Final, Literal, Self, TypedDict, TypeVar, Unpack, final
 from typing_extensions import override
 
 from zerostate._base.platform.peers import require_linux
-from zerostate.errors import OutputError, TaskFailedError
+from zerostate.errors import OutputError, TaskFailedError, ZeroStateError
 from zerostate.execution.bundle import unpack
 from zerostate.jobs.directories import expand_directories
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
@@ -283,7 +283,9 @@ class Client:
             completed = sum(attempt.failure is None for attempt in attempts)
             cost = sum(attempt.price for attempt in attempts)
             failed = len(attempts) - completed
-            await span.end({"completed": completed, "failed": failed, "cost": cost})
+            totals = {"completed": completed, "failed": failed, "cost": cost}
+            errors = (e.code for e in results if isinstance(e, ZeroStateError))
+            await span.end(totals, next(errors, ""))
 
         ending = asyncio.create_task(end())
         self._spans.add(ending)

@@ -22,6 +22,7 @@ from kit.node.task_world import TASKS
 from kit.processes.nodes import WAIT_S, running, zerostate
 from zerostate.client import Client
 from zerostate.errors import InputFileError, ManifestError, PriceError, TaskFailedError
+from zerostate.stack.otlp import StatusCode
 from zerostate.testing import SpanRecorder
 
 pytestmark = pytest.mark.e2e
@@ -40,6 +41,11 @@ def poll_until(holds):
     while not holds():
         assert time.monotonic() < deadline_s
         time.sleep(0.02)  # another process cannot use a fake clock
+
+
+def job_outcome(network, summary):
+    (job,) = (s for s in network.spans(summary["trace_id"]) if s.name == "job.run")
+    return job.status.code, attribute(job, "error.type")
 
 
 def executing(network):
@@ -62,6 +68,7 @@ def test_map_is_one_trace_with_one_guild_and_one_upload_per_executor(network, tm
     assert names.count("execution.task") == 12
     (job,) = (span for span in spans if not span.parent_span_id)
     assert (job.name, attribute(job, "job.cost")) == ("job.run", summary["cost"])
+    assert job.status.code != StatusCode.ERROR
     tasks = [span for span in spans if span.parent_span_id == job.span_id]
     assert sorted(attribute(span, "task.label") for span in tasks) == list(expected)
     assert sum(attribute(span, "task.price") for span in tasks) == summary["cost"]
@@ -77,6 +84,7 @@ def test_map_stops_at_its_budget_and_resumes_without_paying_twice(network, tmp_p
     code, first = network.map(tmp_path, *terms, "--budget", "39")
     assert (code, first["completed"], first["cost"]) == (1, 3, 30)
     assert "budget exhausted: 9 of 39 remain" in first["error"]["message"]
+    assert job_outcome(network, first) == (StatusCode.ERROR, first["error"]["code"])
 
     # Simulate a crash that lost the last journal entry, and a deleted output.
     journal = tmp_path / "out" / ".zerostate-job"
@@ -121,6 +129,7 @@ def test_map_reports_failed_inputs_without_retrying_them(network, tmp_path):
     assert [failed["error"]["code"] for failed in summary["failed"]] == [
         "exit_code"
     ] * 2
+    assert job_outcome(network, summary) == (StatusCode.ERROR, "task_failed")
 
 
 def test_client_tasks_continue_the_current_trace(network):

@@ -69,15 +69,15 @@ class JobSpan:
         self._request, self._headers = request, headers
         self._on_start(started.result())
 
-    async def end(self, totals: Mapping[str, int]) -> None:
-        """End the span, if it is open. Errors are ignored."""
+    async def end(self, totals: Mapping[str, int], error_code: str = "") -> None:
+        """End the span, if it is open, as failed if `error_code` is set. Errors are ignored."""
         if self._request is None:
             return
         with suppress(ZeroStateError):
             await (
                 self.headers()
             )  # a node that has restarted needs a span for the totals
-            params = {"job_id": self._params["job_id"], **totals}
+            params = {"job_id": self._params["job_id"], "error": error_code, **totals}
             await self._node.call("job_end", params, timeout_s=REQUEST_TIMEOUT_S)
             await self._request
         self._request.cancel()

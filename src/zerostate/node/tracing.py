@@ -1,7 +1,7 @@
 """Task spans, task-to-trace pinning, and the node's sampler."""
 
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final, final
 
@@ -11,6 +11,7 @@ from opentelemetry.trace import (
     NonRecordingSpan,
     Span,
     SpanContext,
+    StatusCode,
     TraceFlags,
     TracerProvider,
     get_current_span,
@@ -18,6 +19,7 @@ from opentelemetry.trace import (
 )
 from typing_extensions import override
 
+from zerostate.errors import TaskFailedError
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.execution.tracing import record_live_stderr, record_receipt
 from zerostate.ids import PeerId, TaskId
@@ -62,6 +64,9 @@ JOB_COUNTS: Final = {
 }
 """Integer attributes of ``job.run``, by their names in the control API."""
 
+RecordJobEnd = Callable[[Mapping[str, int], str], None]
+"""Takes the totals of a job's run, and the code of the error that stopped it, if any."""
+
 RerunSpan = Span
 """A ``task.rerun`` span, for modules that only pass it through."""
 
@@ -90,17 +95,23 @@ class NodeTracer(LayerTracer):
     @contextmanager
     def trace_job(
         self, job_id: str, name: str, within: TraceCarrier, limits: Mapping[str, int]
-    ) -> Iterator[dict[str, int]]:
-        """Trace one run of a job; yield a dictionary for its totals.
+    ) -> Iterator[RecordJobEnd]:
+        """Trace one run of a job; yield a function that records how it ended.
 
         The keys of `limits` and of the totals are those of `JOB_COUNTS`.
         """
         attributes: dict[str, str | int] = {attr.JOB_ID: job_id, attr.JOB_NAME: name}
         attributes |= {JOB_COUNTS[key]: value for key, value in limits.items()}
-        totals: dict[str, int] = {}
-        with self.span(spans.JOB_RUN, attributes, context=within.extract()) as span:
-            yield totals
+
+        def record_end(totals: Mapping[str, int], error_code: str) -> None:
             span.set_attributes({JOB_COUNTS[key]: n for key, n in totals.items()})
+            if error_code or totals.get("failed"):
+                span.set_attribute(attr.ERROR_TYPE, error_code or TaskFailedError.code)
+                reason = f"stopped by {error_code}" if error_code else "inputs failed"
+                span.set_status(StatusCode.ERROR, reason)
+
+        with self.span(spans.JOB_RUN, attributes, context=within.extract()) as span:
+            yield record_end
 
     def trace_result(
         self, task_id: TaskId, *, executor: PeerId

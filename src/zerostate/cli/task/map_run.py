@@ -169,7 +169,8 @@ class _Job:
         finally:
             reporter.cancel()
             totals = {"completed": self.completed, "failed": len(self._failures)}
-            await self._span.end({**totals, "cost": self._runner.cost})
+            error_code = self.error.code if self.error else ""
+            await self._span.end({**totals, "cost": self._runner.cost}, error_code)
 
     async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
         """Settle the tasks that a killed run left behind, except those that this run continues.

@@ -24,7 +24,7 @@ from zerostate.node.control.tasks import (
 from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
 from zerostate.node.submission import JobPart, TaskSubmission
-from zerostate.node.tracing import JOB_COUNTS, NodeTracer
+from zerostate.node.tracing import JOB_COUNTS, NodeTracer, RecordJobEnd
 from zerostate.telemetry import TraceCarrier
 
 MAX_NAME_CHARS: Final = 255
@@ -44,7 +44,7 @@ class JobCommands:
         self._tasks: Final = tasks
         self._tracer: Final = tracer
         self._trace_url: Final = trace_url
-        self._running: Final[dict[str, tuple[dict[str, int], trio.Event]]] = {}
+        self._running: Final[dict[str, tuple[RecordJobEnd, trio.Event]]] = {}
         self._starting: Final[set[TaskId]] = set()
 
     def methods(self) -> dict[str, Method]:
@@ -63,7 +63,7 @@ class JobCommands:
         job_id, ended = _name(params, "job_id"), trio.Event()
         within = TraceCarrier.from_headers(trace_headers(params))
         name, limits = _name(params, "name"), _counts(params)
-        with self._tracer.trace_job(job_id, name, within, limits) as totals:
+        with self._tracer.trace_job(job_id, name, within, limits) as record_end:
             carrier = TraceCarrier.inject()
             is_recorded = carrier.span_context().trace_flags.sampled
             started = {
@@ -71,7 +71,7 @@ class JobCommands:
                 "trace_id": carrier.trace_id,
                 "trace_url": self._trace_url(carrier.trace_id) if is_recorded else None,
             }
-            run = self._running[job_id] = totals, ended
+            run = self._running[job_id] = record_end, ended
             try:
                 await progress("job.started", f"{job_id} started", started)
                 await ended.wait()
@@ -81,12 +81,16 @@ class JobCommands:
         return {"job_id": job_id}
 
     async def end(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """End a job's span, with the totals ``completed``, ``failed`` and ``cost``."""
+        """End a job's span, with the totals ``completed``, ``failed`` and ``cost``.
+
+        The span fails if any input failed, or if ``error`` has the code that stopped the run.
+        """
         job_id = _name(params, "job_id")
         if job_id not in self._running:
             raise InvalidQueryError(f"job_id: {job_id} is not running")
-        totals, ended = self._running[job_id]
-        totals.update(_counts(params))
+        record_end, ended = self._running[job_id]
+        error_code = _name(params, "error") if params.get("error") else ""
+        record_end(_counts(params), error_code)
         ended.set()
         return {"job_id": job_id}
 
