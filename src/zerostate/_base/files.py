@@ -13,6 +13,7 @@ from zerostate._base.platform.files import (
     PRIVATE_MODE,
     is_private,
     make_private,
+    make_private_directory,
     open_file,
     remove,
     replace,
@@ -84,6 +85,14 @@ def create_private(path: Path, content: bytes) -> None:
         publish(draft, path)
     finally:
         remove(draft)
+
+
+def make_key_directory(path: Path) -> None:
+    """Create a private directory that Git ignores. An existing directory is not changed."""
+    if not path.is_dir():
+        make_private_directory(path)
+        with suppress(FileExistsError):
+            write_new(path / ".gitignore", b"# This directory has private keys.\n*\n")
 
 
 def create_sibling_draft(path: Path) -> Path:

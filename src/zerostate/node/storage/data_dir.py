@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.files import make_key_directory
 from zerostate._base.platform import files
 from zerostate.errors import ConfigError, StoreLockedError
 
@@ -31,7 +32,7 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
         ConfigError: The directory cannot be created or written.
     """
     try:
-        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_key_directory(data_dir)
         lock = files.open_file(data_dir / LOCK_NAME, os.O_RDWR | os.O_CREAT)
     except OSError as exc:
         raise ConfigError(f"data_dir: {data_dir}: {exc.strerror}") from exc

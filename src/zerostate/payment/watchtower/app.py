@@ -9,6 +9,7 @@ from typing import Final
 import trio
 
 import zerostate
+from zerostate._base.files import make_key_directory
 from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import EthAddress, EthKey, check_backend
 from zerostate.payment.chain import Chain
@@ -123,7 +124,7 @@ def _status(intake: Intake, watcher: Watcher) -> dict[str, object]:
 
 def _prepare(config: WatchtowerConfig) -> EthKey:
     try:
-        config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_key_directory(config.data_dir)
     except OSError as exc:
         raise ConfigError(f"data_dir: {config.data_dir}: {exc.strerror}") from exc
     return key_of(config.data_dir, Passphrase.find(config.passphrase_file))

@@ -48,3 +48,9 @@ def test_uncreatable_directory_raises_config_error(tmp_path):
         lock_data_dir(tmp_path / "file" / "data"),
     ):
         """Unreachable."""
+
+
+def test_git_ignores_a_new_directory_but_not_an_existing_one(tmp_path):
+    with lock_data_dir(tmp_path / "new"), lock_data_dir(tmp_path):
+        assert (tmp_path / "new" / ".gitignore").read_text().splitlines()[-1] == "*"
+        assert not (tmp_path / ".gitignore").exists()
