@@ -117,12 +117,6 @@ class SpanBatch:
         ids: list[bytes] = self.columns.values(self.spans.trace_id, "V16").tolist()
         return ids
 
-    def trace_id_tails(self, size: int) -> Numbers:
-        """Return the last `size` bytes (at most 8) of each trace id as an integer."""
-        ends = self.columns.values(self.spans.trace_id + 8, ">u8")
-        tails: Numbers = ends & np.uint64((1 << 8 * size) - 1)
-        return tails
-
     def texts(self, start: str, end: str) -> SpanValues:
         """Return the strings delimited by the `Spans` columns named `start` and `end`."""
         encoded = self.columns.texts(
