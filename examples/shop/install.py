@@ -38,8 +38,7 @@ def check_prerequisites() -> None:
     if problems:
         raise ShopError(
             "required programs are not on PATH:\n" + "\n".join(problems) + "\n"
-            "The recording needs none of them: zerostate trace import --shift-to-now "
-            f"{SOURCE_DIR / 'recording' / 'shop.jsonl.gz'}"
+            "The recording needs none of them: zerostate trace import --example"
         )
 
 

@@ -116,6 +116,8 @@ def trace_import(
     if example == bool(files):
         raise typer.BadParameter("specify either FILE or --example")
     with json_errors(as_json=as_json):
+        # An explicit endpoint need not belong to the stack that answers queries.
+        query_url = (url or DEFAULT_UI_URL) if endpoint is None else ""
         if endpoint is None:
             endpoint = discover_receiver(url) if url else DEFAULT_OTLP_URL
         return import_files(
@@ -124,6 +126,8 @@ def trace_import(
             as_json=as_json,
             url=url,
             shift_to_now=shift_to_now or example,
+            query_url=query_url,
+            is_example=example,
         )
 
 

@@ -47,7 +47,7 @@ from zerostate.errors import (
     TraceNotFoundError,
 )
 from zerostate.stack.api.native.schemas import About
-from zerostate.stack.otlp import TraceBatch, read_export_response, read_status
+from zerostate.stack.otlp import Span, TraceBatch, read_export_response, read_status
 from zerostate.stack.trace_files import (
     Portion,
     latest_time_ns,
@@ -104,11 +104,9 @@ class ImportedFile:
             portion.logs or portion.metrics
         ):
             self.left_out[portion.what, portion.because] += portion.left_out
-        for resource in portion.batch.resource_spans:
-            for scope in resource.scope_spans:
-                for span in scope.spans:
-                    if len(self.trace_ids) < MAX_COUNTED_TRACES:
-                        self.trace_ids[span.trace_id.hex()] = None
+        for span in _spans(portion):
+            if len(self.trace_ids) < MAX_COUNTED_TRACES:
+                self.trace_ids[span.trace_id.hex()] = None
 
     @property
     def is_empty(self) -> bool:
@@ -284,12 +282,15 @@ def import_files(
     as_json: bool,
     url: str = "",
     shift_to_now: bool = False,
+    query_url: str = "",
+    is_example: bool = False,
 ) -> int:
     """Import `files`, print a result for each, and return the exit code.
 
     An invalid file does not stop the remaining imports. `url` is the value of
     ``--url``, if set. `shift_to_now` adds one offset to the timestamps of all files, so
-    that the latest becomes the current time.
+    that the latest becomes the current time. Shifted spans cannot be merged, so if the stack
+    at `query_url` already has them, this warns, or rejects the example with `ConfigError`.
     """
     progress = Progress()
     results: list[ImportedFile] = []
@@ -303,7 +304,15 @@ def import_files(
                     if path == STANDARD_INPUT or not stream.seekable():
                         copies[path] = cleanup.enter_context(TemporaryFile())
                         shutil.copyfileobj(stream, copies[path])
-            latest_ns = max(_latest_time_ns(path, copies.get(path)) for path in files)
+            scans = {path: _scan(path, copies.get(path)) for path in files}
+            stored = [
+                p for p in scans if asyncio.run(_is_stored(query_url, scans[p][1]))
+            ]
+            if stored and is_example:
+                hint = "choose a longer time range to see it"
+                raise ConfigError("the stack already has the example").with_hint(hint)
+            print_notes(f"warning: {p}: its spans will be stored twice" for p in stored)
+            latest_ns = max(time_ns for time_ns, _ in scans.values())
             offset_ns = time.time_ns() - latest_ns if latest_ns else 0
         for path in files:
             results.append(ImportedFile(path))
@@ -377,13 +386,31 @@ def import_file(
     return True
 
 
-def _latest_time_ns(path: Path, copy: IO[bytes] | None) -> int:
-    latest_ns = 0
+def _scan(path: Path, copy: IO[bytes] | None) -> tuple[int, Span | None]:
+    """Return the latest timestamp and the first span of a file."""
+    latest_ns, first = 0, None
     # The import itself reports the error.
     with suppress(InputFileError):
         for portion in _read(path, copy):
             latest_ns = max(latest_ns, latest_time_ns(portion))
-    return latest_ns
+            first = first or next(_spans(portion), None)
+    return latest_ns, first
+
+
+async def _is_stored(url: str, span: Span | None) -> bool:
+    if not url or span is None:
+        return False
+    with suppress(QueryError):  # an import needs neither the query API nor a read token
+        async with open_query(url) as query:
+            trace = await query.trace(span.trace_id.hex())
+            return any(stored.span_id == span.span_id.hex() for stored in trace.spans)
+    return False
+
+
+def _spans(portion: Portion) -> Iterator[Span]:
+    for resource in portion.batch.resource_spans:
+        for scope in resource.scope_spans:
+            yield from scope.spans
 
 
 def _read(path: Path, copy: IO[bytes] | None) -> Iterator[Portion]:

@@ -16,6 +16,7 @@ from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.failures import exit_code_of
 from zerostate.cli.main import main
 from zerostate.cli.progress import Progress
+from zerostate.cli.query import QueryClient
 from zerostate.cli.trace import importer
 from zerostate.cli.trace.importer import (
     MAX_ATTEMPTS,
@@ -285,3 +286,32 @@ def test_endpoint_overrides_url_variable(monkeypatch, nowhere, capsys):
 
     assert main(["trace", "import", "-", "--endpoint", "ftp://x"]) == 2
     assert "got 'ftp://x'" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("stored", "warns"),
+    [([span(1, 1)], True), ([span(1, 7)], False), (None, False)],
+    ids=["same span", "other part of the trace", "no read token"],
+)
+def test_shift_to_now_warns_of_spans_that_are_already_stored(
+    stored, warns, tmp_path, monkeypatch, capsys
+):
+    def respond(_request):
+        if stored is None:
+            return httpx.Response(401)
+        spans = batch(of_service("shop", *stored)).resource_spans
+        return httpx.Response(200, json={"result": resource_spans_to_json(spans)})
+
+    receiver = _Receiver(httpx.Response(200))
+    client = httpx.AsyncClient(
+        base_url="http://stack", transport=httpx.MockTransport(respond)
+    )
+    query = nullcontext(QueryClient(client, "http://stack"))
+    monkeypatch.setattr(importer, "open_sender", lambda _: nullcontext(receiver.sender))
+    monkeypatch.setattr(importer, "open_query", lambda _: query)
+    monkeypatch.delenv("ZEROSTATE_URL", raising=False)
+    (tmp_path / "spans").write_text(_LINE)
+
+    assert main(["trace", "import", "--shift-to-now", str(tmp_path / "spans")]) == 0
+    assert ("stored twice" in capsys.readouterr().err) == warns
+    assert len(receiver.requests) == 1
