@@ -6,6 +6,7 @@ import re
 import shlex
 import time
 from contextlib import ExitStack
+from functools import partial
 from itertools import pairwise
 
 import pytest
@@ -56,6 +57,15 @@ def test_incident_tutorial_works_outside_the_checkout(stack, tmp_path):
         )
         assert (code, errors) == (0, "")
         assert missing_lines(shown, output) == [], output
+
+    # A second import changes nothing.
+    (load, _), _, (show, _), *_ = commands
+    run = partial(zerostate, cwd=tmp_path, ZEROSTATE_URL=stack["ui"])
+    before = run(*show)
+    code, output, errors = run(*load)
+    assert (code, output) == (2, "")
+    assert "already has the example" in errors
+    assert run(*show) == before
 
 
 @pytest.mark.parametrize("words", [(), ("--example", "spans.json")])

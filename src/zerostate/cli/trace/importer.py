@@ -183,6 +183,12 @@ class SpanSender:
             attempts += 1
             response = self._post(url, request)
         if response.status_code == _OK:
+            # A web UI may respond to any path with its page, and store nothing.
+            if (
+                response.headers.get("Content-Type", "").startswith("text/html")
+                and response.content
+            ):
+                raise QueryError(f"{url} is a web page, not an OTLP receiver")
             # The responses of all signals have the same wire format.
             return read_export_response(response.content)
         detail = one_line(read_status(response.content)[:200].strip())

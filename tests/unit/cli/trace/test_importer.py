@@ -315,3 +315,10 @@ def test_shift_to_now_warns_of_spans_that_are_already_stored(
     assert main(["trace", "import", "--shift-to-now", str(tmp_path / "spans")]) == 0
     assert ("stored twice" in capsys.readouterr().err) == warns
     assert len(receiver.requests) == 1
+
+
+def test_web_page_is_not_taken_for_an_acknowledgement():
+    receiver = _Receiver(httpx.Response(200, html="<!doctype html>"))
+
+    with pytest.raises(QueryError, match="not an OTLP receiver"):
+        receiver.sender.send(b"")
