@@ -28,6 +28,9 @@ SUMMARY: Final = (
 ASSETS: Final = {".png", ".svg", ".json"}
 """Files that are served as they are."""
 
+WORKER_SHIM: Final = "assets/iframe-worker.js"
+"""Under this name, it replaces the shim that the offline mode would load from a CDN."""
+
 # Code blocks and spans are matched first, so that text in them is not taken for a link.
 CODE_OR_LINK: Final = re.compile(
     r"(?ms)^ *(```+).*?^ *\1|`[^`\n]*`|\]\((?![a-z]+:|#)(?P<path>[^)#\s]+)(?P<anchor>#[^)]*)?\)"
@@ -51,8 +54,9 @@ def main() -> None:
     subprocess.run([sys.executable, "-m", "zensical", "build", *options], check=True)
     for page in SITE.rglob("*.html"):
         page.write_text(_with_plain_pipes(page.read_text()))
+    _write_worker_shim()
     _write_for_language_models(navigation)
-    print(f"To read it: python3 -m http.server --bind 127.0.0.1 --directory {SITE}")
+    print(f"To read it, open {(SITE / 'index.html').as_uri()}")
 
 
 def _place(path: Path) -> Path:
@@ -163,6 +167,8 @@ def _configuration(navigation: Navigation) -> dict[str, object]:
         "docs_dir": SOURCE.name,
         "site_dir": SITE.name,
         "use_directory_urls": False,
+        "plugins": ["search", "offline"],
+        "extra": {"polyfills": [WORKER_SHIM]},
         "nav": [{"Home": "index.md"}, *sections],
         "theme": {
             # The site must not load anything from other hosts.
@@ -187,6 +193,20 @@ def _configuration(navigation: Navigation) -> dict[str, object]:
             },
         ],
     }
+
+
+def _write_worker_shim() -> None:
+    """Make the search work from ``file://``, where a page may not load a worker's file."""
+    (worker,) = SITE.glob("assets/javascripts/workers/search.*.js")
+    (SITE / WORKER_SHIM).write_text(
+        f"""if (location.protocol === "file:") {{
+  const source = new Blob([{json.dumps(worker.read_text())}]);
+  window.Worker = class extends Worker {{
+    constructor() {{ super(URL.createObjectURL(source)); }}
+  }};
+}}
+"""
+    )
 
 
 def _write_for_language_models(navigation: Navigation) -> None:
