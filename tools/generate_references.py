@@ -236,8 +236,17 @@ def api_page() -> Iterator[str]:
         ]
         yield from (f"## {title}", table(("module", "purpose"), rows))
         for module in modules:
-            yield from (f"### `{module}`", SOURCE["examples"].get(module, ""))
+            yield from (f"### `{module}`", api_example(module))
             yield from api_entries(module)
+
+
+def api_example(module: str) -> str:
+    if module not in SOURCE["programs"]:
+        return str(SOURCE["examples"].get(module, ""))
+    path = ROOT / "examples" / "layers" / SOURCE["programs"][module]
+    # The program's docstring and linter directives are not part of the example.
+    code = re.sub(r"  # noqa: .*", "", path.read_text()).split('"""', 2)[2].strip()
+    return f"```python\n{code}\n```"
 
 
 def api_entries(module: str) -> Iterator[str]:

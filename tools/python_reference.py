@@ -8,6 +8,7 @@ import ast
 from collections.abc import Iterator
 from functools import cache
 from importlib import import_module
+from inspect import ismodule
 
 from generate_semconv import ROOT
 
@@ -30,7 +31,7 @@ def public_names(module: str) -> dict[str, Definition | None]:
     names = getattr(loaded, "__all__", None) or definitions(module)
     found = {}
     for name in names:
-        if not name.startswith("_"):
+        if not name.startswith("_") and not ismodule(getattr(loaded, name)):
             origin = getattr(getattr(loaded, name), "__module__", module)
             is_ours = origin.partition(".")[0] == "zerostate"
             found[name] = definitions(origin).get(name) if is_ours else None

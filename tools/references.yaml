@@ -129,16 +129,151 @@ examples:
     with init_tracer(TelemetryConfig(service_name="shop")):
         assert total([3, 4]) == 7
     ```
-  zerostate.telemetry.environment: "Example: [Propagate context](../instrument/context.md)."
-  zerostate.telemetry.logs: "Example: [Send logs](../instrument/logs.md)."
-  zerostate.telemetry.export: "Example: [Export spans](../instrument/export.md)."
-  zerostate.telemetry.sampling: "Example: [Sample traces](../instrument/sampling.md)."
-  zerostate.telemetry.sanitising: "Example: [Keep secrets out of traces](../instrument/redaction.md)."
-  zerostate.client: "Example: [Submit tasks from Python](../network/jobs.md#submit-tasks-from-python)."
-  zerostate.p2p: "Example: [connect_to_peer.py](../../examples/layers/connect_to_peer.py)."
-  zerostate.guild: "Example: [create_guild.py](../../examples/layers/create_guild.py)."
-  zerostate.payment: "Example: [open_channel.py](../../examples/layers/open_channel.py)."
-  zerostate.execution.runner: "Example: [execute_module.py](../../examples/layers/execute_module.py)."
+  zerostate.telemetry.helper: |
+    ```python
+    from zerostate import TelemetryConfig, init_tracer
+    from zerostate.telemetry.helper import TraceHelper, with_task_id
+
+    tracing = TraceHelper("shop")
+
+    with init_tracer(TelemetryConfig(service_name="shop")):
+        with tracing.start_span("resize", with_task_id("task-1")) as span:
+            span.set_attribute("picture.width", 640)
+    ```
+  zerostate.telemetry.environment: |
+    ```python
+    from zerostate import TelemetryConfig, init_tracer
+    from zerostate.telemetry.environment import child_environment, context_from_environment
+
+    with init_tracer(TelemetryConfig(service_name="shop")) as telemetry:
+        tracer = telemetry.get_tracer("shop")
+        with tracer.start_as_current_span("build") as parent:
+            env = child_environment()  # pass this to subprocess.run
+
+        # The child process omits the argument, and so reads its own environment.
+        context = context_from_environment(env)
+        with tracer.start_as_current_span("compile", context=context) as child:
+            assert child.get_span_context().trace_id == parent.get_span_context().trace_id
+    ```
+  zerostate.telemetry.logs: |
+    ```python
+    import io
+    import json
+    import logging
+
+    from zerostate.telemetry.logs import configure_stdlib_logs
+
+    stream = io.StringIO()  # by default, lines go to standard error
+    with configure_stdlib_logs(service="shop", stream=stream):
+        logging.getLogger("shop").info("paid", extra={"items": 2})
+
+    assert json.loads(stream.getvalue())["items"] == 2
+    ```
+  zerostate.telemetry.export: |
+    ```python
+    from pathlib import Path
+
+    from zerostate import TelemetryConfig, init_tracer
+    from zerostate.telemetry.export import DestinationConfig, FileTarget
+
+    archive = DestinationConfig(name="archive", target=FileTarget(path="spans.jsonl"))
+    config = TelemetryConfig(service_name="shop", more_destinations=(archive,))
+    with init_tracer(config) as telemetry:
+        telemetry.get_tracer("shop").start_span("checkout").end()
+
+    assert "checkout" in Path("spans.jsonl").read_text()
+    ```
+  zerostate.telemetry.sampling: |
+    ```python
+    from zerostate import TelemetryConfig, init_tracer
+    from zerostate.telemetry.sampling import AlwaysOff, AlwaysOn, ParentBased, Rule, Rules
+
+    rules = Rules([Rule(name="GET /health*", sampler=AlwaysOff())], otherwise=AlwaysOn())
+    config = TelemetryConfig(service_name="shop", sampler=ParentBased(rules))
+    with init_tracer(config) as telemetry:
+        assert not telemetry.get_tracer("shop").start_span("GET /healthz").is_recording()
+    ```
+  zerostate.telemetry.sanitising: |
+    ```python
+    from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
+
+    # To apply these rules to spans, pass them as TelemetryConfig(sanitising=...).
+    config = SanitiseConfig(patterns={"customer": r"\bC-\d{8}\b"})
+
+    assert build_sanitiser(config).clean_text("for C-12345678") == "for [redacted]"
+    ```
+  zerostate.telemetry.trust: |
+    ```python
+    from zerostate.telemetry import TraceCarrier
+    from zerostate.telemetry.trust import Relation, Treatment, TrustGate
+
+    received = TraceCarrier.from_headers(
+        {"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
+    )
+    admitted = TrustGate().admit(received, author="partner-7", relation=Relation.STRANGER)
+
+    # Start the message's span with context=admitted.context and links=admitted.links.
+    assert admitted.treatment is Treatment.RESTART
+    ```
+  zerostate.stack.config: |
+    ```python
+    from pathlib import Path
+
+    from zerostate.stack.bounds import StoreBounds
+    from zerostate.stack.config import StackConfig
+
+    # Invalid settings raise ConfigError, which lists all of them.
+    config = StackConfig(data_dir=Path("traces"), bounds=StoreBounds(keep_s=86_400))
+
+    assert config.ui_port == 16686
+    ```
+  zerostate.client: |
+    ```python
+    from zerostate.client import Client
+
+    # This needs a running node, which $ZEROSTATE_NODE selects, and an executor.
+    with Client(budget=10**9) as client:
+        future = client.submit("examples/tasks/word_count.wasm", b"one two three\n")
+        print(future.result().output.decode(), end="")
+    ```
+  zerostate.evidence.identity: |
+    ```python
+    from zerostate.evidence.identity import Identity, parse_peer_id
+
+    identity = Identity.generate()
+
+    assert len(identity.sign(b"a message")) == 64
+    assert parse_peer_id(identity.peer_id) == identity.peer_id
+    ```
+  zerostate.execution.manifest: |
+    ```python
+    from hashlib import sha256
+
+    from zerostate.evidence.identity import Identity
+    from zerostate.execution.examples import word_count_module
+    from zerostate.execution.manifest import Manifest, PriceTerms
+    from zerostate.execution.signed_manifest import open_manifest, seal_manifest
+
+    manifest = Manifest(
+        name="word-count",
+        version="1.0.0",
+        module_sha256=sha256(word_count_module()).hexdigest(),
+        price=PriceTerms(base=500, per_gigafuel=2000, max_total=10_000),
+    )
+    assert manifest.price.price(fuel_used=10**9) == 2500
+
+    requester = Identity.generate()
+    sealed = seal_manifest(requester, manifest)
+    assert open_manifest(sealed, requester=requester.peer_id) == manifest
+    ```
+  zerostate.execution.bundle: |
+    ```python
+    from zerostate.execution.bundle import pack, unpack
+
+    bundle = unpack(pack(b"standard input", {"data/prices.csv": b"3,4\n"}))
+
+    assert bytes(bundle.files["data/prices.csv"]) == b"3,4\n"
+    ```
   zerostate.testing: |
     ```python
     from zerostate.testing import SpanRecorder
@@ -149,6 +284,13 @@ examples:
 
     assert recorder.named("checkout").attributes["cart.items"] == 2
     ```
+
+# Examples that are programs in examples/layers.
+programs:
+  zerostate.p2p: connect_to_peer.py
+  zerostate.guild: create_guild.py
+  zerostate.payment: open_channel.py
+  zerostate.execution.runner: execute_module.py
 
 modules:
   Tracing library:

@@ -91,8 +91,16 @@ def otlp_receiver() -> Iterator[tuple[str, list[str]]]:
             thread.join()
 
 
+def needs_peers(block: Block) -> bool:
+    """Return whether test_jobs.py or test_layer_examples.py runs `block` instead."""
+    is_peer_code = "zerostate.client" in block.text or "trio.run" in block.text
+    return block.path.name == "api.md" and is_peer_code
+
+
 @pytest.mark.parametrize(
-    "block", all_blocks({"python"}, EXECUTED_DOCUMENTS), ids=location
+    "block",
+    [b for b in all_blocks({"python"}, EXECUTED_DOCUMENTS) if not needs_peers(b)],
+    ids=location,
 )
 def test_python_examples_run_and_export_their_spans(
     block: Block, tmp_path: Path

@@ -200,9 +200,12 @@ def test_client_cancels_running_and_queued_tasks_free_of_charge(network):
     assert network.paid() - paid == survivor.result().price
 
 
-@pytest.mark.slow
-def test_documented_client_example_works(network, tmp_path, monkeypatch, capsys):
-    guide = ROOT / "docs" / "network" / "jobs.md"
+@pytest.mark.parametrize(
+    "page",
+    ["reference/api.md", pytest.param("network/jobs.md", marks=pytest.mark.slow)],
+)
+def test_documented_client_example_works(network, page, monkeypatch, capsys):
+    guide = ROOT / "docs" / page
     (example,) = (block for block in blocks(guide) if "zerostate.client" in block.text)
     monkeypatch.chdir(ROOT)
     monkeypatch.setenv("ZEROSTATE_NODE", str(network.node))
