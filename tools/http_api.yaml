@@ -39,7 +39,8 @@ conventions: |
   A response includes all data that was acknowledged before the request. A client that polls can waive this with
   `maxAge`, on the routes that list it. It may then receive the response to an otherwise equal request that is at most
   that much older, and whose `start` and `end` differ by no more than that. The `Age` header gives the age of a shared
-  response in seconds. Deletions and triage decisions take effect at once. The web UI's automatic refresh uses `5s`.
+  response in seconds. Requests that wait for a computation share its timeout or error.
+  Deletions and triage decisions take effect at once. The web UI's automatic refresh uses `5s`.
 
   ## Partial results
 

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from itertools import count
+from operator import sub
 from typing import Final, NamedTuple, final
 from weakref import WeakValueDictionary
 
@@ -18,6 +19,7 @@ from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import Endpoint, v3_errors
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.capabilities.analysis import TIMEOUT
 from zerostate.stack.store.context.omissions import collect_omissions, repeat_omissions
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.units import NS_PER_S
@@ -34,13 +36,17 @@ _CACHE_BYTES: Final = 8 * 10**6
 
 
 class _Entry(NamedTuple):
-    """A response, and the state of the stack and the time when its computation began."""
+    """A response, and the state of the stack and the time when its computation began.
+
+    The `turn` of a failure or a timeout is that of its end.
+    """
 
     turn: int
     version: object
     started_ns: int
     times: tuple[int, int]
     body: bytes
+    status: int
     headers: dict[str, str]
     omissions: dict[str, str]
 
@@ -50,8 +56,9 @@ class SharedViews:
     """Lets equal requests take turns, and share a response that is recent enough.
 
     A response is recent enough if its computation began after the request arrived, so it
-    has all acknowledged data, or at most the request's ``maxAge`` earlier. If a request is
-    cancelled or fails, the next one computes the response itself.
+    has all acknowledged data, or at most the request's ``maxAge`` earlier. A failure or a
+    timeout is shared with all waiting requests, which would otherwise repeat it in turn. If
+    a request is cancelled, the next one computes the response itself.
     """
 
     def __init__(self, clock: Clock, version: Callable[[], object]) -> None:
@@ -87,23 +94,31 @@ class SharedViews:
         async with self._locks.setdefault(key, asyncio.Lock()):
             version, entry = self._version(), self._entries.get(key)
             if entry and entry.version == version:
-                shifts_ns = (
-                    abs(a - b) for a, b in zip(times, entry.times, strict=True)
-                )
-                lag_ns = max(abs(now_ns - entry.started_ns), *shifts_ns)
-                if lag_ns <= max_age_ns if max_age_ns else entry.turn > turn:
+                # A relative range may end at any time after the request arrived.
+                times = bounds_ns(params, max(now_ns, entry.started_ns))
+                shifts_ns = map(abs, map(sub, times, entry.times))
+                is_recent = max(now_ns - entry.started_ns, *shifts_ns) <= max_age_ns
+                may_lag = max_age_ns and not _has_failed(entry)
+                if is_recent if may_lag else entry.turn > turn:
                     repeat_omissions(entry.omissions)
                     age_s = (self._clock.wall_ns() - entry.started_ns) // NS_PER_S
                     headers = entry.headers | {"Age": str(max(0, age_s))}
-                    return Response(entry.body, headers=headers)
-            began = next(self._turns), version, self._clock.wall_ns(), times
+                    return Response(entry.body, entry.status, headers)
+            now_ns = self._clock.wall_ns()
+            began = next(self._turns), version, now_ns, bounds_ns(params, now_ns)
             with collect_omissions() as omissions, repeatable_reads():
                 response = await endpoint(request)
             repeat_omissions(omissions)
-            if response.status_code == HTTPStatus.OK:
-                content = bytes(response.body), dict(response.headers), omissions
-                self._entries.put(key, _Entry(*began, *content))
+            content = bytes(response.body), response.status_code, dict(response.headers)
+            entry = _Entry(*began, *content, omissions)
+            if _has_failed(entry):
+                entry = entry._replace(turn=next(self._turns))
+            self._entries.put(key, entry)
             return response
+
+
+def _has_failed(entry: _Entry) -> bool:
+    return entry.status != HTTPStatus.OK or TIMEOUT in entry.omissions
 
 
 def _max_age_ns(request: Request) -> int:

@@ -14,6 +14,7 @@ from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.api.partial_results import PartialResults
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.shared_views import SharedViews
+from zerostate.stack.store.capabilities.analysis import TIMEOUT
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.testing.clocks import FakeClock
@@ -27,6 +28,7 @@ class _View:
 
     def __init__(self):
         self.clock, self.count, self.status = FakeClock(MINUTE_START_NS), 0, 200
+        self.omission = "test"
         self.is_released = asyncio.Event()
         self.is_released.set()
         routes = SharedViews(self.clock, int).routes([Route(ERRORS, self._compute)])
@@ -35,17 +37,20 @@ class _View:
     async def _compute(self, _request):
         number = self.count = self.count + 1
         await self.is_released.wait()
-        report_omission("test", "something is missing")
+        report_omission(self.omission, "something is missing")
         return JSONResponse([number], self.status)
 
     async def number(self, **params):
         return (await self.client.get(ERRORS, params=params)).json()[0]
 
-    async def waiting(self, count):
+    async def waiting(self, count, pause_s=0, **params):
         self.is_released.clear()
-        tasks = [asyncio.create_task(self.number()) for _ in range(count)]
-        for _ in range(20):
-            await asyncio.sleep(0)
+        tasks = []
+        for _ in range(count):
+            tasks.append(asyncio.create_task(self.number(**params)))
+            for _ in range(20):
+                await asyncio.sleep(0)
+            self.clock.advance(pause_s)
         assert self.count == 1
         return tasks
 
@@ -117,6 +122,30 @@ def test_response_is_shared_only_with_a_similar_request(params, is_shared):
         view = _View()
         await view.number(maxAge="5s")
         assert (await view.number(**{"maxAge": "5s"} | params) == 1) == is_shared
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("max_age", ["", "5s"])
+@pytest.mark.parametrize(("status", "omission"), [(400, "test"), (200, TIMEOUT)])
+def test_timeout_is_shared_only_with_the_waiting_requests(max_age, status, omission):
+    async def run():
+        view = _View()
+        view.status, view.omission = status, omission
+        tasks = await view.waiting(5, pause_s=6, maxAge=max_age)
+        view.is_released.set()
+        assert await asyncio.gather(*tasks) == [1] * 5
+        assert await view.number(maxAge=max_age) == 2
+
+    asyncio.run(run())
+
+
+def test_slow_view_is_computed_once_more_for_all_waiting_viewers():
+    async def run():
+        view = _View()
+        tasks = await view.waiting(5, pause_s=6, maxAge="5s")
+        view.is_released.set()
+        assert await asyncio.gather(*tasks) == [1, 2, 2, 2, 2]
 
     asyncio.run(run())
 
