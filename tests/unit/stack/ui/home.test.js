@@ -7,7 +7,7 @@ import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
 import { byUrgency, excludeFrequentQuery, groupByRoot, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
-import { isSymptom } from "./static/incidents/model.js";
+import { isSymptom, periodText } from "./static/incidents/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
@@ -111,4 +111,10 @@ test("externalGrpcEndpoint has a scheme only with TLS", () => {
 test("doctorCommand adds --url for a non-default origin", () => {
   assert.equal(doctorCommand("http://127.0.0.1:16686"), "zerostate doctor");
   assert.equal(doctorCommand("https://traces.example"), "zerostate doctor --url https://traces.example");
+});
+
+test("periodText leaves the duration of an ongoing incident to its summary", () => {
+  const incident = { startTimeUnixNano: "60000000000", endTimeUnixNano: null };
+  assert.match(periodText(incident), /^Since [^,]+$/);
+  assert.match(periodText({ ...incident, endTimeUnixNano: "90000000000" }), /^From .+, for 30 s$/);
 });

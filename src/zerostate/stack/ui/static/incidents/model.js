@@ -48,11 +48,15 @@ export function clockTime(atMs, todayMs = Date.now()) {
   return day === today ? time : `${day.slice(5)} ${time}`;
 }
 
-/** @param {Incident} incident */
+/**
+ * An ongoing incident has no duration here. Its summary states how long it has been observed.
+ *
+ * @param {Incident} incident
+ */
 export function periodText(incident) {
   const { startMs, endMs } = periodOf(incident);
   const start = dateMinute(BigInt(incident.startTimeUnixNano));
-  return `${incident.endTimeUnixNano ? "From" : "Since"} ${start}, for ${duration(Math.max(1, Math.round((endMs - startMs) / 1000)) * 1e9)}`;
+  return incident.endTimeUnixNano ? `From ${start}, for ${duration(Math.max(1, Math.round((endMs - startMs) / 1000)) * 1e9)}` : `Since ${start}`;
 }
 
 /**
