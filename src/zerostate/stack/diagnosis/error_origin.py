@@ -8,7 +8,9 @@ from typing import Final, NamedTuple, final
 
 from zerostate.errors import PeerLostError, TraceNotFoundError
 from zerostate.semconv import attributes as attr
+from zerostate.stack.diagnosis.addresses import URL_PARTS, AddressResolver
 from zerostate.stack.diagnosis.schemas import ErrorOrigin, Impact
+from zerostate.stack.diagnosis.trace_sample import condition_of
 from zerostate.stack.otlp import AnyValue, Attributes, Event, Span, SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import (
@@ -18,32 +20,17 @@ from zerostate.stack.store import (
     SpanOutline,
     StoredSpan,
     Trace,
-    TraceQuery,
     separate_outlines,
 )
 from zerostate.stack.store.model.outlines import outline_of
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.stack.traceql.syntax import (
-    Attribute,
-    Binary,
-    Expression,
-    Field,
-    Filter,
-    Intrinsic,
-    Literal,
-    Relation,
-    Scope,
-    Structural,
-    StructuralMode,
-    Type,
-)
+from zerostate.stack.traceql.syntax import Attribute, Scope
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import Fault, http_status, status_of
 from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_fingerprint import root_cause
 from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
-from zerostate.units import NS_PER_S
 
 MAX_LOGS: Final = 10_000
 """Maximum number of a trace's logged exceptions to load, newest first."""
@@ -52,20 +39,6 @@ MAX_MESSAGE_CHARS: Final = 200
 """Maximum length of the error message. The full text is in the span details."""
 
 HANDLED_NOTE: Final = " (root span succeeded)"
-
-_PEER_LOOKBACK_NS: Final = 3600 * NS_PER_S
-"""Lookback period for resolving a failed call's address to a service from earlier calls."""
-
-_PEER_REUSE_NS: Final = 30 * NS_PER_S
-"""A call that starts this long after a resolved one is resolved again: services start and move."""
-
-_PEER_TIMEOUT_S: Final = 2.0
-"""Timeout for resolving an address to a service. On timeout, the address is reported."""
-
-_URL: Final = re.compile(
-    r"(?P<origin>https?://(?:[\w:]{0,200}@)?(?P<host>[\w.:\[\]-]{1,260}))(?P<path>/[^?#]*)?",
-    re.ASCII,
-)
 
 
 class Cause(NamedTuple):
@@ -99,8 +72,7 @@ class ErrorDiagnoser:
     def __init__(self, logs: LogReader | None, reader: Reader) -> None:
         self._logs = logs
         self._reader = reader
-        self._peers: dict[str, tuple[str, int]] = {}
-        """The service at each address, and the latest call start to which that applies."""
+        self.addresses: Final = AddressResolver(reader)
 
     async def diagnose(self, trace_id: bytes) -> Cause | None:
         """Return the error origin of a trace, or None if no span failed.
@@ -108,9 +80,7 @@ class ErrorDiagnoser:
         Raises:
             TraceNotFoundError: The trace is not stored.
         """
-        is_exception = _condition(
-            Field(Intrinsic.EVENT_NAME), "=", Literal("exception", Type.STRING)
-        )
+        is_exception = condition_of('event:name = "exception"')
         outlines = await self._reader.outlines(trace_id, is_exception)
         if not outlines:
             raise TraceNotFoundError("No traces found")
@@ -252,61 +222,9 @@ class ErrorDiagnoser:
         """Return the callee's declared name, the service last seen at its address, or the address."""
         if declared := first_text(attributes, *keys.PEER_KEYS["service"]):
             return declared
-        address = _address(attributes)
-        if address is None:
-            return min(orphaned) if len(orphaned) == 1 else None
-        text, same_address = address
-        name, until_ns = self._peers.get(text, ("", -1))
-        if call.start_ns <= until_ns:
+        if name := await self.addresses.resolve(attributes, call.start_ns):
             return name
-        is_server = _condition(
-            Field(Intrinsic.KIND), "=", Literal(SpanKind.SERVER, Type.KIND)
-        )
-        is_client = _condition(
-            Field(Intrinsic.KIND), "=", Literal(SpanKind.CLIENT, Type.KIND)
-        )
-        calls = Filter(_condition(is_client, "&&", same_address))
-        page = await self._reader.find_spans(
-            TraceQuery(
-                traceql=Structural(
-                    Relation.CHILD, StructuralMode.RIGHT, calls, Filter(is_server)
-                ),
-                start_min_ns=max(0, call.start_ns - _PEER_LOOKBACK_NS),
-                start_max_ns=call.start_ns,
-                limit=1,
-                timeout_s=_PEER_TIMEOUT_S,
-            )
-        )
-        name = page.spans[0].origin.service_name if page.spans else text
-        self._peers[text] = name, call.start_ns + _PEER_REUSE_NS
-        return name
-
-
-def _address(attributes: Mapping[str, AnyValue]) -> tuple[str, Expression] | None:
-    """Return a client span's server address and a filter for calls to that address."""
-    for host_key, port_key in zip(
-        keys.PEER_KEYS["host"], keys.PEER_KEYS["port"], strict=False
-    ):
-        host, port = attributes.get(host_key), attributes.get(port_key)
-        if isinstance(host, str) and isinstance(port, int):
-            return f"{host}:{port}", _condition(
-                _condition(
-                    Attribute(Scope.SPAN, host_key), "=", Literal(host, Type.STRING)
-                ),
-                "&&",
-                _condition(
-                    Attribute(Scope.SPAN, port_key), "=", Literal(port, Type.NUMBER)
-                ),
-            )
-    for key in keys.URL:
-        if url := _URL.match(str(attributes.get(key))):
-            pattern = Literal(re.escape(url["origin"]) + "([/?].*)?", Type.STRING)
-            return url["host"], _condition(Attribute(Scope.SPAN, key), "=~", pattern)
-    return None
-
-
-def _condition(left: Expression, operator: str, right: Expression) -> Binary:
-    return Binary(operator, left, right, Type.BOOLEAN)
+        return min(orphaned) if len(orphaned) == 1 else None
 
 
 def _locate(
@@ -427,4 +345,4 @@ def exception_text(attributes: Attributes) -> str:
 
 
 def _url(attributes: Mapping[str, AnyValue]) -> re.Match[str] | None:
-    return _URL.match(first_text(attributes, *keys.URL))
+    return URL_PARTS.match(first_text(attributes, *keys.URL))

@@ -32,7 +32,7 @@ from zerostate.stack.diagnosis.trace_sample import (
     condition_of,
     within_budget,
 )
-from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS, SCHEMA
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -128,7 +128,9 @@ class FailureSearch:
         logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
         if len(logged.table):
             table = await asyncio.to_thread(with_logged_shapes, table, logged.table)
-        failures = await self._search_traces(window, table, is_truncated=is_truncated)
+        failures = await self._search_traces(
+            window, table, logged, is_truncated=is_truncated
+        )
         if len(logged.table):
             # Whether the traces of older records failed is unknown.
             since_ns = min(table["last_ns"][-1:].to_pylist() or [window.end_ns])
@@ -174,7 +176,7 @@ class FailureSearch:
         )
 
     async def _search_traces(
-        self, window: Window, table: pa.Table, *, is_truncated: bool
+        self, window: Window, table: pa.Table, logged: Listing, *, is_truncated: bool
     ) -> Failures:
         if not len(table) and (window.is_preview or not is_truncated):
             return _attribute(table, {}, [], is_truncated=is_truncated)
@@ -189,7 +191,7 @@ class FailureSearch:
         extra = []
         if is_truncated and not window.is_preview:
             extra = await asyncio.to_thread(_exemplars, window, table)
-        results = await self._diagnose(window, ids + extra)
+        results = await self._diagnose(window, ids + extra, logged)
         return await asyncio.to_thread(
             _attribute,
             table,
@@ -208,7 +210,7 @@ class FailureSearch:
         )
 
     async def _diagnose(
-        self, window: Window, trace_ids: Sequence[bytes]
+        self, window: Window, trace_ids: Sequence[bytes], logged: Listing
     ) -> dict[bytes, Failure | None]:
         sizes = await self._analysis.sizes(trace_ids)
         large = [
@@ -225,15 +227,19 @@ class FailureSearch:
         epoch = self._analysis.generation, *(each // _REUSE_NS for each in times_ns)
         if self._diagnoser[0] != epoch:
             self._diagnoser = epoch, self._new_diagnoser()
-        return await self._cache.results(
-            chosen, partial(self._analyse, self._diagnoser[1])
-        )
+        with_logs = await asyncio.to_thread(logged.traces_among, list(chosen))
+        analyse = partial(self._analyse, self._diagnoser[1], with_logs)
+        return await self._cache.results(chosen, analyse, with_logs)
 
     async def _analyse(
-        self, diagnoser: ErrorDiagnoser, sizes: dict[bytes, TraceSize]
+        self,
+        diagnoser: ErrorDiagnoser,
+        with_logs: set[bytes],
+        sizes: dict[bytes, TraceSize],
     ) -> dict[bytes, tuple[Failure | None, float]]:
         small = [key for key in sizes if sizes[key].span_count <= MAX_READ_SPANS]
         traces = await self._analysis.traces(small)
+        await asyncio.to_thread(diagnoser.addresses.observe, traces.values())
         causes = {}
         for key in sizes:
             with suppress(TraceNotFoundError):
@@ -247,11 +253,14 @@ class FailureSearch:
         def expiring() -> dict[bytes, tuple[Failure | None, float]]:
             results = {}
             for key, cause in causes.items():
-                span = cause and cause.row.span
-                age_ns = abs(now_ns - span.end_ns) if span else 0
-                # The older a trace, the less likely is a late log record. The id spreads
-                # the expiry of the traces that were diagnosed together.
-                reuse_ns = min(age_ns, _REUSE_NS * (0.5 + key[-1] / 512))
+                # The id spreads the expiry of the traces that were diagnosed together.
+                reuse_ns = _REUSE_NS * (0.5 + key[-1] / 512)
+                if cause and (
+                    key in with_logs or cause.row.span.kind == SpanKind.CLIENT
+                ):
+                    # The older a trace, the less likely are further log records, and
+                    # late spans that identify the server of a call.
+                    reuse_ns = min(reuse_ns, abs(now_ns - cause.row.span.end_ns))
                 results[key] = cause and Failure.of(cause), now_ns + reuse_ns
             return results
 

@@ -56,7 +56,7 @@ _RESAMPLE_NS: Final = 5 * MINUTE_NS
 """Age from which a request samples an operation again. At twice this age, all must be."""
 
 _MAX_DRIFT_RATIO: Final = 0.25
-"""Change of an operation's `_Modes`, or shift of the range, at which it is sampled again."""
+"""Change of an operation's `_Modes.shape`, or shift of the range, that renews its sample."""
 
 _CACHE_BYTES: Final = 2 * 10**6
 
@@ -68,6 +68,12 @@ class _Modes(NamedTuple):
     ceiling_ns: int
     slow: float
     fast: float
+
+    @property
+    def shape(self) -> tuple[float, ...]:
+        """What a sample depends on. More of the same requests do not change a full one."""
+        sizes = min(self.slow, _SLOW_TRACES), min(self.fast, _FAST_TRACES)
+        return self.threshold_ns, self.ceiling_ns, self.slow / max(1, self.fast), *sizes
 
 
 class _Explanation(NamedTuple):
@@ -102,7 +108,7 @@ class LatencyAnalyser:
     ) -> list[RankedFinding]:
         """Return the findings of `rows`, which are those of `service` unless it is empty."""
         findings, now_ns = [], self._clock.wall_ns()
-        scale = (window.end_ns - window.start_ns).bit_length()
+        scale = (window.end_ns - window.requested_start_ns).bit_length()
         scope = self._analysis.generation, window.environment, service, scale
         explained: set[Operation] = set()
         max_age_ns, ranks = _RESAMPLE_NS, Counter[Operation]()
@@ -129,7 +135,7 @@ class LatencyAnalyser:
                     continue
                 explanation, finding = result or (None, None)
                 investigation = _Investigation(
-                    now_ns, window.start_ns, window.end_ns, modes, explanation
+                    now_ns, window.requested_start_ns, window.end_ns, modes, explanation
                 )
                 self._investigations.put(key, investigation)
             if explanation and finding:
@@ -178,9 +184,10 @@ class LatencyAnalyser:
 
 
 def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:
-    shift_ns = max(abs(window.start_ns - old.start_ns), abs(window.end_ns - old.end_ns))
+    start_ns, shapes = window.requested_start_ns, (old.modes.shape, new.shape)
+    shift_ns = max(abs(start_ns - old.start_ns), abs(window.end_ns - old.end_ns))
     return shift_ns <= (old.end_ns - old.start_ns) * _MAX_DRIFT_RATIO and all(
-        abs(a - b) <= a * _MAX_DRIFT_RATIO for a, b in zip(old.modes, new, strict=True)
+        abs(a - b) <= a * _MAX_DRIFT_RATIO for a, b in zip(*shapes, strict=True)
     )
 
 

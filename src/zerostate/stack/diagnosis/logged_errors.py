@@ -52,6 +52,14 @@ class Listing(NamedTuple):
     table: pa.Table
     is_truncated: bool
 
+    def traces_among(self, trace_ids: list[bytes]) -> set[bytes]:
+        """Return the traces that may have a logged exception."""
+        if self.is_truncated:
+            return set(trace_ids)
+        ids = self.table["trace_id"]
+        wanted = pc.is_in(ids, pa.array(trace_ids, ids.type))
+        return set(ids.filter(wanted).unique().to_pylist())
+
 
 @final
 class LoggedErrors:

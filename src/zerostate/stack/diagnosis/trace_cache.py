@@ -1,6 +1,6 @@
 """A cache of the results of analysing single traces."""
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
 from typing import Final, Generic, NamedTuple, TypeVar, final
 
 from zerostate._base.caches import LruCache
@@ -16,7 +16,7 @@ _Result = TypeVar("_Result")
 
 
 class _Entry(NamedTuple, Generic[_Result]):
-    size: TraceSize
+    version: tuple[TraceSize, bool]
     result: _Result
     expires_ns: float
 
@@ -40,11 +40,13 @@ class TraceCache(Generic[_Result]):
         analyse: Callable[
             [dict[bytes, TraceSize]], Awaitable[Mapping[bytes, tuple[_Result, float]]]
         ],
+        marked: Container[bytes] = (),
     ) -> dict[bytes, _Result]:
         """Return the results of the traces in `sizes`, in that order.
 
         `analyse` receives at most `MAX_READ_SPANS` spans at a time, or a single trace. It
-        returns the result of each trace that is still stored, and when that expires.
+        returns the result of each trace that is still stored, and when that expires. A
+        result also expires when its trace enters or leaves `marked`.
         """
         if self._generation != self._analysis.generation:
             # Not cleared in place, because earlier requests may still add to it.
@@ -54,7 +56,11 @@ class TraceCache(Generic[_Result]):
         results, missing = {}, {}
         for key, size in sizes.items():
             entry = entries.get(key)
-            if entry and entry.size == size and now_ns < entry.expires_ns:
+            if (
+                entry
+                and entry.version == (size, key in marked)
+                and now_ns < entry.expires_ns
+            ):
                 results[key] = entry.result
             else:
                 missing[key] = size
@@ -63,7 +69,9 @@ class TraceCache(Generic[_Result]):
                 analysed = await analyse(batch)
             for key, (result, expires_ns) in analysed.items():
                 results[key] = result
-                entries.put(key, _Entry(batch[key], result, expires_ns))
+                entries.put(
+                    key, _Entry((batch[key], key in marked), result, expires_ns)
+                )
         return {key: results[key] for key in sizes if key in results}
 
 

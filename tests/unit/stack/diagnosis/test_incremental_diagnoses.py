@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 from contextlib import asynccontextmanager
-from unittest.mock import ANY
+from unittest.mock import ANY, Mock
 
 import httpx
 from starlette.applications import Starlette
@@ -13,13 +13,14 @@ from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trac
 from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.api.partial_results import PartialResults
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.diagnosis import error_search, trace_sample
+from zerostate.stack.diagnosis import error_search, latency_findings, trace_sample
 from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
 from zerostate.stack.otlp import SpanKind, TraceBatch
 from zerostate.stack.store import DurableStore, LogQuery, StoreBounds
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.queries import analysis
 from zerostate.stack.store.queries.analysis import SqlAnalysis
+from zerostate.stack.store.queries.reader import SqlReader
 from zerostate.stack.store.segments.read import rollup_cache
 from zerostate.testing.clocks import FakeClock
 
@@ -265,6 +266,21 @@ def test_range_without_slow_requests_does_not_hide_those_of_the_next():
     assert [finding["subject"] for finding in body["findings"]] == ["tenant = b"]
 
 
+def test_operation_is_sampled_again_only_if_its_distribution_changes(monkeypatch):
+    compared = Mock(wraps=latency_findings.Comparison)
+    monkeypatch.setattr(latency_findings, "Comparison", compared)
+
+    def requests(first, **slow):
+        fast = _requests(range(first, first + 40), 10)
+        return fast, _requests(range(first + 40, first + 60), 200, **slow), (0, 600)
+
+    tenant = _requests(range(200, 400), 200, tenant="b")
+    bodies = _responses("findings", *requests(1), *requests(61), tenant, (0, 600))
+
+    assert [len(body["findings"]) for body in bodies] == [0, 0, 1]
+    assert compared.call_count == 2
+
+
 def test_requests_without_the_attribute_are_the_others():
     fast, slow = _requests(range(1, 21), 10), _requests(range(21, 31), 200, tenant="b")
 
@@ -311,6 +327,42 @@ def test_address_that_was_unknown_at_startup_is_resolved_later():
     )
 
     assert ("bank", ANY) in _counts(body)
+
+
+def test_address_is_resolved_from_an_earlier_diagnosed_trace_without_a_query(
+    monkeypatch,
+):
+    monkeypatch.delattr(SqlReader, "find_spans")
+    url = (("url.full", "http://10.0.0.1:80/pay"),)
+    fields = {"kind": SpanKind.CLIENT, "attributes": url, "error": True}
+    calls = [span(n, 1, "GET", start_ms=n * 15_000, **fields) for n in (1, 2, 3)]
+    served = {"parent": 1, "kind": SpanKind.SERVER, "error": True}
+    spans = batch(
+        of_service("web", *calls),
+        of_service("bank", span(1, 2, "pay", start_ms=15_000, **served)),
+        # It took over the address after the unanswered call.
+        of_service("shop", span(3, 2, "pay", start_ms=45_000, **served)),
+    )
+
+    [body] = _responses("errors", spans, (0, 60))
+
+    assert "No response from bank to web" in [g["title"] for g in body["groups"]]
+
+
+def test_late_logged_exception_changes_a_cached_diagnosis_at_once(tmp_path):
+    exception = [{"key": "exception.message", "value": {"string_value": "no stock"}}]
+    ids = {"trace_id": trace_id(1), "span_id": span_id(1)}
+    record = text_record("failed", T0_NS, attributes=exception, **ids)
+
+    async def run():
+        async with _stack(tmp_path, FakeClock()) as (store, app):
+            await store.write(_callers([1]))
+            await _get(app, "errors")
+            await store.logs.write_protobuf(log_request(record, service="web"))
+            [group] = (await _get(app, "errors"))["groups"]
+            assert group["message"] == "no stock"
+
+    asyncio.run(run())
 
 
 def test_diagnosis_that_races_with_a_deletion_is_not_reused(tmp_path, monkeypatch):
