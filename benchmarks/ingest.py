@@ -143,13 +143,7 @@ def report(name: str, runs: list[dict[str, float]]) -> None:
     print(f"  {name:<14}", *cells, flush=True)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("rows", nargs="*", help=f"any of {', '.join(ROWS)}")
-    parser.add_argument("--jaeger", default=shutil.which("jaeger"), metavar="BINARY")
-    parser.add_argument("--plain", action="store_true", help="also run uncompiled")
-    parser.add_argument("--runs", type=int, default=3, help="runs per median")
-    parser.add_argument("--memtables", type=int, default=1, help="memtables per run")
+def add_recording_option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--recording",
         nargs="+",
@@ -157,6 +151,20 @@ def main() -> None:
         metavar="FILE",
         help="replay these files instead of the shop's; see workloads.Recording",
     )
+
+
+def chosen_recording(options: argparse.Namespace) -> Recording:
+    return Recording(tuple(options.recording)) if options.recording else RECORDED
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("rows", nargs="*", help=f"any of {', '.join(ROWS)}")
+    parser.add_argument("--jaeger", default=shutil.which("jaeger"), metavar="BINARY")
+    parser.add_argument("--plain", action="store_true", help="also run uncompiled")
+    parser.add_argument("--runs", type=int, default=3, help="runs per median")
+    parser.add_argument("--memtables", type=int, default=1, help="memtables per run")
+    add_recording_option(parser)
     options = parser.parse_args()
     if unknown := set(options.rows) - set(ROWS):
         parser.error(f"unknown rows: {', '.join(sorted(unknown))}")
@@ -165,7 +173,7 @@ def main() -> None:
         launchers["Jaeger"] = partial(running_jaeger, options.jaeger)
     if options.plain:
         launchers["plain"] = partial(running_stack, ZEROSTATE_COMPILED="0")
-    recording = Recording(tuple(options.recording)) if options.recording else RECORDED
+    recording = chosen_recording(options)
     for row in options.rows or DEFAULT_ROWS:
         workload, senders, sender = ROWS[row]
         workload = recording if workload is RECORDED else workload

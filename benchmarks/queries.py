@@ -23,11 +23,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
-from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
-from ingest import RECORDED, WIDE
+from ingest import WIDE, add_recording_option, chosen_recording
 from senders import HttpSender, send_all
 from servers import Server, cpu_when_idle_s, running_jaeger, running_stack
 from workloads import Recording, Workload
@@ -165,15 +164,9 @@ def main() -> None:
     parser.add_argument("--spans", type=int, default=400_000)
     parser.add_argument("--jaeger", default=shutil.which("jaeger"), metavar="BINARY")
     parser.add_argument("--runs", type=int, default=3, help="runs per median")
-    parser.add_argument(
-        "--recording",
-        nargs="+",
-        type=Path,
-        metavar="FILE",
-        help="replay these files instead of the shop's; see workloads.Recording",
-    )
+    add_recording_option(parser)
     options = parser.parse_args()
-    recording = Recording(tuple(options.recording)) if options.recording else RECORDED
+    recording = chosen_recording(options)
     workloads = {"recorded": recording, "wide": WIDE}
     if unknown := set(options.workloads) - set(workloads):
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}")
