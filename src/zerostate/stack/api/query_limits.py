@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from math import inf
+from time import monotonic
 from typing import Final, final
 
 from starlette.responses import PlainTextResponse
@@ -45,6 +47,7 @@ class QueryLimits:
         self._memory = memory or ResultMemory()
         self._deadline_s = deadline_s
         self._lowest_bytes = used_bytes()
+        self._checked_s = -inf
         self._in_flight = 0
         self._timer: asyncio.TimerHandle | None = None
         self._is_eager = False
@@ -59,7 +62,7 @@ class QueryLimits:
         async def extending_send(message: Message) -> None:
             nonlocal has_started
             has_started = True
-            if not deadline.expired():
+            if message.get("more_body") and not deadline.expired():
                 deadline.reschedule(loop.time() + self._deadline_s)
             await send(message)
 
@@ -80,7 +83,9 @@ class QueryLimits:
     @contextmanager
     def _watched(self) -> Iterator[None]:
         """Release memory eagerly during heavy queries; it would slow down everything else."""
-        self._trim_if_grown()
+        # Checking costs as much as a twentieth of a lookup.
+        if monotonic() > self._checked_s + _WATCH_INTERVAL_S:
+            self._trim_if_grown()
         self._in_flight += 1
         if self._timer is None:
             self._schedule()
@@ -88,7 +93,8 @@ class QueryLimits:
             yield
         finally:
             self._in_flight -= 1
-            self._trim_if_grown()
+            if self._is_eager:
+                self._trim_if_grown()
             if not self._in_flight and self._timer:
                 self._timer.cancel()
                 self._timer = None
@@ -109,7 +115,7 @@ class QueryLimits:
             set_eager_release(enabled=enabled)
 
     def _trim_if_grown(self) -> None:
-        now_bytes = used_bytes()
+        now_bytes, self._checked_s = used_bytes(), monotonic()
         self._lowest_bytes = min(self._lowest_bytes, now_bytes)
         if now_bytes > self._lowest_bytes + _TRIM_AFTER_BYTES:
             self._lowest_bytes = now_bytes

@@ -64,6 +64,8 @@ def query_routes(
         clock, lambda: (reader.analysis.generation, errors.decisions())
     )
     routes = [
+        # First, because routes are tried in order and these have the cheapest requests.
+        *V1Api(reader, clock).routes(),
         *CompareApi(reader, clock, logs).routes(),
         *CriticalPathApi(live).routes(),
         *DurationsApi(reader, clock).routes(),
@@ -78,7 +80,6 @@ def query_routes(
         *SpansApi(reader, clock).routes(),
         *TasksApi(live, clock, running).routes(),
         *V3Api(reader, live).routes(),
-        *V1Api(reader, clock).routes(),
         *MonitorApi(reader, clock).routes(),
         *NetworkApi(reader, clock).routes(),
         *OperationsApi(reader, clock).routes(),

@@ -8,6 +8,9 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 _QUERY_PREFIXES: Final = ("/api/", "/tempo/")
 """Path prefixes of potentially slow queries."""
 
+_WATCH_AFTER_S: Final = 0.02
+"""Queries that finish sooner are spared the cost of a task that watches the connection."""
+
 
 def is_query(scope: Scope) -> bool:
     return bool(
@@ -32,45 +35,49 @@ class CancelOnDisconnect:
         if not is_query(scope):
             await self._app(scope, receive, send)
             return
-        is_complete = False
-
-        async def tracking_send(message: Message) -> None:
-            nonlocal is_complete
-            is_complete = message["type"] == "http.response.body" and not message.get(
-                "more_body", False
-            )
-            await send(message)
-
-        disconnect = asyncio.create_task(_wait_for_disconnect(receive))
-        app = self._app(scope, _empty_body_receiver(disconnect), tracking_send)
-        handler = asyncio.ensure_future(app)
+        exchange = _Exchange(receive, send)
+        timer = asyncio.get_running_loop().call_later(_WATCH_AFTER_S, exchange.watch)
         try:
-            await asyncio.wait(
-                (disconnect, handler), return_when=asyncio.FIRST_COMPLETED
-            )
-            # ASGI servers also report a disconnect once the response is complete.
-            if is_complete or handler.done():
-                await handler
+            async with exchange.connected:
+                await self._app(scope, exchange.receive, exchange.send)
+        except TimeoutError:
+            if not exchange.connected.expired():
+                raise
         finally:
-            disconnect.cancel()
-            handler.cancel()
+            timer.cancel()
+            if exchange.watcher:
+                exchange.watcher.cancel()
 
 
-async def _wait_for_disconnect(receive: Receive) -> None:
-    while (await receive())["type"] != "http.disconnect":
-        pass
+@final
+class _Exchange:
+    def __init__(self, receive: Receive, send: Send) -> None:
+        self.connected: Final = asyncio.timeout(None)
+        """Expires when the client disconnects."""
+        self.watcher: asyncio.Task[None] | None = None
+        self._receive, self._send = receive, send
+        self._has_received = self._is_complete = False
 
+    def watch(self) -> asyncio.Task[None]:
+        self.watcher = self.watcher or asyncio.create_task(self._await_disconnect())
+        return self.watcher
 
-def _empty_body_receiver(disconnect: asyncio.Task[None]) -> Receive:
-    """Return a `receive` callable that yields an empty body and then the disconnect."""
-    messages: list[Message] = [
-        {"type": "http.request", "body": b"", "more_body": False}
-    ]
-
-    async def receive() -> Message:
-        if messages:
-            return messages.pop()
-        await asyncio.wait((disconnect,))
+    async def receive(self) -> Message:
+        """Return an empty body, and then the disconnect."""
+        if not self._has_received:
+            self._has_received = True
+            return {"type": "http.request", "body": b"", "more_body": False}
+        await asyncio.wait((self.watch(),))
         return {"type": "http.disconnect"}
 
-    return receive
+    async def send(self, message: Message) -> None:
+        is_body = message["type"] == "http.response.body"
+        self._is_complete = is_body and not message.get("more_body", False)
+        await self._send(message)
+
+    async def _await_disconnect(self) -> None:
+        while (await self._receive())["type"] != "http.disconnect":
+            pass
+        # ASGI servers also report a disconnect once the response is complete.
+        if not self._is_complete:
+            self.connected.reschedule(0)
