@@ -73,7 +73,8 @@ class LargeTrace:
             table, states = await self.reader.outline_with_states(self.trace_id)
             reserve(_PAGE_BYTES, clamp=True)
             outline = await build_in_thread(partial(_Outline, table, warnings=warnings))
-            del table
+            del table  # Before the warnings are computed, which needs as much memory.
+            await build_in_thread(outline.find_warnings)
             first, size = 0, _MAX_PAGE_SPANS
             while first < outline.span_count:
                 rows = outline.rows(first, first + size)
@@ -127,13 +128,17 @@ class _Outline:
     def __init__(self, table: pa.Table, *, warnings: bool) -> None:
         self.span_count = len(table)
         self._has_corrections = bool(np.any(table["correction_ns"]))
-        self._warnings = span_warnings(timed_spans_in(table)) if warnings else {}
+        self._timed = timed_spans_in(table) if warnings else ()
+        self._warnings: Mapping[int, tuple[str, ...]] = {}
         # Spans with one id are loaded together, at the position of the first.
         _, firsts, inverse = np.unique(
             span_ids(table["stored_id"]), return_index=True, return_inverse=True
         )
         self._positions = firsts[inverse]
         self._table = table.select([*_KEY, "span_id", "parent_id"]).combine_chunks()
+
+    def find_warnings(self) -> None:
+        self._warnings, self._timed = span_warnings(self._timed), ()
 
     def rows(self, first: int, end: int) -> pa.Table:
         indices = np.flatnonzero((self._positions >= first) & (self._positions < end))

@@ -1,5 +1,6 @@
 """Span outlines of one trace, fetched as one table."""
 
+import gc
 from collections.abc import Iterator
 from typing import Final
 
@@ -156,6 +157,7 @@ def _sorted_table(
     reserve(len(table) * _OUTLINE_BYTES, clamp=True)
     if len(table) == _HUGE_SPANS:
         del table
+        gc.collect()  # The traceback of a failed query may still hold its outline.
         make_room(MAX_OUTLINES * _OUTLINE_BYTES)
         table = spans.table(statement.limit(MAX_OUTLINES + 1), columns, schema)
     if len(table) > MAX_OUTLINES:
