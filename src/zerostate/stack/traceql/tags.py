@@ -78,6 +78,9 @@ def _normalise(value: str | bool | float) -> tuple[type, str | bool | float]:  #
     return (float, value)
 
 
+_encode: Final = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+
+
 def value_text(value: AnyValue) -> str:
     """Render `value` as a string, as Jaeger does.
 
@@ -88,7 +91,7 @@ def value_text(value: AnyValue) -> str:
     plain = _to_json_value(value)
     if isinstance(plain, str):
         return plain
-    return json.dumps(plain, separators=(",", ":"), ensure_ascii=False)
+    return _encode(plain)
 
 
 def _to_json_value(value: AnyValue) -> object:

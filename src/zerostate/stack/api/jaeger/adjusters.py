@@ -2,6 +2,7 @@
 
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
+from operator import itemgetter
 from typing import Final, cast
 
 from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
@@ -17,6 +18,8 @@ from zerostate.units import format_duration
 
 WARNINGS_KEY: Final = "@jaeger@warnings"
 """Attribute in which Jaeger stores a span's warnings, as an array of strings."""
+
+_KEY: Final = itemgetter(0)
 
 
 def adjusted(trace: Trace) -> Trace:
@@ -49,13 +52,18 @@ def adjusted(trace: Trace) -> Trace:
 
 
 def _is_regular(trace: Trace) -> bool:
-    """Return whether ids are unique, and every span starts during its parent, as most do."""
+    """Return whether ids are unique, parents exist and causality holds, as in most traces.
+
+    A span may start after its parent has ended, unless that awaited its response.
+    """
     spans = {stored.span.span_id: stored.span for stored in trace.spans}
     return len(spans) == len(trace.spans) and all(
         (parent := spans.get(span.parent_span_id))
-        and parent.start_ns - MIN_SKEW_NS
-        <= span.start_ns
-        <= parent.end_ns + MIN_SKEW_NS
+        and span.start_ns >= parent.start_ns - MIN_SKEW_NS
+        and (
+            span.start_ns <= parent.end_ns + MIN_SKEW_NS
+            or parent.kind != SpanKind.CLIENT
+        )
         for span in spans.values()
         if span.parent_span_id
     )
@@ -78,9 +86,9 @@ def truncation_warning(trace: Trace) -> str:
 
 def split_warnings(attributes: Attributes) -> tuple[Attributes, list[str]]:
     """Split span attributes into the ordinary attributes and the warnings."""
-    values = [value for key, value in attributes if key == WARNINGS_KEY]
-    if not values:
+    if WARNINGS_KEY not in map(_KEY, attributes):
         return attributes, []
+    values = [value for key, value in attributes if key == WARNINGS_KEY]
     rest = tuple(pair for pair in attributes if pair[0] != WARNINGS_KEY)
     return rest, [text for value in values for text in _strings(value)]
 

@@ -8,6 +8,9 @@ import base64
 from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import Final
 
+import msgspec
+
+from zerostate._base.caches import LruCache, memoise
 from zerostate.stack.api.jaeger.adjusters import split_warnings, truncation_warning
 from zerostate.stack.api.paged_responses import convert_pages
 from zerostate.stack.otlp import (
@@ -15,10 +18,10 @@ from zerostate.stack.otlp import (
     Attributes,
     Event,
     Link,
+    Resource,
     Scope,
     Span,
     SpanKind,
-    Status,
     StatusCode,
 )
 from zerostate.stack.otlp.json_encode import json_double
@@ -32,17 +35,51 @@ MAX_SAFE_INTEGER: Final = 2**53 - 1
 _KIND_TAGS: Final = {
     int(kind): kind.name.lower() for kind in SpanKind if kind != SpanKind.UNSPECIFIED
 }
+_STATUS_TAGS: Final = {int(StatusCode.OK): "OK", int(StatusCode.ERROR): "ERROR"}
 _TRACE_FLAGS: Final = 0xFF
 
 _REF_TYPE_KEY: Final = "opentracing.ref_type"
 """Link attribute that OpenTracing's shims set to ``child_of`` or ``follows_from``."""
 
+_CACHE_BYTES: Final = 4 * 10**6
+
 JsonDict = dict[str, object]
 
 
-def trace_to_jaeger(trace: Trace, *, lazy: bool = False) -> JsonDict:
-    """Encode a trace. With `lazy`, its spans are an iterator."""
-    processes: dict[tuple[str, Attributes], str] = {}
+class _Tag(msgspec.Struct, gc=False):
+    key: str
+    type: str
+    value: object
+
+
+class _Reference(
+    msgspec.Struct,
+    gc=False,
+    rename={"kind": "refType", "trace_id": "traceID", "span_id": "spanID"},
+):
+    kind: str
+    trace_id: str
+    span_id: str
+
+
+_encoded_processes: Final = LruCache[tuple[int, str], tuple[Resource, bytes]](
+    _CACHE_BYTES
+)
+"""By the id of a resource, which its entry keeps alive. Stores reuse them between queries."""
+
+_ENTRY_BYTES_RATIO: Final = 8
+"""Estimated memory of such an entry per byte of JSON; measuring it would cost more than a miss."""
+
+
+def trace_to_jaeger(trace: Trace) -> JsonDict:
+    """Encode a trace as plain dictionaries and lists."""
+    encoded = msgspec.json.encode(encodable_trace(trace, lazy=False))
+    return msgspec.json.decode(encoded, type=JsonDict)
+
+
+def encodable_trace(trace: Trace, *, lazy: bool) -> JsonDict:
+    """Encode a trace for `lazy_response`. With `lazy`, its spans are an iterator."""
+    processes: dict[bytes, str] = {}
     spans = _spans(trace, processes)
     return {
         "traceID": trace.trace_id.hex(),
@@ -54,7 +91,7 @@ def trace_to_jaeger(trace: Trace, *, lazy: bool = False) -> JsonDict:
 
 def pages_to_jaeger(trace_id: bytes, pages: AsyncIterator[Trace]) -> JsonDict:
     """Encode the pages of a trace for `paged_response`."""
-    processes: dict[tuple[str, Attributes], str] = {}
+    processes: dict[bytes, str] = {}
     encoded: JsonDict = {}
 
     def spans(page: Trace) -> Iterator[JsonDict]:
@@ -71,30 +108,24 @@ def pages_to_jaeger(trace_id: bytes, pages: AsyncIterator[Trace]) -> JsonDict:
     }
 
 
-def _spans(
-    trace: Trace, processes: dict[tuple[str, Attributes], str]
-) -> Iterator[JsonDict]:
+def _spans(trace: Trace, processes: dict[bytes, str]) -> Iterator[JsonDict]:
     """Add the trace's processes to `processes`, and return an iterator of its spans."""
     origins = {id(stored.origin): stored.origin for stored in trace.spans}
     process_ids = {key: _process_id(origins[key], processes) for key in origins}
     return (_span(stored, process_ids[id(stored.origin)]) for stored in trace.spans)
 
 
-def _processes(processes: dict[tuple[str, Attributes], str]) -> JsonDict:
-    return {
-        process_id: {"serviceName": service, "tags": _tags(attributes)}
-        for (service, attributes), process_id in processes.items()
-    }
+def _processes(processes: dict[bytes, str]) -> JsonDict:
+    return {key: msgspec.Raw(encoded) for encoded, key in processes.items()}
 
 
-def _process_id(
-    origin: SpanOrigin, processes: dict[tuple[str, Attributes], str]
-) -> str:
-    attributes = tuple(
-        pair for pair in origin.resource.attributes if pair[0] != "service.name"
-    )
-    key = (origin.service_name, attributes)
-    return processes.setdefault(key, f"p{len(processes) + 1}")
+def _process_id(origin: SpanOrigin, processes: dict[bytes, str]) -> str:
+    resource, service = origin.resource, origin.service_name
+    if (entry := _encoded_processes.get(key := (id(resource), service))) is None:
+        tags = _tags(pair for pair in resource.attributes if pair[0] != "service.name")
+        entry = resource, msgspec.json.encode({"serviceName": service, "tags": tags})
+        _encoded_processes.put(key, entry, len(entry[1]) * _ENTRY_BYTES_RATIO)
+    return processes.setdefault(entry[1], f"p{len(processes) + 1}")
 
 
 def _span(stored: StoredSpan, process_id: str) -> JsonDict:
@@ -107,8 +138,8 @@ def _span(stored: StoredSpan, process_id: str) -> JsonDict:
         "references": _references(span),
         "startTime": span.start_ns // NS_PER_US,
         "duration": span.duration_ns // NS_PER_US,
-        "tags": _tags(attributes) + _span_tags(span, stored.origin.scope),
-        "logs": [_log(event) for event in span.events],
+        "tags": _span_tags(attributes, span, stored.origin.scope),
+        "logs": list(map(_log, span.events)),
         "processID": process_id,
         "warnings": warnings or None,
     }
@@ -117,7 +148,7 @@ def _span(stored: StoredSpan, process_id: str) -> JsonDict:
     return fields
 
 
-def _references(span: Span) -> list[JsonDict]:
+def _references(span: Span) -> list[_Reference]:
     """Return the parent reference first, where clients expect it, then the links.
 
     References have no attributes, so a duplicate link or a link to the parent only sets
@@ -140,33 +171,31 @@ def _link_type(link: Link) -> str:
     return "CHILD_OF" if is_child else "FOLLOWS_FROM"
 
 
-def _reference(kind: str, trace_id: bytes, span_id: bytes) -> JsonDict:
-    return {"refType": kind, "traceID": trace_id.hex(), "spanID": span_id.hex()}
+def _reference(kind: str, trace_id: bytes, span_id: bytes) -> _Reference:
+    return _Reference(kind, trace_id.hex(), span_id.hex())
 
 
-def _span_tags(span: Span, scope: Scope) -> list[JsonDict]:
-    tags: list[tuple[str, AnyValue]] = []
-    if scope.name:
-        tags.append(("otel.scope.name", scope.name))
-    if scope.version:
-        tags.append(("otel.scope.version", scope.version))
-    if kind := _KIND_TAGS.get(span.kind):
-        tags.append(("span.kind", kind))
-    tags += _status_tags(span.status)
+def _span_tags(attributes: Attributes, span: Span, scope: Scope) -> list[_Tag]:
+    common = _common_tags(scope.name, scope.version, span.kind, span.status.code)
+    tags = [*_tags(attributes), *common]
+    if span.status.message:
+        tags.append(_tag("otel.status_description", span.status.message))
     if span.trace_state:
-        tags.append(("w3c.tracestate", span.trace_state))
-    return _tags(tags)
-
-
-def _status_tags(status: Status) -> list[tuple[str, AnyValue]]:
-    tags: list[tuple[str, AnyValue]] = []
-    if status.code == StatusCode.ERROR:
-        tags += [("otel.status_code", "ERROR"), ("error", True)]
-    elif status.code == StatusCode.OK:
-        tags.append(("otel.status_code", "OK"))
-    if status.message:
-        tags.append(("otel.status_description", status.message))
+        tags.append(_tag("w3c.tracestate", span.trace_state))
     return tags
+
+
+@memoise(_CACHE_BYTES)
+def _common_tags(name: str, version: str, kind: int, status: int) -> list[_Tag]:
+    """Return the tags for a scope's name and version, a span kind and a status code."""
+    tags: dict[str, AnyValue] = {
+        "otel.scope.name": name,
+        "otel.scope.version": version,
+        "span.kind": _KIND_TAGS.get(kind),
+        "otel.status_code": _STATUS_TAGS.get(status),
+        "error": status == StatusCode.ERROR,
+    }
+    return _tags(pair for pair in tags.items() if pair[1])
 
 
 def _log(event: Event) -> JsonDict:
@@ -178,31 +207,31 @@ def _log(event: Event) -> JsonDict:
     }
 
 
-def _tags(attributes: Iterable[tuple[str, AnyValue]]) -> list[JsonDict]:
+def _tags(attributes: Iterable[tuple[str, AnyValue]]) -> list[_Tag]:
     return [
-        {"key": key, "type": "string", "value": value}
+        _Tag(key, "string", value)
         if type(value) is str
-        else {"key": key, "type": "int64", "value": value}
+        else _Tag(key, "int64", value)
         if type(value) is int and 0 <= value <= MAX_SAFE_INTEGER
         else _tag(key, value)
         for key, value in attributes
     ]
 
 
-def _tag(key: str, value: AnyValue) -> JsonDict:
+def _tag(key: str, value: AnyValue) -> _Tag:
     # bool is a subclass of int, so it must be matched first.
     match value:
         case bool():
-            return {"key": key, "type": "bool", "value": value}
+            return _Tag(key, "bool", value)
         case int():
             safe = abs(value) <= MAX_SAFE_INTEGER
-            return {"key": key, "type": "int64", "value": value if safe else str(value)}
+            return _Tag(key, "int64", value if safe else str(value))
         case float():
-            return {"key": key, "type": "float64", "value": json_double(value)}
+            return _Tag(key, "float64", json_double(value))
         case bytes():
             text = base64.b64encode(value).decode()
-            return {"key": key, "type": "binary", "value": text}
+            return _Tag(key, "binary", text)
         case None:
-            return {"key": key, "type": "string", "value": ""}
+            return _Tag(key, "string", "")
         case _:
-            return {"key": key, "type": "string", "value": value_text(value)}
+            return _Tag(key, "string", value_text(value))

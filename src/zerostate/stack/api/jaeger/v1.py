@@ -15,8 +15,8 @@ from zerostate.stack.api.jaeger.adjusters import adjusted
 from zerostate.stack.api.jaeger.dependencies import dependency_links
 from zerostate.stack.api.jaeger.json_model import (
     JsonDict,
+    encodable_trace,
     pages_to_jaeger,
-    trace_to_jaeger,
 )
 from zerostate.stack.api.jaeger.large_traces import LargeTrace, load_trace
 from zerostate.stack.api.jaeger.operation_listing import mark_truncated
@@ -213,20 +213,22 @@ async def _traces_response(
         if isinstance(trace, LargeTrace):
             pages = trace.pages(unique_ids=not is_raw, warnings=not is_raw)
             return pages_to_jaeger(trace.trace_id, pages)
-        return trace_to_jaeger(trace if is_raw else adjusted(trace), lazy=True)
+        return encodable_trace(trace if is_raw else adjusted(trace), lazy=not is_small)
 
     traces = [trace for trace in traces_by_id.values() if trace is not None]
+    is_paged = any(isinstance(trace, LargeTrace) for trace in traces)
+    is_small = not is_paged and 0 < reserved_bytes() <= _MAX_INLINE_BYTES
     missing = (
         {"msg": _NOT_FOUND, "traceID": trace_id.hex()}
         for trace_id, trace in traces_by_id.items()
         if trace is None
     )
     envelope = v1_envelope(map(encode, traces), errors=[*errors, *missing])
-    if any(isinstance(trace, LargeTrace) for trace in traces):
+    if is_paged:
         data = await build_in_thread(lambda: list(map(encode, traces)))
         return await paged_response(envelope | {"data": data})
-    if 0 < reserved_bytes() <= _MAX_INLINE_BYTES:
-        return lazy_response(envelope)
+    if is_small:
+        return lazy_response(envelope | {"data": list(map(encode, traces))})
     return await build_in_thread(partial(lazy_response, envelope))
 
 

@@ -104,8 +104,15 @@ def _tag_condition(tag: TagCondition) -> Expression:
 
 def matching_spans(query: TraceQuery, trace: Trace) -> Iterator[StoredSpan]:
     """Yield the spans of `trace` that match every condition of `query`."""
+    return spans_meeting(span_condition(query), query, trace)
+
+
+def spans_meeting(
+    condition: Expression | None, query: TraceQuery, trace: Trace
+) -> Iterator[StoredSpan]:
+    """Like `matching_spans`, given the `span_condition` of `query`."""
     # The condition has no field of the trace, so the tree need not index it.
-    condition, tree = span_condition(query), TraceTree(Trace(b"", trace.spans[:1]))
+    tree = TraceTree(Trace(b"", trace.spans[:1]))
     for row in trace.spans if query.traceql is None else selected(query.traceql, trace):
         if query.service not in (None, row.origin.service_name):
             continue  # Much faster than the same test in `condition`.

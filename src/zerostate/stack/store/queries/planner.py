@@ -13,6 +13,7 @@ from zerostate.stack.store.evaluation.matching import (
     all_of,
     matching_spans,
     span_condition,
+    spans_meeting,
 )
 from zerostate.stack.store.model.records import Trace, TraceQuery
 from zerostate.stack.store.model.summaries import summary_of
@@ -87,10 +88,11 @@ def load_matching_traces(
 def _load_and_filter(
     snapshot: BackendSnapshot, query: TraceQuery, trace_ids: Sequence[bytes]
 ) -> dict[bytes, Trace]:
+    condition = span_condition(query)
     return {
         trace_id: trace
         for trace_id, trace in snapshot.traces(trace_ids).items()
-        if any(matching_spans(query, trace))
+        if any(spans_meeting(condition, query, trace))
     }
 
 

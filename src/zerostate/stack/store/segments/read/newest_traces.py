@@ -1,6 +1,6 @@
 """The most common search, by service, operation, tags, kind and time, on decoded segments.
 
-Arrow evaluates it in a fraction of the time that DuckDB needs to plan it.
+NumPy evaluates it in a fraction of the time that DuckDB needs to plan it.
 """
 
 from collections.abc import Mapping
@@ -15,6 +15,7 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.evaluation.matching import SERVICE_NAME
 from zerostate.stack.store.model.records import TraceQuery
 from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.read.segment_cache import among, trace_index
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
 from zerostate.stack.traceql.syntax import (
     Binary,
@@ -25,6 +26,9 @@ from zerostate.stack.traceql.syntax import (
     operands,
 )
 from zerostate.stack.traceql.tags import TagCondition
+
+_SPANS_PER_TRACE: Final = 16
+"""A guess of the matching spans of a trace, and the factor by which it is raised."""
 
 _COLUMNS: Final[Mapping[Expression, str]] = {
     SERVICE_NAME: "service",
@@ -67,23 +71,22 @@ class SimpleFilter:
         self, tables: Mapping[Segment, pa.Table], limit: int
     ) -> list[tuple[bytes, int]]:
         """Implement `IndexedSelection.newest_traces`."""
-        spans = pa.concat_tables(map(self._filter, tables, tables.values()))
-        traces = spans.group_by("trace_id", use_threads=False).aggregate(
-            [("start_ns", "min")]
-        )
-        if not len(traces):
-            return []
-        order = [("start_ns_min", "descending"), ("trace_id", "ascending")]
-        top = traces.take(pc.select_k_unstable(traces, limit, order))
-        return list(
-            zip(
-                top["trace_id"].to_pylist(),
-                top["start_ns_min"].to_pylist(),
-                strict=True,
-            )
-        )
+        parts = zip(*map(self._filter, tables, tables.values()), strict=True)
+        ids, hashes, starts = map(np.concatenate, parts)
+        count = limit * _SPANS_PER_TRACE
+        while True:
+            # Only the traces of the latest spans are grouped. Any other starts earlier.
+            bound_ns, rows = 0, np.arange(len(starts))
+            if count < len(starts):
+                bound_ns = int(np.partition(starts, -count)[-count])
+                rows = among(hashes, hashes[starts >= bound_ns]).nonzero()[0]
+            found = _newest(ids[rows], starts[rows], limit)
+            if not bound_ns or (len(found) == limit and found[-1][1] >= bound_ns):
+                return found
+            count *= _SPANS_PER_TRACE
 
-    def _filter(self, segment: Segment, table: pa.Table) -> pa.Table:
+    def _filter(self, segment: Segment, table: pa.Table) -> tuple[np.ndarray, ...]:
+        """Return the `trace_index` and the start times of the matching spans."""
         starts = table["start_ns"].to_numpy().astype(np.uint64, copy=False)
         mask = (starts >= self.first_ns) & (starts <= self.last_ns)
         for name, text in self.equal:
@@ -93,9 +96,20 @@ class SimpleFilter:
         rows = mask.nonzero()[0]
         for tag in self.tags:
             rows = rows[tag.mask(segment, table, rows)]
-        return pa.table(
-            {"trace_id": table["trace_id"].take(rows), "start_ns": starts[rows]}
-        )
+        ids, hashes = trace_index(table)
+        return ids.take(rows, axis=0), hashes[rows], starts[rows]
+
+
+def _newest(ids: np.ndarray, starts: np.ndarray, limit: int) -> list[tuple[bytes, int]]:
+    high, low = ids.view(">u8").T
+    order = np.lexsort((starts, low, high))
+    is_first = np.ones(len(order), bool)
+    is_first[1:] = (np.diff(high[order]) | np.diff(low[order])).astype(bool)
+    firsts = order[is_first]
+    top = firsts[np.argsort(~starts[firsts], kind="stable")[:limit]]
+    return list(
+        zip(ids[top].view("V16")[:, 0].tolist(), starts[top].tolist(), strict=True)
+    )
 
 
 def _equals(values: pa.DictionaryArray, text: str) -> np.ndarray:

@@ -21,6 +21,7 @@ from zerostate.stack.server.memory_use import BUSY_BYTES
 from zerostate.stack.store.segments.engine import UnreadableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.read.table_rows import per_table
 
 MAX_CACHED_BYTES: Final = 96 * 10**6
 """About 400,000 spans with 25 attributes."""
@@ -159,28 +160,37 @@ def matching_indices(
     table: pa.Table, trace_ids: Collection[bytes], span_ids: Collection[bytes] | None
 ) -> np.ndarray:
     """Return the rows of `trace_ids`, optionally only those with `span_ids`."""
-    stored = _words(table["trace_id"]).reshape(-1, 2)
+    stored, hashes = trace_index(table)
     wanted = np.frombuffer(b"".join(trace_ids), np.uint64).reshape(-1, 2)
-    indices = _among(stored[:, 1], wanted[:, 1]).nonzero()[0]
+    indices = among(hashes, _hashes(wanted)).nonzero()[0]
     if span_ids is not None:
         own_ids = _words(table["span_id"])[indices]
         indices = indices[
             np.isin(own_ids, np.frombuffer(b"".join(span_ids), np.uint64))
         ]
-    if len(wanted) == 1:
-        return np.asarray(indices[stored[indices, 0] == wanted[0, 0]])
     ids = stored[indices].view("V16")[:, 0].tolist()
     is_wanted = np.fromiter(map(set(trace_ids).__contains__, ids), bool, len(ids))
     return np.asarray(indices[is_wanted])
 
 
-def _among(stored: np.ndarray, wanted: np.ndarray) -> np.ndarray:
-    """Return a mask of the words that may be in `wanted`, judged by 16 of their bits."""
+@per_table
+def trace_index(table: pa.Table) -> tuple[np.ndarray, np.ndarray]:
+    """Return the trace id of each row as two words, and as a hash that is faster to scan."""
+    words = _words(table["trace_id"]).reshape(-1, 2)
+    return words, _hashes(words)
+
+
+def _hashes(words: np.ndarray) -> np.ndarray:
+    return words.view(np.uint16)[:, -1].copy()
+
+
+def among(hashes: np.ndarray, wanted: np.ndarray) -> np.ndarray:
+    """Return a mask of the `hashes` of a `trace_index` that are in `wanted`."""
     if len(wanted) == 1:
-        return np.asarray(stored == wanted[0])
+        return np.asarray(hashes == wanted[0])
     is_wanted = np.zeros(1 << 16, bool)
-    is_wanted[wanted >> 48] = True
-    return is_wanted.take((stored >> 48).view(np.int64))
+    is_wanted[wanted] = True
+    return is_wanted.take(hashes)
 
 
 def _words(ids: pa.ChunkedArray) -> np.ndarray:

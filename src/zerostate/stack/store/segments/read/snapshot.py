@@ -416,5 +416,7 @@ class Snapshot:
         return tuple(
             segment
             for segment in self.segments
-            if segment.may_contain_traces(numbers).any()
+            # This takes a third of the time of `may_contain_traces` for a few ids.
+            if segment.traces.searchsorted(numbers).tolist()
+            != segment.traces.searchsorted(numbers, "right").tolist()
         )

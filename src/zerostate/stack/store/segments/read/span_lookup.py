@@ -69,7 +69,7 @@ class SpanLookup:
                 batches = (
                     self._read_file(segment, names)
                     if table is None
-                    else columns_at(table, indices[segment], names)
+                    else columns_at(table, indices[segment], names, sparse=not names)
                 )
                 with closing(batches):
                     for batch in batches:

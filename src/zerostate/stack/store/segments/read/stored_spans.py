@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import chain
+from itertools import chain, compress, repeat
 from operator import itemgetter
 from sys import getsizeof
 from typing import Any, Final
@@ -29,11 +29,13 @@ from zerostate.stack.store.segments.format.json_text import (
     scope_from_text,
     value_from_text,
 )
+from zerostate.stack.store.segments.read.table_rows import SparseColumn
 
 _TIME_RANGE_NS: Final = 2**64
 _ORIGIN_CACHE_BYTES: Final = 16 * 10**6
 """About 2,500 resources with 20 attributes."""
 
+_FIXED: Final = tuple(SPAN_SCHEMA.names)
 _UNSET: Final = Status()
 _KEY: Final = itemgetter(0)
 
@@ -74,7 +76,8 @@ def stored_spans(batch: Mapping[str, Sequence[Any]]) -> list[StoredSpan]:
     columns = dict(batch)
     count = len(columns["span_id"])
     for name, default in _OUTLINE_DEFAULTS.items():
-        columns.setdefault(name, (default,) * count)
+        if name not in columns:
+            columns[name] = (default,) * count
     nested = chain.from_iterable((*columns["events"], *columns["links"]))
     reserve(
         count * RECORD_BYTES
@@ -92,7 +95,7 @@ def stored_spans(batch: Mapping[str, Sequence[Any]]) -> list[StoredSpan]:
         columns["kind"],
         columns["start_ns"],
         map(_end_ns, columns["start_ns"], columns["duration_ns"]),
-        attributes_of(columns, SPAN_SCHEMA.names),
+        attributes_of(columns, _FIXED),
         columns["dropped_attributes"],
         [tuple(map(_event, each)) if each else () for each in columns["events"]],
         columns["dropped_events"],
@@ -106,7 +109,7 @@ def stored_spans(batch: Mapping[str, Sequence[Any]]) -> list[StoredSpan]:
 
 def _instances(cls: type[Any], first: Sequence[Any], *rest: Iterable[Any]) -> list[Any]:
     """Return ``map(cls, first, *rest)`` for a frozen dataclass, in a third of the time."""
-    objects = [object.__new__(cls) for _ in first]
+    objects = list(map(object.__new__, repeat(cls, len(first))))
     for name, values in zip(cls.__slots__, (first, *rest), strict=True):
         deque(map(getattr(cls, name).__set__, objects, values), maxlen=0)
     return objects
@@ -121,36 +124,47 @@ def attributes_of(
     """
     overflow = columns[OVERFLOW]
     size_bytes = sum(map(json_bytes, filter(None, overflow)))
-    by_column: list[Iterable[tuple[str, Any] | None]] = []
-    for key, name in _attribute_columns(frozenset(columns).difference(fixed)):
-        values = columns[name]
-        size_bytes += _POINTER_BYTES * len(values)
-        if not (distinct := set(values) - {None}):
+    rows: list[list[tuple[str, Any]]] = [[] for _ in overflow]
+    pairs: dict[Any, tuple[str, Any]]
+    for key, name in _attribute_columns(tuple(columns), tuple(fixed)):
+        column = columns[name]
+        positions, values = (
+            column if isinstance(column, SparseColumn) else _sparse(column)
+        )
+        if not values:
             continue
+        size_bytes += _POINTER_BYTES * len(values)
         if name.endswith(":d"):
             # Not shared, because 0.0 equals -0.0.
-            by_column.append([None if v is None else (key, v) for v in values])
+            pairs = dict(enumerate(zip(repeat(key), values)))
+            values = range(len(values))
             size_bytes += _PAIR_BYTES * len(values)
         elif name.endswith(":j"):
-            by_column.append(
-                map({v: (key, value_from_text(v)) for v in distinct}.get, values)
-            )
-            size_bytes += sum(map(json_bytes, distinct))
+            pairs = {v: (key, value_from_text(v)) for v in set(values)}
+            size_bytes += sum(map(json_bytes, pairs))
         else:
-            by_column.append(map({v: (key, v) for v in distinct}.get, values))
-            size_bytes += _PAIR_BYTES * len(distinct) + sum(map(getsizeof, distinct))
+            pairs = {v: (key, v) for v in set(values)}
+            size_bytes += _PAIR_BYTES * len(pairs) + sum(map(getsizeof, pairs))
+        for position, value in zip(positions, values, strict=True):
+            rows[position].append(pairs[value])
     reserve(size_bytes)
-    return [
-        tuple(sorted((*filter(None, pairs), *attributes_from_text(rest)), key=_KEY))
-        if rest
-        else tuple(filter(None, pairs))
-        for rest, *pairs in zip(overflow, *by_column, strict=True)
-    ]
+    decoded = {rest: attributes_from_text(rest) for rest in set(overflow) if rest}
+    for row, rest in compress(zip(rows, overflow, strict=True), overflow):
+        row.extend(decoded[rest])
+        row.sort(key=_KEY)
+    return list(map(tuple, rows))
+
+
+def _sparse(values: Sequence[Any]) -> SparseColumn:
+    positions = [index for index, value in enumerate(values) if value is not None]
+    return SparseColumn(positions, list(map(values.__getitem__, positions)))
 
 
 @memoise(max_bytes=10**6)
-def _attribute_columns(names: frozenset[str]) -> list[tuple[str, str]]:
-    return sorted((attribute_key(name), name) for name in names)
+def _attribute_columns(
+    names: tuple[str, ...], fixed: tuple[str, ...]
+) -> list[tuple[str, str]]:
+    return sorted((attribute_key(name), name) for name in names if name not in fixed)
 
 
 def text_bytes(texts: Iterable[str | None]) -> int:

@@ -5,8 +5,9 @@ size exceeds all other work of a lookup.
 """
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from itertools import islice
-from typing import Any, Final, TypeAlias
+from functools import cache
+from itertools import islice, pairwise
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar, final
 from weakref import finalize
 
 import numpy as np
@@ -15,26 +16,92 @@ import pyarrow as pa
 
 from zerostate.stack.store.segments.engine import FETCH_BATCH_ROWS
 
+_Result = TypeVar("_Result")
 _Getter: TypeAlias = Callable[[np.ndarray], list[Any]]
 
-_getters: Final[dict[int, dict[str, _Getter]]] = {}
-"""By the id of a table that is alive, and column name. They copy none of its data."""
+_MAX_KEPT_DICTIONARY_BYTES: Final = 8_000
+"""The decoded entries of a dictionary up to this size are kept as long as its table."""
+
+
+class SparseColumn(NamedTuple):
+    """The values of a column that are not null, and their positions in the batch."""
+
+    positions: Sequence[int]
+    values: Sequence[Any]
+
+
+_EMPTY: Final = SparseColumn((), ())
+
+
+@final
+class _View:
+    """The getters and the indexes of a table. It must not refer to the table."""
+
+    def __init__(self, table: pa.Table) -> None:
+        columns = dict(zip(table.column_names, table.columns, strict=True))
+        self.names = table.column_names
+        self.getter = cache(lambda name: _of_chunks(columns[name]))
+        attributes = {
+            name: column.chunk(0)
+            for name, column in columns.items()
+            if ":" in name and column.num_chunks == 1 and column.null_count < len(table)
+        }
+        self._present = {n: _present_getter(array) for n, array in attributes.items()}
+        self._bitmaps = np.empty((-(-len(table) // 8), len(attributes)), np.uint8)
+        for index, array in enumerate(attributes.values()):
+            # The copy has no offset.
+            bits = pa.concat_arrays([array.is_valid()]).buffers()[1]
+            self._bitmaps[:, index] = np.frombuffer(bits, np.uint8, len(self._bitmaps))
+
+    def attributes(self, rows: np.ndarray) -> dict[str, Any]:
+        """Return attribute columns. Most of their values are null, which one step finds."""
+        is_valid = self._bitmaps[rows >> 3].T >> (rows & 7) & 1
+        positions = is_valid.nonzero()[1]
+        valid_rows, listed = rows[positions], positions.tolist()
+        ends = pairwise([0, *is_valid.sum(1).cumsum().tolist()])
+        return {
+            name: SparseColumn(listed[first:end], get(valid_rows[first:end]))
+            if first < end
+            else _EMPTY
+            for (name, get), (first, end) in zip(
+                self._present.items(), ends, strict=True
+            )
+        }
+
+
+def per_table(make: Callable[[pa.Table], _Result]) -> Callable[[pa.Table], _Result]:
+    """Keep the result of `make` as long as the table exists."""
+    results: dict[int, _Result] = {}
+
+    def get(table: pa.Table) -> _Result:
+        if (result := results.get(id(table))) is None:
+            result = results[id(table)] = make(table)
+            finalize(table, results.pop, id(table), None)
+        return result
+
+    return get
+
+
+_view_of: Final = per_table(_View)
 
 
 def columns_at(
-    table: pa.Table, indices: np.ndarray, names: Sequence[str] = ()
+    table: pa.Table,
+    indices: np.ndarray,
+    names: Sequence[str] = (),
+    *,
+    sparse: bool = False,
 ) -> Generator[Mapping[str, Sequence[Any]]]:
     """Yield batches of the rows at `indices` by column, by default with all columns.
 
-    Equal values of a dictionary column are one object, because a resource may be huge.
+    With `sparse`, an attribute column may be a `SparseColumn`. Equal values of a dictionary
+    column are one object, because a resource may be huge.
     """
-    if (getters := _getters.get(id(table))) is None:
-        columns = zip(table.column_names, table.columns, strict=True)
-        getters = _getters[id(table)] = {n: _of_chunks(c) for n, c in columns}
-        finalize(table, _getters.pop, id(table), None)
+    view = _view_of(table)
     for offset in range(0, len(indices), FETCH_BATCH_ROWS):
         rows = indices[offset : offset + FETCH_BATCH_ROWS]
-        yield {name: getters[name](rows) for name in names or getters}
+        known = view.attributes(rows) if sparse else {}
+        yield {n: known.get(n) or view.getter(n)(rows) for n in names or view.names}
 
 
 def _of_chunks(column: pa.ChunkedArray) -> _Getter:
@@ -69,6 +136,9 @@ def _present_getter(array: pa.Array) -> _Getter:
     kind = array.type
     if pa.types.is_dictionary(kind):
         codes, entries = _present_getter(array.indices), _getter(array.dictionary)
+        if array.dictionary.nbytes <= _MAX_KEPT_DICTIONARY_BYTES:
+            kept = cache(array.dictionary.to_pylist)
+            return lambda rows: list(map(kept().__getitem__, codes(rows)))
 
         def decoded(rows: np.ndarray) -> list[Any]:
             distinct = list(set(wanted := codes(rows)))
@@ -107,9 +177,12 @@ def _variable_getter(array: pa.Array) -> _Getter:
     get_items = _getter(array.values)
 
     def lists(rows: np.ndarray) -> list[Any]:
-        ranges = list(map(range, offsets[rows].tolist(), ends[rows].tolist()))
+        firsts, lasts = offsets[rows].tolist(), ends[rows].tolist()
+        if firsts == lasts:
+            return [[]] * len(rows)
+        ranges = list(map(range, firsts, lasts))
         wanted = [index for each in ranges for index in each]
-        items = iter(get_items(np.array(wanted)) if wanted else ())
+        items = iter(get_items(np.array(wanted)))
         return [list(islice(items, len(each))) if each else [] for each in ranges]
 
     return lists
