@@ -245,7 +245,7 @@ def api_example(module: str) -> str:
         return str(SOURCE["examples"].get(module, ""))
     path = ROOT / "examples" / "layers" / SOURCE["programs"][module]
     # The program's docstring and linter directives are not part of the example.
-    code = re.sub(r"  # noqa: .*", "", path.read_text()).split('"""', 2)[2].strip()
+    code = re.sub(r" +# +noqa: .*", "", path.read_text()).split('"""', 2)[2].strip()
     return f"```python\n{code}\n```"
 
 
