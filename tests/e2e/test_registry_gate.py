@@ -152,7 +152,7 @@ async def job_scenario(world):
     """Run a job in which one task completes and the other is cancelled while running."""
     tracer = NodeTracer(world.recorders["requester"].provider)
     limits = {"inputs": 2, "budget": 1000}
-    with tracer.trace_job("job", "module", TraceCarrier.inject(), limits) as totals:
+    with tracer.trace_job("job", "module", TraceCarrier.inject(), limits) as record_end:
         headers = TraceCarrier.inject().headers()
         report = await world.run(
             sha256_module(), job=JobPart("job", "first"), trace_headers=headers
@@ -164,7 +164,7 @@ async def job_scenario(world):
             trace_headers=headers,
             manifest={"limits": {"fuel": 10**11}},
         )
-        totals.update(completed=1, failed=0, cost=report.payment.amount)
+        record_end({"completed": 1, "failed": 0, "cost": report.payment.amount}, "")
     with trio.fail_after(10):
         await until(
             lambda: any(
