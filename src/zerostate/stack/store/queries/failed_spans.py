@@ -108,10 +108,10 @@ def json_member(source: str, key: str) -> str:
     """Return DuckDB's SQL for a member of a JSON object, without unescaping it.
 
     It is extracted with a pattern, because DuckDB's parser retains 13 times the size of
-    its documents.
+    its documents. An empty one is NULL without `nullif`, which would compile the pattern twice.
     """
-    pattern = rf'"{re.escape(key)}":(?:"(?:[^"\\]|\\.)*"|[0-9]+)'
-    return f"nullif(trim(regexp_extract({source}, '{pattern}')[{len(key) + 4}:], '\"'), '')"
+    pattern = rf'"{re.escape(key)}":(?:"(?:[^"\\]|\\.)+"|[0-9]+)'
+    return f"trim(regexp_extract_all({source}, '{pattern}')[1][{len(key) + 4}:], '\"')"
 
 
 def json_text(source: str, key: str) -> str:
