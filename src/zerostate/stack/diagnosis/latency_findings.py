@@ -48,6 +48,13 @@ MIN_SLOWDOWN_NS: Final = 100 * NS_PER_MS
 _QUANTILES: Final = (0.1, 0.5, 0.7, 0.8, 0.9, 0.94, 0.97)
 """The fast mode, and the durations at which to look for slow ones."""
 
+_MIN_FAR_RATIO: Final = 0.2
+"""Share of a slow mode that must exceed the fast one by `MIN_SLOWDOWN_NS`.
+
+Half of the mode must have a suspect's value, and half of those must be that slow for their
+median to confirm it. The rest is a margin for sampling. A mere long tail falls short.
+"""
+
 _SLOW_TRACES: Final = 20
 _FAST_TRACES: Final = 30
 _MAX_TRIALS: Final = 3
@@ -214,10 +221,12 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
                 floor_ns = round(
                     max(math.sqrt(fast_ns * slow_ns), slow_ns / MIN_SLOWDOWN)
                 )
-                fast, below = durations.up_to([floor_ns, ceiling_ns or MAX_DURATION_NS])
-                modes = _Modes(
-                    floor_ns, ceiling_ns or MAX_DURATION_NS, below - fast, fast
-                )
+                top_ns = ceiling_ns or MAX_DURATION_NS
+                bounds_ns = floor_ns, round(fast_ns + MIN_SLOWDOWN_NS), top_ns
+                fast, near, below = durations.up_to(bounds_ns)
+                modes = _Modes(floor_ns, top_ns, below - fast, fast)
+                if below - near < modes.slow * _MIN_FAR_RATIO:
+                    continue
                 ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns
     return [(operation, modes) for _, operation, modes in sorted(ranked)]

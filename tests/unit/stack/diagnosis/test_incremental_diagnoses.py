@@ -281,6 +281,15 @@ def test_operation_is_sampled_again_only_if_its_distribution_changes(monkeypatch
     assert compared.call_count == 2
 
 
+def test_long_tail_is_not_sampled_as_a_slow_mode(monkeypatch):
+    monkeypatch.delattr(latency_findings, "Comparison")
+    tail = _requests(range(71, 97), 50), _requests(range(97, 101), 120)
+
+    [body] = _responses("findings", _requests(range(1, 71), 10), *tail, (0, 60))
+
+    assert body["findings"] == []
+
+
 def test_requests_without_the_attribute_are_the_others():
     fast, slow = _requests(range(1, 21), 10), _requests(range(21, 31), 200, tenant="b")
 
