@@ -78,7 +78,7 @@ def _spans(decoded: DecodedRequest) -> list[StoredSpan]:
 def _through_table(decoded: list[Columns]) -> list[StoredSpan]:
     if not decoded:
         return []
-    table = span_table(Columns.join(decoded)).table
+    table = span_table(*decoded).table
     batches = columns_at(table, np.arange(len(table)))
     return [row for batch in batches for row in stored_spans(batch)]
 
@@ -114,6 +114,26 @@ def test_unknown_reordered_and_duplicate_fields_match_library(body: bytes) -> No
 @given(st.lists(canonical | non_canonical | damaged, min_size=1, max_size=4))
 def test_malformed_request_does_not_affect_others_in_batch(bodies: list[bytes]) -> None:
     _check(bodies)
+
+
+@given(st.lists(canonical, min_size=2, max_size=4))
+def test_table_does_not_depend_on_division_into_blocks(bodies: list[bytes]) -> None:
+    blocks = [part for body in bodies for part in decode_requests([body])[0]]
+    joined = [Columns.join(blocks)] if blocks else []
+    assert _reprs(_through_table(blocks)) == _reprs(_through_table(joined))
+
+
+def test_blocks_join_small_requests_and_leave_large_ones() -> None:
+    sizes = (10, 10, 2**20, 10, 2**19, 2**19, 10)
+    bodies = [
+        batch(of_service("a", span(1, n + 1, attributes=(("k", "x" * size),)))).payload
+        for n, size in enumerate(sizes)
+    ]
+    parts = [decode_requests([body])[0][0] for body in bodies]
+    blocks = Columns.blocks(parts)
+    assert [*map(len, blocks)] == [2, 1, 3, 1]
+    assert blocks[1] is parts[2]
+    assert _through_table(blocks) == _through_table(parts)
 
 
 def _read(read, bodies: list[bytes]) -> object:

@@ -5,7 +5,12 @@ from typing import Final
 import numpy as np
 from opentelemetry.proto.common.v1 import common_pb2
 
-from zerostate.stack.otlp.columns import distinct_strings, valid_texts, values_at
+from zerostate.stack.otlp.columns import (
+    Ranges,
+    distinct_strings,
+    valid_texts,
+    values_at,
+)
 from zerostate.stack.otlp.fields import PADDING, Numbers, read_varints
 from zerostate.stack.otlp.model import KeyValue
 from zerostate.stack.otlp.protobuf_decode import attribute_of
@@ -71,11 +76,9 @@ class AttributeOffsets:
         self.kinds = np.where(canonical, kinds, 0)
 
     @classmethod
-    def distinct(
-        cls, data: Numbers, starts: Numbers, ends: Numbers
-    ) -> tuple[Numbers, "AttributeOffsets"]:
+    def distinct(cls, *ranges: Ranges) -> tuple[Numbers, "AttributeOffsets"]:
         """Dictionary-encode the messages and return their indices and the distinct attributes."""
-        indices, messages = distinct_strings(data, starts, ends)
+        indices, messages = distinct_strings(ranges)
         _, offsets, strings = messages.buffers()
         count = len(messages)
         boundaries = np.zeros(1, np.int64)
@@ -93,7 +96,7 @@ class AttributeOffsets:
         indices = np.empty(len(self), np.int64)
         fast_rows = self.kinds.nonzero()[0]
         codes, raw_keys = distinct_strings(
-            self.data, self.key_starts[fast_rows], self.key_ends[fast_rows]
+            [(self.data, self.key_starts[fast_rows], self.key_ends[fast_rows])]
         )
         fast_indices = [
             key_index.setdefault(key, len(key_index))

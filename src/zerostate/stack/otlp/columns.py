@@ -5,9 +5,9 @@ the offset `zeros`, which points at zero padding.
 """
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, TypeAlias, final
 
 import numpy as np
 import pyarrow as pa
@@ -21,6 +21,12 @@ from zerostate.stack.server.memory_use import trim_allocators
 _TRIM_BYTES: Final = 32 * 10**6
 """Size of a concatenation from which the memory of its parts is released immediately. It is
 too fragmented for the large arrays that building a segment allocates next."""
+
+_BLOCK_BYTES: Final = 2**20
+"""Size from which the fixed cost of vectorised operations on requests is negligible."""
+
+Ranges: TypeAlias = tuple[Numbers, Numbers, Numbers]
+"""A buffer, and the start and end offsets of ranges in it, in ascending order."""
 
 
 class Spans(NamedTuple):
@@ -120,10 +126,7 @@ class Requests:
 
     def texts(self, starts: Numbers, ends: Numbers) -> pa.DictionaryArray:
         """Return the strings at the given ranges, which must be in ascending order."""
-        encoded = byte_strings(self.data, starts, ends).dictionary_encode()
-        return pa.DictionaryArray.from_arrays(
-            encoded.indices, valid_texts(encoded.dictionary)
-        )
+        return dictionary_texts([(self.data, starts, ends)])
 
     def times(self, offsets: Numbers, fallback: Numbers) -> Numbers:
         """Return the timestamps at `offsets`, or at `fallback` where they are unset."""
@@ -133,18 +136,20 @@ class Requests:
         return np.where(times == 0, self.values(fallback, "<u8"), times)
 
     def resource_spans(self) -> list[ResourceSpans]:
-        decoded = {
-            raw: resource_of(trace_pb2.ResourceSpans.FromString(raw))
-            for raw in set(self.resources)
-        }
+        decoded = {raw: decode_resource(raw) for raw in set(self.resources)}
         return [decoded[raw] for raw in self.resources]
 
     def scope_spans(self) -> list[ScopeSpans]:
-        decoded = {
-            raw: scope_of(trace_pb2.ScopeSpans.FromString(raw))
-            for raw in set(self.scopes)
-        }
+        decoded = {raw: decode_scope(raw) for raw in set(self.scopes)}
         return [decoded[raw] for raw in self.scopes]
+
+
+def decode_resource(raw: bytes) -> ResourceSpans:
+    return resource_of(trace_pb2.ResourceSpans.FromString(raw))
+
+
+def decode_scope(raw: bytes) -> ScopeSpans:
+    return scope_of(trace_pb2.ScopeSpans.FromString(raw))
 
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
@@ -173,19 +178,7 @@ class Columns(Requests):
     def statuses(self) -> tuple[Numbers, list[Status]]:
         """Return each span's status index and the distinct statuses."""
         spans = Spans(*self.spans)
-        present = (spans.status_end > spans.status).nonzero()[0]
-        encoded = byte_strings(
-            self.data, spans.status[present], spans.status_end[present]
-        ).dictionary_encode()
-        # Index 0 is the unset status, which most spans have.
-        indices = np.zeros(len(self), np.int64)
-        indices[present] = encoded.indices.to_numpy() + 1
-        statuses = map(
-            trace_pb2.Status.FromString, [b"", *encoded.dictionary.to_pylist()]
-        )
-        return indices, [
-            Status(status.message, int(status.code)) for status in statuses
-        ]
+        return distinct_statuses([(self.data, spans.status, spans.status_end)])
 
     def raw(self, starts: Numbers, ends: Numbers) -> list[bytes]:
         """Return the bytes of each non-empty range."""
@@ -206,6 +199,19 @@ class Columns(Requests):
         """Return end times in nanoseconds. An unset end time defaults to the start time."""
         spans = Spans(*self.spans)
         return self.times(spans.end, spans.start)
+
+    @classmethod
+    def blocks(cls, parts: Sequence["Columns"]) -> list["Columns"]:
+        """Join only the small parts. Copying the others costs more than it saves."""
+        groups: list[list[Columns]] = []
+        size_bytes = _BLOCK_BYTES
+        for part in parts:
+            if max(size_bytes, len(part.data)) >= _BLOCK_BYTES:
+                groups.append([])
+                size_bytes = 0
+            groups[-1].append(part)
+            size_bytes += len(part.data)
+        return [*map(cls.join, groups)]
 
     @classmethod
     def join(cls, parts: Sequence["Columns"]) -> "Columns":
@@ -280,13 +286,43 @@ def byte_strings(data: Numbers, starts: Numbers, ends: Numbers) -> pa.Array:
     return with_gaps.take(pa.array(np.arange(0, len(with_gaps), 2)))
 
 
-def distinct_strings(
-    data: Numbers, starts: Numbers, ends: Numbers
-) -> tuple[Numbers, pa.Array]:
+def distinct_strings(ranges: Iterable[Ranges]) -> tuple[Numbers, pa.Array]:
     """Dictionary-encode `byte_strings` without copying them; return indices and values."""
-    encoded = _with_gaps(data, starts, ends).dictionary_encode()
-    indices = np.frombuffer(encoded.indices.buffers()[1] or b"", np.int32, len(encoded))
-    return indices[::2].astype(np.intp), encoded.dictionary
+    strings = pa.chunked_array([_with_gaps(*each) for each in ranges], pa.binary())
+    # The chunks of the result share one dictionary.
+    chunks = [chunk for chunk in strings.dictionary_encode().chunks if len(chunk)]
+    if not chunks:
+        return np.empty(0, np.intp), pa.array([], pa.binary())
+    indices = [
+        np.frombuffer(chunk.indices.buffers()[1], np.int32, len(chunk))[::2]
+        for chunk in chunks
+    ]
+    return np.concatenate(indices, dtype=np.intp), chunks[0].dictionary
+
+
+def optional_strings(ranges: Sequence[Ranges]) -> tuple[Numbers, list[bytes]]:
+    """Like `distinct_strings`, for ranges that are mostly empty. Those have the index 0."""
+    masks = [ends > starts for _, starts, ends in ranges]
+    codes, strings = distinct_strings(
+        (data, starts[mask], ends[mask])
+        for (data, starts, ends), mask in zip(ranges, masks, strict=True)
+    )
+    indices = np.zeros(sum(map(len, masks)), np.intp)
+    indices[np.concatenate(masks)] = codes + 1
+    return indices, [b"", *strings.to_pylist()]
+
+
+def distinct_statuses(ranges: Sequence[Ranges]) -> tuple[Numbers, list[Status]]:
+    indices, messages = optional_strings(ranges)
+    statuses = map(trace_pb2.Status.FromString, messages)
+    return indices, [Status(status.message, int(status.code)) for status in statuses]
+
+
+def dictionary_texts(ranges: Iterable[Ranges]) -> pa.DictionaryArray:
+    indices, strings = distinct_strings(ranges)
+    return pa.DictionaryArray.from_arrays(
+        indices.astype(np.int32), valid_texts(strings), safe=False
+    )
 
 
 def _with_gaps(data: Numbers, starts: Numbers, ends: Numbers) -> pa.Array:

@@ -9,11 +9,10 @@ from typing import Final, TypeAlias, TypeVar, final
 
 import numpy as np
 from google.protobuf.message import DecodeError
-from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.errors import OtlpDecodeError
+from zerostate.stack.otlp.columns import decode_resource, decode_scope
 from zerostate.stack.otlp.fields import PADDING, Numbers
-from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
 from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 Counts: TypeAlias = tuple[int, int, str]
@@ -51,12 +50,8 @@ class MessageValidator:
                 self._valid.add(hash(message))
 
 
-_RESOURCES: Final = MessageValidator(
-    lambda raw: resource_of(trace_pb2.ResourceSpans.FromString(raw))
-)
-_SCOPES: Final = MessageValidator(
-    lambda raw: scope_of(trace_pb2.ScopeSpans.FromString(raw))
-)
+_RESOURCES: Final = MessageValidator(decode_resource)
+_SCOPES: Final = MessageValidator(decode_scope)
 
 
 def decode_in_groups(

@@ -152,7 +152,7 @@ class SpanBatch:
         starts, ends = self.columns.attributes
         candidates = self._candidates_for(key.encode())
         numbers, pairs = AttributeOffsets.distinct(
-            self.columns.data, starts[candidates], ends[candidates]
+            (self.columns.data, starts[candidates], ends[candidates])
         )
         decoded = [pairs.pair(row) for row in range(len(pairs))]
         # The candidates include attributes that encode the value before the key.
@@ -221,7 +221,7 @@ class SpanBatch:
     @cached_property
     def _pairs(self) -> tuple[Numbers, AttributeOffsets]:
         """The dictionary-encoded attributes: an index per attribute, and the distinct values."""
-        return AttributeOffsets.distinct(self.columns.data, *self.columns.attributes)
+        return AttributeOffsets.distinct((self.columns.data, *self.columns.attributes))
 
     def _candidates_for(self, key: bytes) -> Numbers:
         """Return the indices of all attributes with `key`, plus rare false positives."""

@@ -182,7 +182,7 @@ def _take(
 
 
 def _attributes(columns: Requests, extents: Numbers, counts: Numbers) -> pa.Array:
-    indices, distinct = AttributeOffsets.distinct(columns.data, *extents)
+    indices, distinct = AttributeOffsets.distinct((columns.data, *extents))
     pairs = [distinct.pair(index) for index in range(len(distinct))]
     return pa.MapArray.from_arrays(
         _offsets(counts),

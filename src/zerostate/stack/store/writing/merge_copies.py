@@ -55,11 +55,32 @@ def _uncorrected_starts(columns: Columns) -> Numbers:
     return uncorrected
 
 
+def merged_blocks(parts: Sequence[Columns]) -> list[Columns]:
+    """Return the `Columns.blocks` of `parts`, with the copies of each span merged."""
+    blocks = Columns.blocks(parts)
+    # Copies share their span id, which is much cheaper to compare than their identity.
+    for key in (_span_ids, identities):
+        if not len(_repeated(np.concatenate([*map(key, blocks)]))):
+            return blocks
+    # Joining the blocks would keep their buffers alive, through the parts.
+    del blocks
+    return [merge_copies(Columns.join(parts))]
+
+
+def _span_ids(columns: Columns) -> Numbers:
+    return columns.values(Spans(*columns.spans).span_id, "<u8")
+
+
+def _repeated(keys: Numbers) -> Numbers:
+    ordered = np.sort(keys)
+    repeated: Numbers = ordered[1:][ordered[1:] == ordered[:-1]]
+    return repeated
+
+
 def merge_copies(columns: Columns) -> Columns:
     """Merge the copies of each span. Returns `columns` itself if there are none."""
     keys = identities(columns)
-    ordered = np.sort(keys)
-    repeated = ordered[1:][ordered[1:] == ordered[:-1]]
+    repeated = _repeated(keys)
     if not len(repeated):
         return columns
     is_copy = np.isin(keys, repeated)

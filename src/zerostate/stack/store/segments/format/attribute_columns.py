@@ -1,5 +1,6 @@
 """Attribute shredding: typed columns for the most frequent keys, JSON for the rest."""
 
+from collections.abc import Sequence
 from json.encoder import encode_basestring
 from typing import Final
 
@@ -14,8 +15,9 @@ from zerostate.stack.otlp.attribute_offsets import (
     TEXT,
     AttributeOffsets,
 )
-from zerostate.stack.otlp.columns import byte_strings, valid_texts
+from zerostate.stack.otlp.columns import Ranges, byte_strings, valid_texts
 from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.store.segments.format.arrays import masked
 from zerostate.stack.store.segments.format.columns import (
     ATTRIBUTE_TYPES,
     MAX_ATTRIBUTE_COLUMNS,
@@ -26,94 +28,105 @@ from zerostate.stack.store.segments.format.json_text import key_text, value_text
 
 _SUFFIXES: Final = "".join(ATTRIBUTE_TYPES)
 _SUFFIX_BY_KIND: Final = {TEXT: "s", INT: "i", DOUBLE: "d", BOOL: "b"}
-_ABSENT: Final = -1
 
 
 def attribute_columns(
-    data: Numbers, counts: Numbers, extents: Numbers
+    messages: Sequence[Ranges], counts: Numbers
 ) -> tuple[dict[str, pa.Array], pa.Array, frozenset[str]]:
     """Return the attribute columns, the JSON overflow column, and the overflow keys.
 
     Args:
-        data: The buffer that `extents` point into.
+        messages: Every ``KeyValue`` message, in row order.
         counts: The number of attributes in each row.
-        extents: The `Extents` of every ``KeyValue`` message, in row order.
     """
     size = len(counts)
-    rows = np.repeat(np.arange(size, dtype=np.int32), counts)
-    pair_ids, pairs = AttributeOffsets.distinct(data, *extents)
+    pair_ids, pairs = AttributeOffsets.distinct(*messages)
 
     # Assign each distinct key-value pair to a column.
     key_of, keys = pairs.keys()
-    suffix_by_kind = np.zeros(256, np.int64)
-    for kind, letter in _SUFFIX_BY_KIND.items():
-        suffix_by_kind[kind] = _SUFFIXES.index(letter)
-    suffixes = suffix_by_kind[pairs.kinds]
-    for index in pairs.unusual():
-        suffixes[index] = _SUFFIXES.index(type_suffix(pairs.pair(index)[1]))
-    candidate_of = key_of * len(_SUFFIXES) + suffixes
+    candidate_of = _candidates(pairs, key_of)
     uses = np.bincount(candidate_of, np.bincount(pair_ids, minlength=len(pairs)))
     ranked = np.argsort(-uses, kind="stable")[:MAX_ATTRIBUTE_COLUMNS]
     chosen = ranked[uses[ranked] > 0]
     column_by_candidate = np.full(len(uses), len(chosen), np.int8)
     column_by_candidate[chosen] = np.arange(len(chosen))
     column_of = column_by_candidate[candidate_of]
-    cells, overflows = _scatter(
-        (len(chosen), size), column_of.take(pair_ids), rows, pair_ids
-    )
-
+    members = [(column_of == column).nonzero()[0] for column in range(len(chosen))]
     code_of = np.zeros(len(pairs), np.int32)
-    columns: dict[str, pa.Array] = {}
-    for column, candidate in enumerate(chosen.tolist()):
-        key, number = divmod(candidate, len(_SUFFIXES))
-        suffix = _SUFFIXES[number]
-        distinct = (column_of == column).nonzero()[0]
-        code_of[distinct] = np.arange(len(distinct))
-        values = _values(pairs, distinct, suffix)
-        codes = _masked(code_of.take(cells[column]), cells[column] != _ABSENT)
-        columns[column_name(keys[key], suffix)] = (
-            pa.DictionaryArray.from_arrays(codes, values, safe=False)
-            if suffix in "sj"
-            else values.take(codes)
-        )
+    for distinct in members:
+        code_of[distinct] = np.arange(1, len(distinct) + 1)
 
-    rest = np.bincount(pair_ids[overflows]).nonzero()[0]
-    code_of[rest] = np.arange(len(rest))
-    rest_keys, key_codes = np.unique(key_of[rest], return_inverse=True)
-    names = [keys[key] for key in rest_keys.tolist()]
-    members = pc.binary_join_element_wise(
-        pa.array(map(key_text, names), pa.string()).take(key_codes),
-        _json_values(pairs, rest, suffixes[rest]),
-        ":",
+    positions = (column_of.astype(np.intp) * size).take(pair_ids)
+    positions += np.repeat(np.arange(size, dtype=np.int32), counts)
+    cells, overflows = _scatter((len(chosen), size), positions, code_of.take(pair_ids))
+    columns: dict[str, pa.Array] = {}
+    for candidate, distinct, codes in zip(chosen.tolist(), members, cells, strict=True):
+        key, number = divmod(candidate, len(_SUFFIXES))
+        suffix, is_valid = _SUFFIXES[number], codes != 0
+        codes -= is_valid  # noqa: PLW2901  # in place
+        values = _values(pairs, distinct, suffix)
+        if suffix in "sj":
+            indices = masked(codes, is_valid)
+            values = pa.DictionaryArray.from_arrays(indices, values, safe=False)
+        elif suffix == "b":
+            values = values.take(masked(codes, is_valid))
+        else:
+            values = masked(values.to_numpy().take(codes), is_valid)
+        columns[column_name(keys[key], suffix)] = values
+
+    rest_counts = np.bincount(positions.take(overflows) % size, minlength=size)
+    del positions
+    objects, rest_keys = _json_objects(
+        pairs, candidate_of, keys, pair_ids.take(overflows), rest_counts
     )
-    objects = _json_objects(
-        members.take(code_of[pair_ids[overflows]]),
-        np.bincount(rows[overflows], minlength=size),
+    return columns, objects, rest_keys
+
+
+def attribute_objects(
+    messages: Sequence[Ranges], counts: Numbers
+) -> tuple[pa.Array, frozenset[str]]:
+    """Return the `attributes_text` of each row, and the keys; see `attribute_columns`."""
+    if not counts.any():
+        return pa.repeat("{}", len(counts)), frozenset()
+    pair_ids, pairs = AttributeOffsets.distinct(*messages)
+    key_of, keys = pairs.keys()
+    objects, used_keys = _json_objects(
+        pairs, _candidates(pairs, key_of), keys, pair_ids, counts
     )
-    return columns, objects, frozenset(names)
+    return objects.fill_null("{}"), used_keys
+
+
+def _candidates(pairs: AttributeOffsets, key_of: Numbers) -> Numbers:
+    """Combine the key index and the type suffix index of each pair into one number."""
+    suffix_by_kind = np.zeros(256, np.int8)
+    for kind, letter in _SUFFIX_BY_KIND.items():
+        suffix_by_kind[kind] = _SUFFIXES.index(letter)
+    suffixes = suffix_by_kind.take(pairs.kinds)
+    for index in pairs.unusual():
+        suffixes[index] = _SUFFIXES.index(type_suffix(pairs.pair(index)[1]))
+    return key_of * len(_SUFFIXES) + suffixes
 
 
 def _scatter(
-    shape: tuple[int, int], column_ids: Numbers, rows: Numbers, pair_ids: Numbers
+    shape: tuple[int, int], positions: Numbers, codes: Numbers
 ) -> tuple[Numbers, Numbers]:
-    """Return the pair in each column and row, and the indices of the attributes left over.
+    """Return the code in each column and row, and the indices of the attributes left over.
 
-    Attributes without a column have the column id ``shape[0]``.
+    `positions` are flat indices into `shape`, and `codes` are positive. Attributes without
+    a column have the code 0 and lie in one additional column. Empty cells are 0.
     """
     count, size = shape
-    positions = np.multiply(column_ids, size, dtype=np.intp)
-    positions += rows
-    cells = np.full((count + 1, size), _ABSENT, np.int32)
-    cells.reshape(-1)[positions] = pair_ids
-    is_left = column_ids == count
-    if np.count_nonzero(cells[:count] != _ABSENT) < np.count_nonzero(~is_left):
+    cells = np.zeros((count + 1, size), np.int32)
+    cells.reshape(-1)[positions] = codes
+    is_left = codes == 0
+    if np.count_nonzero(cells) < len(codes) - np.count_nonzero(is_left):
         # Only the first occurrence of a duplicate key goes into its column.
         firsts = np.unique(positions, return_index=True)[1]
-        cells.reshape(-1)[positions[firsts]] = pair_ids[firsts]
+        cells.reshape(-1)[positions[firsts]] = codes[firsts]
         is_repeated = np.ones(len(positions), bool)
         is_repeated[firsts] = False
         is_left |= is_repeated
-    return cells, is_left.nonzero()[0]
+    return cells[:count], is_left.nonzero()[0]
 
 
 def _values(pairs: AttributeOffsets, rows: Numbers, suffix: str) -> pa.Array:
@@ -132,12 +145,6 @@ def _values(pairs: AttributeOffsets, rows: Numbers, suffix: str) -> pa.Array:
     if suffix == "b":
         return pa.array(pairs.data[starts] != 0)
     return pa.array(pairs.doubles(rows))
-
-
-def _masked(codes: Numbers, is_valid: Numbers) -> pa.Array:
-    # Ten times as fast as the `mask` argument of `pa.array`.
-    buffers = (np.packbits(is_valid, bitorder="little"), codes)
-    return pa.Array.from_buffers(pa.int32(), len(codes), [*map(pa.py_buffer, buffers)])
 
 
 def _json_values(pairs: AttributeOffsets, rows: Numbers, suffixes: Numbers) -> pa.Array:
@@ -159,8 +166,30 @@ def _needs_escapes(strings: pa.Array) -> bool:
     return bool(((data < ord(" ")) | (data == ord('"')) | (data == ord("\\"))).any())
 
 
-def _json_objects(members: pa.Array, counts: Numbers) -> pa.Array:
-    """Join `counts` consecutive members into each object. An empty object is null."""
+def _json_objects(
+    pairs: AttributeOffsets,
+    candidate_of: Numbers,
+    keys: list[str],
+    pair_ids: Numbers,
+    counts: Numbers,
+) -> tuple[pa.Array, frozenset[str]]:
+    """Join `counts` consecutive pairs into each object, or null; also return their keys."""
+    if not len(pair_ids):
+        return pa.nulls(len(counts), pa.string()), frozenset()
+    is_used = np.zeros(len(pairs), bool)
+    is_used[pair_ids] = True
+    used = is_used.nonzero()[0]
+    key_of, suffixes = np.divmod(candidate_of[used], len(_SUFFIXES))
+    has_key = np.bincount(key_of) > 0
+    names = [keys[key] for key in has_key.nonzero()[0].tolist()]
+    members = pc.binary_join_element_wise(
+        pa.array(map(key_text, names), pa.string()).take(
+            (has_key.cumsum() - 1)[key_of]
+        ),
+        _json_values(pairs, used, suffixes.astype(np.int8)),
+        ":",
+    ).take((is_used.cumsum(dtype=np.int32) - 1).take(pair_ids))
     offsets = np.cumsum(np.concatenate(([0], counts)), dtype=np.int32)
     lists = pa.ListArray.from_arrays(offsets, members, mask=pa.array(counts == 0))
-    return pc.binary_join_element_wise("{", pc.binary_join(lists, ","), "}", "")
+    objects = pc.binary_join_element_wise("{", pc.binary_join(lists, ","), "}", "")
+    return objects, frozenset(names)

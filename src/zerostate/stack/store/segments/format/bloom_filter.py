@@ -8,9 +8,9 @@ from zlib import crc32
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.store.segments.format.arrays import distinct
 
 _BITS_PER_VALUE: Final = 4
 """Minimum bits per value. Rounding the size to a power of two may double this number.
@@ -95,9 +95,9 @@ def _hashes_of(column: str, values: pa.ChunkedArray) -> Iterator[Numbers]:
                     bounds[1 : len(strings) + 1],
                 )
     else:
-        distinct = pc.unique(values.drop_null()).to_numpy(zero_copy_only=False)
-        ends = np.arange(1, len(distinct) + 1) * 8
-        yield _hashes(column, distinct.astype("<i8").view(np.uint8), ends - 8, ends)
+        numbers = distinct(values.drop_null().to_numpy())
+        ends = np.arange(1, len(numbers) + 1) * 8
+        yield _hashes(column, numbers.astype("<i8").view(np.uint8), ends - 8, ends)
 
 
 def _hashes(column: str, data: Numbers, starts: Numbers, ends: Numbers) -> Numbers:

@@ -8,9 +8,8 @@ leading ``$`` in a user's key is escaped by doubling it.
 import base64
 import json
 import math
-from collections.abc import Callable, Sequence
 from json.encoder import encode_basestring
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -26,8 +25,6 @@ from zerostate.stack.otlp import (
 
 _BYTES: Final = "$bytes"
 _DOUBLE: Final = "$double"
-
-_Origin = TypeVar("_Origin", ResourceSpans, ScopeSpans)
 
 
 def attributes_text(attributes: Attributes) -> str:
@@ -105,15 +102,6 @@ def _from_json(value: object) -> AnyValue:
     if isinstance(value, list):
         return tuple(map(_from_json, value))
     return value  # type: ignore[return-value]  # the other JSON types are AnyValue
-
-
-def origin_texts(
-    encode: Callable[[_Origin], str], origins: Sequence[_Origin]
-) -> list[str]:
-    """Encode resources or scopes, once per object: every request repeats them."""
-    distinct = {id(origin): origin for origin in origins}
-    texts = {key: encode(origin) for key, origin in distinct.items()}
-    return [texts[id(origin)] for origin in origins]
 
 
 def resource_text(resource_spans: ResourceSpans) -> str:

@@ -4,25 +4,19 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.otlp import service_name
 from zerostate.stack.otlp.columns import byte_strings, valid_texts
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.log_columns import LogColumns, Records
 from zerostate.stack.store.model.records import Operation
 from zerostate.stack.store.segments.format.arrays import (
-    dictionary_array,
-    empty_to_null,
     ids_array,
+    optional_texts,
+    origin_arrays,
     table_of,
 )
 from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
 from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, OVERFLOW
-from zerostate.stack.store.segments.format.json_text import (
-    origin_texts,
-    resource_text,
-    scope_text,
-    value_text,
-)
+from zerostate.stack.store.segments.format.json_text import value_text
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import (
     Listing,
@@ -41,37 +35,28 @@ def log_segment(columns: LogColumns) -> Segment:
     """
     records = Records(*columns.records)
     attributes, rest, rest_keys = attribute_columns(
-        columns.data, records.attributes, columns.attributes
+        [(columns.data, *columns.attributes)], records.attributes
     )
-    resources, scopes = columns.resource_spans(), columns.scope_spans()
+    trace_ids = columns.values(records.trace_id, "V16")
+    span_ids = columns.values(records.span_id, "<u8")
     # Two 64-bit words per id; an all-zero id means no trace.
-    trace_ids = columns.values(records.trace_id, "V16").view("<u8").reshape(-1, 2)
-    has_trace: Numbers = np.asarray(trace_ids.any(axis=1))
+    words = trace_ids.view("<u8")
     bodies, are_json = _bodies(columns)
-    times = columns.starts()
-    resource_json = origin_texts(resource_text, resources)
-    scope_json = origin_texts(scope_text, scopes)
     fixed = {
-        "time_ns": times,
+        "time_ns": columns.starts(),
         "observed_ns": columns.values(records.observed, "<u8"),
-        "trace_id": ids_array(columns, records.trace_id, 16, has_trace),
-        "span_id": ids_array(
-            columns, records.span_id, 8, columns.values(records.span_id, "<u8") != 0
-        ),
-        "service": dictionary_array(
-            records.resource, [service_name(group.resource) for group in resources]
-        ),
+        "trace_id": ids_array(trace_ids, (words[::2] | words[1::2]) != 0),
+        "span_id": ids_array(span_ids, span_ids != 0),
+        **origin_arrays([columns], [columns.records]),
         "severity": records.severity.astype(np.uint32).view(np.int32),
-        "severity_text": empty_to_null(
-            columns.texts(records.severity_text, records.severity_text_end)
+        "severity_text": optional_texts(
+            [(columns.data, records.severity_text, records.severity_text_end)]
         ),
-        "event_name": empty_to_null(
-            columns.texts(records.event_name, records.event_name_end)
+        "event_name": optional_texts(
+            [(columns.data, records.event_name, records.event_name_end)]
         ),
         "body": bodies,
         "body_is_json": are_json,
-        "resource": dictionary_array(records.resource, resource_json),
-        "scope": dictionary_array(records.scope, scope_json),
         "flags": columns.values(records.flags, "<u4"),
         "dropped_attributes": records.dropped_attributes,
         OVERFLOW: rest,
@@ -86,7 +71,7 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
         span_count=len(table),
         first_start_ns=times["min"],
         last_start_ns=times["max"],
-        traces=trace_fingerprints(pc.unique(table["trace_id"].drop_null()).to_pylist()),
+        traces=trace_fingerprints(table["trace_id"].drop_null()),
         linked=trace_fingerprints([]),
         labels=SegmentLabels(
             columns=Listing(frozenset(table.column_names) - set(LOG_SCHEMA.names)),

@@ -34,6 +34,13 @@ _LARGE_COLUMN_BYTES: Final = 2 * 2**20
 _BATCH_ROWS: Final = 20_000
 """Rows encoded at a time, unless values are long. The writer computes statistics per batch."""
 
+_PAGE_ROWS: Final = 100_000
+"""Row limit of a page. Larger pages compress better, and queries read whole columns."""
+
+_PRUNED_STRINGS: Final = ("service", "operation", "status_message", "trace_state")
+"""The string columns of spans with statistics. Those of ids and JSON would rule out nothing,
+and Bloom filters cover the attribute columns."""
+
 _SHARED: Final = ("resource", "scope")
 """Columns that stay dictionary-encoded, because a request has each value once for many rows."""
 
@@ -64,6 +71,12 @@ def to_parquet(table: pa.Table) -> pa.Buffer:
         compression_level=1,
         write_page_checksum=True,
         write_batch_size=None if large else _BATCH_ROWS,
+        max_rows_per_page=_PAGE_ROWS,
+        write_statistics=[
+            field.name
+            for field in table.schema
+            if pa.types.is_primitive(field.type) or field.name in _PRUNED_STRINGS
+        ],
         use_dictionary=dictionary_columns,
         bloom_filter_options=blooms,
         column_encoding={

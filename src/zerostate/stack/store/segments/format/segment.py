@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.store.model.records import Operation
+from zerostate.stack.store.segments.format.arrays import distinct, ids_of
 from zerostate.stack.store.segments.format.bloom_filter import ANY_VALUE, BloomFilter
 from zerostate.stack.store.segments.format.columns import SPAN_SCHEMA
 from zerostate.stack.store.segments.format.segment_metadata import (
@@ -63,6 +64,7 @@ class Segment:
     def of(cls, part: SpanTable, request_bytes: int = 0) -> "Segment":
         table = part.table
         starts = pc.min_max(table["start_ns"]).as_py()
+        links = pc.list_flatten(table["links"])
         keys = ("service", "operation", "kind")
         counts = table.select(keys).group_by(keys).aggregate([([], "count_all")])
         return cls(
@@ -70,7 +72,7 @@ class Segment:
             first_start_ns=starts["min"],
             last_start_ns=starts["max"],
             traces=trace_fingerprints(table["trace_id"]),
-            linked=trace_fingerprints(_linked(table)),
+            linked=trace_fingerprints(pc.struct_field(links, "trace_id")),
             labels=SegmentLabels(
                 columns=Listing(
                     frozenset(table.column_names) - frozenset(SPAN_SCHEMA.names)
@@ -106,8 +108,8 @@ class Segment:
             span_count=sum(segment.span_count for segment in segments),
             first_start_ns=min(segment.first_start_ns for segment in segments),
             last_start_ns=max(segment.last_start_ns for segment in segments),
-            traces=np.unique(np.concatenate([segment.traces for segment in segments])),
-            linked=np.unique(np.concatenate([segment.linked for segment in segments])),
+            traces=distinct(np.concatenate([segment.traces for segment in segments])),
+            linked=distinct(np.concatenate([segment.linked for segment in segments])),
             labels=SegmentLabels.union(segment.labels for segment in segments),
             table=table,
         )
@@ -140,13 +142,10 @@ class Segment:
 def trace_fingerprints(ids: pa.ChunkedArray | Iterable[bytes]) -> TraceFingerprints:
     """Return the sorted, distinct fingerprints of trace ids."""
     if isinstance(ids, pa.ChunkedArray):
-        data = b"".join(
-            chunk.buffers()[1][chunk.offset * 16 : (chunk.offset + len(chunk)) * 16]
-            for chunk in ids.chunks
-        )
+        words = ids_of(ids, ">u4")
     else:
-        data = b"".join(ids)
-    return np.unique(np.frombuffer(data, ">u4")[3::4].astype(np.uint32))
+        words = np.frombuffer(b"".join(ids), ">u4")
+    return distinct(words[3::4].astype(np.uint32))
 
 
 def _isin_sorted(
@@ -156,10 +155,3 @@ def _isin_sorted(
         return np.zeros(len(numbers), bool)
     indices = np.searchsorted(haystack, numbers)
     return np.equal(haystack[np.minimum(indices, len(haystack) - 1)], numbers)
-
-
-def _linked(table: pa.Table) -> list[bytes]:
-    links = pc.list_flatten(table["links"])
-    return (
-        pc.unique(pc.struct_field(links, "trace_id")).to_pylist() if len(links) else []
-    )

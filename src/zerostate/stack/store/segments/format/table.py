@@ -1,31 +1,36 @@
 """Conversion of decoded spans to an Arrow table."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import pairwise
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
-from zerostate.stack.otlp import service_name
-from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
-from zerostate.stack.otlp.columns import Columns, Events, Links, Spans
+from zerostate.stack.otlp.columns import (
+    Columns,
+    Events,
+    Links,
+    Ranges,
+    Spans,
+    byte_strings,
+    dictionary_texts,
+    distinct_statuses,
+    valid_texts,
+)
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.segments.format.arrays import (
     dictionary_array,
-    empty_to_null,
     ids_array,
+    optional_texts,
+    origin_arrays,
     table_of,
 )
-from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
-from zerostate.stack.store.segments.format.columns import OVERFLOW, SPAN_SCHEMA
-from zerostate.stack.store.segments.format.json_text import (
-    member_text,
-    object_text,
-    origin_texts,
-    resource_text,
-    scope_text,
+from zerostate.stack.store.segments.format.attribute_columns import (
+    attribute_columns,
+    attribute_objects,
 )
+from zerostate.stack.store.segments.format.columns import OVERFLOW, SPAN_SCHEMA
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,113 +46,131 @@ class SpanTable:
     link_keys: frozenset[str]
 
 
-def span_table(columns: Columns) -> SpanTable:
-    spans = Spans(*columns.spans)
-    starts = columns.starts()
-    parents = columns.values(spans.parent_id, "<u8") != 0
-    resources, scopes = columns.resource_spans(), columns.scope_spans()
-    status, statuses = columns.statuses()
-    events, event_attributes = _events(columns)
-    links, link_attributes = _links(columns)
-    attributes, rest, rest_keys = attribute_columns(
-        columns.data, spans.attributes, columns.attributes
+def span_table(*blocks: Columns) -> SpanTable:
+    """Convert the spans of one or more `Columns.blocks`."""
+    spans = _Items(blocks, [block.spans for block in blocks], Spans._fields)
+    fixed = spans.numbers(
+        trace_id="V16",
+        span_id="<u8",
+        parent_id="<u8",
+        start="<u8",
+        end="<u8",
+        flags="<u4",
+        **dict.fromkeys(Spans._fields[Spans._fields.index("kind") : -2]),
     )
-    fixed = {
-        "trace_id": ids_array(columns, spans.trace_id, 16),
-        "span_id": ids_array(columns, spans.span_id, 8),
-        "parent_id": ids_array(columns, spans.parent_id, 8, parents),
+    # An unset time defaults to the other one, as in `Columns.starts`.
+    starts = np.where(fixed["start"] == 0, fixed["end"], fixed["start"])
+    ends = np.where(fixed["end"] == 0, starts, fixed["end"])
+    status, statuses = distinct_statuses(spans.ranges("status"))
+    events, event_keys = _events(blocks, fixed["events"])
+    links, link_keys = _links(blocks, fixed["links"])
+    attributes, rest, rest_keys = attribute_columns(
+        [(block.data, *block.attributes) for block in blocks], fixed["attributes"]
+    )
+    arrays = {
+        "trace_id": ids_array(fixed["trace_id"]),
+        "span_id": ids_array(fixed["span_id"]),
+        "parent_id": ids_array(fixed["parent_id"], fixed["parent_id"] != 0),
         "start_ns": starts,
-        "duration_ns": (columns.ends() - starts).view(np.int64),
-        "service": dictionary_array(
-            spans.resource, [service_name(group.resource) for group in resources]
-        ),
-        "operation": columns.texts(spans.name, spans.name_end),
-        "kind": spans.kind.astype(np.uint32).view(np.int32),
-        "status": np.array([entry.code for entry in statuses], np.int32)[status],
+        "duration_ns": (ends - starts).view(np.int64),
+        "operation": dictionary_texts(spans.ranges("name")),
+        "kind": fixed["kind"].view(np.int32),
+        "status": np.array([entry.code for entry in statuses], np.int32).take(status),
         "status_message": dictionary_array(
             status, [entry.message or None for entry in statuses]
         ),
-        "resource": dictionary_array(
-            spans.resource, origin_texts(resource_text, resources)
-        ),
-        "scope": dictionary_array(spans.scope, origin_texts(scope_text, scopes)),
-        "trace_state": empty_to_null(
-            columns.texts(spans.trace_state, spans.trace_state_end)
-        ),
-        "flags": columns.values(spans.flags, "<u4"),
-        "dropped_attributes": spans.dropped_attributes,
-        "dropped_events": spans.dropped_events,
-        "dropped_links": spans.dropped_links,
+        **origin_arrays(blocks, spans.fields),
+        "trace_state": optional_texts(spans.ranges("trace_state")),
         "events": events,
         "links": links,
         OVERFLOW: rest,
     }
-    return SpanTable(
-        table_of(SPAN_SCHEMA, fixed, attributes),
-        rest_keys,
-        event_attributes.keys,
-        link_attributes.keys,
-    )
-
-
-def _events(columns: Columns) -> tuple[pa.Array, "_EncodedAttributes"]:
-    events = Events(*columns.events)
-    encoded = _encode_attributes(columns, columns.event_attributes, events.attributes)
-    return _list_of(
-        "events",
-        Spans(*columns.spans).events,
-        [
-            columns.values(events.time, "<u8"),
-            columns.texts(events.name, events.name_end).cast(pa.string()),
-            encoded.attributes,
-            events.dropped_attributes,
-        ],
-    ), encoded
-
-
-def _links(columns: Columns) -> tuple[pa.Array, "_EncodedAttributes"]:
-    links = Links(*columns.links)
-    encoded = _encode_attributes(columns, columns.link_attributes, links.attributes)
-    return _list_of(
-        "links",
-        Spans(*columns.spans).links,
-        [
-            ids_array(columns, links.trace_id, 16),
-            ids_array(columns, links.span_id, 8),
-            columns.texts(links.trace_state, links.trace_state_end).cast(pa.string()),
-            encoded.attributes,
-            links.dropped_attributes,
-            columns.values(links.flags, "<u4"),
-        ],
-    ), encoded
+    table = table_of(SPAN_SCHEMA, fixed | arrays, attributes)
+    return SpanTable(table, rest_keys, event_keys, link_keys)
 
 
 @dataclass(frozen=True, slots=True)
-class _EncodedAttributes:
-    attributes: list[str]
-    keys: frozenset[str]
+class _Items:
+    """The spans, events or links of several blocks: the `fields` of each, and their `names`."""
+
+    blocks: Sequence[Columns]
+    fields: Sequence[Numbers]
+    names: tuple[str, ...]
+
+    def numbers(self, **kinds: str | None) -> dict[str, Numbers]:
+        """Read the values of a NumPy dtype at a field's offsets, or for None, the field."""
+        # Block by block, so that each is loaded into the CPU cache only once.
+        parts = [
+            [
+                block.values(field, kind) if kind else field.astype(np.uint32)
+                for name, kind in kinds.items()
+                for field in [fields[self.names.index(name)]]
+            ]
+            for block, fields in zip(self.blocks, self.fields, strict=True)
+        ]
+        return dict(
+            zip(kinds, map(np.concatenate, zip(*parts, strict=True)), strict=True)
+        )
+
+    def ranges(self, name: str) -> list[Ranges]:
+        """Return the ranges between the field `name` and the next one."""
+        index = self.names.index(name)
+        return [
+            (block.data, fields[index], fields[index + 1])
+            for block, fields in zip(self.blocks, self.fields, strict=True)
+        ]
+
+    def texts(self, name: str) -> pa.Array:
+        strings = [byte_strings(*each) for each in self.ranges(name)]
+        return valid_texts(pa.concat_arrays(strings))
 
 
-def _encode_attributes(
-    columns: Columns, extents: Numbers, counts: Numbers
-) -> _EncodedAttributes:
-    pair_ids, pairs = AttributeOffsets.distinct(columns.data, *extents)
-    distinct = [pairs.pair(index) for index in range(len(pairs))]
-    members = [member_text(*pair) for pair in distinct]
-    parts = [members[index] for index in pair_ids.tolist()]
-    ends = [0, *np.cumsum(counts).tolist()]
-    return _EncodedAttributes(
-        [object_text(parts[start:end]) for start, end in pairwise(ends)],
-        frozenset(key for key, _ in distinct),
+def _events(
+    blocks: Sequence[Columns], counts: Numbers
+) -> tuple[pa.Array, frozenset[str]]:
+    blocks = [block for block in blocks if block.events.size] or blocks[:1]
+    events = _Items(blocks, [block.events for block in blocks], Events._fields)
+    fixed = events.numbers(time="<u8", attributes=None, dropped_attributes=None)
+    attributes, keys = attribute_objects(
+        [(block.data, *block.event_attributes) for block in blocks], fixed["attributes"]
     )
+    fields = [
+        fixed["time"],
+        events.texts("name"),
+        attributes,
+        fixed["dropped_attributes"],
+    ]
+    return _list_of("events", counts, fields), keys
+
+
+def _links(
+    blocks: Sequence[Columns], counts: Numbers
+) -> tuple[pa.Array, frozenset[str]]:
+    blocks = [block for block in blocks if block.links.size] or blocks[:1]
+    links = _Items(blocks, [block.links for block in blocks], Links._fields)
+    fixed = links.numbers(
+        trace_id="V16",
+        span_id="<u8",
+        flags="<u4",
+        attributes=None,
+        dropped_attributes=None,
+    )
+    attributes, keys = attribute_objects(
+        [(block.data, *block.link_attributes) for block in blocks], fixed["attributes"]
+    )
+    fields = [
+        ids_array(fixed["trace_id"]),
+        ids_array(fixed["span_id"]),
+        links.texts("trace_state"),
+        attributes,
+        fixed["dropped_attributes"],
+        fixed["flags"],
+    ]
+    return _list_of("links", counts, fields), keys
 
 
 def _list_of(column: str, counts: Numbers, fields: list[Any]) -> pa.Array:
     struct_type = SPAN_SCHEMA.field(column).type.value_type
-    arrays = [
-        pa.array(values, struct_type.field(number).type)
-        for number, values in enumerate(fields)
-    ]
-    structs = pa.StructArray.from_arrays(arrays, fields=list(struct_type))
+    structs = pa.StructArray.from_arrays(fields, fields=list(struct_type))
     offsets = np.cumsum(np.concatenate(([0], counts)), dtype=np.int32)
     return pa.ListArray.from_arrays(pa.array(offsets), structs)

@@ -5,12 +5,12 @@ from typing import Final, TypeAlias
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.aggregates.call_metrics import CALLERS, RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.stack.store.segments.format.arrays import ids_of
 from zerostate.stack.store.segments.rollups.call_attributes import peers_of
 from zerostate.stack.store.segments.rollups.call_duplicates import (
     are_connections,
@@ -64,7 +64,7 @@ def ends_of(table: pa.Table, names: Names) -> CallEnds:
     kinds = table["kind"].to_numpy()
     service_index, services = services_of(table)
     weights = weights_of(table)
-    words = _words(table["trace_id"])
+    words = ids_of(table["trace_id"], "<u8")
     traces = _mix(_mix(words[::2] + _MULTIPLIERS[0]) ^ words[1::2])
     ends = {
         "id": _hashes(traces, table["span_id"]),
@@ -165,7 +165,7 @@ def is_either(kinds: Numbers, options: tuple[int, int]) -> Numbers:
 
 def _hashes(traces: Numbers, span_ids: pa.ChunkedArray) -> Numbers:
     """Hash each span id with its trace's hash to an even number; 0 for a missing id."""
-    ids = _words(span_ids)
+    ids = ids_of(span_ids, "<u8")
     return np.where(ids == 0, 0, _mix(traces + _mix(ids)) << _ONE)
 
 
@@ -175,11 +175,3 @@ def _mix(words: Numbers) -> Numbers:
     words = (words ^ (words >> np.uint64(27))) * _MULTIPLIERS[1]
     mixed: Numbers = words ^ (words >> np.uint64(31))
     return mixed
-
-
-def _words(ids: pa.ChunkedArray) -> Numbers:
-    width = ids.type.byte_width
-    filled = pc.fill_null(ids, bytes(width)).combine_chunks()
-    data = filled.buffers()[1][filled.offset * width :]
-    words: Numbers = np.frombuffer(data, "<u8", len(filled) * width // 8)
-    return words

@@ -21,7 +21,9 @@ from zerostate.stack.store.aggregates.span_metrics import (
     sorted_metrics,
 )
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.stack.store.segments.format.arrays import ids_of
 from zerostate.stack.store.segments.rollups.span_columns import (
+    DENSE,
     encoded,
     services_of,
     unique_inverse,
@@ -42,13 +44,10 @@ _SUB_BUCKET_BITS: Final = BUCKETS_PER_OCTAVE.bit_length() - 1
 SLOWEST: Final = "V24"
 """The dtype of `Rollup.slowest`: a trace id followed by a span id."""
 
-_IDS: Final = {"trace_id": 16, "span_id": 8}
+_IDS: Final = {"trace_id": "V16", "span_id": "V8"}
 
 _MAX_SERIES: Final = 1_000
 """Cardinality limit per segment. Some clients put ids in span names."""
-
-_DENSE: Final = 8
-"""Maximum ratio of key range to key count at which counting is faster than sorting."""
 
 _MIN_FREQUENT_SPANS: Final = 10
 """Minimum span count for a series to be exempt from the cardinality limit."""
@@ -86,14 +85,16 @@ class Rollup:
     @classmethod
     def of_spans(cls, table: pa.Table) -> "Rollup":
         series_index, series = _series_of_spans(table)
-        ids = [_bytes(table[name], width) for name, width in _IDS.items()]
+        ids = np.empty(len(table), [*_IDS.items()])
+        for name, kind in _IDS.items():
+            ids[name] = ids_of(table[name], kind)
         return cls.of_durations(
             series,
             series_index,
             (table["start_ns"].to_numpy() // MINUTE_NS).astype(np.int64),
             # Clock skew can make a duration negative.
             np.clip(table["duration_ns"].to_numpy(), 0, MAX_DURATION_NS),
-            np.concatenate(ids, axis=1).view(SLOWEST)[:, 0],
+            ids.view(SLOWEST),
             weights=weights_of(table),
         )
 
@@ -230,34 +231,37 @@ def _aggregate(rollup: Rollup) -> Rollup:
         return rollup
     minutes, minute_of = unique_inverse(rollup.minutes)
     keys = rollup.series_index.astype(np.int64) * len(minutes) + minute_of
-    # NumPy sorts 16-bit integers much faster.
-    order = np.argsort(keys.astype(np.min_scalar_type(keys.max())), kind="stable")
-    starts = np.flatnonzero(np.diff(keys[order], prepend=-1))
-    row_of = np.empty(len(keys), np.int64)
-    row_of[order] = np.repeat(np.arange(len(starts)), np.diff(starts, append=len(keys)))
-    row_keys = keys[order][starts]
+    row_keys, row_of = unique_inverse(keys)
+    size = len(row_keys)
 
-    slowest_ns = np.maximum.reduceat(rollup.slowest_ns[order], starts)
-    slowest_at = np.empty(len(starts), np.int64)
-    candidates = np.flatnonzero(rollup.slowest_ns == slowest_ns[row_of])
+    totals_ns = np.zeros(size, rollup.totals_ns.dtype)
+    np.add.at(totals_ns, row_of, rollup.totals_ns)
+    slowest_ns = np.zeros(size, rollup.slowest_ns.dtype)
+    np.maximum.at(slowest_ns, row_of, rollup.slowest_ns)
+    slowest_at = np.empty(size, np.int64)
+    candidates = np.flatnonzero(rollup.slowest_ns == slowest_ns.take(row_of))
     slowest_at[row_of[candidates]] = candidates
+    estimated = np.zeros(size, bool)
+    estimated[row_of[rollup.estimated]] = True
 
     # Few buckets are in use, and a narrow table stays in the CPU cache.
     lowest = int(rollup.buckets.min())
     width = int(rollup.buckets.max()) - lowest + 1
-    cells = np.repeat(row_of * width - lowest, rollup.sizes)
+    cells = row_of * width - lowest
+    if len(cells) < len(rollup.buckets):
+        cells = np.repeat(cells, rollup.sizes)
     cells += rollup.buckets
-    cell_keys, counts = _sum_by_key(cells, rollup.counts, len(starts) * width)
+    cell_keys, counts = _sum_by_key(cells, rollup.counts, size * width)
     cell_rows, bucket_offsets = np.divmod(cell_keys, width)
     return Rollup(
         series=rollup.series,
         series_index=row_keys // len(minutes),
         minutes=minutes[row_keys % len(minutes)],
-        totals_ns=np.add.reduceat(rollup.totals_ns[order], starts),
+        totals_ns=totals_ns,
         slowest_ns=slowest_ns,
         slowest=rollup.slowest[slowest_at],
-        estimated=np.logical_or.reduceat(rollup.estimated[order], starts),
-        sizes=np.bincount(cell_rows, minlength=len(starts)),
+        estimated=estimated,
+        sizes=np.bincount(cell_rows, minlength=size),
         buckets=bucket_offsets + lowest,
         counts=counts,
     )
@@ -265,13 +269,15 @@ def _aggregate(rollup: Rollup) -> Rollup:
 
 def _sum_by_key(keys: Numbers, counts: Numbers, end: int) -> tuple[Numbers, Numbers]:
     """Return the sorted distinct keys, all below `end`, and the total count of each."""
-    if end <= _DENSE * len(keys):
+    if end <= DENSE * len(keys):
         sums = np.bincount(keys, counts)
-        distinct = np.flatnonzero(sums)
+        distinct = np.flatnonzero(sums != 0)
         return distinct, sums[distinct].astype(np.result_type(counts, np.int64))
     if counts.dtype == np.int64 and (counts == 1).all():
-        # Sorting is several times as fast as `argsort`.
-        return np.unique(keys, return_counts=True)
+        # Sorting is several times as fast as `argsort`, especially for narrow integers.
+        narrow = keys.astype(np.int32) if end < 2**31 else keys
+        distinct, sums = np.unique(narrow, return_counts=True)
+        return distinct.astype(np.int64), sums
     order = np.argsort(keys)
     starts = np.flatnonzero(np.diff(keys[order], prepend=-1))
     return keys[order][starts], np.add.reduceat(counts[order], starts)
@@ -327,14 +333,6 @@ def _series_to_collapse(
             return
         yield from numbers
         remaining -= len(numbers)
-
-
-def _bytes(ids: pa.ChunkedArray, width: int) -> Numbers:
-    data = b"".join(
-        chunk.buffers()[1][chunk.offset * width : (chunk.offset + len(chunk)) * width]
-        for chunk in ids.chunks
-    )
-    return np.frombuffer(data, np.uint8).reshape(-1, width)
 
 
 def metrics_of(

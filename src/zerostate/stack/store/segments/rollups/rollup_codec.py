@@ -56,17 +56,14 @@ class EncodedRollups:
     ) -> "EncodedRollups":
         """Compute and encode the rollups of `table`, reusing `calls` if it is given."""
         spans = Rollup.of_spans(table)
-        first = int(spans.minutes.min())
-        names = [series[0] for series in spans.series]
-        services = []
-        for service in sorted(set(names)):
-            part = spans.where(
-                np.array([name == service for name in names]),
-                MetricsQuery(step_minutes=1),
-            )
-            services.append(
-                (service, _collapsed_bytes(part, first), encode_rollup(part))
-            )
+        both = _collapsed(spans, int(spans.minutes.min())), spans
+        names = sorted({series[0] for series in spans.series})
+        number_of = {name: number for number, name in enumerate(names)}
+        numbers = np.array([number_of[series[0]] for series in spans.series])
+        query, services = MetricsQuery(step_minutes=1), []
+        for number, name in enumerate(names):
+            whole, minutes = (each.where(numbers == number, query) for each in both)
+            services.append((name, encode_rollup(whole), encode_rollup(minutes)))
         return cls(
             tuple(services), encode_service_graph(calls or ServiceGraph.of_spans(table))
         )
@@ -78,7 +75,8 @@ def encode_service_graph(calls: ServiceGraph) -> EncodedServiceGraph:
     ends = b""
     if len(calls.ends["id"]):
         ends = _to_bytes(calls.names, [(calls.ends, END_COLUMNS)])
-    return _collapsed_bytes(calls.rollup, first), encode_rollup(calls.rollup), ends
+    whole = _collapsed(calls.rollup, first)
+    return encode_rollup(whole), encode_rollup(calls.rollup), ends
 
 
 def encode_rollup(rollup: Rollup) -> bytes:
@@ -119,11 +117,9 @@ def decode_service_graph(rollup: bytes, ends: bytes) -> ServiceGraph:
     )
 
 
-def _collapsed_bytes(rollup: Rollup, minute: int) -> bytes:
-    """Encode `rollup` with all rows collapsed into `minute`."""
-    return encode_rollup(
-        Rollup.union([rollup.selected(MetricsQuery(first_minute=minute))])
-    )
+def _collapsed(rollup: Rollup, minute: int) -> Rollup:
+    """Collapse all rows of `rollup` into `minute`."""
+    return Rollup.union([rollup.selected(MetricsQuery(first_minute=minute))])
 
 
 _Columns = Mapping[str, Any]

@@ -14,6 +14,9 @@ from zerostate.stack.store.segments.format.json_text import resource_from_text
 _CACHE_BYTES: Final = 8 * 10**6
 """Size of the resource cache. Successive segments mostly share their resources."""
 
+DENSE: Final = 8
+"""Maximum ratio of key range to key count at which a lookup table is faster than sorting."""
+
 
 def encoded(column: pa.ChunkedArray) -> tuple[npt.NDArray[Any], list[Any]]:
     """Return the dictionary index of each value, and the dictionary; null becomes ""."""
@@ -29,12 +32,16 @@ def encoded(column: pa.ChunkedArray) -> tuple[npt.NDArray[Any], list[Any]]:
 
 def unique_inverse(keys: npt.NDArray[Any]) -> tuple[npt.NDArray[Any], npt.NDArray[Any]]:
     """Return ``np.unique(keys, return_inverse=True)``; narrow ranges need no sort."""
-    if not len(keys) or int(keys.max()) - int(keys.min()) > len(keys):
+    lowest = keys.min() if len(keys) else 0
+    width = int(keys.max(initial=lowest)) - int(lowest) + 1
+    if width > DENSE * len(keys):
         return np.unique(keys, return_inverse=True)
-    lowest = keys.min()
-    offsets = keys - lowest
-    is_used = np.bincount(offsets) > 0
-    return np.flatnonzero(is_used) + lowest, (is_used.cumsum() - 1)[offsets]
+    offsets = (keys - lowest).astype(np.intp, copy=False)
+    is_used = np.zeros(width, bool)
+    is_used[offsets] = True
+    used, ranks = np.flatnonzero(is_used), np.empty(width, np.intp)
+    ranks[used] = np.arange(len(used))
+    return used + lowest, ranks.take(offsets)
 
 
 def weights_of(table: pa.Table) -> npt.NDArray[np.float64] | None:
@@ -51,7 +58,7 @@ def services_of(table: pa.Table) -> tuple[npt.NDArray[Any], list[Service]]:
     indices, resources = encoded(table["resource"])
     services: dict[Service, int] = {}
     numbers = [services.setdefault(_service(text), len(services)) for text in resources]
-    return np.array(numbers, np.int64)[indices], list(services)
+    return np.array(numbers, np.int64).take(indices), list(services)
 
 
 @memoise(_CACHE_BYTES)

@@ -14,7 +14,7 @@ from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.model.records import END_OF_TIME_NS, Accepted
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.signal import SPANS, Signal
-from zerostate.stack.store.writing.merge_copies import identities, merge_copies
+from zerostate.stack.store.writing.merge_copies import identities, merged_blocks
 
 _MIN_MEMORY_LIMIT_BYTES: Final = 48 * 1024 * 1024
 """`StoreBounds.generation_bytes` also limits a memtable's memory, but not below this. The
@@ -179,7 +179,7 @@ class Memtable:
         kept, spans = list(self._converted), sum(map(len, parts))
         keys = np.empty(0, np.uint64)
         if self._signal.has_copies:
-            keys = identities(Columns.join(parts))
+            keys = np.concatenate([*map(identities, Columns.blocks(parts))])
         while kept and (
             kept[-1].segment.span_count <= min(spans, _MAX_MERGED_SPANS)
             or any(_overlap(keys, earlier.identities) for earlier in kept)
@@ -188,14 +188,14 @@ class Memtable:
             spans += earlier.segment.span_count
             parts = earlier.parts + parts
             keys = np.concatenate((earlier.identities, keys))
-        source = parts
-        if self._signal.has_copies:
-            source = [merge_copies(Columns.join(parts))]
+        source, keys = parts, np.sort(keys)
+        if (keys[1:] == keys[:-1]).any():
+            source = merged_blocks(parts)
             # Keep the result only if it saves merging the same copies again.
-            if len(source[0]) < spans:
+            if sum(map(len, source)) < spans:
                 parts = source
         segment = self._signal.segment(source)
-        self._converted = [*kept, _Converted(parts, np.sort(keys), segment)]
+        self._converted = [*kept, _Converted(parts, keys, segment)]
 
 
 def _overlap(keys: Numbers, ordered: Numbers) -> bool:

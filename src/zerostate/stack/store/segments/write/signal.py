@@ -23,7 +23,7 @@ from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.table import span_table
 from zerostate.stack.store.segments.rollups.rollup_codec import EncodedRollups
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
-from zerostate.stack.store.writing.merge_copies import merge_copies
+from zerostate.stack.store.writing.merge_copies import merged_blocks
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class Signal:
 
 
 def _span_segment(parts: Sequence[Columns]) -> Segment:
-    return Segment.of(span_table(merge_copies(Columns.join(parts))))
+    return Segment.of(span_table(*merged_blocks(parts)))
 
 
 def _log_segment(parts: Sequence[LogColumns]) -> Segment:
