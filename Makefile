@@ -40,8 +40,8 @@ setup: $(FULL) ## Check the prerequisites and install everything into .venv
 demo: $(RUNTIME) ## Run one task across real peers and show its trace (Ctrl-C to stop)
 	@$(VENV)/bin/zerostate demo $(ARGS)
 
-# Tests spend half their time waiting for subprocesses, so run two workers per core.
-WORKERS = --workers $$((2 * $$(nproc)))
+# One worker per core computes, and the others mostly wait for subprocesses.
+WORKERS = --workers $$((2 * $$(nproc) + 1))
 
 # CI overrides this to include the Collector tests when the Collector is built.
 EXCLUDED_MARKS = slow or collector

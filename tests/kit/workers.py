@@ -2,11 +2,10 @@
 
 Collection takes 10 s of CPU, so it is done once and additional workers cost almost nothing.
 
-Test files are queued from I/O-bound to CPU-bound. One worker takes from the back of the
-queue
-and the others from the front, which keeps the cores busy and avoids a long tail. A file
-is the
-unit of work, so tests that share an expensive fixture belong in one file. Tests marked
+There are two queues of test files: those that mostly wait for other processes, and those
+that compute. Half of the workers prefer each, which keeps the cores busy. Both queues start
+with the directories whose files take longest, so no long file is left for the end. A file is
+the unit of work, so tests that share an expensive fixture belong in one file. Tests marked
 ``alone`` run first, one at a time.
 """
 
@@ -31,15 +30,11 @@ import pytest
 SHUTDOWN_TIMEOUT_S: Final = 30
 """Time that workers get to finish their current test, in seconds."""
 
-FOLDERS: Final = (
-    "e2e",
-    "processes",
-    "interop",
-    "integration",
-    "architecture",
-    "contract",
-)
-"""Test directories at the front of the queue, in order."""
+WAITING: Final = ("processes", "e2e", "interop", "integration")
+"""Directories whose tests wait for other processes, in order."""
+
+COMPUTING: Final = ("contract", "architecture", "property")
+"""Directories at the front of the other queue, in order."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -78,7 +73,7 @@ File = list[int]
 @dataclass
 class _Worker:
     process: BaseProcess
-    takes_from_end: bool
+    prefers_computing: bool
 
     assigned: deque[int] = field(default_factory=deque)
     """The worker's remaining tests, starting with the current one."""
@@ -90,7 +85,8 @@ class _Run:
     def __init__(self, session: pytest.Session) -> None:
         self._session = session
         self._config = session.config
-        self._queue: deque[File] = deque()
+        self._waiting: deque[File] = deque()
+        self._computing: deque[File] = deque()
         self._workers: dict[Connection, _Worker] = {}
 
     def finish(self) -> None:
@@ -108,8 +104,8 @@ class _Run:
         self._config._tmp_path_factory.getbasetemp()
         tests = self._session.items
         try:
-            self._run(_queue(tests, alone=True), workers=1)
-            self._run(_queue(tests, alone=False), workers=self._config.option.workers)
+            self._run(_files(tests, alone=True), workers=1)
+            self._run(_files(tests, alone=False), workers=self._config.option.workers)
         finally:
             # Closing the connection makes a worker stop after its current test and tear
             # down.
@@ -120,17 +116,19 @@ class _Run:
                 worker.process.join(max(0, deadline_s - monotonic()))
                 worker.process.kill()
 
-    def _run(self, queue: deque[File], *, workers: int) -> None:
-        self._queue = queue
-        for number in range(min(workers, len(queue))):
-            self._start(takes_from_end=number == 1)
+    def _run(self, files: list[File], *, workers: int) -> None:
+        for file in files:
+            is_waiting = _folder_of(self._session.items[file[0]]) in WAITING
+            (self._waiting if is_waiting else self._computing).append(file)
+        for number in range(min(workers, len(files))):
+            self._start(prefers_computing=number % 2 == 1)
         while self._workers:
             for connection in wait(self._workers):
                 self._receive(connection)
                 if self._session.shouldfail:
                     raise self._session.Failed(self._session.shouldfail)
 
-    def _start(self, *, takes_from_end: bool) -> None:
+    def _start(self, *, prefers_computing: bool) -> None:
         context = get_context("fork")
         parent_end, child_end = context.Pipe()
         inherited = [parent_end, *self._workers]
@@ -143,7 +141,7 @@ class _Run:
             )
             process.start()
         child_end.close()
-        self._workers[parent_end] = _Worker(process, takes_from_end)
+        self._workers[parent_end] = _Worker(process, prefers_computing)
 
     def _receive(self, connection: Connection) -> None:
         worker = self._workers[connection]
@@ -174,9 +172,11 @@ class _Run:
         getattr(self._config.hook, event)(**arguments)
 
     def _next(self, worker: _Worker) -> File:
-        if not self._queue:
-            return []
-        return self._queue.pop() if worker.takes_from_end else self._queue.popleft()
+        queues = self._waiting, self._computing
+        for queue in reversed(queues) if worker.prefers_computing else queues:
+            if queue:
+                return queue.popleft()
+        return []
 
     def _handle_exit(self, worker: _Worker) -> None:
         """Fail the test that a worker died in, and requeue its remaining tests."""
@@ -194,8 +194,8 @@ class _Run:
             )
             self._config.hook.pytest_runtest_logreport(report=report)
             if worker.assigned:
-                self._queue.appendleft(list(worker.assigned))
-            self._start(takes_from_end=worker.takes_from_end)
+                self._computing.appendleft(list(worker.assigned))
+            self._start(prefers_computing=worker.prefers_computing)
         elif code:
             raise RuntimeError(f"idle worker exited with code {code}")
 
@@ -247,10 +247,10 @@ class _EventForwarder:
             self._connection.send((event, arguments))
 
 
-def _queue(tests: list[pytest.Item], *, alone: bool) -> deque[File]:
+def _files(tests: list[pytest.Item], *, alone: bool) -> list[File]:
     def rank(file: File) -> int:
-        folder = tests[file[0]].nodeid.removeprefix("tests/").partition("/")[0]
-        return FOLDERS.index(folder) if folder in FOLDERS else len(FOLDERS)
+        folders, folder = WAITING + COMPUTING, _folder_of(tests[file[0]])
+        return folders.index(folder) if folder in folders else len(folders)
 
     chosen = (
         index
@@ -258,7 +258,11 @@ def _queue(tests: list[pytest.Item], *, alone: bool) -> deque[File]:
         if (test.get_closest_marker("alone") is not None) == alone
     )
     by_file = groupby(chosen, lambda index: _file_of(tests[index]))
-    return deque(sorted((list(indexes) for _, indexes in by_file), key=rank))
+    return sorted((list(indexes) for _, indexes in by_file), key=rank)
+
+
+def _folder_of(test: pytest.Item) -> str:
+    return test.nodeid.removeprefix("tests/").partition("/")[0]
 
 
 def _file_of(test: pytest.Item) -> Path:
