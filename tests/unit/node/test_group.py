@@ -88,7 +88,7 @@ class World:
 
 
 @pytest.fixture
-def open_world(tmp_path, autojump_clock, monkeypatch):
+def open_world(tmp_path, monkeypatch):
     async def run_inline(function, *arguments):
         return function(*arguments)
 
@@ -106,7 +106,7 @@ def open_world(tmp_path, autojump_clock, monkeypatch):
     return opened
 
 
-async def test_members_connect_and_trust_each_other(open_world):
+async def test_members_connect_and_trust_each_other(open_world, autojump_clock):
     async with open_world(payment=False) as world:
         invite = await world.group.invite(60, None)
         alice, group = await world.member(invite, ALICE, "alice")
@@ -120,7 +120,9 @@ async def test_members_connect_and_trust_each_other(open_world):
         assert not group.invites
 
 
-async def test_single_use_invite_survives_a_lost_response(open_world, monkeypatch):
+async def test_single_use_invite_survives_a_lost_response(
+    open_world, autojump_clock, monkeypatch
+):
     async def lose_first(stream, data, **limits):
         monkeypatch.setattr(service, "write_frame", write_frame)
         raise PeerUnreachableError("connection reset")
@@ -134,7 +136,7 @@ async def test_single_use_invite_survives_a_lost_response(open_world, monkeypatc
         assert isinstance(await world.join(invite, BOB), PeerUnreachableError)
 
 
-async def test_non_member_cannot_connect_to_owner_or_member(open_world):
+async def test_non_member_cannot_connect_to_owner_or_member(open_world, autojump_clock):
     async with open_world() as world:
         alice, _ = await world.member(await world.group.invite(60, None), ALICE, "a")
         stranger = await world.peer(BOB, group=None)
@@ -145,7 +147,9 @@ async def test_non_member_cannot_connect_to_owner_or_member(open_world):
 
 
 @pytest.mark.parametrize("message_type", ["task_offer", "guild_join"])
-async def test_invite_key_can_only_join_and_is_disconnected(open_world, message_type):
+async def test_invite_key_can_only_join_and_is_disconnected(
+    open_world, autojump_clock, message_type
+):
     async with open_world() as world:
         handled = []
         world.hub.handle(message_type, handled.append)
@@ -163,7 +167,7 @@ async def test_invite_key_can_only_join_and_is_disconnected(open_world, message_
 
 
 @pytest.mark.parametrize("cause", ["expired", "used up", "revoked"])
-async def test_invalid_invite_admits_nobody(open_world, cause):
+async def test_invalid_invite_admits_nobody(open_world, autojump_clock, cause):
     async with open_world() as world:
         invite = await world.group.invite(60, 2)
         if cause == "expired":
@@ -180,7 +184,9 @@ async def test_invalid_invite_admits_nobody(open_world, cause):
         assert BOB.peer_id not in world.group.roster.members
 
 
-async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(open_world):
+async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(
+    open_world, autojump_clock
+):
     async with open_world() as world:
         invite = await world.group.invite(60, None)
         alice, _ = await world.member(invite, ALICE, "alice")
@@ -196,7 +202,7 @@ async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(open_
         assert BOB.peer_id not in world.load(alice).roster.members
 
 
-async def test_only_owner_invites_and_revokes(open_world):
+async def test_only_owner_invites_and_revokes(open_world, autojump_clock):
     async with open_world() as world:
         _, group = await world.member(await world.group.invite(60, 1), ALICE, "hub")
 
@@ -210,7 +216,9 @@ async def test_only_owner_invites_and_revokes(open_world):
             await world.group.revoke(OWNER.peer_id)
 
 
-async def test_roster_survives_restart_without_invite_secret(open_world, tmp_path):
+async def test_roster_survives_restart_without_invite_secret(
+    open_world, autojump_clock, tmp_path
+):
     async with open_world() as world:
         invite = await world.group.invite(60, None)
         await world.join(invite, ALICE)
