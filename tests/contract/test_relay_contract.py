@@ -206,6 +206,8 @@ async def test_closing_one_circuit_leaves_others_open(open_hosts):
         await dave.host.connect(circuit(relay, to=bob))
         await alice.host.disconnect(bob.peer_id)
         await eventually(lambda: ("ended", "closed") in relay.relaying.events)
+        # The relay reports the end before it resets Bob's half of the circuit.
+        await eventually(lambda: alice.peer_id not in bob.host.connected())
 
         assert await echo(dave.host, bob) == b"hello"
         assert bob.host.connected() == {relay.peer_id, dave.peer_id}
