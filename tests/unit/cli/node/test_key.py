@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 import trio
 
-from kit.payment.cheap_key import seal_cheaply
+from kit.payment.cheap_key import lower_default_cost, seal_cheaply
 from kit.payment.parties import PAYEE, PAYER, STRANGER, open_pair
 from zerostate.cli.main import main
 from zerostate.evidence.ethereum import EthKey
@@ -23,6 +23,7 @@ PASSPHRASE = "correct horse"
 @pytest.fixture
 def workdir(tmp_path, monkeypatch):
     """Create a directory with a node's settings, passphrase and key, and change into it."""
+    lower_default_cost(monkeypatch)
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ZEROSTATE_NODE", raising=False)
     monkeypatch.delenv("ZEROSTATE_PAYMENT_PASSPHRASE", raising=False)

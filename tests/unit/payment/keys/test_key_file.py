@@ -1,10 +1,12 @@
 """Creation, encryption, backup and restore of payment key files."""
 
+import json
 import os
 import stat
 
 import pytest
 
+from kit.payment.cheap_key import CHEAP_N, lower_default_cost
 from zerostate.errors import ConfigError
 from zerostate.evidence.ethereum import EthKey
 from zerostate.payment.config import KEY_FILE, KEYSTORE_FILE
@@ -20,11 +22,11 @@ from zerostate.payment.keys.keystore import Passphrase, seal_key
 
 PASSPHRASE = Passphrase(b"correct horse", "the test")
 OTHER = Passphrase(b"battery staple", "the other")
-CHEAP_N = 1 << 10
 
 
 @pytest.fixture
-def data_dir(tmp_path):
+def data_dir(tmp_path, monkeypatch):
+    lower_default_cost(monkeypatch)
     path = tmp_path / "data"
     path.mkdir()
     return path
@@ -59,6 +61,14 @@ def test_encrypted_key_is_created_once_with_passphrase(data_dir):
     assert list(content_of(data_dir)) == [KEYSTORE_FILE]
     assert mode_of(data_dir / KEYSTORE_FILE) == 0o600
     assert key.secret.hex() not in (data_dir / KEYSTORE_FILE).read_text()
+
+
+def test_encrypted_key_has_recommended_cost_by_default(tmp_path):
+    key = key_of(tmp_path, PASSPHRASE)
+
+    keystore = json.loads((tmp_path / KEYSTORE_FILE).read_text())
+    assert keystore["crypto"]["kdfparams"]["n"] == 2**17
+    assert key_of(tmp_path, PASSPHRASE).address == key.address
 
 
 def test_encrypted_key_requires_correct_passphrase(data_dir):
