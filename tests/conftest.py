@@ -1,4 +1,4 @@
-"""Settings for all tests: Hypothesis profiles, garbage collection and retries in CI."""
+"""Settings for all tests: Hypothesis profiles, memory management and retries in CI."""
 
 import gc
 import os
@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from zerostate._base.platform.memory import c_function
 
 if sys.platform == "linux":
     # Must precede any import of py-evm, which permanently raises the recursion limit.
@@ -56,6 +58,8 @@ as many examples as fit in the usual 120 s.
 SLOW_TIMEOUT_S = 600.0
 """Default timeout of a slow test, which shares its core with other slow tests."""
 
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+
 _PROPERTIES = Path(__file__).parent / "property"
 _RETRIED_DIRECTORIES = {
     Path(__file__).parent / name for name in ("integration", "contract")
@@ -84,6 +88,17 @@ def pytest_collection() -> Generator[None, Any, Any]:
         # The default threshold is 700 allocations.
         gc.set_threshold(20_000)
         gc.enable()
+
+
+def pytest_runtest_setup() -> None:
+    """Map large blocks afresh, so that ``calloc`` does not have to clear them.
+
+    A store allocates tables of 16 MiB, which most tests hardly touch. This is repeated for
+    each test because the stack changes the thresholds.
+    """
+    if mallopt := c_function("mallopt"):
+        mallopt(_M_MMAP_THRESHOLD, 8 * 2**20)
+        mallopt(_M_TRIM_THRESHOLD, 16 * 2**20)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

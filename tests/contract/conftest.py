@@ -8,6 +8,7 @@ from math import inf
 
 import pytest
 
+from kit.stack.shared_duckdb import open_sharing_duckdb
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.store import DurableStore, MemoryStore
 
@@ -46,7 +47,7 @@ async def _memory(_path):
 
 
 def _durable(path):
-    return _closing(DurableStore.open(path))
+    return _closing(open_sharing_duckdb(path))
 
 
 @pytest.fixture(

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from starlette.applications import Starlette
 
 from kit.stack.response_schemas import checked_client
+from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import traffic
 from zerostate.stack.access.audit import AuditLog
@@ -14,7 +15,7 @@ from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.webhook import UnreachableError
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
 from zerostate.stack.diagnosis.incidents import IncidentFinder
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.triage.store import TriageStore
 from zerostate.stack.ui import AccessGuard
@@ -91,7 +92,7 @@ class Notifier:
 @asynccontextmanager
 async def notifier(directory, text=WEBHOOK, post=None):
     (directory / "alerts.yaml").write_text(text)
-    store = DurableStore.open(directory / "store", StoreBounds())
+    store = open_sharing_duckdb(directory / "store", StoreBounds())
     stack = Notifier(store, directory, post)
     stack.start()
     try:

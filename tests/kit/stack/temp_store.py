@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
+from kit.stack.shared_duckdb import open_sharing_duckdb
 from zerostate.clock import Clock
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import TraceBatch
@@ -22,7 +23,7 @@ OPEN_STORES = ExitStack()
 def temporary_store(*batches: TraceBatch, **options) -> Iterator[DurableStore]:
     """Yield a store that contains `batches`; `options` go to `DurableStore.open`."""
     with TemporaryDirectory() as directory:
-        store = DurableStore.open(Path(directory), **options)
+        store = open_sharing_duckdb(Path(directory), **options)
         try:
             for batch in batches:
                 asyncio.run(store.write(batch))
@@ -35,7 +36,7 @@ def temporary_store(*batches: TraceBatch, **options) -> Iterator[DurableStore]:
 async def async_temporary_store(*batches: TraceBatch) -> AsyncIterator[DurableStore]:
     """Yield a store that contains `batches`, in a running event loop."""
     with TemporaryDirectory() as directory:
-        store = DurableStore.open(Path(directory))
+        store = open_sharing_duckdb(Path(directory))
         try:
             for batch in batches:
                 await store.write(batch)

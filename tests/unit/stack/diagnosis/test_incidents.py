@@ -6,12 +6,13 @@ from contextlib import asynccontextmanager
 import httpx
 from starlette.applications import Starlette
 
+from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.diagnosis import incidents
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 
 _SLOW = during(100, 140, query=400)
@@ -26,7 +27,7 @@ class _Clock:
 
 @asynccontextmanager
 async def _stack(path, *batches, clock=None):
-    store = DurableStore.open(path, StoreBounds())
+    store = open_sharing_duckdb(path, StoreBounds())
     app = Starlette(routes=query_routes(store.reader, clock or _Clock()))
 
     async def get(first_s=0, last_s=3_600, suffix="", **params):
