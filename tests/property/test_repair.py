@@ -105,6 +105,9 @@ async def contents(store):
 @example(is_killed=False, store="", pattern="catalog.db", fault="roll back", seed=0)
 @example(is_killed=True, store="", pattern="*-wal", fault="roll back", seed=0)
 @example(is_killed=True, store="logs", pattern="*-wal", fault="remove", seed=0)
+@example(is_killed=True, store="", pattern="*-log-0*", fault="flip", seed=0)
+@example(is_killed=True, store="", pattern="*-log-0*", fault="roll back", seed=0)
+@example(is_killed=True, store="logs", pattern="*-log-0*", fault="remove", seed=0)
 def test_repair_recovers_intact_files_and_reports_every_loss(
     history, tmp_path_factory, *, is_killed, store, pattern, fault, seed
 ):

@@ -1,8 +1,6 @@
 import asyncio
 import os
-import sqlite3
 import sys
-from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -86,7 +84,7 @@ def test_retried_request_is_deduplicated_across_restarts(tmp_path):
     assert counters.repeated_requests == 2
 
 
-def test_retry_from_a_shared_wal_entry_is_deduplicated_after_restart_and_seal(tmp_path):
+def test_retry_from_a_group_is_deduplicated_after_restart_and_seal(tmp_path):
     async def write_group(store):
         await asyncio.gather(*(store.write(one(n)) for n in range(1, 5)))
 
@@ -96,8 +94,6 @@ def test_retry_from_a_shared_wal_entry_is_deduplicated_after_restart_and_seal(tm
         return store.counters
 
     with_store(tmp_path, write_group, FOUR_SPAN_SEGMENTS)
-    with closing(sqlite3.connect(tmp_path / "catalog.db")) as db:
-        assert db.execute("select count(*) from log").fetchone() == (1,)
     counters = with_store(tmp_path, retry, FOUR_SPAN_SEGMENTS)
     assert (counters.segments, counters.spans) == (1, 4)
 

@@ -28,6 +28,7 @@ from zerostate.stack.store.segments.write.catalog_file import (
     METRICS,
     repair_command,
 )
+from zerostate.stack.store.segments.write.log_files import find_log_files, read_log
 from zerostate.stack.store.segments.write.manifest import (
     Manifest,
     read_acknowledged,
@@ -187,13 +188,15 @@ def _catalog_problem(
         except StoreCorruptError:
             return "has a damaged request; repair the backup before use"
         if is_behind(catalog, manifest, acknowledged_id):
-            return "older than the other files; skipped the newer data"
+            return "older than the other files, or damaged; skipped the newer data"
     return ""
 
 
 def _copy_catalog(source: Path, to: Path) -> list[Segment]:
     remove(to)
     touch_private(to)
+    # Read first: an entry that leaves the files meanwhile is in the copy of the catalog.
+    logged = list(read_log(find_log_files(source), 0))
     try:
         with (
             closing(
@@ -210,7 +213,10 @@ def _copy_catalog(source: Path, to: Path) -> list[Segment]:
             f"{source} is damaged: {error}; run {repair_command(source.parent)}"
         ) from error
     with closing(Catalog(to)) as catalog:
-        segments = catalog.segments()
+        segments, taken_id = catalog.segments(), catalog.last_log_id()
+        later = enumerate((e for e in logged if e[0] > taken_id), taken_id + 1)
+        # A gap is either a frame that was being written, or damage that `is_behind` reports.
+        catalog.insert_logged(entry for log_id, entry in later if entry[0] == log_id)
         # Derived from the copy, because the source's manifest may already be newer.
         if moment := catalog.moment():
             catalog.manifest(moment, segments).write(to.parent)

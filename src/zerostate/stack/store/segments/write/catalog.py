@@ -1,18 +1,20 @@
-"""The catalog: an SQLite database with the write-ahead log and the segment list.
+"""The catalog: an SQLite database with the segment list, and the write-ahead log.
 
-Every change to the store's state is committed by a single catalog transaction.
+Apart from appends to the log files, every change to the store's state is committed by a
+single transaction. The ``log`` table holds the entries of a store that was closed.
 """
 
 import json
 import sqlite3
-import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import cached_property
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final, Literal, TypeVar, final
 
 from zerostate._base.files import touch_private
+from zerostate._base.platform.files import is_in_use
 from zerostate._base.sqlite import opening, transaction
 from zerostate.errors import StoreCorruptError, StoreError, StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
@@ -22,6 +24,7 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
 )
 from zerostate.stack.store.segments.write import catalog_file
 from zerostate.stack.store.segments.write.catalog_rows import from_row, to_row
+from zerostate.stack.store.segments.write.log_files import LogFiles
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 from zerostate.stack.store.writing.directory import DISK_FULL
@@ -29,7 +32,6 @@ from zerostate.stack.store.writing.directory import DISK_FULL
 _Result = TypeVar("_Result")
 
 _IN_SEGMENTS: Final = "segment in (select value from json_each(?))"
-_APPEND: Final = "insert into log(body, checksum) values(?,?)"
 _ADVANCE: Final = (
     "update position set generation=generation+1, last_number=max(last_number,?)"
 )
@@ -99,39 +101,55 @@ class Catalog:
         Raises:
             StoreUnavailableError: The write failed.
         """
-        if len(bodies) == 1 and self.is_writable:
-            # Each statement releases the GIL, which may take milliseconds to regain.
-            row = bodies[0], zlib.crc32(bodies[0])
-            with self._lock, self._translate_errors("write to", StoreUnavailableError):
-                number = self._db.execute(_APPEND, row).lastrowid or 0
-            return range(number, number + 1)
+        if not self.is_writable:
+            self._reconnect()
+        try:
+            return self.log_files.append(bodies)
+        except OSError as error:
+            raise self._file_error("write to", error) from error
 
-        def insert(db: sqlite3.Connection) -> range:
-            db.executemany(_APPEND, [(body, zlib.crc32(body)) for body in bodies])
-            end: int = db.execute("select max(id) from log").fetchone()[0] + 1
-            return range(end - len(bodies), end)
-
-        return self._transact(insert)
+    @cached_property
+    def log_files(self) -> LogFiles:
+        """The entries that follow those of the ``log`` table; read on first use."""
+        try:
+            return LogFiles(self._path, self._taken_id())
+        except OSError as error:
+            raise self._file_error("read", error) from error
 
     def logged(self) -> Iterator[tuple[int, bytes]]:
         """Yield the id and body of each WAL entry, in order.
 
         Raises:
-            StoreCorruptError: An entry does not match its checksum.
+            StoreCorruptError: An entry in the table does not match its checksum.
         """
         query, number = "select * from log where id > ? order by id limit 1", 0
         while True:
-            # One row per query, because sealing deletes entries concurrently.
+            # One row per query, so that the lock is free while the caller runs.
             with self._lock, self._translate_errors("read", StoreCorruptError):
                 row = self._db.execute(query, (number,)).fetchone()
                 if row is None:
-                    return
+                    break
                 number = row[0]
                 if not catalog_file.is_intact(row):
                     raise sqlite3.DatabaseError(
                         f"checksum mismatch in log entry {number}"
                     )
             yield number, row[1]
+        files, taken_id = self.log_files, self._taken_id()
+        with self._translate_errors("read", StoreCorruptError):
+            yield from files.entries(taken_id)
+
+    def insert_logged(self, entries: Iterable[tuple[int, bytes]]) -> None:
+        """Add WAL entries to the table. Their ids must exceed those of the earlier ones."""
+        self._transact(lambda db: catalog_file.insert_logged(db, entries))
+
+    def absorb_log_files(self) -> None:
+        """Move the entries of the log files to the table, so that the catalog is one file."""
+        files, taken_id = self.log_files, self._taken_id()
+        if files.last_id > taken_id:
+            self.insert_logged(files.entries(taken_id))
+        with self._translate_errors("write to", StoreUnavailableError):
+            files.erase(files.last_id)
 
     def segments(self) -> list[Segment]:
         """Return all segments, ordered by number."""
@@ -160,7 +178,7 @@ class Catalog:
 
     def _read(self, query: str, segments: Iterable[int], *values: str) -> list[Any]:
         numbers = json.dumps(list(segments))
-        # A separate connection, so that large reads do not block WAL appends.
+        # A separate connection, so that large reads do not block seals.
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
             return self._read_db.execute(query, (numbers, *values)).fetchall()
 
@@ -251,6 +269,7 @@ class Catalog:
                 take effect if the process dies before another transaction commits.
         """
         stale = [(number,) for number in old]
+        files = self.log_files if logged else None
 
         def change(db: sqlite3.Connection) -> None:
             db.execute("delete from moment")
@@ -268,13 +287,20 @@ class Catalog:
                 db.execute(_ADVANCE, (new.number if new else 0,))
             if imported is not None:
                 db.execute("insert into imported values(?)", (imported,))
-            if logged:
-                catalog_file.delete_logged(db, logged)
+            if files:
+                catalog_file.delete_logged(db, logged, files.entries)
 
         self._transact(change)
+        if files:
+            # A file that cannot be removed now is left to the next seal or erasure.
+            with suppress(OSError):
+                files.discard(logged[-1])
 
     def last_log_id(self) -> int:
-        """Return the highest WAL entry id ever assigned."""
+        """Return the highest WAL entry id ever assigned, or the last one before a gap."""
+        return max(self.log_files.last_id, self._taken_id())
+
+    def _taken_id(self) -> int:
         with self._lock, self._translate_errors("read", StoreCorruptError):
             return catalog_file.last_log_id(self._db)
 
@@ -295,15 +321,20 @@ class Catalog:
 
     def skip_log_ids(self, last_id: int) -> None:
         """Make the WAL entry ids of a new catalog start after `last_id`."""
-        query = "insert into sqlite_sequence values('log', ?)"
-        self._transact(lambda db: db.execute(query, (last_id,)))
+        self._transact(lambda db: catalog_file.set_last_log_id(db, last_id))
 
     def erase_deleted(self, *, free_pages: bool) -> bool:
-        """Erase deleted data from SQLite's ``-wal`` file, and optionally from free pages.
+        """Erase deleted data from the log files, the ``-wal`` file and, optionally, free pages.
 
         Returns:
             False if a reader in another process prevented it; the caller must retry.
         """
+        try:
+            self.log_files.erase(self._taken_id())
+        except OSError as error:
+            if is_in_use(error):
+                return False
+            raise self._file_error("write to", error) from error
         with (
             self._read_lock,
             self._lock,
@@ -317,7 +348,7 @@ class Catalog:
         return is_done
 
     def vacuum(self) -> None:
-        """Rebuild the file, which blocks writes. Call `erase_deleted` afterwards.
+        """Rebuild the file. Call `erase_deleted` afterwards.
 
         Despite ``secure_delete``, SQLite leaves stale copies of rows in the unused parts
         of pages when it rebalances a table.
@@ -326,6 +357,8 @@ class Catalog:
             self._db.execute("vacuum")
 
     def close(self) -> None:
+        if "log_files" in vars(self):
+            self.log_files.close_file()
         with self._translate_errors("close", StoreUnavailableError):
             with self._read_lock:
                 self._read_db.close()
@@ -375,6 +408,13 @@ class Catalog:
             ) from error
         except (sqlite3.Error, UnicodeDecodeError) as error:
             raise self._damaged(action, error, error_type) from error
+        except OSError as error:
+            raise self._file_error(action, error) from error
+
+    def _file_error(self, action: str, error: OSError) -> StoreError:
+        return StoreUnavailableError(
+            f"cannot {action} the log of {self._path}: {error.strerror}"
+        )
 
     def _damaged(
         self, action: str, error: Exception, error_type: type[StoreError]

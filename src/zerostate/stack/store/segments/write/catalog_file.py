@@ -3,8 +3,9 @@
 import os
 import sqlite3
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import Final, final
 from urllib.parse import quote
@@ -19,13 +20,15 @@ CATALOG: Final = "catalog.db"
 LOGS: Final = "logs"
 METRICS: Final = "metrics"
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 """The data directory format version.
 
 Format 1 had only a WAL, format 2 had no rollups, and the rollups of format 3 lacked
 sampling weights and service namespaces. Older rollups are ignored, and backfilled from
-the segments.
+the segments. Format 4 had no log files.
 """
+
+_ROLLUPS_FORMAT: Final = 4
 
 _SCHEMA: Final = """
 create table log(id integer primary key autoincrement, body blob not null);
@@ -89,8 +92,10 @@ def connect_writable(path: Path) -> sqlite3.Connection:
         path,
         FORMAT,
         lambda db, version: (
-            (_DROP_ROLLUPS if version < FORMAT else "")
+            (_DROP_ROLLUPS if version < _ROLLUPS_FORMAT else "")
             + _missing_schema(db, version, _INTEGRITY)
+            # Even without a change, the script must be run to raise the version.
+            + (";" if version < FORMAT else "")
         ),
         first=[f"pragma page_size={PAGE_BYTES}"],
         pragmas=[
@@ -152,8 +157,19 @@ class _WithoutCheckpoint(sqlite3.Connection):
 
 
 def last_log_id(db: sqlite3.Connection) -> int:
+    """Return the id of the last log entry that was sealed or copied to the table."""
     row = db.execute("select seq from sqlite_sequence where name='log'").fetchone()
     return int(row[0]) if row else 0
+
+
+def set_last_log_id(db: sqlite3.Connection, log_id: int) -> None:
+    db.execute("delete from sqlite_sequence where name='log'")
+    db.execute("insert into sqlite_sequence values('log', ?)", (log_id,))
+
+
+def insert_logged(db: sqlite3.Connection, entries: Iterable[tuple[int, bytes]]) -> None:
+    rows = ((log_id, body, zlib.crc32(body)) for log_id, body in entries)
+    db.executemany("insert into log(id, body, checksum) values(?,?,?)", rows)
 
 
 def is_intact(row: Sequence[object]) -> bool:
@@ -162,12 +178,24 @@ def is_intact(row: Sequence[object]) -> bool:
     return isinstance(body, bytes) and checksum in ([], [None], [zlib.crc32(body)])
 
 
-def delete_logged(db: sqlite3.Connection, ids: range) -> None:
-    """Delete log entries, leaving their pages to `erase_free_pages`.
+def delete_logged(
+    db: sqlite3.Connection,
+    ids: range,
+    in_files: Callable[[int], Iterable[tuple[int, bytes]]],
+) -> None:
+    """Delete log entries. `in_files` returns those of the log files after an id."""
+    taken_id = last_log_id(db)
+    if ids.start > taken_id + 1:
+        # An earlier memtable could not be sealed, and its entries must stay in the log.
+        insert_logged(db, takewhile(lambda e: e[0] < ids.start, in_files(taken_id)))
+    if ids[-1] > taken_id:
+        set_last_log_id(db, ids[-1])
+    if rows := range(ids.start, min(ids.stop, taken_id + 1)):
+        _delete_rows(db, rows)
 
-    Zeroing the pages here would double the write volume, and ingestion reuses them
-    anyway.
-    """
+
+def _delete_rows(db: sqlite3.Connection, ids: range) -> None:
+    """Leave the pages to `erase_free_pages`: zeroing them would double the write volume."""
     first = ids.start
     # The first freed page becomes the trunk of the free list. SQLite reuses that page
     # without clearing it, so its content could survive in the tail of a live page.
@@ -193,7 +221,7 @@ def erase_free_pages(db: sqlite3.Connection) -> None:
 def truncate_wal(db: sqlite3.Connection) -> bool:
     """Checkpoint and empty the write-ahead log; return False if a reader prevents it."""
     (timeout_ms,) = db.execute("pragma busy_timeout").fetchone()
-    # Ingestion must not block on a running backup.
+    # Sealing must not block on a running backup.
     db.execute("pragma busy_timeout=0")
     try:
         return not db.execute("pragma wal_checkpoint(truncate)").fetchone()[0]
@@ -208,7 +236,8 @@ def require_known_format(version: int, path: Path) -> None:
 
 def _missing_schema(db: sqlite3.Connection, version: int, position: str) -> str:
     has_position = db.execute("pragma table_info(position)").fetchall()
-    tables = ("" if version else _SCHEMA) + (_ROLLUPS if version < FORMAT else "")
+    tables = "" if version else _SCHEMA
+    tables += _ROLLUPS if version < _ROLLUPS_FORMAT else ""
     return tables if has_position else tables + position
 
 

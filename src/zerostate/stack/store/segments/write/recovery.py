@@ -39,6 +39,8 @@ _BATCH_REQUESTS: Final = 32
 _BATCH_BYTES: Final = 1024 * 1024
 """Size at which a replay batch is complete, regardless of its request count."""
 
+_IS_BEHIND: Final = "is older than the other files, or its log is incomplete"
+
 _log: Final = logging.getLogger(__name__)
 
 
@@ -59,9 +61,9 @@ def open_catalog(
     if _is_rolled_back(path):
         if read_only:
             raise StoreCorruptError(
-                f"{path} is older than the other files; run {repair_command(directory)}"
+                f"{path} {_IS_BEHIND}; run {repair_command(directory)}"
             )
-        _log.warning("%s is older than the other files; rebuilding it", path)
+        _log.warning("%s %s; rebuilding it", path, _IS_BEHIND)
         report = repair_store(
             directory,
             signal,
@@ -95,6 +97,7 @@ def is_behind(
     """Return whether `catalog` lacks transactions that the redundant files record."""
     generation = manifest.position.generation if manifest else 0
     lacks_requests = catalog.last_log_id() < (acknowledged_id or 0)
+    lacks_requests |= catalog.log_files.has_gap
     return lacks_requests or catalog.position().generation < generation
 
 

@@ -28,10 +28,12 @@ from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.catalog_file import (
     CATALOG,
+    FORMAT,
     LOGS,
     METRICS,
     require_known_format,
 )
+from zerostate.stack.store.segments.write.log_files import find_log_files
 from zerostate.stack.store.segments.write.manifest import (
     ACKNOWLEDGED,
     MANIFEST,
@@ -160,6 +162,8 @@ def install_repaired(directory: Path) -> None:
         moment = catalog.moment()
     now_ns = moment.store_ns if moment else BootTimeClock().wall_ns()
     try:
+        for file in find_log_files(directory / CATALOG):
+            Quarantine(directory).add(file.path, now_ns)
         for suffix in ("-shm", "-wal", ""):
             old = directory / f"{CATALOG}{suffix}"
             if suffix != "-shm" and old.exists():
@@ -285,8 +289,9 @@ class _Repair:
         path = self._directory / CATALOG
         if count := len(lost - set(ids)) + len(bodies) - len(valid):
             bound = "" if old.is_complete else " or more"
-            # The count is of WAL entries; see `SegmentStore._log_entries`.
-            note = "; concurrent small requests count as one" * self._signal.has_copies
+            # Before format 5, such requests shared a WAL entry.
+            is_shared = self._signal.has_copies and 0 < old.version < FORMAT
+            note = "; concurrent small requests count as one" * is_shared
             self._report.losses.append(
                 f"{path}: lost {count:,}{bound} acknowledged request(s) with "
                 f"{self._signal.unit} that were not in a segment yet{note}"
@@ -297,9 +302,9 @@ class _Repair:
                 "in a segment yet may be lost"
             )
         # New ids, so that the next repair finds no gaps to report.
-        catalog.skip_log_ids(max([last_id, *ids]))
-        if valid:
-            catalog.append(valid)
+        last_id = max([last_id, *ids])
+        catalog.skip_log_ids(last_id)
+        catalog.insert_logged(enumerate(valid, last_id + 1))
         self._report.records += memtable.span_count
         return list(memtable.segments())
 

@@ -11,6 +11,7 @@ from zerostate.stack.store.segments.write.catalog_file import (
     last_log_id,
     open_unlocked,
 )
+from zerostate.stack.store.segments.write.log_files import find_log_files
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
@@ -66,8 +67,20 @@ def salvage(path: Path, expected_ids: range) -> SalvagedCatalog:
             digests = db.execute("select digest from imported")
             result.imported.update(row[0] for row in digests if type(row[0]) is bytes)
             result.is_complete |= with_wal and is_scanned
+    _read_log_files(path, result)
     result.damaged_ids -= result.bodies.keys()
     return result
+
+
+def _read_log_files(path: Path, result: SalvagedCatalog) -> None:
+    files, bodies = find_log_files(path), dict[int, bytes]()
+    # A later file overrides the remains of a failed commit.
+    for file in files:
+        with suppress(OSError):
+            bodies.update(file.entries())
+    if bodies:
+        result.damaged_ids.update(range(files[0].first_id, max(bodies)))
+    result.bodies = bodies | result.bodies
 
 
 def _read_log(

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from threading import Event
@@ -18,7 +18,6 @@ from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.catalog_file import PAGE_BYTES
 from zerostate.stack.store.segments.write.compaction import Compactor
 from zerostate.stack.store.segments.write.counters import StoreCounters
 from zerostate.stack.store.segments.write.manifest import (
@@ -48,10 +47,7 @@ _LINGER_BYTES: Final = 128 * 1024
 """Under concurrent load, a group of fewer bytes waits `_LINGER_S` for more requests. The
 fixed cost of a commit equals that of writing about this many bytes."""
 
-_SMALL_REQUEST_BYTES: Final = 2 * PAGE_BYTES
-"""Average size below which the requests of a group share one WAL entry."""
-
-_SMALL_GROUP_BYTES: Final = 4 * PAGE_BYTES
+_SMALL_GROUP_BYTES: Final = 256 * 1024
 """Size below which scanning a group twice costs less than decoding it on its own."""
 
 _MAX_MEMTABLES: Final = 4
@@ -76,7 +72,7 @@ class SegmentStore:
     """A durable store of spans or log records in one directory.
 
     A request is acknowledged once it is synced to the write-ahead log (WAL). Concurrent
-    requests share a transaction. A full memtable is sealed into a segment, and its WAL
+    requests share a commit. A full memtable is sealed into a segment, and its WAL
     entries are deleted.
 
     Must be used from a single event loop. One thread writes to the WAL and the
@@ -264,7 +260,9 @@ class SegmentStore:
         with suppress(StoreUnavailableError):
             self.compactor.delete_obsolete_files()
         try:
-            self.catalog.close()
+            with closing(self.catalog):
+                if self.catalog.is_writable:
+                    self.catalog.absorb_log_files()
         except StoreError as error:
             # No data is lost: every acknowledged request is already durable.
             _log.warning("%s", error)
@@ -289,7 +287,7 @@ class SegmentStore:
             with self._without_copies(accepted, memtable.staged) as (new, columns):
                 memtable.staged = columns
                 if new:
-                    memtable.publish(new, self._append(self._log_entries(new)))
+                    memtable.publish(new, self._append(new))
         except BaseException:
             memtable.discard_staged()
             raise
@@ -305,8 +303,7 @@ class SegmentStore:
             or not (hashes := window.hashes_if_new(valid))
         ):
             return None
-        entry = b"".join(bodies)
-        memtable.publish_valid(entry, self._append([entry]), len(hashes))
+        memtable.publish_valid(b"".join(bodies), self._append(bodies), len(hashes))
         window.add(hashes)
         return list(map(Accepted, valid.counts))
 
@@ -314,16 +311,6 @@ class SegmentStore:
         logged = self.catalog.append(entries)
         self._acknowledged.write(logged[-1])
         return logged
-
-    def _log_entries(self, bodies: list[bytes]) -> list[bytes]:
-        """Return the WAL entries for a group of requests.
-
-        SQLite rewrites the pages of small entries when they are deleted, so small
-        requests are concatenated, which yields a valid request. After a restart, only
-        the span window can recognise their retries; other signals have none.
-        """
-        is_small = sum(map(len, bodies)) < len(bodies) * _SMALL_REQUEST_BYTES
-        return [b"".join(bodies)] if self._window and is_small else bodies
 
     def _without_copies(
         self, bodies: list[bytes], decoded: list[Any]
@@ -361,6 +348,8 @@ class SegmentStore:
 
     def _rotate(self, *, seals_all: bool = False) -> Memtable:
         full, new = self.segment_set.current.memtables[-1], Memtable(self._signal)
+        # A file per memtable can be removed as a whole.
+        self.catalog.log_files.close_file()
         if self._signal.has_copies and not seals_all:
             full = self._move_unfinished(full, new)
         self.segment_set.add_memtable(new, full)

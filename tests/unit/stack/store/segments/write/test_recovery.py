@@ -60,7 +60,7 @@ def test_start_with_an_older_catalog_adopts_segments_and_logs_the_loss(data, cap
     assert "lost 1 acknowledged request" in caplog.text
 
 
-def test_loss_of_a_shared_wal_entry_is_not_reported_as_a_single_request(data, caplog):
+def test_each_lost_request_of_a_group_is_counted(data, caplog):
     async def write_group(store):
         await asyncio.gather(*(store.write(one(n)) for n in (20, 21, 22)))
 
@@ -69,7 +69,16 @@ def test_loss_of_a_shared_wal_entry_is_not_reported_as_a_single_request(data, ca
     shutil.copy(data.parent / "catalog.db", data)
 
     assert with_store(data, state) == (ALL, 0)
-    assert "lost 1 acknowledged request" in caplog.text
+    assert "lost 3 acknowledged request" in caplog.text
+    assert "count as one" not in caplog.text
+
+
+def test_loss_from_format_4_is_not_reported_as_exact(data, caplog):
+    older = shutil.copy(data.parent / "backup" / "catalog.db", data)
+    with closing(sqlite3.connect(older)) as db:
+        db.execute("pragma user_version=4")
+
+    assert with_store(data, state) == (ALL[:12], 0)
     assert "concurrent small requests count as one" in caplog.text
 
 
