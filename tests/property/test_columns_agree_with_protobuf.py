@@ -24,6 +24,7 @@ from zerostate.stack.otlp.column_decoder import (
     decode_requests,
     read_scanning,
     read_vectorised,
+    validate_requests,
 )
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.groups import find_items
@@ -99,6 +100,10 @@ def _check(bodies: list[bytes]) -> None:
             )
             expected += _spans(by_library)
     assert _reprs(_through_table(decoded)) == _reprs(expected)
+    if valid := validate_requests(bodies):
+        # The store acknowledges such requests, and decodes their concatenation later.
+        assert outcomes == [(count, 0, "") for count in valid.counts]
+        assert decode_requests([b"".join(bodies)])[1] == [(len(expected), 0, "")]
 
 
 @given(canonical)
