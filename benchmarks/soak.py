@@ -46,9 +46,12 @@ REFRESH_S = 5
 
 TIMEOUT_S = 60
 
-IDLE_S = 15
+IDLE_S = 10
 BACKLOG_S = 150
 """After the idle time, `--viewer-cost` sends this much past traffic at full speed."""
+
+MIN_BACKLOG_SPEED = 5
+"""A backlog that is not sent this much faster than real time is cut short."""
 
 PHASE_S = 44
 """The time in which two memtables are sealed."""
@@ -132,6 +135,7 @@ def exports(run: Run, backlog_s: int) -> Iterator[tuple[str, bytes]]:
     resources = [WORKLOAD.resource(pod) for pod in range(WORKLOAD.pods)]
     start_ns, tick = time.time_ns() - backlog_s * 10**9, 0
     due_s = time.monotonic() - backlog_s
+    deadline_s = time.monotonic() + backlog_s / MIN_BACKLOG_SPEED
     while not run.stopped.wait(due_s - time.monotonic()):
         now_ns, records, bodies = start_ns + round(tick * TICK_S * 10**9), [], []
         for _ in range(round(SPANS_PER_S * TICK_S / TRACE_SPANS)):
@@ -143,8 +147,11 @@ def exports(run: Run, backlog_s: int) -> Iterator[tuple[str, bytes]]:
             trace_id = span.trace_id.hex()
             body = {"stringValue": f"order {trace_id[:8]} placed"}
             records.append({"timeUnixNano": now_ns, "traceId": trace_id, "body": body})
-        # A machine that cannot keep up is measured anyway, and shows a lower rate.
-        if due_s > time.monotonic() - 1 or tick * TICK_S >= 2 * backlog_s:
+        lag_s = time.monotonic() - due_s
+        if not run.caught_up.is_set() and (lag_s < 1 or time.monotonic() > deadline_s):
+            # From here on, a machine that cannot keep up shows a lower rate.
+            skipped = int(lag_s / TICK_S)
+            due_s, tick = due_s + skipped * TICK_S, tick + skipped
             run.caught_up.set()
         if bodies:
             # Concatenated requests are a valid request.
@@ -313,7 +320,7 @@ def viewer_cost(against: Path | None, phase_s: int, backlog_s: int) -> int:
     unwatched, results = defaultdict(list), defaultdict(list)
 
     def measure(server: Server | None, phase: Phase) -> None:
-        print(f"measuring: {phase.label}", file=sys.stderr)
+        print(f"{run.spans:,} spans sent; next: {phase.label}", file=sys.stderr)
         before_s = {each: cpu_s(each.pid) for each in servers}
         start_s, before_spans, run.view_times_s = time.monotonic(), run.spans, []
         paths = [path + phase.parameters for path in ANALYSES]
