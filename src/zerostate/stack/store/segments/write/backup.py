@@ -142,7 +142,7 @@ def _copy_segments(
 ) -> dict[Path, str]:
     """Copy a catalog and its segments; return the problem of each damaged file."""
     # Read first: they lag behind an intact catalog, even while the stack is running.
-    manifest, acknowledged_id = Manifest.read(source), read_acknowledged(source)
+    manifest, acknowledged_id = Manifest.read(source), _committed_id(source)
     files, copies = SegmentFiles(source), SegmentFiles(to)
     copied: dict[int, int] = {}
     unreadable: set[int] = set()
@@ -176,6 +176,14 @@ def _copy_segments(
     if problem := _catalog_problem(to / CATALOG, manifest, acknowledged_id):
         damaged[source / CATALOG] = problem
     return damaged
+
+
+def _committed_id(source: Path) -> int:
+    """Return a lower bound of the last committed entry's id."""
+    ids = {log_id for log_id, _ in read_log(find_log_files(source / CATALOG), 0)}
+    # ACKNOWLEDGED may lag, but a frame proves that the entries before it were committed.
+    before_gaps = {log_id - 1 for log_id in ids} - ids
+    return max([read_acknowledged(source) or 0, *before_gaps])
 
 
 def _catalog_problem(

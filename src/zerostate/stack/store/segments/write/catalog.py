@@ -116,6 +116,11 @@ class Catalog:
         except OSError as error:
             raise self._file_error("read", error) from error
 
+    def sync_log(self) -> None:
+        """Make the replayed entries durable, or raise `StoreUnavailableError`."""
+        with self._translate_errors("write to", StoreUnavailableError):
+            self.log_files.resume()
+
     def logged(self) -> Iterator[tuple[int, bytes]]:
         """Yield the id and body of each WAL entry, in order.
 

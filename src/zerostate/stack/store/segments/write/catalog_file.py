@@ -88,7 +88,7 @@ def repair_command(directory: Path) -> str:
 
 def connect_writable(path: Path) -> sqlite3.Connection:
     """Open the catalog for writing; create or migrate its schema as needed."""
-    return open_store(
+    db = open_store(
         path,
         FORMAT,
         lambda db, version: (
@@ -105,6 +105,10 @@ def connect_writable(path: Path) -> sqlite3.Connection:
         ],
         remedy=_NEWER_REMEDY,
     )
+    # The repair of format 4 ignores a version that is only in the -wal file.
+    with suppress(sqlite3.Error):
+        db.execute("pragma wal_checkpoint(passive)").fetchall()
+    return db
 
 
 def connect_read_only(path: Path) -> sqlite3.Connection:

@@ -12,6 +12,7 @@ The marker is random and part of the file's name. Stale frames of a recycled fil
 frames within request bodies, therefore never match.
 """
 
+import errno
 import os
 import re
 import secrets
@@ -125,7 +126,7 @@ class LogFiles:
         self._catalog = catalog
         self._files = find_log_files(catalog)
         self._spare = Path(f"{catalog}-log-spare")
-        self._obsolete: list[Path] = []
+        self._obsolete: list[LogFile] = []
         self._lock = Lock()
         self._active: FileIO | None = None
         self._allocated_bytes = 0
@@ -138,10 +139,20 @@ class LogFiles:
             self.last_id = log_id
 
     def entries(self, after_id: int) -> Iterator[tuple[int, bytes]]:
-        """Yield the committed entries that follow `after_id`."""
+        """Yield the committed entries that follow `after_id`, or fail at a missing one."""
         with self._lock:
             files, last_id = list(self._files), self.last_id
-        return (entry for entry in read_log(files, after_id) if entry[0] <= last_id)
+        found = read_log(files, after_id)
+        for log_id in range(after_id + 1, last_id + 1):
+            if not (entry := next(found, None)) or entry[0] != log_id:
+                raise OSError(errno.EIO, f"entry {log_id} is damaged or missing")
+            yield entry
+
+    def resume(self) -> None:
+        """Sync the last frame of a killed process. Only the first success has an effect."""
+        if self._files and not self._is_resumed:
+            sync_path(self._files[-1].path)
+        self._is_resumed = True
 
     def append(self, bodies: Sequence[bytes]) -> range:
         """Append `bodies` atomically and durably, and return their ids."""
@@ -180,10 +191,7 @@ class LogFiles:
         while self._files and self._files[-1].first_id > self.last_id:
             remove(self._files[-1].path)
             self._files.pop()
-        if self._files and not self._is_resumed:
-            # A killed process may not have synced its last frame, which was replayed.
-            sync_path(self._files[-1].path)
-        self._is_resumed = True
+        self.resume()
         first_id, marker = self.last_id + 1, secrets.token_bytes(_MARKER_BYTES)
         path = Path(f"{self._catalog}-log-{first_id:012d}-{marker.hex()}")
         file = LogFile(path, first_id, marker)
@@ -222,11 +230,16 @@ class LogFiles:
                     break
                 if not later:
                     self._close_file()
-                self._obsolete.append(self._files.pop(0).path)
+                self._obsolete.append(self._files.pop(0))
         # Without the lock, because freeing a large file takes milliseconds.
         while self._obsolete:
+            file = self._obsolete[-1]
             with suppress(FileNotFoundError):
-                replace(self._obsolete[-1], self._spare)
+                if file.end:
+                    replace(file.path, self._spare)
+                else:
+                    # `erase` may have missed stale entries in an earlier process's file.
+                    remove(file.path)
             self._obsolete.pop()
 
     def erase(self, taken_id: int) -> None:

@@ -22,7 +22,11 @@ from zerostate.stack.store.segments.write.retention_clock import ClockReading
 MANIFEST: Final = "MANIFEST"
 ACKNOWLEDGED: Final = "ACKNOWLEDGED"
 
-_MAGIC: Final = b"ZSM3"
+_MAGIC: Final = b"ZSM5"
+"""Must change with the data format: a repair checks the catalog's format only if it cannot
+read the manifest, and would otherwise rebuild the catalog of a newer version."""
+
+_KNOWN_MAGICS: Final = (b"ZSM3", _MAGIC)
 _HEADER: Final = struct.Struct("<4s5q")
 _ENTRY: Final = struct.Struct("<6q")
 _CRC_BYTES: Final = 4
@@ -74,7 +78,7 @@ class Manifest:
     def read(cls, directory: Path) -> "Manifest | None":
         """Return the manifest in `directory`; None if it is missing or damaged."""
         data = _read_checked(directory / MANIFEST)
-        if not data.startswith(_MAGIC):
+        if not data.startswith(_KNOWN_MAGICS):
             return None
         _, *position, store_ns, wall_ns = _HEADER.unpack_from(data)
         entries = map(Entry._make, _ENTRY.iter_unpack(data[_HEADER.size :]))

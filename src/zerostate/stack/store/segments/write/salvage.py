@@ -61,7 +61,8 @@ def salvage(path: Path, expected_ids: range) -> SalvagedCatalog:
         ):
             # Lets SQLite read a truncated file, and skip damaged schema entries.
             db.execute("pragma writable_schema=on")
-            result.version = db.execute("pragma user_version").fetchone()[0]
+            (version,) = db.execute("pragma user_version").fetchone()
+            result.version = max(result.version, version)
             is_scanned = _read_log(db, expected_ids, result)
             result.manifests.append(_manifest(db))
             digests = db.execute("select digest from imported")
@@ -76,8 +77,10 @@ def _read_log_files(path: Path, result: SalvagedCatalog) -> None:
     files, bodies = find_log_files(path), dict[int, bytes]()
     # A later file overrides the remains of a failed commit.
     for file in files:
-        with suppress(OSError):
+        try:
             bodies.update(file.entries())
+        except OSError:
+            result.is_complete = False
     if bodies:
         result.damaged_ids.update(range(files[0].first_id, max(bodies)))
     result.bodies = bodies | result.bodies

@@ -147,6 +147,8 @@ class SegmentStore:
 
     def _record_start(self) -> None:
         try:
+            # The retry of a replayed request is acknowledged without another commit.
+            self.catalog.sync_log()
             self.compactor.delete_obsolete_files()
             self.catalog.replace(self._time.now())
         except StoreUnavailableError as error:

@@ -3,6 +3,7 @@
 import errno
 import shutil
 import sqlite3
+import zlib
 from contextlib import closing
 
 import pytest
@@ -15,7 +16,10 @@ from zerostate.stack.store import DurableStore
 from zerostate.stack.store.segments.write import log_files
 from zerostate.stack.store.segments.write.backup import back_up
 from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.catalog_file import FORMAT, open_unlocked
 from zerostate.stack.store.segments.write.log_files import find_log_files
+from zerostate.stack.store.segments.write.manifest import Manifest
+from zerostate.stack.store.segments.write.repair import repair
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
 NOW = ClockReading(1, 1)
@@ -74,7 +78,63 @@ def test_damaged_frame_is_reported_and_loses_only_its_requests(
     assert list(killed.glob("quarantine/*-log-*"))
 
 
-def test_backup_has_the_logged_requests_or_is_incomplete(killed, tmp_path):
+def test_closing_does_not_hide_a_damaged_frame(tmp_path, caplog):
+    async def work(store):
+        await write(1, 2, 3)(store)
+        damage(tmp_path, 2)
+
+    with_store(tmp_path, work)
+
+    assert with_store(tmp_path, numbers) == [1, 3]
+    assert "lost 1 acknowledged request" in caplog.text
+
+
+def test_replayed_request_is_synced_before_its_retry_is_acknowledged(
+    killed, monkeypatch
+):
+    [file], synced = find_log_files(killed / "catalog.db"), []
+    monkeypatch.setattr(log_files, "sync_path", synced.append)
+
+    assert with_store(killed, write(7)) == [*range(1, 8)]
+    assert synced == [file.path]
+
+
+def test_repair_reports_an_unreadable_file(killed, monkeypatch):
+    (killed / "ACKNOWLEDGED").unlink()
+    monkeypatch.setattr(log_files, "read_file", _fail)
+
+    [loss] = repair(killed)[0].losses
+
+    assert "may be lost" in loss
+
+
+def test_repair_refuses_a_newer_format_that_is_only_in_the_wal_file(killed):
+    (killed / "MANIFEST").unlink()
+    with closing(sqlite3.connect(killed / "catalog.db")) as db:
+        db.execute(f"pragma user_version={FORMAT + 1}")
+        newer = shutil.copytree(killed, killed.with_name("newer"))
+
+    with pytest.raises(StoreCorruptError, match="newer"):
+        repair(newer)
+
+
+def test_older_repairs_see_the_format_in_the_manifest_and_the_main_file(killed):
+    with open_unlocked(killed / "catalog.db", with_wal=False) as db, closing(db):
+        assert db.execute("pragma user_version").fetchone() == (FORMAT,)
+    path, manifest = killed / "MANIFEST", Manifest.read(killed)
+    assert path.read_bytes().startswith(b"ZSM%d" % FORMAT)
+
+    older = b"ZSM3" + path.read_bytes()[4:-4]
+    path.write_bytes(older + zlib.crc32(older).to_bytes(4, "little"))
+
+    assert manifest
+    assert Manifest.read(killed) == manifest
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_backup_has_the_logged_requests_or_is_incomplete(killed, tmp_path, is_recorded):
+    if not is_recorded:
+        (killed / "ACKNOWLEDGED").unlink()
     assert not back_up(killed, tmp_path / "intact").damaged
     assert with_store(tmp_path / "intact", numbers) == [*range(1, 8)]
     damage(killed, 6)
@@ -109,6 +169,18 @@ def test_erasure_removes_sealed_entries_from_a_recycled_file(tmp_path):
         assert b"secret" not in contents(tmp_path)
         catalog.append([b"later"])
         assert list(catalog.logged()) == [(2, b"kept"), (3, b"later")]
+
+
+def test_file_of_a_killed_process_is_not_recycled(tmp_path):
+    with closing(Catalog(tmp_path / "catalog.db")) as catalog:
+        catalog.replace(NOW, logged=catalog.append([b"expired" * 100]))
+        ids = catalog.append([b"kept"])
+
+    with closing(Catalog(tmp_path / "catalog.db")) as catalog:
+        assert catalog.erase_deleted(free_pages=False)
+        catalog.replace(NOW, logged=ids)
+
+    assert b"expired" not in contents(tmp_path)
 
 
 def _fail(*_arguments, **_keywords):
