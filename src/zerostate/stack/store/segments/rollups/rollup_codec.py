@@ -59,10 +59,14 @@ class EncodedRollups:
         both = _collapsed(spans, int(spans.minutes.min())), spans
         names = sorted({series[0] for series in spans.series})
         number_of = {name: number for number, name in enumerate(names)}
-        numbers = np.array([number_of[series[0]] for series in spans.series])
+        # The two lists of series differ if names are equal once invalid UTF-8 is replaced.
+        owners = [np.array([number_of[key[0]] for key in each.series]) for each in both]
         query, services = MetricsQuery(step_minutes=1), []
         for number, name in enumerate(names):
-            whole, minutes = (each.where(numbers == number, query) for each in both)
+            whole, minutes = (
+                each.where(numbers == number, query)
+                for each, numbers in zip(both, owners, strict=True)
+            )
             services.append((name, encode_rollup(whole), encode_rollup(minutes)))
         return cls(
             tuple(services), encode_service_graph(calls or ServiceGraph.of_spans(table))
