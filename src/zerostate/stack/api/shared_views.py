@@ -86,7 +86,8 @@ class SharedViews:
         max_age_ns, now_ns = _max_age_ns(request), self._clock.wall_ns()
         times = bounds_ns(params, now_ns)
         key: object = request.url.path, request.url.query
-        if max_age_ns:
+        # An empty range is an error, which requests for a similar range must not share.
+        if max_age_ns and times[0] < times[1]:
             # Each viewer's range ends at its own moment. The minutes determine the steps.
             varying = "start", "end", "since", "maxAge"
             others = (item for item in params.multi_items() if item[0] not in varying)

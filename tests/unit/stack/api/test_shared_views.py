@@ -140,6 +140,22 @@ def test_timeout_is_shared_only_with_the_waiting_requests(max_age, status, omiss
     asyncio.run(run())
 
 
+def test_error_of_an_empty_range_is_not_shared_with_a_valid_one():
+    async def run():
+        view, start_s = _View(), MINUTE_START_NS // 10**9
+        view.status = 400
+        [empty] = await view.waiting(1, maxAge="5s", start=start_s, end=start_s)
+        valid = asyncio.create_task(
+            view.number(maxAge="5s", start=start_s, end=start_s + 30)
+        )
+        for _ in range(20):
+            await asyncio.sleep(0)
+        view.is_released.set()
+        assert await asyncio.gather(empty, valid) == [1, 2]
+
+    asyncio.run(run())
+
+
 def test_slow_view_is_computed_once_more_for_all_waiting_viewers():
     async def run():
         view = _View()
