@@ -28,7 +28,7 @@ from zerostate.cli.demo.plan import (
 from zerostate.cli.demo.processes import Supervisor
 from zerostate.cli.demo.run_dir import run_directory
 from zerostate.cli.demo.scenario import Scenario
-from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_TASK, failure_of
+from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_TASK, exit_code_of, failure_of
 from zerostate.cli.report import Report
 from zerostate.errors import ZeroStateError
 
@@ -83,7 +83,7 @@ class Harness:
             await scenario.run({**submission, "manifest": manifest})
         except ZeroStateError as exc:
             report.failure = failure_of(exc)
-        return report.as_json(), report.failure and report.failure.exit_code
+        return report.as_json(), report.failure and exit_code_of(report.failure)
 
     async def abort(self, module):
         """Start a task, stop the peers as Ctrl-C does, and return the partial report."""

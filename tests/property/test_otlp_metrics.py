@@ -26,6 +26,7 @@ from opentelemetry.sdk.metrics.view import ExponentialBucketHistogramAggregation
 from opentelemetry.sdk.resources import Resource
 from pytest import approx  # noqa: PT013 - used in most assertions
 
+from contract.conftest import clickhouse_addresses  # noqa: F401 - a fixture
 from kit.stack.metrics import T0_S, metrics_api
 from zerostate.stack.store import DurableStore
 
