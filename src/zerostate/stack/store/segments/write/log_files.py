@@ -37,6 +37,9 @@ from zerostate._base.platform.files import (
     sync_path,
 )
 
+_NAME: Final = re.compile(r"(.+)-log-([0-9]{12,})-([0-9a-f]{16})")
+"""The catalog's name, the first id and the marker."""
+
 _MARKER_BYTES: Final = 8
 _CRC_BYTES: Final = 4
 _IDS: Final = struct.Struct("<QI")
@@ -92,11 +95,10 @@ class LogFile:
 
 def find_log_files(catalog: Path) -> list[LogFile]:
     """Return the log files that belong to the catalog at this path, oldest first."""
-    name = re.compile(re.escape(catalog.name) + r"-log-([0-9]{12,})-([0-9a-f]{16})")
     files = [
-        LogFile(path, int(match[1]), bytes.fromhex(match[2]))
+        LogFile(path, int(match[2]), bytes.fromhex(match[3]))
         for path in catalog.parent.glob("*-log-*")
-        if (match := name.fullmatch(path.name))
+        if (match := _NAME.fullmatch(path.name)) and match[1] == catalog.name
     ]
     return sorted(files, key=lambda file: file.first_id)
 
