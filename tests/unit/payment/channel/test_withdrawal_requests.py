@@ -236,8 +236,11 @@ async def test_concurrent_requests_are_limited(world):
         async with pair.watching("payer"):
             await pair.eventually(lambda: watching._is_running)
             async with locks.hold(channels[0]):
-                for channel_id in channels:
-                    await send_request(pair, withdrawal_request(channel_id, 1))
+                # Otherwise early requests may finish before the last one is sent.
+                with pytest.MonkeyPatch.context() as patch:
+                    patch.setattr(watching, "_start_queued_requests", lambda _: None)
+                    for channel_id in channels:
+                        await send_request(pair, withdrawal_request(channel_id, 1))
                 with trio.fail_after(20):
                     while watching._requests or watching._executing != {channels[0]}:
                         peak = max(peak, len(watching._executing))
