@@ -1,7 +1,6 @@
 """Settings for a process that runs only the stack, which precede its large imports."""
 
 import os
-import platform
 import sys
 from typing import Final, final
 
@@ -26,9 +25,6 @@ def prepare_process() -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     # NumPy would start a thread per core, for linear algebra that the stack does not use.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
-    if platform.machine() == "x86_64" and "NPY_ENABLE_CPU_FEATURES" not in os.environ:
-        # On AMD's Zen 4, NumPy sorts three to five times as fast without AVX-512.
-        os.environ.setdefault("NPY_DISABLE_CPU_FEATURES", "X86_V4")
     # Arrow's own allocator retains over 100 MB for threads that ran a query, and can
     # release only the memory of the calling thread.
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
