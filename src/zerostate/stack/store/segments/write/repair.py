@@ -28,7 +28,6 @@ from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.catalog_file import (
     CATALOG,
-    FORMAT,
     LOGS,
     METRICS,
     require_known_format,
@@ -62,6 +61,9 @@ REPAIRED: Final = f"{CATALOG}.repaired"
 """A complete new catalog. Renaming the draft to this name commits a repair."""
 
 _DRAFT: Final = f"{CATALOG}.draft"
+
+_SHARING_FORMATS: Final = range(1, 5)
+"""Formats in which concurrent small requests may share a WAL entry."""
 
 _UNREADABLE: Final = ".unreadable"
 """Quarantine suffix after an I/O error, which may be transient: each repair retries."""
@@ -289,8 +291,7 @@ class _Repair:
         path = self._directory / CATALOG
         if count := len(lost - set(ids)) + len(bodies) - len(valid):
             bound = "" if old.is_complete else " or more"
-            # Before format 5, such requests shared a WAL entry.
-            is_shared = self._signal.has_copies and 0 < old.version < FORMAT
+            is_shared = self._signal.has_copies and old.version in _SHARING_FORMATS
             note = "; concurrent small requests count as one" * is_shared
             self._report.losses.append(
                 f"{path}: lost {count:,}{bound} acknowledged request(s) with "

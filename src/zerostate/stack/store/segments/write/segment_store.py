@@ -44,8 +44,8 @@ and other threads that need the GIL."""
 
 _LINGER_S: Final = 0.002
 _LINGER_BYTES: Final = 128 * 1024
-"""Under concurrent load, a group of fewer bytes waits `_LINGER_S` for more requests. The
-fixed cost of a commit equals that of writing about this many bytes."""
+"""Under concurrent load, a group of fewer bytes waits `_LINGER_S` for more requests,
+which then share the fixed cost of a commit."""
 
 _SMALL_GROUP_BYTES: Final = 256 * 1024
 """Size below which scanning a group twice costs less than decoding it on its own."""
