@@ -130,10 +130,10 @@ def get(backend, tmp_path_factory):
         runner.run(writer.write(batch(of_service("a", *spans, resource=(("k", 1),)))))
         app = Starlette(routes=tempo_routes(reader))
 
-        def send(path, query):
+        def send(path, query, **bounds):
             async def with_query(scope, receive, send):
                 # httpx limits the length of a URL.
-                encoded = str(httpx.QueryParams(RANGE | {"q": query})).encode()
+                encoded = str(httpx.QueryParams(RANGE | bounds | {"q": query})).encode()
                 await app(scope | {"query_string": encoded}, receive, send)
 
             client = httpx.AsyncClient(transport=httpx.ASGITransport(with_query))
@@ -155,6 +155,13 @@ def test_search_returns_result_or_400(get, query):
 def test_metrics_query_returns_result_or_400(get, query):
     response = get("metrics/query_range", query)
     assert response.status_code in (200, 400), response.text
+
+
+@pytest.mark.parametrize("field", ["instrumentation:name", "instrumentation:version"])
+def test_scope_is_queried_in_range_without_spans(get, field):
+    empty = {"start": RANGE["start"] - 7200, "end": RANGE["start"] - 7198}
+    response = get("metrics/query_range", f"{{ {field} != nil }} | rate()", **empty)
+    assert response.status_code == 200, response.text
 
 
 REPEATED = {

@@ -218,10 +218,10 @@ class SegmentFields:
         return None
 
     def _intrinsic(self, intrinsic: Intrinsic) -> exp.Expr:
-        if name := SCOPE_FIELDS.get(intrinsic):
-            lookup = self._lookups.scope_fields
-            if lookup.can_resolve(name):
-                return lookup.values(name, Type.STRING)[0]
+        name = SCOPE_FIELDS.get(intrinsic)
+        # There are no values if there are too many scopes, or no segments.
+        if name and (values := self._lookups.scope_fields.values(name, Type.STRING)):
+            return values[0]
         return _intrinsic(intrinsic).copy()
 
     def _typed(self, field: Attribute, kind: Type) -> list[exp.Expr]:
