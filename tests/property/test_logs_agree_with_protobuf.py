@@ -1,5 +1,6 @@
 """Log records round-trip through the columnar decoder and a segment."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
@@ -10,8 +11,9 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord as Message
 from kit.stack.otlp_strategies import attributes, ids, texts, u32, u64, values
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import LogRecord
+from zerostate.stack.otlp.groups import FAST_PATH_ERRORS, find_items
 from zerostate.stack.otlp.log_columns import LogColumns
-from zerostate.stack.otlp.log_decoder import decode_logs
+from zerostate.stack.otlp.log_decoder import decode_logs, read_scanning, read_vectorised
 from zerostate.stack.otlp.protobuf_encode import encode_attributes, encode_value
 from zerostate.stack.store.segments.format.log_table import log_segment
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
@@ -47,6 +49,13 @@ def _message(record: LogRecord) -> Message:
     )
     message.severity_number = record.severity
     return message
+
+
+def _request(records: list[LogRecord]) -> bytes:
+    request = ExportLogsServiceRequest()
+    scope = request.resource_logs.add().scope_logs.add()
+    scope.log_records.extend(map(_message, records))
+    return request.SerializeToString()
 
 
 def _normalised(record: LogRecord) -> str:
@@ -85,11 +94,45 @@ def _round_trip(bodies: list[bytes]) -> list[LogRecord]:
 
 @given(st.lists(st.lists(_records, max_size=3), min_size=1, max_size=3))
 def test_all_log_record_fields_round_trip(groups: list[list[LogRecord]]) -> None:
-    bodies = []
-    for records in groups:
-        request = ExportLogsServiceRequest()
-        scope = request.resource_logs.add().scope_logs.add()
-        scope.log_records.extend(map(_message, records))
-        bodies.append(request.SerializeToString())
+    bodies = [*map(_request, groups)]
     sent = [record for records in groups for record in records]
     assert list(map(_normalised, _round_trip(bodies))) == list(map(_normalised, sent))
+
+
+def _read(read, body: bytes) -> object:
+    try:
+        extents, data, _ = find_items([body])
+        columns = read(data, extents)
+    except FAST_PATH_ERRORS:
+        return None
+    return columns.records.tolist(), columns.attributes.tolist()
+
+
+@given(st.lists(_records, min_size=1, max_size=3))
+def test_scanner_matches_vectorised_reader(records: list[LogRecord]) -> None:
+    body = _request(records)
+    assert _read(read_scanning, body) == _read(read_vectorised, body)
+
+
+@pytest.mark.parametrize("value", ["text", (1, "a")])
+def test_scanner_matches_vectorised_reader_if_a_byte_changes(value) -> None:
+    record = LogRecord(
+        time_ns=1,
+        observed_ns=2,
+        severity=9,
+        severity_text="INFO",
+        body=value,
+        attributes=(("k", 1),),
+        dropped_attributes_count=1,
+        flags=1,
+        trace_id=b"t" * 16,
+        span_id=b"s" * 8,
+        event_name="e",
+    )
+    body = _request([record])
+    assert _read(read_scanning, body)
+    for offset, old in enumerate(body):
+        # 0x59 is the tag of the observed time, which has two possible positions.
+        for byte in (0, 0x59, old ^ 1, old ^ 0x80):
+            changed = body[:offset] + bytes([byte]) + body[offset + 1 :]
+            assert _read(read_scanning, changed) == _read(read_vectorised, changed)

@@ -16,6 +16,7 @@ from opentelemetry.proto.trace.v1 import trace_pb2
 
 from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import OtlpDecodeError
+from zerostate.stack.otlp import span_scanner as tags
 from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.columns import Columns, Events, Extents, Links, Spans
 from zerostate.stack.otlp.decode_cache import PredecodedRequest
@@ -29,38 +30,10 @@ from zerostate.stack.otlp.groups import (
     group_indices,
 )
 from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
-from zerostate.stack.otlp.protobuf_decode import attribute_of, decode_protobuf
+from zerostate.stack.otlp.protobuf_decode import attribute_of, decode_protobuf, value_of
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
 from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 from zerostate.stack.otlp.span_scanner import SpanScanner
-
-# Protobuf tags (field number and wire type).
-_TRACE_ID: Final = 0x0A
-_SPAN_ID: Final = 0x12
-_TRACE_STATE: Final = 0x1A
-_PARENT_ID: Final = 0x22
-_NAME: Final = 0x2A
-_KIND: Final = 0x30
-_START: Final = 0x39
-_END: Final = 0x41
-_ATTRIBUTE: Final = 0x4A
-_DROPPED_ATTRIBUTES: Final = 0x50
-_EVENT: Final = 0x5A
-_DROPPED_EVENTS: Final = 0x60
-_LINK: Final = 0x6A
-_DROPPED_LINKS: Final = 0x70
-_STATUS: Final = 0x7A
-_FLAGS: Final = 0x85
-_FLAGS_SECOND_BYTE: Final = 0x01
-
-_EVENT_TIME: Final = 0x09
-_EVENT_NAME: Final = 0x12
-_EVENT_ATTRIBUTE: Final = 0x1A
-_EVENT_DROPPED_ATTRIBUTES: Final = 0x20
-
-_LINK_ATTRIBUTE: Final = 0x22
-_LINK_DROPPED_ATTRIBUTES: Final = 0x28
-_LINK_FLAGS: Final = 0x35
 
 _UINT32: Final = 0xFFFFFFFF
 _NO_SPANS: Final = np.empty((len(Spans._fields), 0), np.int64)
@@ -70,6 +43,9 @@ _NO_EXTENTS: Final = np.empty((len(Extents._fields), 0), np.int32)
 
 _ATTRIBUTES: Final = MessageValidator(
     lambda raw: attribute_of(common_pb2.KeyValue.FromString(raw))
+)
+_BODIES: Final = MessageValidator(
+    lambda raw: value_of(common_pb2.AnyValue.FromString(raw))
 )
 _STATUSES: Final = MessageValidator(trace_pb2.Status.FromString)
 
@@ -120,7 +96,7 @@ def validate_requests(bodies: Sequence[bytes]) -> ValidRequests | None:
         return None
     try:
         extents, data, counts = find_items(bodies)
-        _scan(data, extents)
+        scan(data, extents)
     except FAST_PATH_ERRORS:
         return None
     if not all(counts):
@@ -150,17 +126,19 @@ def _decode_fast(bodies: Sequence[bytes]) -> tuple[Columns, list[int]]:
     return read(data, extents), counts
 
 
-def _scan(data: Numbers, extents: SpanExtents) -> SpanScanner:
+def scan(data: Numbers, extents: SpanExtents, *, are_logs: bool = False) -> SpanScanner:
+    """Scan and validate the result of `find_items`."""
     scanner = SpanScanner(cast("bytes", data.base), len(data) - len(PADDING))
-    scanner.scan(extents)
+    scanner.scan(extents, are_logs=are_logs)
     _ATTRIBUTES.check(scanner.unchecked_attributes)
     _STATUSES.check(scanner.statuses)
+    _BODIES.check(scanner.unchecked_bodies)
     return scanner
 
 
 def read_scanning(data: Numbers, extents: SpanExtents) -> Columns:
     """Decode and validate the result of `find_items` with `SpanScanner`."""
-    scanner = _scan(data, extents)
+    scanner = scan(data, extents)
     return Columns(
         data=data,
         spans=_transposed(scanner.spans, "<i8", _NO_SPANS),
@@ -195,24 +173,24 @@ def _columns(data: Numbers, extents: SpanExtents) -> Columns:
         for offsets in (extents.starts, extents.ends)
     )
     fields = FieldReader(data, starts, ends)
-    trace_id = fields.fixed(_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
-    span_id = fields.fixed(_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
-    trace_state = fields.extent(_TRACE_STATE)
-    parent_id = fields.fixed(_PARENT_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
+    trace_id = fields.fixed(tags.TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
+    span_id = fields.fixed(tags.SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
+    trace_state = fields.extent(tags.TRACE_STATE)
+    parent_id = fields.fixed(tags.PARENT_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
     # The .NET exporter writes the flags before the name.
-    early_flags = fields.fixed(_FLAGS, 4, _FLAGS_SECOND_BYTE)
-    name = fields.extent(_NAME)
-    kind = fields.number(_KIND) & _UINT32
-    start = fields.fixed(_START, 8)
-    end = fields.fixed(_END, 8)
-    attributes, *attribute_extents = fields.repeated(_ATTRIBUTE)
-    dropped_attributes = fields.number(_DROPPED_ATTRIBUTES) & _UINT32
-    events, *event_extents = fields.repeated(_EVENT)
-    dropped_events = fields.number(_DROPPED_EVENTS) & _UINT32
-    links, *link_extents = fields.repeated(_LINK)
-    dropped_links = fields.number(_DROPPED_LINKS) & _UINT32
-    status = fields.extent(_STATUS)
-    flags = fields.fixed(_FLAGS, 4, _FLAGS_SECOND_BYTE)
+    early_flags = fields.fixed(tags.FLAGS, 4, tags.FLAGS_SECOND_BYTE)
+    name = fields.extent(tags.NAME)
+    kind = fields.number(tags.KIND) & _UINT32
+    start = fields.fixed(tags.START, 8)
+    end = fields.fixed(tags.END, 8)
+    attributes, *attribute_extents = fields.repeated(tags.ATTRIBUTE)
+    dropped_attributes = fields.number(tags.DROPPED_ATTRIBUTES) & _UINT32
+    events, *event_extents = fields.repeated(tags.EVENT)
+    dropped_events = fields.number(tags.DROPPED_EVENTS) & _UINT32
+    links, *link_extents = fields.repeated(tags.LINK)
+    dropped_links = fields.number(tags.DROPPED_LINKS) & _UINT32
+    status = fields.extent(tags.STATUS)
+    flags = fields.fixed(tags.FLAGS, 4, tags.FLAGS_SECOND_BYTE)
     fields.finish()
     event_columns, event_attributes = _events(data, event_extents)
     link_columns, link_attributes = _links(data, link_extents)
@@ -259,12 +237,12 @@ def _events(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
     if not extents[0].size:
         return _NO_EVENTS, _NO_EXTENTS
     fields = FieldReader(data, *extents)
-    time = fields.fixed(_EVENT_TIME, 8)
-    name = fields.extent(_EVENT_NAME)
+    time = fields.fixed(tags.EVENT_TIME, 8)
+    name = fields.extent(tags.EVENT_NAME)
     # The .NET exporter writes the time after the name.
-    late_time = fields.fixed(_EVENT_TIME, 8)
-    attributes, *attribute_extents = fields.repeated(_EVENT_ATTRIBUTE)
-    dropped = fields.number(_EVENT_DROPPED_ATTRIBUTES) & _UINT32
+    late_time = fields.fixed(tags.EVENT_TIME, 8)
+    attributes, *attribute_extents = fields.repeated(tags.EVENT_ATTRIBUTE)
+    dropped = fields.number(tags.EVENT_DROPPED_ATTRIBUTES) & _UINT32
     fields.finish()
     time = np.where(late_time == len(data) - len(PADDING), time, late_time)
     return np.stack(Events(time, *name, dropped, attributes)), np.stack(
@@ -276,12 +254,12 @@ def _links(data: Numbers, extents: list[Numbers]) -> tuple[Numbers, Numbers]:
     if not extents[0].size:
         return _NO_LINKS, _NO_EXTENTS
     fields = FieldReader(data, *extents)
-    trace_id = fields.fixed(_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
-    span_id = fields.fixed(_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
-    trace_state = fields.extent(_TRACE_STATE)
-    attributes, *attribute_extents = fields.repeated(_LINK_ATTRIBUTE)
-    dropped = fields.number(_LINK_DROPPED_ATTRIBUTES) & _UINT32
-    flags = fields.fixed(_LINK_FLAGS, 4)
+    trace_id = fields.fixed(tags.TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
+    span_id = fields.fixed(tags.SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
+    trace_state = fields.extent(tags.TRACE_STATE)
+    attributes, *attribute_extents = fields.repeated(tags.LINK_ATTRIBUTE)
+    dropped = fields.number(tags.LINK_DROPPED_ATTRIBUTES) & _UINT32
+    flags = fields.fixed(tags.LINK_FLAGS, 4)
     fields.finish()
     return (
         np.stack(

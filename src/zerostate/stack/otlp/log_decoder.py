@@ -11,8 +11,11 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 )
 from opentelemetry.proto.logs.v1 import logs_pb2
 
+from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import OtlpDecodeError
+from zerostate.stack.otlp import span_scanner as tags
 from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
+from zerostate.stack.otlp.column_decoder import scan
 from zerostate.stack.otlp.fields import PADDING, FieldReader, Numbers
 from zerostate.stack.otlp.groups import (
     Counts,
@@ -26,19 +29,6 @@ from zerostate.stack.otlp.protobuf_text import repair_utf8
 from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 NO_LOGS: Final = "request has no log records; expected them in resourceLogs[].scopeLogs[].logRecords[]"
-
-# Protobuf tags (field number and wire type).
-_TIME: Final = 0x09
-_SEVERITY: Final = 0x10
-_SEVERITY_TEXT: Final = 0x1A
-_BODY: Final = 0x2A
-_ATTRIBUTE: Final = 0x32
-_DROPPED_ATTRIBUTES: Final = 0x38
-_FLAGS: Final = 0x45
-_TRACE_ID: Final = 0x4A
-_SPAN_ID: Final = 0x52
-_OBSERVED: Final = 0x59
-_EVENT_NAME: Final = 0x62
 
 _UINT32: Final = 0xFFFFFFFF
 _NO_TIME: Final = bytes(8)
@@ -67,7 +57,7 @@ def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
         extents.add(body, 0)
         if all(
             end > start
-            and body[start] in (_TIME, _OBSERVED)
+            and body[start] in (tags.LOG_TIME, tags.LOG_OBSERVED)
             and body[start + 1 : start + 9] != _NO_TIME
             for start, end in zip(extents.starts, extents.ends, strict=True)
         ):
@@ -90,13 +80,30 @@ def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
 
 def _decode_fast(bodies: Sequence[bytes]) -> tuple[LogColumns, list[int]]:
     extents, data, counts = find_items(bodies)
+    read = read_vectorised if fallback_reason() else read_scanning
+    return read(data, extents), counts
+
+
+def read_scanning(data: Numbers, extents: SpanExtents) -> LogColumns:
+    scanner = scan(data, extents, are_logs=True)
+    records = np.frombuffer(scanner.spans.getvalue(), "<i8")
+    return LogColumns(
+        data=data,
+        records=records.reshape(-1, len(Records._fields)).T,
+        attributes=np.frombuffer(scanner.attributes.getvalue(), "<i4").reshape(-1, 2).T,
+        resources=tuple(extents.resources),
+        scopes=tuple(extents.scopes),
+    )
+
+
+def read_vectorised(data: Numbers, extents: SpanExtents) -> LogColumns:
     columns = _columns(data, extents)
     # Validate the values that the fast path skipped.
     if columns.attributes.size:
         AttributeOffsets(data, *columns.attributes).check()
     for row in columns.text_bodies()[2]:
         columns.body(row)
-    return columns, counts
+    return columns
 
 
 def _decode_slow(body: bytes) -> tuple[LogColumns | None, Counts]:
@@ -141,19 +148,19 @@ def _columns(data: Numbers, extents: SpanExtents) -> LogColumns:
         for offsets in (extents.starts, extents.ends)
     )
     fields = FieldReader(data, starts, ends)
-    time = fields.fixed(_TIME, 8)
+    time = fields.fixed(tags.LOG_TIME, 8)
     # The Java exporter writes the observed time before the severity.
-    early_observed = fields.fixed(_OBSERVED, 8)
-    severity = fields.number(_SEVERITY)
-    severity_text = fields.extent(_SEVERITY_TEXT)
-    body = fields.extent(_BODY)
-    attributes, *attribute_extents = fields.repeated(_ATTRIBUTE)
-    dropped_attributes = fields.number(_DROPPED_ATTRIBUTES) & _UINT32
-    flags = fields.fixed(_FLAGS, 4)
-    trace_id = fields.fixed(_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
-    span_id = fields.fixed(_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
-    observed = fields.fixed(_OBSERVED, 8)
-    event_name = fields.extent(_EVENT_NAME)
+    early_observed = fields.fixed(tags.LOG_OBSERVED, 8)
+    severity = fields.number(tags.LOG_SEVERITY) & _UINT32
+    severity_text = fields.extent(tags.LOG_SEVERITY_TEXT)
+    body = fields.extent(tags.LOG_BODY)
+    attributes, *attribute_extents = fields.repeated(tags.LOG_ATTRIBUTE)
+    dropped_attributes = fields.number(tags.LOG_DROPPED_ATTRIBUTES) & _UINT32
+    flags = fields.fixed(tags.LOG_FLAGS, 4)
+    trace_id = fields.fixed(tags.LOG_TRACE_ID, TRACE_ID_BYTES, TRACE_ID_BYTES)
+    span_id = fields.fixed(tags.LOG_SPAN_ID, SPAN_ID_BYTES, SPAN_ID_BYTES)
+    observed = fields.fixed(tags.LOG_OBSERVED, 8)
+    event_name = fields.extent(tags.LOG_EVENT_NAME)
     fields.finish()
     return LogColumns(
         data=data,

@@ -1,7 +1,8 @@
-"""Single-pass scanner for the fields of ``Span`` messages. Compiled with mypyc.
+"""Single-pass scanner for the fields of ``Span`` and ``LogRecord`` messages.
 
-It accepts the same encodings as the vectorised reader in `column_decoder`, and has none
-of its fixed cost per call. Interpreted, it is several times slower than that reader.
+It accepts the same encodings as the vectorised readers in `column_decoder` and
+`log_decoder`, and has none of their fixed cost per call. It is compiled with mypyc;
+interpreted, it is several times slower than those readers.
 """
 
 from typing import Final
@@ -11,33 +12,45 @@ from mypy_extensions import i64
 
 from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
-# Protobuf tags (field number and wire type).
-_TRACE_ID: Final = 0x0A
-_SPAN_ID: Final = 0x12
-_TRACE_STATE: Final = 0x1A
-_PARENT_ID: Final = 0x22
-_NAME: Final = 0x2A
-_KIND: Final = 0x30
-_START: Final = 0x39
-_END: Final = 0x41
-_ATTRIBUTE: Final = 0x4A
-_DROPPED_ATTRIBUTES: Final = 0x50
-_EVENT: Final = 0x5A
-_DROPPED_EVENTS: Final = 0x60
-_LINK: Final = 0x6A
-_DROPPED_LINKS: Final = 0x70
-_STATUS: Final = 0x7A
-_FLAGS: Final = 0x85
-_FLAGS_SECOND_BYTE: Final = 0x01
+# Protobuf tags (field number and wire type). They are here so that mypyc inlines them.
+TRACE_ID: Final = 0x0A
+SPAN_ID: Final = 0x12
+TRACE_STATE: Final = 0x1A
+PARENT_ID: Final = 0x22
+NAME: Final = 0x2A
+KIND: Final = 0x30
+START: Final = 0x39
+END: Final = 0x41
+ATTRIBUTE: Final = 0x4A
+DROPPED_ATTRIBUTES: Final = 0x50
+EVENT: Final = 0x5A
+DROPPED_EVENTS: Final = 0x60
+LINK: Final = 0x6A
+DROPPED_LINKS: Final = 0x70
+STATUS: Final = 0x7A
+FLAGS: Final = 0x85
+FLAGS_SECOND_BYTE: Final = 0x01
 
-_EVENT_TIME: Final = 0x09
-_EVENT_NAME: Final = 0x12
-_EVENT_ATTRIBUTE: Final = 0x1A
-_EVENT_DROPPED_ATTRIBUTES: Final = 0x20
+EVENT_TIME: Final = 0x09
+EVENT_NAME: Final = 0x12
+EVENT_ATTRIBUTE: Final = 0x1A
+EVENT_DROPPED_ATTRIBUTES: Final = 0x20
 
-_LINK_ATTRIBUTE: Final = 0x22
-_LINK_DROPPED_ATTRIBUTES: Final = 0x28
-_LINK_FLAGS: Final = 0x35
+LINK_ATTRIBUTE: Final = 0x22
+LINK_DROPPED_ATTRIBUTES: Final = 0x28
+LINK_FLAGS: Final = 0x35
+
+LOG_TIME: Final = 0x09
+LOG_SEVERITY: Final = 0x10
+LOG_SEVERITY_TEXT: Final = 0x1A
+LOG_BODY: Final = 0x2A
+LOG_ATTRIBUTE: Final = 0x32
+LOG_DROPPED_ATTRIBUTES: Final = 0x38
+LOG_FLAGS: Final = 0x45
+LOG_TRACE_ID: Final = 0x4A
+LOG_SPAN_ID: Final = 0x52
+LOG_OBSERVED: Final = 0x59
+LOG_EVENT_NAME: Final = 0x62
 
 _KEY: Final = 0x0A
 _VALUE: Final = 0x12
@@ -63,12 +76,13 @@ class SpanScanner:
     """The fields of the spans in `data`, as rows of little-endian integers.
 
     Attributes:
-        spans: The 64-bit fields of `columns.Spans`.
+        spans: The 64-bit fields of `columns.Spans`, or of `log_columns.Records`.
         events: The 64-bit fields of `columns.Events`.
         links: The 64-bit fields of `columns.Links`.
         attributes: The 32-bit fields of `columns.Extents`; likewise for events and links.
         unchecked_attributes: The ``KeyValue`` messages that the caller must validate.
         statuses: The ``Status`` messages, which the caller must validate.
+        unchecked_bodies: The ``AnyValue`` messages that the caller must validate.
     """
 
     def __init__(self, data: bytes, zeros: i64) -> None:
@@ -81,12 +95,13 @@ class SpanScanner:
         self.link_attributes = BytesWriter()
         self.unchecked_attributes: set[bytes] = set()
         self.statuses: set[bytes] = set()
+        self.unchecked_bodies: set[bytes] = set()
         self._data = data
         self._zeros: i64 = zeros
         self._offset: i64 = 0
 
-    def scan(self, extents: SpanExtents) -> None:
-        """Append the spans at `extents`.
+    def scan(self, extents: SpanExtents, *, are_logs: bool) -> None:
+        """Append the spans or log records at `extents`.
 
         Raises:
             FastPathError: A span is malformed or not canonical, or an id is all zeros.
@@ -97,7 +112,10 @@ class SpanScanner:
                 resource += 1
             while index >= extents.scope_ends[scope]:
                 scope += 1
-            self._span(begin, extents.ends[index])
+            if are_logs:
+                self._log_record(begin, extents.ends[index])
+            else:
+                self._span(begin, extents.ends[index])
             write_i64_le(self.spans, resource)
             write_i64_le(self.spans, scope)
 
@@ -107,33 +125,33 @@ class SpanScanner:
         write_i64_le(row, begin)
         write_i64_le(row, stop)
         self._ids(row, stop)
-        trace_state = self._extent(_TRACE_STATE, stop)
+        trace_state = self._extent(TRACE_STATE, stop)
         trace_state_end = self._offset
-        write_i64_le(row, self._fixed(_PARENT_ID, 8, 8, stop))
+        write_i64_le(row, self._fixed(PARENT_ID, 8, 8, stop))
         # The .NET exporter writes the flags before the name.
-        early_flags = self._fixed(_FLAGS, _FLAGS_SECOND_BYTE, 4, stop)
-        name = self._extent(_NAME, stop)
+        early_flags = self._fixed(FLAGS, FLAGS_SECOND_BYTE, 4, stop)
+        name = self._extent(NAME, stop)
         name_end = self._offset
-        kind = self._uint32(_KIND, stop)
-        write_i64_le(row, self._fixed(_START, _NO_SECOND_BYTE, 8, stop))
-        write_i64_le(row, self._fixed(_END, _NO_SECOND_BYTE, 8, stop))
-        attributes = self._attributes(_ATTRIBUTE, self.attributes, stop)
-        dropped_attributes = self._uint32(_DROPPED_ATTRIBUTES, stop)
+        kind = self._uint32(KIND, stop)
+        write_i64_le(row, self._fixed(START, _NO_SECOND_BYTE, 8, stop))
+        write_i64_le(row, self._fixed(END, _NO_SECOND_BYTE, 8, stop))
+        attributes = self._attributes(ATTRIBUTE, self.attributes, stop)
+        dropped_attributes = self._uint32(DROPPED_ATTRIBUTES, stop)
         events: i64 = 0
-        while self._is_at(_EVENT, stop):
+        while self._is_at(EVENT, stop):
             self._event(self._enter(stop))
             events += 1
-        dropped_events = self._uint32(_DROPPED_EVENTS, stop)
+        dropped_events = self._uint32(DROPPED_EVENTS, stop)
         links: i64 = 0
-        while self._is_at(_LINK, stop):
+        while self._is_at(LINK, stop):
             self._link(self._enter(stop))
             links += 1
-        dropped_links = self._uint32(_DROPPED_LINKS, stop)
-        status = self._extent(_STATUS, stop)
+        dropped_links = self._uint32(DROPPED_LINKS, stop)
+        status = self._extent(STATUS, stop)
         status_end = self._offset
         if status_end > status:
             self.statuses.add(self._data[status:status_end])
-        flags = self._fixed(_FLAGS, _FLAGS_SECOND_BYTE, 4, stop)
+        flags = self._fixed(FLAGS, FLAGS_SECOND_BYTE, 4, stop)
         self._finish(stop)
         write_i64_le(row, early_flags if flags == self._zeros else flags)
         _write_pair(row, name, name_end)
@@ -144,14 +162,44 @@ class SpanScanner:
         write_i64_le(row, attributes)
         _write_pair(row, events, links)
 
+    def _log_record(self, begin: i64, stop: i64) -> None:
+        row = self.spans
+        self._offset = begin
+        time = self._fixed(LOG_TIME, _NO_SECOND_BYTE, 8, stop)
+        # The Java exporter writes the observed time before the severity.
+        early_observed = self._fixed(LOG_OBSERVED, _NO_SECOND_BYTE, 8, stop)
+        severity = self._uint32(LOG_SEVERITY, stop)
+        severity_text = self._extent(LOG_SEVERITY_TEXT, stop)
+        severity_text_end = self._offset
+        body = self._extent(LOG_BODY, stop)
+        body_end, self._offset = self._offset, body
+        if not (self._is_at(_TEXT, body_end) and self._enter(body_end) == body_end):
+            self.unchecked_bodies.add(self._data[body:body_end])
+        self._offset = body_end
+        attributes = self._attributes(LOG_ATTRIBUTE, self.attributes, stop)
+        dropped_attributes = self._uint32(LOG_DROPPED_ATTRIBUTES, stop)
+        flags = self._fixed(LOG_FLAGS, _NO_SECOND_BYTE, 4, stop)
+        trace_id = self._fixed(LOG_TRACE_ID, 16, 16, stop)
+        span_id = self._fixed(LOG_SPAN_ID, 8, 8, stop)
+        observed = self._fixed(LOG_OBSERVED, _NO_SECOND_BYTE, 8, stop)
+        event_name = self._extent(LOG_EVENT_NAME, stop)
+        self._finish(stop)
+        _write_pair(row, time, early_observed if observed == self._zeros else observed)
+        _write_pair(row, trace_id, span_id)
+        _write_pair(row, flags, severity_text)
+        _write_pair(row, severity_text_end, body)
+        _write_pair(row, body_end, event_name)
+        _write_pair(row, stop, severity)
+        _write_pair(row, dropped_attributes, attributes)
+
     def _event(self, stop: i64) -> None:
-        time = self._fixed(_EVENT_TIME, _NO_SECOND_BYTE, 8, stop)
-        name = self._extent(_EVENT_NAME, stop)
+        time = self._fixed(EVENT_TIME, _NO_SECOND_BYTE, 8, stop)
+        name = self._extent(EVENT_NAME, stop)
         name_end = self._offset
         # The .NET exporter writes the time after the name.
-        late_time = self._fixed(_EVENT_TIME, _NO_SECOND_BYTE, 8, stop)
-        attributes = self._attributes(_EVENT_ATTRIBUTE, self.event_attributes, stop)
-        dropped = self._uint32(_EVENT_DROPPED_ATTRIBUTES, stop)
+        late_time = self._fixed(EVENT_TIME, _NO_SECOND_BYTE, 8, stop)
+        attributes = self._attributes(EVENT_ATTRIBUTE, self.event_attributes, stop)
+        dropped = self._uint32(EVENT_DROPPED_ATTRIBUTES, stop)
         self._finish(stop)
         write_i64_le(self.events, time if late_time == self._zeros else late_time)
         _write_pair(self.events, name, name_end)
@@ -159,18 +207,18 @@ class SpanScanner:
 
     def _link(self, stop: i64) -> None:
         self._ids(self.links, stop)
-        trace_state = self._extent(_TRACE_STATE, stop)
+        trace_state = self._extent(TRACE_STATE, stop)
         _write_pair(self.links, trace_state, self._offset)
-        attributes = self._attributes(_LINK_ATTRIBUTE, self.link_attributes, stop)
-        dropped = self._uint32(_LINK_DROPPED_ATTRIBUTES, stop)
-        write_i64_le(self.links, self._fixed(_LINK_FLAGS, _NO_SECOND_BYTE, 4, stop))
+        attributes = self._attributes(LINK_ATTRIBUTE, self.link_attributes, stop)
+        dropped = self._uint32(LINK_DROPPED_ATTRIBUTES, stop)
+        write_i64_le(self.links, self._fixed(LINK_FLAGS, _NO_SECOND_BYTE, 4, stop))
         self._finish(stop)
         _write_pair(self.links, dropped, attributes)
 
     def _ids(self, row: BytesWriter, stop: i64) -> None:
         data = self._data
-        trace_id = self._fixed(_TRACE_ID, 16, 16, stop)
-        span_id = self._fixed(_SPAN_ID, 8, 8, stop)
+        trace_id = self._fixed(TRACE_ID, 16, 16, stop)
+        span_id = self._fixed(SPAN_ID, 8, 8, stop)
         trace_bits = read_i64_le(data, trace_id) | read_i64_le(data, trace_id + 8)
         if trace_bits == 0 or read_i64_le(data, span_id) == 0:
             raise FastPathError
