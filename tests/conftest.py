@@ -11,17 +11,15 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
+from kit.systems import IS_WINE
 from zerostate._base.platform.memory import c_function
 
 if sys.platform == "linux":
     # Must precede any import of py-evm, which permanently raises the recursion limit.
     import zerostate.payment.devchain._evm  # noqa: F401  # for what its import does
 
-if sys.platform == "win32":
-    import _winapi
-
-    # Wine 8 aborts in this function. Without it, shutil copies files by reading them.
-    vars(_winapi).pop("CopyFile2", None)
+if IS_WINE:
+    import kit.wine  # noqa: F401  # for what its import does
 
 # Other settings keep Hypothesis's defaults, including `derandomize` when CI is set.
 settings.register_profile(
