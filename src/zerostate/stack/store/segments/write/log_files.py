@@ -103,12 +103,18 @@ def find_log_files(catalog: Path) -> list[LogFile]:
     return sorted(files, key=lambda file: file.first_id)
 
 
+def with_stop_ids(files: Sequence[LogFile]) -> Iterator[tuple[LogFile, int]]:
+    """Pair each file with the first id of the next one.
+
+    Entries from that id on are the remains of a failed commit, whose ids were reused.
+    """
+    return zip(files, [*(file.first_id for file in files[1:]), 2**64], strict=False)
+
+
 def read_log(files: Sequence[LogFile], after_id: int) -> Iterator[tuple[int, bytes]]:
     """Yield the intact entries that follow `after_id`. Damage leaves a gap in the ids."""
-    stops = [*(file.first_id for file in files[1:]), 2**64]
-    for file, stop in zip(files, stops, strict=False):
+    for file, stop in with_stop_ids(files):
         if stop > after_id + 1:
-            # A failed commit may have left a frame whose ids the next file has reused.
             yield from (e for e in file.entries() if after_id < e[0] < stop)
 
 

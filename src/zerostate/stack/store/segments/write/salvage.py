@@ -11,7 +11,7 @@ from zerostate.stack.store.segments.write.catalog_file import (
     last_log_id,
     open_unlocked,
 )
-from zerostate.stack.store.segments.write.log_files import find_log_files
+from zerostate.stack.store.segments.write.log_files import find_log_files, with_stop_ids
 from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
@@ -75,10 +75,9 @@ def salvage(path: Path, expected_ids: range) -> SalvagedCatalog:
 
 def _read_log_files(path: Path, result: SalvagedCatalog) -> None:
     files, bodies = find_log_files(path), dict[int, bytes]()
-    # A later file overrides the remains of a failed commit.
-    for file in files:
+    for file, stop in with_stop_ids(files):
         try:
-            bodies.update(file.entries())
+            bodies.update(entry for entry in file.entries() if entry[0] < stop)
         except OSError:
             result.is_complete = False
     if bodies:

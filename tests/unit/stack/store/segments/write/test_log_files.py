@@ -18,7 +18,7 @@ from zerostate.stack.store.segments.write.backup import back_up
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.catalog_file import FORMAT, open_unlocked
 from zerostate.stack.store.segments.write.log_files import find_log_files
-from zerostate.stack.store.segments.write.manifest import Manifest
+from zerostate.stack.store.segments.write.manifest import Manifest, write_acknowledged
 from zerostate.stack.store.segments.write.repair import repair
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
@@ -106,6 +106,25 @@ def test_repair_reports_an_unreadable_file(killed, monkeypatch):
     [loss] = repair(killed)[0].losses
 
     assert "may be lost" in loss
+
+
+@pytest.mark.parametrize(("is_damaged", "expected"), [(False, [8]), (True, [])])
+def test_repair_ignores_the_remains_of_a_failed_commit(killed, is_damaged, expected):
+    [file] = find_log_files(killed / "catalog.db")
+    with closing(Catalog(killed / "catalog.db")) as catalog:
+        [last_id] = catalog.append([one(8).payload])
+    write_acknowledged(killed, last_id)
+    # The frame that stays if both the sync and the truncation fail.
+    rejected = [one(number).payload for number in (20, 21)]
+    with file.path.open("ab") as output:
+        output.write(log_files._frame(file.marker, last_id, rejected))
+    if is_damaged:
+        find_log_files(killed / "catalog.db")[-1].path.write_bytes(b"")
+
+    report = repair(killed)[0]
+
+    assert with_store(killed, numbers) == [*range(1, 8), *expected]
+    assert bool(report.losses) == is_damaged
 
 
 def test_repair_refuses_a_newer_format_that_is_only_in_the_wal_file(killed):
