@@ -39,6 +39,8 @@ CHANGED: dict[str, str] = {
         f"{config}: default of compile_timeout_s changed from 20.0 to 180.0": "raises a limit"
         for config in ("ExecutionConfig", "NodeConfig")
     },
+    "GrpcReceiver: default of max_message_bytes changed from 8388608 to 16777216": "raises"
+    " a limit",
     "zerostate task submit: default of deadline changed from 60.0 to None": "None means 60"
     " seconds, or more for a large module",
     **{

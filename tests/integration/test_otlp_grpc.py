@@ -1,6 +1,7 @@
 """The OTLP/gRPC receiver with a real server and channel."""
 
 import asyncio
+from collections import Counter
 from contextlib import asynccontextmanager
 
 import grpc
@@ -14,11 +15,13 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceResponse,
 )
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
+    ExportTraceServiceRequest,
     ExportTraceServiceResponse,
 )
 
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger, otlp_http_app
+from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
 from zerostate.stack.collector.memory_budget import MemoryBudget
 from zerostate.stack.collector.read_limiter import ReadLimiter
 from zerostate.stack.store import MemoryStore
@@ -40,6 +43,18 @@ class _SlowStore:
     async def write(self, batch):
         self.reached.set()
         await self.released.wait()
+
+
+class _SignallingCounter(Counter):
+    """Counter that sets an event when it changes."""
+
+    def __init__(self, changed):
+        super().__init__()
+        self._changed = changed
+
+    def __setitem__(self, key, count):
+        super().__setitem__(key, count)
+        self._changed.set()
 
 
 def test_memory_budget_is_shared_by_http_and_grpc_receivers():
@@ -177,7 +192,7 @@ def test_calls_above_limit_get_retryable_error_and_are_counted():
     asyncio.run(run())
 
 
-def test_call_without_message_is_counted_as_disconnected():
+def test_call_without_message_is_counted():
     async def empty_stream():
         for _ in ():
             yield b""
@@ -188,7 +203,33 @@ def test_call_without_message_is_counted_as_disconnected():
             with pytest.raises(grpc.aio.AioRpcError) as caught:
                 await channel.stream_unary(_EXPORT)(empty_stream())
         assert caught.value.code() == grpc.StatusCode.INVALID_ARGUMENT
-        assert ledger.refused_requests == {"disconnected": 1}
+        assert ledger.refused_requests == {"too_large_or_disconnected": 1}
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    "compression", [grpc.Compression.Gzip, grpc.Compression.NoCompression]
+)
+def test_size_limit_equals_that_of_http_and_larger_messages_are_counted(compression):
+    def padded(padding_bytes):
+        request = ExportTraceServiceRequest.FromString(_BODY)
+        request.resource_spans[0].schema_url = "x" * padding_bytes
+        return request.SerializeToString()
+
+    async def run():
+        ledger, refused = Ledger(), asyncio.Event()
+        ledger.refused_requests = _SignallingCounter(refused)
+        async with _receiving(Ingest(MemoryStore(), ledger)) as channel:
+            export = channel.unary_unary(_EXPORT)
+            await export(padded(MAX_DECODED_BYTES - 1000), compression=compression)
+            with pytest.raises(grpc.aio.AioRpcError) as caught:
+                await export(padded(MAX_DECODED_BYTES), compression=compression)
+            # grpcio responds by itself, possibly before the handler has run.
+            await asyncio.wait_for(refused.wait(), _TIMEOUT_S)
+        assert caught.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+        assert ledger.stored_spans == 1
+        assert ledger.refused_requests == {"too_large_or_disconnected": 1}
 
     asyncio.run(run())
 

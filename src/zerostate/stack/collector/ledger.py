@@ -30,6 +30,7 @@ RefusalReason = Literal[
     "unauthorized",
     "busy",
     "disconnected",
+    "too_large_or_disconnected",
     "store_unavailable",
 ]
 """Reason why a request was rejected before its spans could be counted."""

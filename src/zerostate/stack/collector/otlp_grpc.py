@@ -23,6 +23,7 @@ from zerostate.errors import OtlpDecodeError, PortInUseError, StoreUnavailableEr
 from zerostate.stack.access.certificates import Certificates
 from zerostate.stack.access.client_info import set_client
 from zerostate.stack.access.ingest_auth import Authenticator
+from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.other_signals import OtherSignals
@@ -35,17 +36,18 @@ from zerostate.stack.otlp import (
     export_response_protobuf,
 )
 
-MAX_MESSAGE_BYTES: Final = 8 * 1024 * 1024
+MAX_MESSAGE_BYTES: Final = MAX_DECODED_BYTES
 """Maximum decompressed message size; grpcio rejects larger ones with RESOURCE_EXHAUSTED.
 
-A full SDK batch is below 1 MiB, and a Collector batch of 8192 spans is about 4 MiB.
+Clients do not retry those. The limit holds a Collector's default batch of 8192 spans if
+they average up to 2 KiB.
 """
 
 MAX_CONCURRENT_READS: Final = 32
-"""Maximum number of messages read concurrently. Other calls wait under flow control.
+"""Maximum number of messages read concurrently. Other calls wait.
 
 grpcio buffers and decompresses a message before it can be charged to the memory budget,
-so usage can briefly exceed `MAX_BUFFERED_BYTES` by this many messages (256 MiB).
+even for a call that waits, so usage can exceed `MAX_BUFFERED_BYTES` by a message per call.
 """
 
 MAX_CALLS: Final = 4096
@@ -209,7 +211,8 @@ class GrpcReceiver:
         async with self._slots.take():
             body = await context.read()
         if body is grpc.aio.EOF:
-            self._ingest.ledger.refuse("disconnected")
+            # grpcio does not say whether it rejected the message or the client left.
+            self._ingest.ledger.refuse("too_large_or_disconnected")
             raise OtlpDecodeError("call ended without a request message")
         return bytes(body)
 
