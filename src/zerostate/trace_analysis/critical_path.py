@@ -21,6 +21,9 @@ _MAX_OVERRUN_RATIO: Final = 0.05
 _RESULT_WAIT: Final = "task.result"
 """The span in which a requester only waits for the executor's spans."""
 
+_QUEUE_WAIT: Final = "task.queue"
+"""The span in which a requester waits until an executor has accepted its task."""
+
 _NONE: Final = -1
 
 _Column: TypeAlias = "Callable[[Iterable[int]], array[int] | list[int]]"
@@ -167,7 +170,33 @@ def _times(
             if following < len(task_waits):
                 end_ns = min(end_ns, task_waits[following][1])
         starts[index], ends[index] = start_ns, max(start_ns, end_ns)
+    for queue, offered_ns in _accepted_offers(spans, parents, starts, ends, waits):
+        ends[queue] = offered_ns
     return starts, ends
+
+
+def _accepted_offers(
+    spans: Sequence[TimedSpan],
+    parents: Mapping[int, int | None],
+    starts: Sequence[int],
+    ends: Sequence[int],
+    waits: Mapping[int, Sequence[tuple[int, int]]],
+) -> Iterator[tuple[int, int]]:
+    """Yield each `_QUEUE_WAIT` span that led to an execution, and its last offer's start.
+
+    The offers are its siblings. Unless it ends where the last one starts, the path skips it.
+    """
+    siblings: defaultdict[int, list[int]] = defaultdict(list)
+    for index, parent in parents.items() if waits else ():
+        if parent is not None and parent in waits:
+            siblings[parent].append(index)
+    for parent, indexes in siblings.items():
+        times = sorted(map(starts.__getitem__, indexes))
+        for index in indexes:
+            if spans[index].name == _QUEUE_WAIT and ends[index] <= waits[parent][-1][0]:
+                offered_ns = times[bisect_left(times, ends[index]) - 1]
+                if starts[index] < offered_ns < ends[index]:
+                    yield index, offered_ns
 
 
 def _result_waits(

@@ -212,25 +212,51 @@ def test_long_message_chain_is_processed_in_linear_time():
     assert time_on_path(path).total() == 10 * count
 
 
+def _task_path_ms(*rows):
+    spans = [
+        TimedSpan(name, parent, start * NS_PER_MS, end * NS_PER_MS, "", name=name)
+        for name, parent, start, end in rows
+    ]
+    on_path = time_on_path(critical_path(spans))
+    return {spans[index].name: ns // NS_PER_MS for index, ns in on_path.items()}
+
+
 def test_path_of_a_paid_task_shows_the_execution_rather_than_the_wait():
-    rows = [
+    assert _task_path_ms(
         ("task.run", None, 0, 700),
         ("guild.send_message", "task.run", 0, 30),
         ("handler", "guild.send_message", 10, 620),
         ("execution.task", "handler", 40, 500),
         ("task.result", "task.run", 30, 550),
         ("payment.flow", "task.run", 550, 700),
-    ]
-    spans = [
-        TimedSpan(name, parent, start * NS_PER_MS, end * NS_PER_MS, "", name=name)
-        for name, parent, start, end in rows
-    ]
-
-    on_path = time_on_path(critical_path(spans))
-
-    assert {spans[index].name: ns // NS_PER_MS for index, ns in on_path.items()} == {
+    ) == {
         "guild.send_message": 10,
         "handler": 80,
         "execution.task": 460,
         "payment.flow": 150,
     }
+
+
+def test_path_of_a_queued_task_shows_the_queue_until_the_accepted_offer():
+    assert _task_path_ms(
+        ("task.run", None, 0, 600),
+        ("task.queue", "task.run", 0, 430),
+        ("rejected offer", "task.run", 100, 120),
+        ("guild.send_message", "task.run", 400, 429),
+        ("handler", "guild.send_message", 410, 520),
+        ("task.result", "task.run", 430, 500),
+        ("payment.flow", "task.run", 500, 600),
+    ) == {
+        "task.queue": 400,
+        "guild.send_message": 10,
+        "handler": 90,
+        "payment.flow": 100,
+    }
+
+
+def test_path_of_a_task_that_no_executor_accepted_shows_the_whole_queue():
+    assert _task_path_ms(
+        ("task.run", None, 0, 600),
+        ("task.queue", "task.run", 0, 600),
+        ("guild.send_message", "task.run", 100, 120),
+    ) == {"task.queue": 600}
