@@ -35,7 +35,7 @@ def test_killed_executor_is_reported_with_partial_trace(tmp_path):
     assert "ERROR peer_lost" in result
     missing = [n for n, line in enumerate(lines) if line.startswith("missing parent")]
     assert missing
-    assert lines[missing[0]].endswith("not received (its process may have crashed)")
+    assert lines[missing[0]].endswith("not exported yet, or its process crashed")
     below = [line for line in lines[missing[0] :] if " execution.wasm." in line]
     assert [line.split()[1] for line in below] == [
         "execution.wasm.compile",

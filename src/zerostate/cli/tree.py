@@ -72,7 +72,7 @@ def tree_rows(trace: Trace) -> Iterator[TreeRow]:
         else:
             yield TreeRow(
                 "",
-                f"missing parent {missing}: not received (its process may have crashed)",
+                f"missing parent {missing}: not exported yet, or its process crashed",
             )
         yield from _siblings(children[missing], children, seen, "")
     cyclic = [span for span in trace.spans if id(span) not in seen]

@@ -65,7 +65,7 @@ def test_orphans_are_grouped_under_missing_parent_row():
     )
 
     assert text.splitlines()[1:] == [
-        "missing parent dead: not received (its process may have crashed)",
+        "missing parent dead: not exported yet, or its process crashed",
         "├─ execution.wasm.compile      0 µs  executor",
         "│  └─ inner                    0 µs  executor",
         "└─ execution.wasm.execute      0 µs  executor",
