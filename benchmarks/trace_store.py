@@ -2,8 +2,8 @@
 
 Generates MILLIONS million spans with 8 attributes (two of them unique per trace), one
 million per hour, and runs typical queries. Times include building the result objects,
-and are the median and maximum of `ROUNDS` rounds with different values. Process CPU time
-is the better guide on a busy machine.
+and are the median and maximum of up to `ROUNDS` rounds with different values. Process CPU
+time is the better guide on a busy machine.
 
 `--keep DIR` keeps the store for reuse. `--keys N` adds two attributes per span, drawn
 from N distinct keys. `--days N` spreads the spans over N days.
@@ -60,6 +60,9 @@ TRACE_SPANS = 11
 HOUR_NS = 3_600_000_000_000
 SERVICES = ("web", "shop", "stock", "bank", "mail")
 ROUNDS = 15
+MAX_QUERY_MS = 10_000
+"""A query gets no further round once its rounds have taken this long."""
+
 MAINTENANCE_SEGMENTS = 24
 """Segments between two rounds of the maintenance that a running stack performs."""
 
@@ -308,6 +311,8 @@ async def measure(path: Path, segments: int, keys: int) -> None:
             result = await run_query(number)
             elapsed = now() - started
             samples.append(result if isinstance(result, np.ndarray) else elapsed)
+            if sum(wall_ms for wall_ms, _ in samples) > MAX_QUERY_MS:
+                break
         (wall_ms, cpu_ms), slowest_ms = (
             np.median(samples, axis=0),
             np.max(samples, axis=0),
