@@ -1,8 +1,11 @@
 import asyncio
+import gc
 import json
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import Context
 from threading import Event
+from weakref import ref
 
 import httpx
 import pytest
@@ -173,6 +176,40 @@ def test_query_is_retried_when_other_requests_release_the_memory():
     with ThreadPoolExecutor(1) as threads:
         asyncio.run(run(threads))
     assert attempts == [memory.free_bytes - memory.request_bytes, memory.free_bytes]
+
+
+def test_error_of_a_query_does_not_keep_its_variables():
+    references = []
+
+    def query():
+        rows = {1}
+        references.append(ref(rows))
+        raise StoreUnavailableError("failed")
+
+    with ThreadPoolExecutor(1) as threads, pytest.raises(StoreUnavailableError) as held:
+        asyncio.run(cancellation.run_in_thread(threads, query))
+
+    assert held.traceback[-1].name == "query"
+    assert references[0]() is None
+
+
+def test_variables_of_a_fallback_are_freed_without_garbage_collection():
+    def query():
+        raise StoreUnavailableError("failed")
+
+    async def with_fallback(threads):
+        with suppress(StoreUnavailableError):
+            await cancellation.run_in_thread(threads, query)
+        rows = {1}
+        return ref(rows)
+
+    gc.disable()
+    try:
+        with ThreadPoolExecutor(1) as threads:
+            reference = asyncio.run(with_fallback(threads))
+        assert reference() is None
+    finally:
+        gc.enable()
 
 
 @pytest.mark.parametrize("kind", ["query", "response"])

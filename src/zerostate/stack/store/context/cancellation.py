@@ -10,6 +10,7 @@ from itertools import count
 from queue import PriorityQueue
 from threading import local
 from time import monotonic
+from traceback import clear_frames
 from typing import Any, Final, TypeAlias, TypeVar, final
 from weakref import WeakKeyDictionary
 
@@ -125,7 +126,7 @@ async def _run_once(threads: Executor, function: Callable[[], _Result]) -> _Resu
     def expire() -> None:
         nonlocal is_overdue
         # An admitted request has only its own deadline. `cancel` fails for a running job.
-        is_overdue = not is_admitted() and job.cancel()
+        is_overdue = not is_admitted() and job.cancel()  # noqa: F821  # deleted after the timer is cancelled
 
     timer = asyncio.get_running_loop().call_later(MAX_QUEUED_S, expire)
     try:
@@ -142,6 +143,7 @@ async def _run_once(threads: Executor, function: Callable[[], _Result]) -> _Resu
         ) from None
     finally:
         timer.cancel()
+        del job  # Its error refers to this frame and to those of the callers.
 
 
 def _run_next(queue: PriorityQueue[_Job]) -> None:
@@ -150,5 +152,7 @@ def _run_next(queue: PriorityQueue[_Job]) -> None:
         try:
             job.set_result(work())
         except BaseException as error:  # noqa: BLE001  # raised in the awaiting task
+            # The variables of the failed query would outlive its reservation.
+            clear_frames(error.__traceback__)
             job.set_exception(error)
             del job  # The traceback refers to this frame.
