@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, final
+from typing import Any, Final, final
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -39,6 +39,9 @@ from zerostate.stack.store.segments.format.segment_metadata import (
     operations_listing,
 )
 
+_TABLE_BYTES: Final = 40_000
+"""The memory of Arrow's objects for a table of data points, apart from their buffers."""
+
 
 @final
 @dataclass(frozen=True, slots=True)
@@ -52,7 +55,7 @@ class MetricRows:
 
     @property
     def memory_bytes(self) -> int:
-        return int(self.table.nbytes)
+        return int(self.table.get_total_buffer_size()) + _TABLE_BYTES
 
     def starts(self) -> Numbers:
         times: Numbers = self.table["time_ns"].to_numpy()
@@ -82,8 +85,12 @@ def decode_metrics(
     return [MetricRows(table)] if rows else [], outcomes
 
 
+def join_metrics(parts: Sequence[MetricRows]) -> MetricRows:
+    return MetricRows(pa.concat_tables(part.table for part in parts).combine_chunks())
+
+
 def metric_segment(parts: Sequence[MetricRows]) -> Segment:
-    table = pa.concat_tables(part.table for part in parts).combine_chunks()
+    table = join_metrics(parts).table
     # The points of a series compress much better next to each other.
     order = pc.sort_indices(table, [("series", "ascending"), ("time_ns", "ascending")])
     return metric_segment_of(table.take(order))

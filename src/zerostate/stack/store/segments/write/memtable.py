@@ -32,6 +32,8 @@ are mostly distinct, so converting them copies the memtable several times."""
 _MAX_UNDECODED_BYTES: Final = 1024 * 1024
 """Size from which deferred requests are decoded. That takes about two milliseconds."""
 
+_JOINED_PARTS: Final = 16
+
 
 @dataclass(frozen=True, slots=True)
 class _Converted:
@@ -74,7 +76,7 @@ class Memtable:
         self.moved_ns: dict[int, int] = {}
         """For unfinished spans from earlier memtables, when they first moved, by identity."""
 
-        self._converted_count = 0
+        self._converted_count = self._joined_count = 0
         self._converted: list[_Converted] = []
         self._convert_lock = Lock()
 
@@ -104,6 +106,18 @@ class Memtable:
         self._add(self.staged)
         self._count(sum(map(len, bodies)), logged, sum(map(len, self.staged)))
         self.staged = []
+        # A writer does not wait for a reader.
+        if (join := self._signal.join) and self._convert_lock.acquire(blocking=False):
+            try:
+                first = max(self._converted_count, self._joined_count)
+                if len(parts := self._decoded[first:]) >= _JOINED_PARTS:
+                    joined = join(parts)
+                    self._decoded = [*self._decoded[:first], joined]
+                    self._joined_count = first + 1
+                    freed_bytes = sum(part.memory_bytes for part in parts)
+                    self._memory_bytes += joined.memory_bytes - freed_bytes
+            finally:
+                self._convert_lock.release()
 
     def publish_valid(self, body: bytes, logged: range, span_count: int) -> None:
         """Make a validated request visible, but defer its decoding.

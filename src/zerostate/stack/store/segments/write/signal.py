@@ -15,6 +15,7 @@ from zerostate.stack.otlp.log_decoder import decode_logs
 from zerostate.stack.store.segments.format.log_table import log_segment
 from zerostate.stack.store.segments.format.metric_table import (
     decode_metrics,
+    join_metrics,
     metric_segment,
     metric_segment_of,
 )
@@ -39,6 +40,7 @@ class Signal:
         has_copies: Whether records have an identity, so that copies count once.
         sums: Computes a table's rollups, reusing its service graph if given. None if
             the signal has no rollups.
+        join: Concatenates decoded columns, if small ones have a high fixed cost.
     """
 
     decode: Callable[
@@ -50,6 +52,7 @@ class Signal:
     unit: str
     sums: Callable[[pa.Table, ServiceGraph | None], EncodedRollups] | None = None
     has_copies: bool = False
+    join: Callable[[Sequence[Any]], Any] | None = None
 
 
 def _span_segment(parts: Sequence[Columns]) -> Segment:
@@ -77,5 +80,10 @@ LOG_RECORDS: Final = Signal(
     "log records",
 )
 DATA_POINTS: Final = Signal(
-    decode_metrics, metric_segment, metric_segment_of, "time_ns", "data points"
+    decode_metrics,
+    metric_segment,
+    metric_segment_of,
+    "time_ns",
+    "data points",
+    join=join_metrics,
 )

@@ -2,11 +2,13 @@
 
 import pytest
 
+from kit.stack.metrics import metric_request, point
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import Event
 from zerostate.stack.store.segments.write import memtable
 from zerostate.stack.store.segments.write.memtable import Memtable
+from zerostate.stack.store.segments.write.signal import DATA_POINTS
 
 
 @pytest.mark.parametrize(
@@ -43,3 +45,35 @@ def test_deferred_requests_are_visible_in_order():
     for name in ("span_count", "body_bytes", "logged", "first_start_ns"):
         assert getattr(deferring, name) == getattr(decoding, name)
     assert deferring.to_segment().table == decoding.to_segment().table
+
+
+def _publish_point(table, number):
+    resource = {"service.name": f"service-{number % 3}"}
+    bodies = [metric_request("gauge", [point(None, number, number)], resource=resource)]
+    table.decode(bodies)
+    table.publish(bodies, range(number, number + 1))
+
+
+def test_small_metric_requests_are_joined_and_each_point_is_read_once():
+    table = Memtable(DATA_POINTS)
+    for number in range(70):
+        _publish_point(table, number)
+        if number in (2, 36, 69):
+            values = [v for s in table.segments() for v in s.table["value"].to_pylist()]
+            assert sorted(values) == list(range(number + 1))
+
+    assert len(table.published) == 10
+    rows = table.to_segment().table.sort_by("value")
+    assert rows["service"].to_pylist() == [f"service-{n % 3}" for n in range(70)]
+
+
+@pytest.mark.parametrize("is_read", [False, True])
+def test_overhead_of_separate_metric_requests_fills_the_memtable(monkeypatch, is_read):
+    monkeypatch.setattr(memtable, "_MIN_MEMORY_LIMIT_BYTES", 0)
+    table = Memtable(DATA_POINTS)
+    for number in range(16):
+        _publish_point(table, number)
+        if is_read:
+            table.segments()
+
+    assert table.is_full(StoreBounds(generation_bytes=500_000)) is is_read
