@@ -237,23 +237,21 @@ def _is_synchronous(child: TimedSpan, parent: TimedSpan, overrun_ns: int) -> boo
 
 
 def _awaited(
-    parents: Mapping[int, int | None],
+    spans: Iterable[int],
+    ancestors: "array[int]",
     starts: Sequence[int],
     ends: Sequence[int],
 ) -> "tuple[array[int], array[int]]":
     """Return a linked list per span of the spans it may have awaited, the last to end first.
 
+    `ancestors` holds the parent of each span, and is overwritten.
+
     Returns:
         The head of each span's list, followed by the caller's, and each span's successor.
     """
-    heads, successors, ancestors = (
-        array("i", [_NONE]) * (len(ends) + 1) for _ in range(3)
-    )
-    for index, parent in parents.items():
-        if parent is not None:
-            ancestors[index] = parent
+    heads, successors = (array("i", [_NONE]) * (len(ends) + 1) for _ in range(2))
     # Ties on end time: the longest span first, and parents before children.
-    last_first = sorted(parents, key=starts.__getitem__)
+    last_first = sorted(spans, key=starts.__getitem__)
     last_first.sort(key=ends.__getitem__, reverse=True)
     has_ended = bytearray(len(heads))
     for index in reversed(last_first):
@@ -285,8 +283,16 @@ class _Walk:
         ends: Sequence[int],
         column: _Column,
     ) -> None:
-        self._parents, self._starts, self._ends = parents, starts, ends
-        self._heads, self._successors = _awaited(parents, starts, ends)
+        self._starts, self._ends = starts, ends
+        self._end_ns = max(map(ends.__getitem__, parents), default=0)
+        # An array takes a twentieth of the memory of the mapping.
+        self._parents = array("i", [_NONE]) * (len(ends) + 1)
+        for index, parent in parents.items():
+            if parent is not None:
+                self._parents[index] = parent
+        self._heads, self._successors = _awaited(
+            parents, self._parents[:], starts, ends
+        )
         self.firsts_ns, self.lasts_ns = column(()), column(())
         self.owners, self._later = array("i"), array("i")
         self._earliest = _NONE
@@ -294,19 +300,17 @@ class _Walk:
         """Intervals not yet attributed to a span, with the earliest last."""
 
     def run(self) -> None:
-        now_ns = max(map(self._ends.__getitem__, self._parents), default=0)
-        current: int | None = None
+        now_ns, current = self._end_ns, _NONE
         while True:
             last = self._last_ended(current, now_ns)
             if last is not None:
                 now_ns = self._rewind(now_ns, self._ends[last])
                 current = last
-            elif current is not None:
+            elif current != _NONE:
                 now_ns = self._rewind(now_ns, self._starts[current])
                 self._attribute_idle(current)
                 current = self._parents[current]
             else:
-                self._parents = {}  # Frees more memory than the result takes.
                 return
 
     def chronological(self) -> Iterator[int]:
@@ -317,14 +321,13 @@ class _Walk:
                 yield interval
             interval = self._later[interval]
 
-    def _last_ended(self, current: int | None, now_ns: int) -> int | None:
+    def _last_ended(self, current: int, now_ns: int) -> int | None:
         """Return the last span that `current` awaited before `now_ns`."""
-        waiter = _NONE if current is None else current
-        while (index := self._heads[waiter]) != _NONE:
-            self._heads[waiter] = self._successors[index]
+        while (index := self._heads[current]) != _NONE:
+            self._heads[current] = self._successors[index]
             start_ns, end_ns = self._starts[index], self._ends[index]
             # Without a known waiter, any span that has started continues the path.
-            is_eligible = start_ns < now_ns if current is None else end_ns <= now_ns
+            is_eligible = start_ns < now_ns if current == _NONE else end_ns <= now_ns
             if is_eligible and start_ns < end_ns:
                 return index
         return None

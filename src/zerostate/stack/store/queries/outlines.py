@@ -1,6 +1,5 @@
 """Span outlines of one trace, fetched as one table."""
 
-import gc
 from collections.abc import Iterator
 from typing import Final
 
@@ -45,7 +44,7 @@ from zerostate.stack.traceql.syntax import (
 MAX_OUTLINES: Final = 1_000_000
 """Maximum number of outlines per trace: about 500 MB."""
 
-_OUTLINE_BYTES: Final = 500
+OUTLINE_BYTES: Final = 500
 _HUGE_SPANS: Final = 200_000
 """From this size, memory is reserved and caches are evicted before the rest is loaded: the
 process would grow faster than it is checked."""
@@ -138,9 +137,11 @@ def _label_columns(of: Expression | None) -> dict[str, Column]:
 
 def _labels(table: pa.Table, of: Expression) -> Iterator[Label]:
     for part in table.select(list(_label_columns(of))).to_batches(_BATCH_ROWS):
+        shared: dict[Label, Label] = {}
         for values in zip(*part.to_pydict().values(), strict=True):
             if isinstance(of, (Attribute, Field)):
-                yield pop_label(of, list(values))
+                label = pop_label(of, list(values))
+                yield shared.setdefault(label, label)
             else:
                 yield "true" if values[0] else "false"
 
@@ -154,12 +155,15 @@ def _sorted_table(
     statement = _OUTLINE.select(*extra) if extra else _OUTLINE
     spans, columns = snapshot.of_traces([trace_id]), _RESOURCE_COLUMNS | extra
     table = spans.table(statement.limit(_HUGE_SPANS), columns, schema)
-    reserve(len(table) * _OUTLINE_BYTES, clamp=True)
+    reserve(len(table) * OUTLINE_BYTES, clamp=True)
     if len(table) == _HUGE_SPANS:
         del table
-        gc.collect()  # The traceback of a failed query may still hold its outline.
-        make_room(MAX_OUTLINES * _OUTLINE_BYTES)
-        table = spans.table(statement.limit(MAX_OUTLINES + 1), columns, schema)
+        make_room(MAX_OUTLINES * OUTLINE_BYTES)
+        limited = statement.limit(MAX_OUTLINES + 1)
+        parts = spans.table(limited, columns, schema).to_batches()
+        # Copied, because the columns of a received batch can only be freed together.
+        copies = (pa.concat_batches([parts.pop(0)]) for _ in range(len(parts)))
+        table = pa.Table.from_batches(copies, schema)
     if len(table) > MAX_OUTLINES:
         raise TooManySpansError(
             f"trace has more than {MAX_OUTLINES:,} spans; use a span search instead"

@@ -106,7 +106,7 @@ def intern(services: Sequence[Service], names: Names) -> Numbers:
 
 
 def pair(ends: CallEnds, names: Names) -> CallEnds:
-    """Return `ends` without duplicates, with updated state and two more columns.
+    """Empty `ends`, and return its distinct rows with updated state and two more columns.
 
     ``parent_at`` is the row of the parent, or -1. ``is_callee`` marks the spans that
     received a call from their parent that has not been counted.
@@ -150,7 +150,8 @@ def _sorted_by_id(ends: CallEnds) -> tuple[CallEnds, Numbers]:
     is_first[1:] = ordered[1:] != ordered[:-1]
     if not is_first.all():
         order = np.lexsort((~ends["is_settled"], -ends["length_ns"], keys))[is_first]
-    return take(ends, order), ordered[is_first]
+    # One column at a time, so that they are never held twice.
+    return {name: ends.pop(name).take(order) for name in list(ends)}, ordered[is_first]
 
 
 def take(ends: CallEnds, rows: Numbers) -> CallEnds:
