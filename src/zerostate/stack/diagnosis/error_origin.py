@@ -3,12 +3,14 @@
 import asyncio
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from itertools import pairwise
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, cast, final
 
 from zerostate.errors import PeerLostError, TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.stack.diagnosis.addresses import URL_PARTS, AddressResolver
+from zerostate.stack.diagnosis.error_excerpt import MAX_SPANS, excerpt
 from zerostate.stack.diagnosis.schemas import ErrorOrigin, Impact
 from zerostate.stack.diagnosis.trace_sample import condition_of
 from zerostate.stack.otlp import AnyValue, Attributes, Event, Span, SpanKind, StatusCode
@@ -22,9 +24,12 @@ from zerostate.stack.store import (
     Trace,
     separate_outlines,
 )
+from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
 from zerostate.stack.store.model.outlines import outline_of
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.stack.traceql.syntax import Attribute, Scope
+from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
+from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import Fault, http_status, status_of
 from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
@@ -80,8 +85,8 @@ class ErrorDiagnoser:
         Raises:
             TraceNotFoundError: The trace is not stored.
         """
-        is_exception = condition_of('event:name = "exception"')
-        outlines = await self._reader.outlines(trace_id, is_exception)
+        is_exception = cast("Expression", condition_of('event:name = "exception"'))
+        outlines = await self._outlines(trace_id, is_exception)
         if not outlines:
             raise TraceNotFoundError("No traces found")
         return await self._diagnose(trace_id, outlines, self._logs)
@@ -101,6 +106,15 @@ class ErrorDiagnoser:
         logs = None if is_conclusive else self._logs
         return await self._diagnose(trace.trace_id, outlines, logs, trace.spans)
 
+    async def _outlines(self, trace_id: bytes, of: Expression) -> Sequence[SpanOutline]:
+        """Return `Reader.outlines`, or their `excerpt` if they do not fit in memory."""
+        with suppress(ResultTooLargeError), limited(MAX_SPANS * OUTLINE_BYTES):
+            return await self._reader.outlines(trace_id, of)
+        logged = [key[0] for key in await _logged_exceptions(self._logs, trace_id)]
+        labels = await adapt_reader(self._reader).span_labels(trace_id, of)
+        table = await self._reader.outline_table(trace_id)
+        return await asyncio.to_thread(excerpt, table, labels, logged)
+
     async def _diagnose(
         self,
         trace_id: bytes,
@@ -110,13 +124,7 @@ class ErrorDiagnoser:
     ) -> Cause | None:
         if not any(span.status == StatusCode.ERROR for span in outlines):
             return None
-        query = LogQuery(trace_id=trace_id, has_exception=True, limit=MAX_LOGS)
-        logs = (await log_reader.find(query)).logs if log_reader else ()
-        logged = {
-            (log.record.span_id, log.origin.service_name): log.record.attributes
-            for log in reversed(logs)
-            if exception_text(log.record.attributes)
-        }
+        logged = await _logged_exceptions(log_reader, trace_id)
         types = await self._error_types(trace_id, outlines, loaded)
         spans, origin, log = await asyncio.to_thread(_locate, outlines, logged, types)
         if origin is None:
@@ -202,7 +210,7 @@ class ErrorDiagnoser:
         }
         if not loaded:
             field = Attribute(Scope.SPAN, attr.ERROR_TYPE)
-            typed = await self._reader.outlines(trace_id, field)
+            typed = await self._outlines(trace_id, field)
             types = {span.stored_id: span.value for span in typed}
         return {
             span_id: name
@@ -213,7 +221,7 @@ class ErrorDiagnoser:
     async def _service_of(self, trace_id: bytes, peer_id: str) -> str:
         """Return the service name of a network peer, or its id if it has no spans."""
         field = Attribute(Scope.RESOURCE, attr.PEER_ID)
-        spans = await self._reader.outlines(trace_id, field)
+        spans = await self._outlines(trace_id, field)
         return next((span.service for span in spans if span.value == peer_id), peer_id)
 
     async def _peer(
@@ -225,6 +233,17 @@ class ErrorDiagnoser:
         if name := await self.addresses.resolve(attributes, call.start_ns):
             return name
         return min(orphaned) if len(orphaned) == 1 else None
+
+
+async def _logged_exceptions(
+    reader: LogReader | None, trace_id: bytes
+) -> dict[tuple[bytes, str], Attributes]:
+    query = LogQuery(trace_id=trace_id, has_exception=True, limit=MAX_LOGS)
+    return {
+        (log.record.span_id, log.origin.service_name): log.record.attributes
+        for log in reversed((await reader.find(query)).logs if reader else ())
+        if exception_text(log.record.attributes)
+    }
 
 
 def _locate(

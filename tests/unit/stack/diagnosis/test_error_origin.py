@@ -1,6 +1,7 @@
 """Tests for ``/api/zs/traces/{trace_id}/error-origin``."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -9,7 +10,10 @@ from kit.stack.logs import log_request, text_record
 from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.trace.error_origin import fetch_error_origin, origin_line
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.diagnosis import error_excerpt, error_origin
+from zerostate.stack.otlp import Event, SpanKind
+from zerostate.stack.store.context.omissions import collect_omissions
+from zerostate.stack.store.context.result_memory import ResultMemory
 
 
 def _line(*groups, logs=None):
@@ -135,3 +139,86 @@ def test_propagated_error_outranks_failed_recovery(error_type, expected):
     )
 
     assert line.startswith(expected)
+
+
+@pytest.fixture
+def diagnose_both(monkeypatch):
+    """Return a function that diagnoses a trace in full, and from at most 12 of its spans."""
+    located, locate = [], error_origin._locate
+
+    def recording(outlines, *rest):
+        located.append(len(outlines))
+        return locate(outlines, *rest)
+
+    async def run(groups, logs):
+        steps = [span(1, n, parent=1, start_ms=n) for n in range(100, 160)]
+        async with async_temporary_store(
+            batch(of_service("web", *steps), *groups)
+        ) as store:
+            if logs:
+                await store.logs.write_protobuf(logs)
+            diagnoser = error_origin.ErrorDiagnoser(store.logs, store.reader)
+            whole = await diagnoser.diagnose(trace_id(1))
+            monkeypatch.setattr(error_origin, "_locate", recording)
+            for module in (error_origin, error_excerpt):
+                monkeypatch.setattr(module, "MAX_SPANS", 12)
+            with ResultMemory().request(), collect_omissions() as omissions:
+                reduced = await diagnoser.diagnose(trace_id(1))
+        assert max(located) <= 13  # With the root.
+        assert reduced == whole
+        return whole.origin, omissions
+
+    return lambda *groups, logs=None: asyncio.run(run(groups, logs))
+
+
+ROOT = span(1, 1, error=True, duration_ms=500)
+
+
+def test_excerpt_keeps_logged_exception_and_its_ancestors(diagnose_both):
+    exception = [{"key": "exception.type", "value": {"string_value": "KeyError"}}]
+    record = text_record(
+        "failed", T0_NS, trace_id=trace_id(1), span_id=span_id(4), attributes=exception
+    )
+    nested = (span(1, n, f"level {n}", parent=n - 1) for n in (2, 3, 4))
+
+    origin, omissions = diagnose_both(
+        of_service("shop", ROOT, *nested), logs=log_request(record)
+    )
+
+    assert (origin["operation"], omissions) == ("level 4", {})
+
+
+def test_excerpt_keeps_span_with_exception_event(diagnose_both):
+    event = Event(T0_NS, "exception", (("exception.type", "KeyError"),))
+    raised = replace(span(1, 2, "parse", parent=1), events=(event,))
+
+    origin, _ = diagnose_both(of_service("web", ROOT, raised))
+
+    assert (origin["operation"], origin["message"]) == ("parse", "KeyError")
+
+
+@pytest.mark.parametrize(
+    ("parent", "attributes", "expected"),
+    [
+        (2, (("http.status_code", 429),), "pay returned HTTP 429 to web"),
+        (99, (("url.full", "http://pay/"), ("peer.service", "pay")), "pay may have"),
+    ],
+)
+def test_excerpt_keeps_callee_and_orphan(diagnose_both, parent, attributes, expected):
+    call = span(1, 2, parent=1, kind=SpanKind.CLIENT, attributes=attributes, error=True)
+    served, later = span(1, 3, parent=parent), span(1, 4, parent=100, start_ms=300)
+
+    origin, _ = diagnose_both(
+        of_service("web", ROOT, call), of_service("pay", served, later)
+    )
+
+    assert origin["headline"].startswith(expected)
+
+
+def test_excerpt_of_too_many_failures_keeps_the_last_and_is_partial(diagnose_both):
+    failed = (span(1, n, parent=1, start_ms=n, error=True) for n in range(200, 240))
+
+    origin, omissions = diagnose_both(of_service("web", ROOT, *failed))
+
+    assert origin["spanId"] == span_id(239).hex()
+    assert list(omissions) == ["origin"]

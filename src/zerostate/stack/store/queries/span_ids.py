@@ -20,7 +20,7 @@ Ids: TypeAlias = npt.NDArray[np.uint64]
 NONE: Final = -1
 """Sentinel for a missing row, parent or spanset."""
 
-_MIXER: Final = np.uint64(0x1E3779B97F4A7C15)
+MIXER: Final = np.uint64(0x1E3779B97F4A7C15)
 """An arbitrary large odd multiplier that spreads small integers over all 64 bits."""
 
 _SLOTS_PER_SPAN: Final = 3
@@ -74,7 +74,7 @@ def _words(ids: pa.Array, size_bytes: int) -> Ids:
 
 def colliding_rows(trace: Numbers, ids: Ids) -> Numbers:
     """Return the rows whose id occurs more than once in a trace, with rare false positives."""
-    mixed = trace.view(np.uint64) * _MIXER
+    mixed = trace.view(np.uint64) * MIXER
     mixed ^= ids
     # Fast path: duplicates are rare, and a sort costs a quarter of an argsort.
     if not _is_repeated(np.sort(mixed)).any():
