@@ -47,8 +47,11 @@ def batches(service: str, spans: Iterator[Span], size: int) -> Iterator[bytes]:
         yield protobuf_request({"service.name": service}, [*map(protobuf_span, batch)])
 
 
-def large_trace(count: int = 1_000_000) -> Iterator[bytes]:
-    """Yield a root with `count` - 1 consecutive children, all on its critical path."""
+def large_trace(count: int = 1_000_000, *, fails: bool = False) -> Iterator[bytes]:
+    """Yield a root with `count` - 1 consecutive children, all on its critical path.
+
+    If it `fails`, the root and one in a thousand children have an error.
+    """
     first_ns, root_id = time.time_ns() - 120 * 10**9, (1).to_bytes(8)
     spans = (
         Span(
@@ -60,6 +63,7 @@ def large_trace(count: int = 1_000_000) -> Iterator[bytes]:
             first_ns + number * 1000,
             first_ns + (number or count) * 1000 + 900,
             {"item": number, "stage": "load"},
+            is_error=fails and number % 1000 == 0,
         )
         for number in range(count)
     )
@@ -127,6 +131,10 @@ LARGE_TRACE = {
             *("conversation", "mentions?text=load", "values?of=span.item"),
         )
     },
+    "4 views at once": [
+        f"/api/zs/traces/{TRACE}/{view}"
+        for view in ("outline", "findings", "error-origin", "values?of=span.item")
+    ],
     "task, job, links": [f"/api/zs/{v}/{TRACE}" for v in ("tasks", "jobs", "links")],
     "by id, Jaeger v1": [f"/api/traces/{TRACE}"],
     "by id, Jaeger v3": [f"/api/v3/traces/{TRACE}"],
@@ -138,7 +146,7 @@ CONCURRENT = {
 }
 
 SCENARIOS = {
-    "trace": Scenario(large_trace, LARGE_TRACE),
+    "trace": Scenario(partial(large_trace, fails=True), LARGE_TRACE),
     "prompts": Scenario(
         prompts,
         {
