@@ -11,6 +11,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from io import BytesIO
 from typing import Final, TypeVar
 
 import msgspec
@@ -122,13 +123,14 @@ def columnar_response(content: Mapping[str, object]) -> Response:
 
     Numeric columns may be Arrow arrays without nulls.
     """
-    # Encoding element by element would take ten times as long.
-    parts = []
-    for name, item in content.items():
-        parts += [b",", f"{_encode(name)}:".encode(), _encode_chunked(item, 0).encode()]
-    return Response(
-        b"".join([b"{", *parts[1:], b"}"]), 200, HEADERS, "application/json"
-    )
+    reserve(0)  # Raises if the request has ended in the meantime.
+    body = BytesIO()  # Unlike a join, this does not hold the response twice.
+    for index, (name, item) in enumerate(content.items()):
+        body.write(f"{',' if index else '{'}{_encode(name)}:".encode())
+        # Encoding element by element would take ten times as long.
+        body.write(_encode_chunked(item, 0).encode())
+    body.write(b"}")
+    return Response(body.getvalue(), 200, HEADERS, "application/json")
 
 
 def _encode_chunked(content: object, levels: int) -> str:
