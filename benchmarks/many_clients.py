@@ -1,6 +1,7 @@
 """Ingest from many concurrent services.
 
     python benchmarks/many_clients.py [SERVICES] [SPANS_PER_BATCH] [SECONDS]
+    python benchmarks/many_clients.py burst [ROW...]
 
 Each service has a persistent connection and sends a batch every `PERIOD_S` seconds, the SDK
 default. Like an SDK, it retries after a rejection or a disconnect; when the export
@@ -8,23 +9,36 @@ times out,
 its spans count as lost. The query API is polled once a second meanwhile. All services
 run in
 this process, which shares the machine with the stack.
+
+With ``burst``, senders export very large requests at once and retry until all are stored.
+Each row starts a new stack and reports its peak resident memory (``VmHWM``).
 """
 
 import asyncio
+import gzip
 import json
 import os
+import random
 import resource
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
+import urllib.error
 import urllib.request
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from pathlib import Path
 
+import grpc
 from batches import PROTOBUF, make_batch
-from servers import cpu_s
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
+    ExportTraceServiceRequest,
+)
+from senders import GRPC_HEADERS
+from servers import Server, cpu_s, cpu_when_idle_s, running_stack
 
 from zerostate.stack.otlp import encode_protobuf
 
@@ -37,6 +51,17 @@ EXPORT_TIMEOUT_S = 10.0
 
 MARK = b"\x5a" * 8
 """Placeholder in trace ids that is made unique for each batch."""
+
+BURSTS = {
+    "http-gzip": (48, 48, 16_000_000),
+    "grpc-gzip": (48, 48, 16_000_000),
+    "grpc": (48, 48, 16_000_000),
+    "grpc-gzip-collector": (10, 20, 10_600_000),
+}
+"""The senders, requests and bytes per request of each row. A Collector has ten senders."""
+
+BURST_SPAN_BYTES = 1300
+BURST_TIMEOUT_S = 120
 
 
 class Fleet:
@@ -209,7 +234,90 @@ def quantiles(latencies_ms: list[float]) -> str:
     )
 
 
+def burst(row: str) -> None:
+    """Send the requests of a row of `BURSTS` and report the stack's peak memory."""
+    senders, requests, request_bytes = BURSTS[row]
+    spans = request_bytes // BURST_SPAN_BYTES
+    template = _large_body(spans)
+    bodies = [template.replace(MARK, os.urandom(8)) for _ in range(requests)]
+    if row == "http-gzip":
+        bodies = [gzip.compress(body, 1) for body in bodies]
+    export = _export_http if row == "http-gzip" else _export_grpc
+    with running_stack() as stack, ThreadPoolExecutor(senders) as pool:
+        before_s, started_s = cpu_s(stack.pid), time.perf_counter()
+
+        def send(body: bytes) -> None:
+            while not export(stack, body, is_gzip="gzip" in row):
+                if time.perf_counter() > started_s + BURST_TIMEOUT_S:
+                    raise SystemExit(f"not stored within {BURST_TIMEOUT_S} s")
+                time.sleep(random.uniform(1, 5))
+
+        list(pool.map(send, bodies))
+        took_s = time.perf_counter() - started_s
+        used_s = cpu_when_idle_s(stack.pid) - before_s
+        status = Path(f"/proc/{stack.pid}/status").read_text()
+        ledger = get(f"{stack.query_url}/api/zs/ledger")
+    peak_mb = int(status.partition("VmHWM:")[2].split()[0]) * 1024 / 1e6
+    print(
+        f"{row:<20} peak {peak_mb:>5,.0f} MB, {took_s:.0f} s, {used_s:.1f} s of CPU, "
+        f"rejected {ledger['refusedRequests']}"
+    )
+    if (stored := ledger["store"]["spans"]) != requests * spans:
+        raise SystemExit(f"stored {stored} of {requests * spans} spans")
+
+
+def _large_body(count: int) -> bytes:
+    """Return a request of `count` spans, each with a distinct, compressible value."""
+    request, now_ns = ExportTraceServiceRequest(), time.time_ns()
+    spans = request.resource_spans.add().scope_spans.add().spans
+    for _ in range(count):
+        span = spans.add(
+            trace_id=MARK + os.urandom(8),
+            span_id=os.urandom(8),
+            name="query",
+            start_time_unix_nano=now_ns,
+            end_time_unix_nano=now_ns + 10**6,
+        )
+        value = span.attributes.add(key="db.query.text").value
+        value.string_value = os.urandom(30).hex() * 20
+    return request.SerializeToString()
+
+
+def _export_http(stack: Server, body: bytes, *, is_gzip: bool) -> bool:
+    """Return whether the request was stored, or False after a retryable error."""
+    url = f"http://127.0.0.1:{stack.otlp_http_port}/v1/traces"
+    coding = "gzip" if is_gzip else "identity"
+    headers = {"Content-Type": PROTOBUF, "Content-Encoding": coding}
+    try:
+        urllib.request.urlopen(urllib.request.Request(url, body, headers)).close()
+    except urllib.error.HTTPError as error:
+        if error.code != 503:
+            raise
+        return False
+    return True
+
+
+def _export_grpc(stack: Server, body: bytes, *, is_gzip: bool) -> bool:
+    """Like `_export_http`, on a connection of its own."""
+    with grpc.insecure_channel(
+        f"127.0.0.1:{stack.otlp_grpc_port}",
+        [("grpc.use_local_subchannel_pool", 1)],
+        grpc.Compression.Gzip if is_gzip else None,
+    ) as channel:
+        try:
+            channel.unary_unary(GRPC_HEADERS[b":path"].decode())(body)
+        except grpc.RpcError as error:
+            if error.code() != grpc.StatusCode.UNAVAILABLE:
+                raise
+            return False
+    return True
+
+
 def main() -> None:
+    if sys.argv[1:2] == ["burst"]:
+        for row in sys.argv[2:] or BURSTS:
+            burst(row)
+        return
     arguments = [float(argument) for argument in sys.argv[1:]]
     defaults = (SERVICES, BATCH_SPANS, RUN_S)
     services, spans, run_s = (*arguments, *defaults[len(arguments) :])
