@@ -1,6 +1,9 @@
 """The OTLP/gRPC receiver with a real server and channel."""
 
 import asyncio
+import gc
+import gzip
+import tracemalloc
 from collections import Counter
 from contextlib import asynccontextmanager
 
@@ -20,11 +23,13 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 )
 
 from kit.stack.spans import batch, of_service, span
+from kit.stack.stores import with_store
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
 from zerostate.stack.collector.memory_budget import MemoryBudget
 from zerostate.stack.collector.read_limiter import ReadLimiter
 from zerostate.stack.store import MemoryStore
+from zerostate.stack.store.writing import group_commit
 
 _EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
 _BODY = batch(of_service("a", span(1, 1))).payload
@@ -208,30 +213,114 @@ def test_call_without_message_is_counted():
     asyncio.run(run())
 
 
-@pytest.mark.parametrize(
-    "compression", [grpc.Compression.Gzip, grpc.Compression.NoCompression]
-)
-def test_size_limit_equals_that_of_http_and_larger_messages_are_counted(compression):
-    def padded(padding_bytes):
-        request = ExportTraceServiceRequest.FromString(_BODY)
-        request.resource_spans[0].schema_url = "x" * padding_bytes
-        return request.SerializeToString()
+def _padded(padding_bytes):
+    request = ExportTraceServiceRequest.FromString(_BODY)
+    request.resource_spans[0].schema_url = "x" * padding_bytes
+    return request.SerializeToString()
 
+
+@pytest.mark.parametrize(
+    ("compression", "reason"),
+    [
+        (grpc.Compression.Gzip, "too_large"),
+        (grpc.Compression.Deflate, "too_large"),
+        (grpc.Compression.NoCompression, "too_large_or_disconnected"),
+    ],
+)
+def test_size_limit_equals_that_of_http_and_larger_messages_are_counted(
+    compression, reason
+):
     async def run():
         ledger, refused = Ledger(), asyncio.Event()
         ledger.refused_requests = _SignallingCounter(refused)
         async with _receiving(Ingest(MemoryStore(), ledger)) as channel:
             export = channel.unary_unary(_EXPORT)
-            await export(padded(MAX_DECODED_BYTES - 1000), compression=compression)
+            await export(_padded(MAX_DECODED_BYTES - 1000), compression=compression)
             with pytest.raises(grpc.aio.AioRpcError) as caught:
-                await export(padded(MAX_DECODED_BYTES), compression=compression)
+                await export(_padded(MAX_DECODED_BYTES), compression=compression)
             # grpcio responds by itself, possibly before the handler has run.
             await asyncio.wait_for(refused.wait(), _TIMEOUT_S)
         assert caught.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
         assert ledger.stored_spans == 1
-        assert ledger.refused_requests == {"too_large_or_disconnected": 1}
+        assert ledger.refused_requests == {reason: 1}
 
     asyncio.run(run())
+
+
+def test_truncated_gzip_message_is_malformed():
+    async def run():
+        ledger = Ledger()
+        async with _receiving(Ingest(MemoryStore(), ledger)) as channel:
+            with pytest.raises(grpc.aio.AioRpcError) as caught:
+                await channel.unary_unary(_EXPORT)(gzip.compress(_BODY)[:-9])
+        assert caught.value.code() == grpc.StatusCode.INVALID_ARGUMENT
+        assert ledger.refused_requests == {"malformed": 1}
+
+    asyncio.run(run())
+
+
+def test_waiting_call_cannot_send_its_whole_message():
+    async def run():
+        places = ReadLimiter(1, protected=1, max_wait_s=_TIMEOUT_S)
+        async with _receiving(
+            Ingest(MemoryStore(), Ledger()), places=places
+        ) as channel:
+            # With probing, this traffic would enlarge the windows.
+            for size_bytes in range(10**6, 10**6 + 3):
+                await channel.unary_unary(_EXPORT)(_padded(size_bytes))
+            async with places.take():
+                call = channel.stream_unary(_EXPORT)()
+                writing = asyncio.create_task(call.write(_padded(500_000)))
+                for _ in range(10):
+                    # A round trip on the same connection, which needs no slot.
+                    with pytest.raises(grpc.aio.AioRpcError):
+                        await channel.unary_unary("/unknown/Method")(b"")
+                assert not writing.done()
+            assert await call == b""
+            await asyncio.gather(writing, return_exceptions=True)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("transport", ["http", "grpc"])
+@pytest.mark.parametrize("problem", ["queue", "budget", "size", "malformed"])
+def test_rejected_bodies_are_freed_without_garbage_collection(
+    tmp_path, monkeypatch, transport, problem
+):
+    size_bytes, requests = 500_000, 8
+    body = _padded(MAX_DECODED_BYTES if problem == "size" else size_bytes)
+    compressed = gzip.compress(body[:-1] if problem == "malformed" else body, 1)
+    if problem == "queue":
+        monkeypatch.setattr(group_commit, "MAX_QUEUED_BYTES", 1)
+    budget = MemoryBudget(1) if problem == "budget" else None
+    message = body if problem == "budget" else compressed
+    coding = "identity" if problem == "budget" else "gzip"
+    headers = {"content-type": "application/x-protobuf", "content-encoding": coding}
+
+    async def work(store):
+        ingest = Ingest(store, Ledger(), budget)
+        app = httpx.ASGITransport(app=otlp_http_app(ingest))
+        async with (
+            httpx.AsyncClient(transport=app, base_url="http://a") as client,
+            _receiving(ingest) as channel,
+        ):
+            for _ in range(requests):
+                if transport == "http":
+                    await client.post("/v1/traces", content=message, headers=headers)
+                else:
+                    await channel.unary_unary(_EXPORT)(message).code()
+            assert ingest.ledger.refused_requests.total() == requests
+            traces = tracemalloc.take_snapshot().traces
+            return sum(trace.size >= size_bytes for trace in traces)
+
+    gc.disable()
+    tracemalloc.start()
+    try:
+        # A thread or the event loop may still refer to the latest bodies.
+        assert with_store(tmp_path, work) <= 2
+    finally:
+        tracemalloc.stop()
+        gc.enable()
 
 
 def test_logs_are_accepted_and_dropped_without_log_store():

@@ -197,15 +197,16 @@ class Ingest:
             task = self._in_flight[key] = asyncio.create_task(storing)
             task.add_done_callback(lambda _: self._in_flight.pop(key))
             return await asyncio.shield(task)
-        result = self._in_flight[key] = asyncio.get_running_loop().create_future()
+        # Not in a variable: with an error's traceback, the future would form a cycle.
+        self._in_flight[key] = asyncio.get_running_loop().create_future()
         try:
-            result.set_result(await storing)
+            self._in_flight[key].set_result(await storing)
         except Exception as error:  # noqa: BLE001 - raised again by `result`
-            result.set_exception(error)
-        finally:
-            del self._in_flight[key]
-            result.cancel()
-        return result.result()
+            self._in_flight[key].set_exception(error)
+        except BaseException:
+            self._in_flight.pop(key).cancel()
+            raise
+        return self._in_flight.pop(key).result()
 
     async def _store_protobuf(
         self, writer: ProtobufWriter, body: bytes, transport: Transport

@@ -1,14 +1,22 @@
 """Memory budget for in-flight request bodies."""
 
+from asyncio import CancelledError
 from typing import Final, Self, final
 
-MAX_BUFFERED_BYTES: Final = 128 * 1024 * 1024
-"""Memory budget for request bodies, shared by both receivers: eight maximum-size bodies.
+from zerostate.errors import OtlpDecodeError, StoreUnavailableError
+from zerostate.stack.collector.content_coding import MalformedBodyError, TooLargeError
+
+MAX_BUFFERED_BYTES: Final = 80 * 1024 * 1024
+"""Memory budget for request bodies, shared by both receivers: five maximum-size bodies.
 """
 
 
 class BusyError(Exception):
     """The collector is temporarily overloaded. Internal to the collector."""
+
+
+_INVALID: Final = (MalformedBodyError, OtlpDecodeError, TooLargeError)
+_REJECTIONS: Final = (*_INVALID, BusyError, CancelledError, StoreUnavailableError)
 
 
 @final
@@ -22,6 +30,10 @@ class MemoryBudget:
     def share(self) -> "Reservation":
         """Return an empty reservation for one request, to be used as a context manager."""
         return Reservation(self)
+
+    def allow(self, body_bytes: int) -> None:
+        """Enlarge the budget, if necessary, to decompress a body of `body_bytes`."""
+        self._max_bytes = max(self._max_bytes, 2 * body_bytes)
 
     def change(self, delta_bytes: int) -> None:
         """Add `delta_bytes`, which may be negative, to the total.
@@ -45,8 +57,14 @@ class Reservation:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_error: object) -> None:
+    def __exit__(self, _type: object, error: BaseException | None, _tb: object) -> None:
         self.hold(0)
+        # A traceback refers to the body, and often to a future that holds the error.
+        # That cycle would keep the body until the next full garbage collection.
+        while error and not isinstance(error, _REJECTIONS):
+            error = error.__context__
+        while error:
+            error.__traceback__, error = None, error.__context__
 
     def hold(self, count_bytes: int) -> None:
         """Resize the reservation to `count_bytes`. Shrinking always succeeds.

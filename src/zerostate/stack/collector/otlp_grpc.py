@@ -23,9 +23,10 @@ from zerostate.errors import OtlpDecodeError, PortInUseError, StoreUnavailableEr
 from zerostate.stack.access.certificates import Certificates
 from zerostate.stack.access.client_info import set_client
 from zerostate.stack.access.ingest_auth import Authenticator
+from zerostate.stack.collector.content_coding import MalformedBodyError, TooLargeError
 from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
 from zerostate.stack.collector.ingest import Ingest
-from zerostate.stack.collector.memory_budget import BusyError
+from zerostate.stack.collector.memory_budget import BusyError, Reservation
 from zerostate.stack.collector.other_signals import OtherSignals
 from zerostate.stack.collector.otlp_http import RETRY_AFTER_S
 from zerostate.stack.collector.read_limiter import SLOT_TIMEOUT_S, ReadLimiter
@@ -35,23 +36,24 @@ from zerostate.stack.otlp import (
     decode_protobuf,
     export_response_protobuf,
 )
+from zerostate.stack.server.memory_use import trim_for_request
 
 MAX_MESSAGE_BYTES: Final = MAX_DECODED_BYTES
-"""Maximum decompressed message size; grpcio rejects larger ones with RESOURCE_EXHAUSTED.
+"""Maximum decompressed message size; larger ones are rejected with RESOURCE_EXHAUSTED.
 
 Clients do not retry those. The limit holds a Collector's default batch of 8192 spans if
 they average up to 2 KiB.
 """
 
-MAX_CONCURRENT_READS: Final = 32
+MAX_CONCURRENT_READS: Final = 4
 """Maximum number of messages read concurrently. Other calls wait.
 
-grpcio buffers and decompresses a message before it can be charged to the memory budget,
-even for a call that waits, so usage can exceed `MAX_BUFFERED_BYTES` by a message per call.
+grpcio buffers a message before it can be charged to the memory budget, so usage can
+exceed `MAX_BUFFERED_BYTES` by a message per read.
 """
 
 MAX_CALLS: Final = 4096
-"""Maximum number of in-flight calls, including queued ones. Each uses about 20 KiB."""
+"""Maximum number of in-flight calls, including queued ones. Each uses 20 to 276 KiB."""
 
 KEEPALIVE_S: Final = 60
 
@@ -64,6 +66,9 @@ MIN_PING_INTERVAL_S: Final = 10
 _SERVICE: Final = "opentelemetry.proto.collector.trace.v1.TraceService"
 
 _STATUSES: Final = {code.value[0]: code for code in grpc.StatusCode}
+
+_CODINGS: Final = {b"\x1f": "gzip", b"\x78": "deflate"}
+"""Codings by first byte, as grpcio hides ``grpc-encoding``. Neither starts a request."""
 
 _Accept = Callable[[bytes], Awaitable[bytes]]
 
@@ -96,7 +101,10 @@ class GrpcReceiver:
         """
         self._ingest = ingest
         self._others = others or OtherSignals(ingest)
-        self._slots = places or ReadLimiter(MAX_CONCURRENT_READS)
+        self._slots = places or ReadLimiter(
+            MAX_CONCURRENT_READS, protected=MAX_CONCURRENT_READS // 2
+        )
+        self._max_message_bytes = max_message_bytes
         self._calls = 0
         self._max_calls = max_calls
         self._gate = gate
@@ -187,9 +195,13 @@ class GrpcReceiver:
             await _abort(context, _STATUSES[denial.rpc_code], denial.message)
         try:
             with self._ingest.held.share() as share:
-                body = await self._read(context)
-                share.hold(len(body))
-                return await accept(body)
+                # Not in a variable, because grpcio keeps the frame of an aborted call.
+                return await accept(await self._read(context, share))
+        except TooLargeError:
+            ledger.refuse("too_large")
+            problem = f"decompressed message exceeds {self._max_message_bytes} bytes"
+            await _abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, problem)
+            raise
         except BusyError as error:
             ledger.refuse("busy")
             await _abort_retryable(context, str(error))
@@ -201,11 +213,13 @@ class GrpcReceiver:
         except StoreUnavailableError as error:
             await _abort_retryable(context, str(error))
             raise
-        except OtlpDecodeError as error:
+        except (OtlpDecodeError, MalformedBodyError) as error:
+            if isinstance(error, MalformedBodyError):
+                ledger.refuse("malformed")
             await _abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
             raise
 
-    async def _read(self, context: Any) -> bytes:  # noqa: ANN401 - grpcio is untyped
+    async def _read(self, context: Any, share: Reservation) -> bytes:  # noqa: ANN401 - grpcio is untyped
         if self._calls > self._max_calls:
             raise BusyError("too many concurrent calls; retry later")
         async with self._slots.take():
@@ -214,7 +228,10 @@ class GrpcReceiver:
             # grpcio does not say whether it rejected the message or the client left.
             self._ingest.ledger.refuse("too_large_or_disconnected")
             raise OtlpDecodeError("call ended without a request message")
-        return bytes(body)
+        trim_for_request(len(body))
+        share.hold(len(body))
+        coding = _CODINGS.get(body[:1], "identity")
+        return await self._ingest.inflate(body, coding, self._max_message_bytes, share)
 
 
 def _metadata(context: Any) -> list[tuple[str, str]]:  # noqa: ANN401 - grpcio is untyped
@@ -246,6 +263,12 @@ def _options(
 ) -> tuple[tuple[str, int], ...]:
     options = (
         ("grpc.max_receive_message_length", max_message_bytes),
+        # The receiver decompresses messages itself, within the memory budget.
+        ("grpc.per_message_decompression", 0),
+        # Probing enlarges the flow-control window of every call to megabytes. Without it,
+        # the window is the lookahead while a call waits, and 1 MiB more while it is read.
+        ("grpc.http2.bdp_probe", 0),
+        ("grpc.http2.lookahead_bytes", 256 * 1024),
         # Two stacks that shared a port would each receive half of the spans.
         ("grpc.so_reuseport", 0),
         ("grpc.server_handshake_timeout_ms", int(SLOT_TIMEOUT_S * 1000)),

@@ -26,18 +26,21 @@ class ReadLimiter:
     A call that acquires a slot while others are waiting also gets the short timeout.
     Waiters are served LIFO, because among many idle clients the newest is the most
     likely to send data. Idle clients thus delay others only briefly, and slow clients
-    get the full timeout while slots are free.
+    get the full timeout while slots are free. The holders of the `protected` slots
+    always get it, so that slow clients cannot all evict each other.
     """
 
     def __init__(
         self,
         count: int,
         *,
+        protected: int = 0,
         contended_timeout_s: float = CONTENDED_TIMEOUT_S,
         max_wait_s: float = MAX_WAIT_S,
     ) -> None:
         """Create the limiter. `contended_timeout_s` applies while other calls are waiting."""
         self._free = count
+        self._free_protected = protected
         self._waiting: list[asyncio.Future[None]] = []
         self._held_since_s: dict[asyncio.Timeout, float] = {}
         self._contended_timeout_s = contended_timeout_s
@@ -52,15 +55,20 @@ class ReadLimiter:
             TimeoutError: The slot was held for too long, and the block was cancelled.
         """
         await self._wait()
+        is_protected = self._free_protected > 0
+        self._free_protected -= is_protected
         try:
-            timeout_s = self._contended_timeout_s if self._waiting else SLOT_TIMEOUT_S
+            is_short = self._waiting and not is_protected
+            timeout_s = self._contended_timeout_s if is_short else SLOT_TIMEOUT_S
             async with asyncio.timeout(timeout_s) as deadline:
-                self._held_since_s[deadline] = asyncio.get_running_loop().time()
+                if not is_protected:
+                    self._held_since_s[deadline] = asyncio.get_running_loop().time()
                 try:
                     yield
                 finally:
                     self._held_since_s.pop(deadline, None)
         finally:
+            self._free_protected += is_protected
             self._release()
 
     async def _wait(self) -> None:

@@ -27,7 +27,8 @@ class StoreBounds:
 
     generation_bytes: int = 64 * 1024 * 1024
     """Total request size at which a memtable is sealed. At most half of `max_bytes`.
-    The active memtable and up to three sealed memtables are held in memory, decoded."""
+    The active memtable and up to three sealed memtables (one, if they exceed 32 MiB) are
+    held in memory, decoded."""
 
     def of_logs(self) -> "StoreBounds":
         """Return the limits for the log store."""

@@ -45,6 +45,12 @@ def make_room(needed_bytes: int = 0) -> None:
         trim_allocators()
 
 
+def trim_for_request(size_bytes: int) -> None:
+    """Make room for a large request, because those fragment the allocator's heaps."""
+    if size_bytes > 2 * 1024 * 1024 and used_bytes() > BUSY_BYTES:
+        make_room()
+
+
 def trim_allocators() -> None:
     """Return the free pages of the native allocator to the operating system."""
     if trim := c_function("malloc_trim"):  # glibc

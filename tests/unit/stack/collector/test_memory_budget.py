@@ -185,3 +185,14 @@ def test_decoded_size_never_exceeds_reserved_size(text):
     body = gzip.compress(text, 9)
     decoded = decode_body(body, "gzip", 10**7)
     assert len(decoded) <= max_decoded_bytes(body, "gzip", 10**7) <= 10**7
+
+
+def test_budget_grows_to_fit_a_raised_size_limit_and_never_shrinks():
+    budget = MemoryBudget(100)
+    budget.allow(10)
+    with budget.share() as share:
+        share.hold(100)
+        budget.allow(80)
+        share.hold(160)
+        with pytest.raises(BusyError):
+            share.hold(161)

@@ -91,6 +91,22 @@ def test_each_waiter_evicts_only_one_holder():
     )
 
 
+def test_slow_holders_of_protected_slots_finish_despite_contention():
+    async def run():
+        slots = ReadLimiter(2, protected=1)
+        finished = []
+        for _ in range(2):
+            slow = await _start(*(_hold(slots, SLOT_TIMEOUT_S / 2) for _ in range(20)))
+            started_s = asyncio.get_running_loop().time()
+            await _hold(slots, 0.01)
+            assert _elapsed_s(started_s) < 2 * CONTENDED_TIMEOUT_S
+            await asyncio.wait(slow)
+            finished.append(slow[0].exception() is None)
+        return finished
+
+    assert run_jumping(run()) == [True, True]
+
+
 def test_wait_timeout_raises_busy_error():
     async def run():
         slots = ReadLimiter(1, max_wait_s=CONTENDED_TIMEOUT_S / 2)

@@ -233,7 +233,8 @@ class GroupCommitQueue:
                 if isinstance(outcome, Accepted):
                     waiter.set_result(outcome)
                 else:
-                    waiter.set_exception(outcome)
+                    # The traceback refers to the group, which would form a cycle.
+                    waiter.set_exception(outcome.with_traceback(None))
         self._flush()
 
     def _next_group(self) -> list[_PendingWrite]:

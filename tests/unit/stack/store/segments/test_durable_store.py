@@ -1,6 +1,7 @@
 import asyncio
 import os
 import sys
+import threading
 from dataclasses import replace
 
 import pytest
@@ -24,6 +25,8 @@ from zerostate.errors import (
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import DurableStore
+from zerostate.stack.store.segments.write import segment_store
+from zerostate.stack.store.segments.write.compaction import Compactor
 from zerostate.stack.store.writing.group_commit import MAX_QUEUED_BYTES
 
 
@@ -225,6 +228,26 @@ def test_write_is_rejected_when_queue_is_full(tmp_path):
         await store.write(one(1))
 
     with_store(tmp_path, work)
+
+
+@pytest.mark.parametrize(("large_bytes", "memtables"), [(10**6, 4), (1, 2)])
+def test_writes_stall_earlier_with_large_memtables(
+    tmp_path, monkeypatch, large_bytes, memtables
+):
+    released = threading.Event()
+    monkeypatch.setattr(segment_store, "_LARGE_MEMTABLE_BYTES", large_bytes)
+    monkeypatch.setattr(segment_store, "_STALL_TIMEOUT_S", 0)
+    monkeypatch.setattr(Compactor, "seal", lambda *_: released.wait())
+
+    async def work(store):
+        try:
+            await write(*range(1, 4 * memtables + 1))(store)
+            with pytest.raises(StoreUnavailableError, match="write stalled"):
+                await store.write(one(100))
+        finally:
+            released.set()
+
+    with_store(tmp_path, work, FOUR_SPAN_SEGMENTS)
 
 
 def test_cancelled_write_does_not_affect_others(tmp_path):

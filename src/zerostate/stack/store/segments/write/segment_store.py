@@ -14,6 +14,7 @@ from zerostate.clock import Clock
 from zerostate.errors import StoreError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import validate_requests
+from zerostate.stack.server.memory_use import trim_for_request
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -52,6 +53,9 @@ _SMALL_GROUP_BYTES: Final = 256 * 1024
 
 _MAX_MEMTABLES: Final = 4
 """Maximum number of memtables, including the active one, before writes stall."""
+
+_LARGE_MEMTABLE_BYTES: Final = 32 * 1024 * 1024
+"""Request size of a full memtable above which the maximum is two instead."""
 
 _STALL_TIMEOUT_S: Final = 2.0
 """How long a stalled write waits for a seal before it is rejected."""
@@ -273,6 +277,7 @@ class SegmentStore:
 
     def _commit(self, bodies: list[bytes]) -> Sequence[Outcome]:
         memtable = self._active_memtable()
+        trim_for_request(len(bodies[0]))
         if not memtable.span_count:
             self._first_write_ns = self._time.now().store_ns
         if self._window:
@@ -341,7 +346,8 @@ class SegmentStore:
         if memtable.is_full(self._bounds):
             disk_error = self.compactor.failures.error
             wait_s = 0 if disk_error or self.closing.is_set() else _STALL_TIMEOUT_S
-            if not self.segment_set.wait_for_capacity(_MAX_MEMTABLES, wait_s):
+            limit = 2 if memtable.body_bytes > _LARGE_MEMTABLE_BYTES else _MAX_MEMTABLES
+            if not self.segment_set.wait_for_capacity(limit, wait_s):
                 raise disk_error or StoreUnavailableError(
                     "write stalled: the disk cannot keep up"
                 )
