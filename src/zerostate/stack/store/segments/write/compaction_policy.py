@@ -5,6 +5,7 @@ from typing import Final
 
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.write.memtable import max_request_bytes
 from zerostate.units import NS_PER_S
 
 _WINDOWS: Final = 10
@@ -61,9 +62,11 @@ def _can_merge(group: Sequence[Segment], bounds: StoreBounds) -> bool:
         *(segment.labels.columns.values for segment in group)
     )
     window_ns = bounds.keep_s * NS_PER_S / _WINDOWS
+    spans = sum(segment.span_count for segment in group)
     return (
-        sum(segment.span_count for segment in group) <= bounds.generation_spans
-        and sum(segment.request_bytes for segment in group) <= bounds.generation_bytes
+        spans <= bounds.generation_spans
+        and sum(each.request_bytes for each in group)
+        <= max_request_bytes(bounds, spans)
         and len({segment.stored_ns // window_ns for segment in group}) == 1
         and len(columns) <= _MAX_COLUMNS
     )

@@ -26,8 +26,8 @@ requests, and may coincide with the sealing of the same memtable."""
 
 _LONG_RECORD_BYTES: Final = 2_048
 _LONG_RECORDS_BYTES: Final = 16 * 1024 * 1024
-"""Size limit of a memtable whose records average more than `_LONG_RECORD_BYTES`. Long values
-are mostly distinct, so converting them copies the memtable several times."""
+"""Size limit of a segment whose records average more than `_LONG_RECORD_BYTES`. Long values
+are mostly distinct, so sealing or compacting them copies the segment several times."""
 
 _MAX_UNDECODED_BYTES: Final = 1024 * 1024
 """Size from which deferred requests are decoded. That takes about two milliseconds."""
@@ -164,9 +164,7 @@ class Memtable:
     def is_full(self, bounds: StoreBounds) -> bool:
         return (
             self.span_count >= bounds.generation_spans
-            or self.body_bytes >= bounds.generation_bytes
-            or self.body_bytes
-            >= max(_LONG_RECORDS_BYTES, self.span_count * _LONG_RECORD_BYTES)
+            or self.body_bytes >= max_request_bytes(bounds, self.span_count)
             or self._memory_bytes
             >= max(bounds.generation_bytes, _MIN_MEMORY_LIMIT_BYTES)
         )
@@ -210,6 +208,12 @@ class Memtable:
                 parts = source
         segment = self._signal.segment(source)
         self._converted = [*kept, _Converted(parts, keys, segment)]
+
+
+def max_request_bytes(bounds: StoreBounds, span_count: int) -> int:
+    """Return the size limit of the requests in one memtable or compacted segment."""
+    long_bytes = max(_LONG_RECORDS_BYTES, span_count * _LONG_RECORD_BYTES)
+    return min(bounds.generation_bytes, long_bytes)
 
 
 def _overlap(keys: Numbers, ordered: Numbers) -> bool:

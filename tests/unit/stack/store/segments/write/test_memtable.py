@@ -1,5 +1,7 @@
 """The size limits of a memtable."""
 
+from dataclasses import replace
+
 import pytest
 
 from kit.stack.metrics import metric_request, point
@@ -7,6 +9,7 @@ from kit.stack.spans import batch, of_service, span
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import Event
 from zerostate.stack.store.segments.write import memtable
+from zerostate.stack.store.segments.write.compaction_policy import mergeable
 from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.signal import DATA_POINTS
 
@@ -77,3 +80,14 @@ def test_overhead_of_separate_metric_requests_fills_the_memtable(monkeypatch, is
             table.segments()
 
     assert table.is_full(StoreBounds(generation_bytes=500_000)) is is_read
+
+
+@pytest.mark.parametrize(("span_count", "sizes"), [(100, [2, 2]), (10_000, [4])])
+def test_compaction_of_long_records_has_the_limit_of_a_memtable(span_count, sizes):
+    table = Memtable(DATA_POINTS)
+    _publish_point(table, 1)
+    segment = replace(table.to_segment(), span_count=span_count, request_bytes=7 << 20)
+
+    groups = mergeable([replace(segment, number=n) for n in range(4)], StoreBounds())
+
+    assert list(map(len, groups)) == sizes
