@@ -257,11 +257,12 @@ def stacks(checkouts: list[Path | None]) -> Iterator[list[Server]]:
 
 @contextmanager
 def traffic(run: Run, backlog_s: int = 0) -> Iterator[None]:
-    """Send the same requests to all stacks. The block starts after the backlog."""
+    """Send the same requests to all stacks. The block starts after the backlog and a trace."""
     sender = threading.Thread(target=send, args=(run, backlog_s))
     sender.start()
     try:
-        while not run.caught_up.wait(1):
+        while not (run.caught_up.is_set() and run.trace_id):
+            time.sleep(TICK_S)
             if run.failures or not sender.is_alive():
                 raise SystemExit(f"the backlog was not accepted: {run.failures[:1]}")
         yield
