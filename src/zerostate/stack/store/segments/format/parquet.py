@@ -34,8 +34,8 @@ _LARGE_COLUMN_BYTES: Final = 2 * 2**20
 _BATCH_ROWS: Final = 20_000
 """Rows encoded at a time, unless values are long. The writer computes statistics per batch."""
 
-_PAGE_ROWS: Final = 100_000
-"""Row limit of a page. Larger pages compress better, and queries read whole columns."""
+_PAGE_ROWS: Final = 20_000
+"""Row limit of a page. Larger pages compress better, but a trace lookup can skip less."""
 
 _PRUNED_STRINGS: Final = ("service", "operation", "status_message", "trace_state")
 """The string columns of spans with statistics. Those of ids and JSON would rule out nothing,
