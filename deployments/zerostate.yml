@@ -7,7 +7,7 @@ services:
     build: &build
       context: ..
       dockerfile: deployments/Dockerfile
-    image: zerostate:0.3.0
+    image: zerostate:0.4.0
     container_name: zs-zerostate
     network_mode: host
     environment: [ZEROSTATE_KEEP, ZEROSTATE_MAX_DISK]
@@ -18,7 +18,7 @@ services:
   # Runs one task on three peers, with a development chain and a separate stack.
   peers:
     build: *build
-    image: zerostate:0.3.0
+    image: zerostate:0.4.0
     container_name: zs-peers
     profiles: [peers]
     network_mode: host

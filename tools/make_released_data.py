@@ -10,8 +10,11 @@ dependencies of the current environment. Writes to tests/data/released/COMMIT:
     responses.json.gz     the release's API responses for the stored data
     alice, bob, tower     data directories of two peers and a watchtower
     owner, member, job    data directories of a private group, and a job's files
-    chain                 their chain and its genesis file
+    killed                data directory of a killed requester, with its span journal
+    chain                 the chain of alice and bob, and its genesis file
     stack, config         data directory and configuration of a tracing stack
+    incidents             data directory of a stack with incidents and triage state
+    incidents.json.gz     that stack's notifications and API responses
     spool                 spans that the library could not export
 
 Large files, which are mostly empty SQLite pages, are stored with gzip as NAME.gz.
@@ -28,6 +31,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from released_incidents import run_incidents
 from released_install import ROOT, Installation
 from released_stack import run_stack
 
@@ -40,7 +44,9 @@ DIRECTORIES: Final = (
     "owner",
     "member",
     "job",
+    "killed",
     "stack",
+    "incidents",
     "config",
     "spool",
 )
@@ -48,7 +54,7 @@ DIRECTORIES: Final = (
 MAX_BYTES: Final = 1 << 20
 """Size limit for the fixtures of one release."""
 
-MAX_UNCOMPRESSED_BYTES: Final = 1 << 16
+MAX_UNCOMPRESSED_BYTES: Final = 1 << 14
 """Larger data files are compressed."""
 
 MIN_HOST_NAME_CHARS: Final = 6
@@ -75,6 +81,7 @@ def _generate(release: Installation, target: Path) -> None:
     surface = release.run(release.python, tool, release.source)
     routes = re.findall(r"(?m)^/.*", surface.partition("[wire protocols]")[0])
     facts, responses = run_stack(release, routes)
+    incidents = run_incidents(release)
 
     shutil.rmtree(target, ignore_errors=True)
     for name in DIRECTORIES:
@@ -86,6 +93,7 @@ def _generate(release: Installation, target: Path) -> None:
     (target / "public-surface.txt").write_text(surface)
     (target / "facts.json").write_text(json.dumps(facts, indent=1) + "\n")
     _write_gzip(target / "responses.json", json.dumps(responses).encode())
+    _write_gzip(target / "incidents.json", json.dumps(incidents).encode())
 
 
 def _write_gzip(path: Path, data: bytes) -> None:
@@ -93,11 +101,15 @@ def _write_gzip(path: Path, data: bytes) -> None:
 
 
 def _transient_files(directory: str, names: list[str]) -> set[str]:
-    """Return the sockets, lock files and host-specific caches among `names`."""
+    """Return the sockets, lock files and host-specific caches among `names`.
+
+    A node's .gitignore is omitted too, because it would keep the fixture out of Git.
+    """
     return {
         name
         for name in names
-        if name in {"node.lock", "LOCK", "modules"} or Path(directory, name).is_socket()
+        if name in {"node.lock", "LOCK", "modules", ".gitignore"}
+        or Path(directory, name).is_socket()
     }
 
 

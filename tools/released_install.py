@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import sysconfig
 import time
@@ -68,15 +69,17 @@ class Installation:
         return output
 
     @contextmanager
-    def serve(self, *command: str | Path) -> Iterator[dict[str, Any]]:
-        """Start a server, yield its JSON readiness line, and stop it with SIGTERM."""
+    def serve(
+        self, *command: str | Path, stop: signal.Signals = signal.SIGTERM
+    ) -> Iterator[dict[str, Any]]:
+        """Start a server, yield its JSON readiness line, and send it the signal `stop`."""
         with subprocess.Popen(
             command, cwd=self.cwd, env=self.environ, stdout=subprocess.PIPE, text=True
         ) as process:
             assert process.stdout is not None  # noqa: S101  # for the type checker
             try:
                 yield json.loads(process.stdout.readline())
-                process.terminate()
+                process.send_signal(stop)
                 process.wait(TIMEOUT_S)
             finally:
                 process.kill()
@@ -94,10 +97,10 @@ def fetch(url: str, method: str = "GET") -> tuple[int, bytes]:
         return error.code, error.read()
 
 
-def fetch_json(url: str) -> Any:  # noqa: ANN401  # arbitrary JSON
-    status, body = fetch(url)
+def fetch_json(url: str, method: str = "GET") -> Any:  # noqa: ANN401  # arbitrary JSON
+    status, body = fetch(url, method)
     if status != 200:  # noqa: PLR2004  # HTTP OK
-        raise RuntimeError(f"GET {url} returned {status}: {body!r}")
+        raise RuntimeError(f"{method} {url} returned {status}: {body!r}")
     return json.loads(body)
 
 

@@ -43,13 +43,13 @@ def send_metrics(otlp_url: str, start_s: int, seconds: range) -> None:
         {"name": name, kind: fields | {"dataPoints": column}}
         for name, kind, column in zip(METRICS, kinds, columns, strict=True)
     ]
-    _post(otlp_url, "metrics", "Metrics", {"metrics": metrics})
+    post_otlp(otlp_url, "metrics", "Metrics", {"metrics": metrics})
 
 
 def delete_trace(release: Installation, otlp_url: str, ui_url: str) -> None:
     """Store a trace and delete it, which leaves the deletion's record for a day."""
     span = _span(DELETED_TRACE_ID, "sign up") | {"endTimeUnixNano": str(time.time_ns())}
-    _post(otlp_url, "traces", "Spans", {"spans": [span]})
+    post_otlp(otlp_url, "traces", "Spans", {"spans": [span]})
     release.zerostate("trace", "delete", DELETED_TRACE_ID, "--yes", "--url", ui_url)
 
 
@@ -70,7 +70,7 @@ def report_running_span(otlp_url: str) -> None:
             for key, value in attributes.items()
         ],
     }
-    _post(otlp_url, "logs", "Logs", {"logRecords": [record]})
+    post_otlp(otlp_url, "logs", "Logs", {"logRecords": [record]})
 
 
 def _span(trace_id: str, name: str) -> dict[str, str]:
@@ -82,8 +82,15 @@ def _span(trace_id: str, name: str) -> dict[str, str]:
     }
 
 
-def _post(otlp_url: str, signal: str, noun: str, scope: dict[str, Any]) -> None:
-    body = {f"resource{noun}": [{"resource": _RESOURCE, f"scope{noun}": [scope]}]}
+def post_otlp(
+    otlp_url: str,
+    signal: str,
+    noun: str,
+    scope: dict[str, Any],
+    resource: dict[str, Any] = _RESOURCE,
+) -> None:
+    """Send the contents of one scope as OTLP/JSON, and fail if any are rejected."""
+    body = {f"resource{noun}": [{"resource": resource, f"scope{noun}": [scope]}]}
     request = Request(  # noqa: S310  # loopback
         f"{otlp_url}/v1/{signal}",
         json.dumps(body).encode(),

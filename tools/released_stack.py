@@ -11,7 +11,7 @@ import time
 from http import HTTPStatus
 from typing import Any, Final
 
-from released_group import run_group
+from released_group import kill_requester, run_group
 from released_install import Installation, fetch, fetch_json, wait_until
 from released_peers import run_peers
 from released_records import (
@@ -136,6 +136,7 @@ def run_stack(
         closed.bind(("127.0.0.1", 0))
         unreachable = f"127.0.0.1:{closed.getsockname()[1]}"
         _run_service(release, "shop-offline", unreachable, spool="spool")
+        facts |= kill_requester(release, f"http://{unreachable}")
         _write_configuration(release, unreachable)
         with release.serve(
             *(release.python, "-m", "zerostate.stack", "--data", "stack"),

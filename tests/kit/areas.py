@@ -47,6 +47,7 @@ PATTERNS: Final = {
         integration/cli/test_interpreter_* integration/cli/test_trace_verify*
         integration/released/test_mixed_versions.py
         integration/released/test_released_group.py
+        integration/released/test_released_journal.py
         integration/released/test_released_peers.py
         integration/released/test_released_records.py
         integration/released/test_released_tower.py

@@ -7,6 +7,7 @@ import shutil
 import threading
 import time
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
 
 from architecture.repository import ROOT
@@ -17,6 +18,7 @@ from zerostate.node.config import NodeConfig
 from zerostate.node.storage.data_dir import IDENTITY_NAME
 from zerostate.node.storage.identity import load_or_create
 from zerostate.payment.devchain import load_genesis, serve_devchain
+from zerostate.stack.__main__ import main as stack_main
 from zerostate.testing import SpanRecorder
 from zerostate.testing.network import MemoryNetwork
 from zerostate.units import NS_PER_S
@@ -24,6 +26,10 @@ from zerostate.units import NS_PER_S
 RELEASES = sorted(path.parent for path in ROOT.glob("tests/data/released/*/facts.json"))
 
 HOUR_S = 3600
+
+FAST_FORWARD_FACTOR = 10
+FAST_FORWARD_NS = 100 * NS_PER_S
+"""The time that a shifted clock gains: several periodic checks, but no idle timeout."""
 
 
 class ReleaseClock:
@@ -37,6 +43,20 @@ class ReleaseClock:
 
     def monotonic_ns(self) -> int:
         return time.monotonic_ns()
+
+
+def run_stack_at(start_unix_s):
+    """Run a stack whose wall clock starts at the given time, and is fast at first."""
+    started_ns = time.monotonic_ns()
+
+    def time_ns():
+        elapsed_ns = time.monotonic_ns() - started_ns
+        gained_ns = min(elapsed_ns * FAST_FORWARD_FACTOR, FAST_FORWARD_NS)
+        return start_unix_s * NS_PER_S + elapsed_ns + gained_ns
+
+    time.time_ns = time_ns
+    time.time = lambda: time_ns() / NS_PER_S
+    return stack_main()
 
 
 class Released:
@@ -58,6 +78,15 @@ class Released:
         """Return a stack on the data, with a retention period that outlasts its age."""
         env = {**os.environ, "ZEROSTATE_KEEP": "50y", **environ}
         return StackProcess(self.directory / "stack", *arguments, env=env)
+
+    def incident_stack(self, start_unix_s, *arguments):
+        """Return a stack on the data with incidents, whose clock starts at the given time."""
+        return StackProcess(
+            self.directory / "incidents",
+            *arguments,
+            env={**os.environ, "ZEROSTATE_KEEP": "50y"},
+            main=partial(run_stack_at, start_unix_s),
+        )
 
     @contextmanager
     def running_chain(self):

@@ -21,7 +21,9 @@ from zerostate.clock import SystemClock
 pytestmark = pytest.mark.e2e
 
 
-@pytest.fixture(params=["09cf0318", pytest.param("14f290e9", marks=pytest.mark.slow)])
+@pytest.fixture(
+    params=["b74bf3b1", "09cf0318", pytest.param("14f290e9", marks=pytest.mark.slow)]
+)
 def commit(request):
     return request.param
 

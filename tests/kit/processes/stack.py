@@ -8,8 +8,8 @@ from typing import Self
 
 import httpx
 
-from kit.processes.forked import ForkedProcess
-from zerostate.stack.__main__ import main
+from kit.processes.forked import ForkedProcess, Main
+from zerostate.stack.__main__ import main as stack_main
 
 START_TIMEOUT_S = 30.0
 FREE_PORTS = ("--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0")
@@ -19,7 +19,11 @@ class StackProcess:
     """``python -m zerostate.stack`` on free ports; killed on exit."""
 
     def __init__(
-        self, data_dir: Path, *arguments: str, env: Mapping[str, str] | None = None
+        self,
+        data_dir: Path,
+        *arguments: str,
+        env: Mapping[str, str] | None = None,
+        main: Main = stack_main,
     ) -> None:
         words = ("--data", data_dir, *FREE_PORTS, "--ready-json", *arguments)
         self.process = ForkedProcess(main, *words, env=env)
@@ -58,6 +62,6 @@ class StackProcess:
 
 def run_stack(data_dir: Path, *arguments: str) -> tuple[int, str]:
     """Run a stack that should fail to start; return its exit code and stderr."""
-    with ForkedProcess(main, "--data", data_dir, *arguments) as process:
+    with ForkedProcess(stack_main, "--data", data_dir, *arguments) as process:
         _, errors = process.communicate(START_TIMEOUT_S)
         return process.returncode, errors
