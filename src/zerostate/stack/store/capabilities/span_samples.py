@@ -1,8 +1,11 @@
-"""Uniform samples of traces as columns, and span counts by minute, for the analysis of changes."""
+"""Samples of traces as columns, and span counts by minute, for the analysis of changes."""
 
 import asyncio
 import math
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from itertools import compress
 from typing import Final, Protocol, final
 
 import pyarrow as pa
@@ -10,19 +13,28 @@ import pyarrow as pa
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
+from zerostate.stack.store.capabilities.period_sample import (
+    BUCKET_BITS,
+    KEY_COLUMNS,
+    LOOKBACK_NS,
+    sample_factors,
+    sample_keys,
+    steps_in,
+)
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
-from zerostate.stack.store.model.records import SpanOrigin, StoredSpan
+from zerostate.stack.store.model.records import END_OF_TIME_NS, SpanOrigin, StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.trace_analysis.changes.spans import Origin, Shape, SpanRecord, Spans
 from zerostate.units import NS_PER_S
 
-BUCKETS: Final = 2**16
+BUCKETS: Final = 2**BUCKET_BITS
 """The last two bytes of a trace id are its bucket. Samplers decide by the bytes before."""
 
-MAX_CENSUS_ROWS: Final = 500_000
 _MAX_PLAIN_SPANS: Final = 200_000
 
+
+MAX_CENSUS_ROWS: Final = 500_000
 CENSUS: Final = pa.schema(
     {
         "minute": pa.int64(),
@@ -52,6 +64,20 @@ class SpanSamples(Protocol):
         It stops at about `MAX_CENSUS_ROWS` rows.
         """
 
+    async def minute_counts(self) -> Mapping[int, int]:
+        """Return the number of stored spans per start minute, whatever their weights.
+
+        The result is the same object until it changes. The copies of a span MAY be counted
+        until they are merged.
+        """
+
+    async def of_period(self, first_ns: int, last_ns: int) -> Spans:
+        """Return the `period_sample` of the spans that start in an inclusive range.
+
+        It includes those that started up to `LOOKBACK_NS` earlier and had not ended before.
+        Weights are divided by the probability of the trace.
+        """
+
     async def of_range(self, first_ns: int, last_ns: int, buckets: int) -> Spans:
         """Return the spans that start in a range, of the traces in the first `buckets`."""
 
@@ -68,6 +94,10 @@ def sample_order(ids: tuple[bytes, bytes]) -> tuple[bytes, ...]:
 
 def columns_of(rows: Iterable[StoredSpan]) -> Spans:
     """Convert stored spans to columns."""
+    return Spans.of(_records(rows))
+
+
+def _records(rows: Iterable[StoredSpan]) -> list[SpanRecord]:
     origins: dict[int, Origin] = {}
 
     def record(row: StoredSpan) -> SpanRecord:
@@ -94,7 +124,31 @@ def columns_of(rows: Iterable[StoredSpan]) -> Spans:
             [(link.trace_id, link.span_id) for link in span.links],
         )
 
-    return Spans.of(map(record, list(rows)))
+    return list(map(record, list(rows)))
+
+
+def _period(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
+    if not rows:
+        return Spans.of(())
+    values = (
+        (
+            *(span.trace_id, span.span_id, span.parent_span_id or None),
+            *(span.start_ns, span.duration_ns, row.origin.service_name),
+            *(span.name, span.kind, span.status.code),
+        )
+        for row in rows
+        for span in [row.span]
+    )
+    types = {"parent_id": pa.binary(), "start_ns": pa.uint64()}
+    columns = zip(KEY_COLUMNS, zip(*values, strict=True), strict=True)
+    table = pa.table({name: pa.array(each, types.get(name)) for name, each in columns})
+    is_wanted, steps = steps_in(table, first_ns, last_ns)
+    factors = sample_factors(sample_keys(table).filter(is_wanted), steps)
+    kept = _records(compress(compress(rows, is_wanted), factors))
+    return Spans.of(
+        record._replace(weight=record.weight * factor)
+        for record, factor in zip(kept, factors[factors > 0].tolist(), strict=True)
+    )
 
 
 def _origin(origin: SpanOrigin) -> Origin:
@@ -107,6 +161,7 @@ class PlainSamples:
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
+        self._counts: Mapping[int, int] = {}
 
     async def census(self, first_ns: int, last_ns: int) -> pa.Table:
         rows = []
@@ -120,6 +175,18 @@ class PlainSamples:
             )
             rows.append(dict(zip(CENSUS.names, values, strict=True)))
         return pa.Table.from_pylist(rows, CENSUS)
+
+    async def minute_counts(self) -> Mapping[int, int]:
+        rows = await self._find(SpanRange(None, 0, END_OF_TIME_NS))
+        counts = dict(Counter(row.span.start_ns // MINUTE_NS for row in rows))
+        if counts != self._counts:
+            self._counts = counts
+        return self._counts
+
+    async def of_period(self, first_ns: int, last_ns: int) -> Spans:
+        spans = SpanRange(None, max(0, first_ns - LOOKBACK_NS), last_ns)
+        rows = await self._find(spans, first_ns)
+        return await asyncio.to_thread(_period, rows, first_ns, last_ns)
 
     async def of_range(self, first_ns: int, last_ns: int, buckets: int) -> Spans:
         rows = await self._find(SpanRange(None, first_ns, last_ns))
@@ -135,8 +202,11 @@ class PlainSamples:
         rows = (row for trace in traces if trace for row in trace.spans)
         return await asyncio.to_thread(columns_of, rows)
 
-    async def _find(self, spans: SpanRange) -> Sequence[StoredSpan]:
-        page = await self._reader.find_spans(spans.query(_MAX_PLAIN_SPANS))
+    async def _find(
+        self, spans: SpanRange, end_min_ns: int = 0
+    ) -> Sequence[StoredSpan]:
+        query = replace(spans.query(_MAX_PLAIN_SPANS), end_min_ns=end_min_ns)
+        page = await self._reader.find_spans(query)
         if page.is_partial or len(page.spans) == _MAX_PLAIN_SPANS:
             report_omission("sample", "only the newest spans were analysed")
         return page.spans

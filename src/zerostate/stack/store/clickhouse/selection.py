@@ -69,6 +69,9 @@ class ClickHouseSelection:
     source: str = ""
     """A query that replaces the span table. It may lack columns of `SPANS`."""
 
+    extra: str = ""
+    """Further columns for `table` and `condition`, as SQL that starts with a comma."""
+
     def rows(
         self, statement: exp.Query, columns: Columns = NO_COLUMNS
     ) -> list[tuple[Any, ...]]:
@@ -92,7 +95,7 @@ class ClickHouseSelection:
     def table(
         self, statement: exp.Query, columns: Columns, schema: pa.Schema
     ) -> pa.Table:
-        tables = {SPANS: self._spans(columns, self.condition)}
+        tables = {SPANS: self._spans(columns, self.condition, self.extra)}
         return self.client.table(
             with_ctes(tables, to_clickhouse_sql(statement)), self.deadline_s
         ).cast(schema)

@@ -33,7 +33,7 @@ from zerostate.stack.store.queries.outlines import (
     find_outlines,
 )
 from zerostate.stack.store.queries.series import find_series
-from zerostate.stack.store.queries.span_samples import SqlSamples
+from zerostate.stack.store.queries.span_samples import Run, SqlSamples
 from zerostate.stack.store.queries.span_search import find_spans
 from zerostate.stack.store.queries.truncation import find_page
 from zerostate.stack.traceql.syntax import Attribute, Expression
@@ -54,7 +54,7 @@ class SqlReader:
     loads_parts: Final = True
 
     def __init__(
-        self, runner: QueryRunner, samples: type[SqlSamples] = SqlSamples
+        self, runner: QueryRunner, samples: Callable[[Run], SqlSamples]
     ) -> None:
         self._runner = runner
         self._is_closed = False

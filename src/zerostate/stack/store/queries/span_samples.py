@@ -1,9 +1,10 @@
 """The `SpanSamples` of SQL backends. Python reads each distinct combination of attributes once."""
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -14,6 +15,7 @@ from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
+from zerostate.stack.store.capabilities.period_sample import id_columns
 from zerostate.stack.store.capabilities.span_samples import (
     BUCKETS,
     CENSUS,
@@ -55,6 +57,9 @@ _PEER_KEYS: Final = [key for each in keys.PEER_KEYS.values() for key in each]
 SPAN_KEYS: Final = tuple(
     dict.fromkeys((*_PEER_KEYS, *keys.RELAY, *keys.CALL_KEYS, *ERROR_KEYS))
 )
+RESPONSE_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS))
+"""The attributes that `Shape.of` reads from every span."""
+
 _NUMERIC_KEYS: Final = frozenset(
     (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
 )
@@ -72,14 +77,34 @@ _BUCKET: Final = "substring(hex(trace_id), 29, 4)"
 
 _Result = TypeVar("_Result")
 
+Run: TypeAlias = Callable[[Callable[[BackendSnapshot], Any]], Awaitable[Any]]
 
-class SqlSamples:
-    """A backend may override `counts`, `count` and `read`, which run in a query thread."""
 
-    def __init__(
-        self, run: Callable[[Callable[[BackendSnapshot], Any]], Awaitable[Any]]
-    ) -> None:
+class Converted(NamedTuple):
+    """The arguments of `Spans.of_rows`, with the rows in the order of their table."""
+
+    rows: Array
+    shapes: Sequence[Shape]
+    origins: Sequence[Origin]
+    links: Array
+
+
+class SqlSamples(ABC):
+    """`read_period` and `read`, which a backend may override, run in a query thread."""
+
+    def __init__(self, run: Run) -> None:
         self._run = run
+
+    @abstractmethod
+    async def minute_counts(self) -> Mapping[int, int]: ...
+
+    @abstractmethod
+    def read_period(
+        self, first_ns: int, last_ns: int, snapshot: BackendSnapshot
+    ) -> Spans: ...
+
+    async def of_period(self, first_ns: int, last_ns: int) -> Spans:
+        return await self._query(partial(self.read_period, first_ns, last_ns))
 
     async def census(self, first_ns: int, last_ns: int) -> pa.Table:
         return await self._query(
@@ -174,7 +199,9 @@ def _census_query() -> tuple[exp.Select, Columns]:
 
 
 @cache
-def _spans_query(buckets: int) -> tuple[exp.Select, Columns, pa.Schema]:
+def _spans_query(
+    buckets: int, factor: str = ""
+) -> tuple[exp.Select, Columns, pa.Schema]:
     columns = {
         "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
         "status_text": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
@@ -184,11 +211,12 @@ def _spans_query(buckets: int) -> tuple[exp.Select, Columns, pa.Schema]:
     # The peer of a server span is its client, which has a new port for each connection.
     is_call = f"kind <> {int(SpanKind.SERVER)}"
     texts = ["operation", "scope_name", f"CASE WHEN {is_failed} THEN status_text END"]
-    texts += [
-        f"CASE WHEN {is_failed if key in ERROR_KEYS else is_call}"
-        f" THEN {_text(columns, Scope.SPAN, key)} END"
-        for key in SPAN_KEYS
-    ]
+    for key in SPAN_KEYS:
+        text = _text(columns, Scope.SPAN, key)
+        is_read = is_failed if key in ERROR_KEYS else is_call
+        texts.append(
+            text if key in RESPONSE_KEYS else f"CASE WHEN {is_read} THEN {text} END"
+        )
     texts += ["service", *(_text(columns, Scope.RESOURCE, k) for k in _RESOURCE_KEYS)]
     fields = {
         **dict.fromkeys(("trace_id", "span_id", "parent_id"), pa.binary()),
@@ -196,11 +224,13 @@ def _spans_query(buckets: int) -> tuple[exp.Select, Columns, pa.Schema]:
         **dict.fromkeys(("kind", "status"), pa.int64()),
         "links": _LINKS,
     }
+    if factor:
+        fields[factor] = pa.float64()
     selected = [*fields, *(f"{text} AS t{at}" for at, text in enumerate(texts))]
     fields |= {f"t{at}": pa.string() for at in range(len(texts))}
     fields |= {"start_ns": pa.uint64(), "duration_ns": pa.int64()}
     where = f"WHERE {_BUCKET} < '{buckets:04X}'" if buckets < BUCKETS else ""
-    limit = f"LIMIT {MAX_SAMPLED_SPANS + 1}"
+    limit = "" if factor else f"LIMIT {MAX_SAMPLED_SPANS + 1}"
     statement = _parse(f"SELECT {', '.join(selected)} FROM {SPANS} {where} {limit}")  # noqa: S608  # our own names
     return statement, columns, pa.schema(fields)
 
@@ -208,13 +238,23 @@ def _spans_query(buckets: int) -> tuple[exp.Select, Columns, pa.Schema]:
 def _spans(selection: BackendSelection, buckets: int) -> Spans:
     table = selection.table(*_spans_query(buckets))
     check_sample_size(len(table))
+    return _spans_of(table, table["span_weight"])
+
+
+def weighted_spans(selection: BackendSelection, factor: str) -> Spans:
+    """Read all spans of a selection, and multiply their weights by its column `factor`."""
+    table = selection.table(*_spans_query(BUCKETS, factor))
+    return _spans_of(table, pc.multiply(table["span_weight"], table[factor]))
+
+
+def _spans_of(table: pa.Table, weights: pa.ChunkedArray) -> Spans:
     if not len(table):
         return Spans.of(())
     texts = iter(table.columns[table.column_names.index("t0") :])
     facts = dict(zip(("operation", "scope", "error", *SPAN_KEYS), texts, strict=False))
     codes, distinct = _distinct(dict(zip(("", *_RESOURCE_KEYS), texts, strict=True)))
     origins = [Origin.of(each[""], each) for each in distinct]
-    return spans_in(table, table["span_weight"].to_numpy(), facts, (codes, origins))
+    return joined([convert(table, weights.to_numpy(), facts, (codes, origins))])
 
 
 def check_sample_size(span_count: int) -> None:
@@ -224,12 +264,12 @@ def check_sample_size(span_count: int) -> None:
         )
 
 
-def spans_in(
+def convert(
     table: pa.Table,
     weights: Array | float,
     facts: dict[str, pa.ChunkedArray],
     origins: tuple[Array, list[Origin]],
-) -> Spans:
+) -> Converted:
     """Convert the ids, times, kinds, statuses and links in a table of `SPANS`.
 
     Args:
@@ -255,23 +295,27 @@ def spans_in(
         owners = rows["key"][links.value_parent_indices().to_numpy()]
         ids = (each.to_pylist() for each in links.flatten().flatten()[:2])
         linked = keys_of(list(zip(*ids, strict=True)))
-        return Spans.of_rows(
-            rows, shapes, origins[1], np.column_stack([owners, linked])
-        )
+        return Converted(rows, shapes, origins[1], np.column_stack([owners, linked]))
+
+
+def joined(parts: Sequence[Converted]) -> Spans:
+    """Combine at least one part, whose rows are modified."""
+    shapes: dict[Shape, int] = {}
+    origins: dict[Origin, int] = {}
+    with CPU_LIMITER:
+        for part in parts:
+            codes = [shapes.setdefault(each, len(shapes)) for each in part.shapes]
+            part.rows["shape"] = np.take(codes, part.rows["shape"])
+            codes = [origins.setdefault(each, len(origins)) for each in part.origins]
+            part.rows["origin"] = np.take(codes, part.rows["origin"])
+        rows = np.concatenate([part.rows for part in parts], dtype=SPAN)
+        links = np.concatenate([part.links for part in parts])
+        return Spans.of_rows(rows, list(shapes), list(origins), links)
 
 
 def _shape(facts: dict[str, Any]) -> Shape:
     name, kind = facts["operation"], facts["kind"]
     return Shape.of(name, kind, facts, facts.get("error"), facts.get("scope", ""))
-
-
-def id_columns(column: pa.ChunkedArray, size_bytes: int) -> Array:
-    """Return ids as one array per 64 bits. A missing or malformed id is 0."""
-    is_valid = pc.equal(pc.binary_length(column), size_bytes)
-    zero = pa.scalar(bytes(size_bytes), column.type)
-    ids = pc.if_else(is_valid, column, zero).fill_null(zero).combine_chunks()
-    numbers = np.frombuffer(ids.buffers()[-1], ">u8", len(ids) * size_bytes // 8)
-    return numbers.astype(np.uint64).reshape(len(ids), -1).T
 
 
 def _distinct(

@@ -95,7 +95,7 @@ class DurableStore:
                     segment_cache=SegmentCache(),
                 ),
             ),
-            SegmentSamples,
+            partial(SegmentSamples, segment_set),
         )
         if not log.read_only and (numbers := frozenset(log.without_rollup())):
             older = [

@@ -12,14 +12,15 @@ import numpy as np
 import pyarrow as pa
 
 from zerostate.errors import StoreCorruptError
-from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
 from zerostate.stack.store.model.service_identity import plain_names
 from zerostate.stack.store.segments.engine import UnreadableError
 from zerostate.stack.store.segments.format.parquet import from_parquet
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.read.partial_cache import PartialCache
-from zerostate.stack.store.segments.rollups.rollup import Rollup
+from zerostate.stack.store.segments.read.segment_cache import segment_columns
+from zerostate.stack.store.segments.rollups.rollup import Numbers, Rollup
 from zerostate.stack.store.segments.rollups.rollup_codec import (
     EncodedRollups,
     decode_rollup,
@@ -27,6 +28,7 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
 )
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_graph
+from zerostate.stack.store.segments.rollups.span_columns import unique_inverse
 from zerostate.stack.store.segments.write.catalog import Catalog, Resolution
 
 _DECODED_BYTES: Final = 32 * 10**6
@@ -200,6 +202,25 @@ class RollupCache:
             segments, set(missing), self._memtable_calls, ServiceGraph.of_spans, read
         )
         return rollups
+
+    def minute_counts(self, segment: Segment) -> Numbers:
+        """Return two rows: the start minutes of a file's spans, and their number in each."""
+        first = segment.first_start_ns // MINUTE_NS
+        if first == segment.last_start_ns // MINUTE_NS:
+            return np.array([[first], [segment.span_count]])
+        stored = self._catalog.rollups("minutes", [segment.number], None)
+        parts = [decode_rollup(data) for _, data in stored]
+        # The rollups of sampled spans hold their weights instead of their number.
+        if parts and not any(part.estimated.any() for part in parts):
+            minutes = np.concatenate([np.repeat(p.minutes, p.sizes) for p in parts])
+            spans = np.concatenate([part.counts for part in parts])
+        else:
+            starts_ns = segment_columns(segment, self._files, ["start_ns"])[
+                0
+            ].to_numpy()
+            minutes, spans = starts_ns // MINUTE_NS, None
+        distinct, groups = unique_inverse(minutes)
+        return np.array([distinct, np.bincount(groups, spans)], np.int64)
 
     def add(self, segment: Segment) -> pa.Table | None:
         """Backfill the rollups of a segment that was written by an earlier version.

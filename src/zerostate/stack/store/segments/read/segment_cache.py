@@ -4,7 +4,7 @@ A lookup in a Parquet file decodes every column of a row group, whatever the num
 matching rows. In a decoded table it costs a twentieth of that.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from threading import Lock
 from typing import Final, final
 from weakref import WeakKeyDictionary
@@ -122,6 +122,20 @@ class SegmentCache(Cache):
         for segment in set(self._tables) - admitted:
             del self._tables[segment]
         return admitted
+
+
+def segment_columns(
+    segment: Segment, files: SegmentFiles, names: Iterable[str]
+) -> pa.Table:
+    """Return those of the columns `names` that a segment has, or raise `UnreadableError`."""
+    if (table := segment.table) is not None:
+        return table.select([n for n in names if n in table.schema.names])
+    try:
+        file = pq.ParquetFile(pa.BufferReader(files.read(segment)))
+        stored = set(file.schema_arrow.names)
+        return file.read([n for n in names if n in stored], use_threads=False)
+    except (StoreCorruptError, pa.ArrowException) as error:
+        raise UnreadableError(str(error), [segment]) from error
 
 
 def _estimated_bytes(segment: Segment, files: SegmentFiles) -> int:

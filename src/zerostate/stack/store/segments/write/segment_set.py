@@ -14,7 +14,7 @@ from zerostate.stack.store.segments.write.memtable import Memtable
 _log: Final = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(frozen=True, slots=True, eq=False, weakref_slot=True)
 class SegmentSetVersion:
     """An immutable version of a store's contents.
 

@@ -1,0 +1,169 @@
+"""The stratified sample of traces that `SpanSamples.of_period` returns.
+
+`clickhouse.span_samples` implements the same rule in SQL.
+
+1. Spans are grouped into steps by their start. Those before the period form one step.
+2. A trace with more than `STEP_SPANS` spans in a step is huge. It is always kept and is not
+   counted below, but of such a step only `MAX_HUGE_TRACE_SPANS` entry spans remain, and as
+   many failed spans.
+3. The spans of a step are grouped into strata by service and failure, and entry spans also
+   by operation. The rank of a stratum is the binary logarithm of its size, rounded up.
+4. Each step has a quota, and the probability of a stratum is ``2 ** (quota - rank)``, at
+   most 1. The quota is the largest at which the traces are expected to have at most
+   `STEP_SPANS` spans in the step, but at least `MIN_QUOTA`.
+5. A trace has the largest probability of its strata. The spans before the period count only
+   if it has no others.
+"""
+
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.trace_analysis.changes.charges import combine
+from zerostate.trace_analysis.changes.spans import ID_IN_NAME, Array, span_keys
+from zerostate.units import NS_PER_S
+
+BUCKET_BITS: Final = 16
+STEP_NS: Final = 10 * NS_PER_S
+STEP_SPANS: Final = 5_000
+MAX_HUGE_TRACE_SPANS: Final = 500
+
+LOOKBACK_NS: Final = 300 * NS_PER_S
+"""How long before a period the spans that reach into it may have started."""
+
+MIN_QUOTA: Final = 4
+"""A stratum of up to 16 spans is complete, and a larger one keeps at least 8 on average."""
+
+MAX_RANK: Final = 32
+
+FAILED_RANKS: Final = 3
+"""Subtracted from the rank of a failed stratum, which thus keeps 8 times as many spans."""
+
+MAX_OPERATIONS: Final = 100
+"""If a service has more in a step, those below this fraction of its entry spans share a stratum."""
+
+ENTRY_KINDS: Final = int(SpanKind.SERVER), int(SpanKind.CONSUMER)
+
+KEY_COLUMNS: Final = (
+    *("trace_id", "span_id", "parent_id", "start_ns", "duration_ns"),
+    *("service", "operation", "kind", "status"),
+)
+
+
+def id_columns(column: pa.ChunkedArray, size_bytes: int) -> Array:
+    """Return ids as one array per 64 bits. A missing or malformed id is 0."""
+    is_valid = pc.equal(pc.binary_length(column), size_bytes)
+    zero = pa.scalar(bytes(size_bytes), column.type)
+    ids = pc.if_else(is_valid, column, zero).fill_null(zero).combine_chunks()
+    numbers = np.frombuffer(ids.buffers()[-1], ">u8", len(ids) * size_bytes // 8)
+    return numbers.astype(np.uint64).reshape(len(ids), -1).T
+
+
+def sample_keys(spans: pa.Table) -> pa.Table:
+    """Reduce the `KEY_COLUMNS` of at least one span to what `sample_factors` reads."""
+    high, low = id_columns(spans["trace_id"], 16)
+    is_root = spans["parent_id"].is_null().to_numpy()
+    is_entry = is_root | np.isin(spans["kind"].to_numpy(), ENTRY_KINDS)
+    names = _encoded(spans["operation"])
+    masked = pc.replace_substring_regex(names.dictionary, ID_IN_NAME, r"\1?")
+    operations = masked.dictionary_encode().take(
+        pc.if_else(is_entry, names.indices, None)
+    )
+    columns = {
+        "trace": span_keys(high, low, np.zeros_like(low)),
+        "bucket": low.astype(np.uint16),
+        "span": id_columns(spans["span_id"], 8)[0],
+        "service": _encoded(spans["service"]),
+        "operation": operations,
+        "is_root": is_root,
+        "is_entry": is_entry,
+        "is_failed": spans["status"].to_numpy() == StatusCode.ERROR,
+    }
+    return pa.table(columns)
+
+
+def sample_factors(keys: pa.Table, steps: Array) -> Array:
+    """Return the inverse probability of each span that is kept, and 0 for the others.
+
+    Args:
+        keys: The `sample_keys` of all spans of a period.
+        steps: Their `steps_in` the period.
+    """
+    if np.bincount(combine(steps)[1]).max(initial=0) <= STEP_SPANS:
+        return np.ones(len(keys), np.float32)
+    traces = _codes(keys["trace"])
+    parts = combine(traces, steps)[1]
+    is_cut = (np.bincount(parts) > STEP_SPANS)[parts]
+    if not is_cut.any():
+        return _stratified(keys, traces, steps, parts)
+    factors = (~is_cut).astype(np.float32)
+    is_ordinary = ~np.isin(traces, traces[is_cut], kind="table")
+    factors[is_ordinary] = sample_factors(keys.filter(is_ordinary), steps[is_ordinary])
+    is_notable = pc.or_(keys["is_entry"], keys["is_failed"]).to_numpy()
+    at = np.flatnonzero(is_cut & is_notable)
+    spans, is_entry, is_root, is_failed = (
+        keys[name].to_numpy()[at]
+        for name in ("span", "is_entry", "is_root", "is_failed")
+    )
+    groups = combine(parts[at], is_failed)[1]
+    order = np.lexsort((spans, ~is_entry, ~is_root, groups))
+    positions = np.arange(len(at)) - np.searchsorted(groups[order], groups[order])
+    factors[at[order[positions < MAX_HUGE_TRACE_SPANS]]] = 1
+    return factors
+
+
+def steps_in(spans: pa.Table, first_ns: int, last_ns: int) -> tuple[Array, Array]:
+    """Return a mask of the spans of a period, and their steps. Step 0 precedes the period."""
+    starts_ns = spans["start_ns"].to_numpy()
+    ends_ns = starts_ns + np.maximum(spans["duration_ns"].to_numpy(), 0).view(np.uint64)
+    is_wanted = (starts_ns >= first_ns - LOOKBACK_NS) & (starts_ns <= last_ns)
+    is_wanted &= ends_ns >= first_ns
+    starts_ns = starts_ns[is_wanted]
+    steps = (starts_ns // STEP_NS).astype(np.int32) - (first_ns // STEP_NS - 1)
+    return is_wanted, np.where(starts_ns < first_ns, 0, steps)
+
+
+def _stratified(keys: pa.Table, traces: Array, steps: Array, parts: Array) -> Array:
+    """Sample traces that are not huge. `parts` numbers the pairs of a trace and a step."""
+    sizes = np.bincount(parts)
+    ranks, rows = np.full(len(sizes), MAX_RANK), np.zeros(len(sizes), np.intp)
+    np.minimum.at(ranks, parts, _ranks(keys, steps))
+    rows[parts] = np.arange(len(parts))
+    own_steps = combine(steps[rows])[1]
+    quotas = np.full(own_steps.max() + 1, MIN_QUOTA)
+    for quota in range(MIN_QUOTA + 1, ranks.max() + 1):
+        expected = np.bincount(own_steps, np.ldexp(sizes, np.minimum(quota - ranks, 0)))
+        quotas[expected <= STEP_SPANS] = quota
+    halvings = np.clip(ranks - quotas[own_steps], 0, BUCKET_BITS)
+    # The offset lets any part inside the period take precedence.
+    halvings[steps[rows] == 0] += MAX_RANK
+    fewest = np.full(traces.max() + 1, 2 * MAX_RANK)
+    np.minimum.at(fewest, traces[rows], halvings)
+    factors = (2 ** (fewest % MAX_RANK)).astype(np.float32)[traces]
+    return np.where(keys["bucket"].to_numpy() * factors < 2**BUCKET_BITS, factors, 0)
+
+
+def _ranks(keys: pa.Table, steps: Array) -> Array:
+    """Return the rank of each span's stratum."""
+    is_failed, is_entry = keys["is_failed"].to_numpy(), keys["is_entry"].to_numpy()
+    services = _codes(keys["service"])
+    rows, strata = combine(steps, services, is_failed, _codes(keys["operation"]))
+    groups = combine(steps[rows], services[rows], is_failed[rows], is_entry[rows])[1]
+    sizes = np.bincount(strata)
+    is_pooled = np.bincount(groups)[groups] > MAX_OPERATIONS
+    is_pooled &= sizes * MAX_OPERATIONS < np.bincount(groups, sizes)[groups]
+    pools = np.bincount(groups, np.where(is_pooled, sizes, 0))
+    ranks = np.ceil(np.log2(np.where(is_pooled, pools[groups], sizes))).astype(np.int64)
+    return np.where(is_failed[rows], ranks - FAILED_RANKS, ranks).take(strata)
+
+
+def _encoded(column: pa.ChunkedArray) -> pa.DictionaryArray:
+    return column.dictionary_encode().unify_dictionaries().combine_chunks()
+
+
+def _codes(column: pa.ChunkedArray) -> Array:
+    """Return equal numbers for equal values, and -1 for null."""
+    return np.asarray(_encoded(column).indices.fill_null(-1).to_numpy())
