@@ -10,12 +10,16 @@ from uuid import uuid4
 from opentelemetry.util.types import AnyValue
 
 import zerostate
+from zerostate._base.repositories import short_revision
 from zerostate.telemetry.effective import EffectiveConfig
 
 ResourceValue = str | int | Sequence[str]
 
 MAX_RESOURCE_ATTRIBUTES: Final = 128
 """Maximum number of attributes read from OTEL_RESOURCE_ATTRIBUTES; the rest are ignored."""
+
+REPOSITORY: Final[dict[str, str]] = {}
+"""The ``vcs.*`` attributes that ``zerostate run`` has detected, if any."""
 
 _PID: Final = "process.pid"
 _INSTANCE: Final = "service.instance.id"
@@ -31,6 +35,7 @@ def resource_attributes(
     service name and version (OpenTelemetry semantic conventions, "Resource").
     """
     attributes: dict[str, ResourceValue] = {
+        **REPOSITORY,
         "host.name": socket.gethostname(),
         _PID: os.getpid(),
         _INSTANCE: _instance_id(),
@@ -45,6 +50,9 @@ def resource_attributes(
     attributes["service.name"] = config.service_name
     if config.service_version is not None:
         attributes["service.version"] = config.service_version
+    if REPOSITORY:
+        revision = str(attributes["vcs.ref.head.revision"])
+        attributes.setdefault("service.version", short_revision(revision))
     return attributes
 
 

@@ -63,7 +63,10 @@ def span_shapes(receiver):
 
 
 def received_metrics(receiver):
-    """Return the latest report of each metric, by scope and name."""
+    """Return the latest report of each metric, by scope and name.
+
+    The reference has no counterpart of the process metrics, so they are left out.
+    """
     parse = ExportMetricsServiceRequest.FromString
     return {
         (scope.scope.name, scope.scope.version, metric.name): metric
@@ -71,6 +74,7 @@ def received_metrics(receiver):
         if request.path == "/v1/metrics"
         for block in parse(request.payload).resource_metrics
         for scope in block.scope_metrics
+        if scope.scope.name != "zerostate.run"
         for metric in scope.metrics
     }
 

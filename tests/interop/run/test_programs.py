@@ -4,6 +4,7 @@ They run in an environment without ZeroState or OpenTelemetry.
 """
 
 import json
+import re
 import time
 from collections import Counter
 
@@ -210,7 +211,9 @@ def observe(environment, directory, command, files, receiver=None):
         (directory / name).write_text(text)
     done = run_in(environment, directory, command, receiver)
     output = done.stdout
-    if "pytest" in command:  # the workers report their progress in any order
+    if "pytest" in command:
+        # Any worker may get the failing test, and they report their progress in any order.
+        output = re.sub(r"\[gw\d+\]", "[gw]", output)
         output = [sorted(line) for line in output.splitlines()]
     messages = done.stderr.splitlines()
     written = {

@@ -29,8 +29,10 @@ from zerostate.telemetry.program.command_line import (
 )
 from zerostate.telemetry.program.instrumentations import activate_instrumentations
 from zerostate.telemetry.program.other_signals import start_other_signals
+from zerostate.telemetry.program.revision import revision_attributes
 from zerostate.telemetry.program.root_span import RootSpan
 from zerostate.telemetry.program.web_servers import trace_web_servers
+from zerostate.telemetry.resource import REPOSITORY
 
 MAX_SPAN_FILE_BYTES: Final = 32 << 20
 """Size at which the file of spans to print is rotated; one older file is kept."""
@@ -49,6 +51,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
         "OTEL_RESOURCE_ATTRIBUTES", ""
     ):
         environ["OTEL_SERVICE_NAME"] = service_name(program, sys.argv[0])
+    REPOSITORY.update(revision_attributes(sys.argv[0]))
     if settings.prints_tree and not settings.span_file:
         import tempfile  # noqa: PLC0415  # slow to import
 

@@ -20,10 +20,10 @@ from zerostate.telemetry.recorder.bits import SAMPLED
 from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent
 from zerostate.telemetry.recorder.open_spans import OpenSpans
 from zerostate.telemetry.recorder.warn_once import OnceLogger
-from zerostate.trace_analysis.profiles import PROFILE_EVENT, encode_profile
+from zerostate.trace_analysis.profiles import PROFILE_EVENT, UNSAMPLED_S, encode_profile
 from zerostate.units import NS_PER_S
 
-THRESHOLD_S: Final = 0.05
+THRESHOLD_S: Final = UNSAMPLED_S
 """Age from which a span is sampled."""
 
 INTERVAL_S: Final = 0.01

@@ -7,25 +7,30 @@ would report its failures through the program's logs.
 import atexit
 import functools
 import os
-import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib import import_module
-from logging import Logger
+from logging import DEBUG, Logger, LogRecord
 from struct import pack
-from types import ModuleType
+from time import time_ns
+from types import ModuleType, SimpleNamespace
 from typing import Any, Final, final
 
 from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLedger
 from zerostate.telemetry.export.batch import Encoded
+from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
 from zerostate.telemetry.import_hooks import when_imported
+from zerostate.telemetry.program.process_metrics import SCOPE, process_metrics
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.recorder.wire import delimited, key_values, text_bytes
 
 DEFAULT_INTERVAL_MS: Final = 60_000
 """The default of OTEL_METRIC_EXPORT_INTERVAL in the specification."""
+
+PROCESS_EXIT_TIMEOUT_S: Final = 1.0
+"""Maximum time that the exit waits if there are only process metrics."""
 
 _CUMULATIVE: Final = b"\x10\x02"
 _INT64: Final = range(-(1 << 63), 1 << 63)
@@ -42,8 +47,9 @@ class _Limits:
 
 @final
 class MetricExport:
-    """Exporter of the instruments of the API's proxy provider, started by the first one.
+    """Exporter of the process metrics and of the instruments of the API's proxy provider.
 
+    It starts with the first span or instrument; only an instrument loads the SDK.
     The global provider is left unset, so the program can still set its own, and the API
     then redirects every instrument to that.
     """
@@ -51,15 +57,45 @@ class MetricExport:
     def __init__(
         self, recorder: RecorderProvider, destination: DestinationConfig, logger: Logger
     ) -> None:
-        self._recorder, self._destination, self._logger = recorder, destination, logger
+        self._recorder, self._logger = recorder, logger
         self._redact: _Redact = recorder.get_tracer(__name__).core.redactor.attributes
         self._instruments: list[tuple[Any, Any]] = []
         self._ledger = SpanLedger("metrics")
-        self._pipeline: ExportPipeline[bytes] | None = None
+        diagnostics = Logger(logger.name, logger.level)  # noqa: LOG001  # not shared
+        diagnostics.addFilter(self._report)
+        self._pipeline: ExportPipeline[bytes] = ExportPipeline(
+            self._encode,
+            [destination],
+            _Limits(),
+            self._ledger,
+            diagnostics,
+            exit_timeout_s=PROCESS_EXIT_TIMEOUT_S,
+        )
+        # It would run before the exit handler that collects the final values.
+        atexit.unregister(self._pipeline._at_exit)  # noqa: SLF001  # see above
+        self._process_metrics = process_metrics()
+        self._start_ns = time_ns()
         self._provider: Any = None
         self._reader: Any = None
         self._thread_pid = 0
         when_imported("opentelemetry.metrics", self._patch)
+        # A forked child too gets its threads with its first span.
+        previous = recorder.open_spans.on_first_span
+
+        def on_first_span() -> None:
+            if previous is not None:
+                previous()
+            self._start_thread()
+
+        recorder.open_spans.on_first_span = on_first_span
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._after_fork)
+
+    def _report(self, record: LogRecord) -> bool:
+        # Many receivers accept only spans, which is no fault if the program has no metrics.
+        if self._instruments or self._logger.isEnabledFor(DEBUG):
+            self._logger.handle(record)
+        return False
 
     def _patch(self, api: ModuleType) -> None:
         def binding(create: Callable[..., object]) -> Callable[..., object]:
@@ -83,8 +119,10 @@ class MetricExport:
 
     def _add(self, meter: object, instrument: object) -> None:
         try:
-            if self._pipeline is None:
-                self._start()
+            if self._provider is None:
+                self._create_provider()
+                self._pipeline._exit_timeout_s = DEFAULT_EXIT_TIMEOUT_S  # noqa: SLF001  # these are worth the wait
+                self._start_thread()
             self._bind(meter, instrument)
         except ModuleNotFoundError:
             if not self._instruments:
@@ -99,29 +137,6 @@ class MetricExport:
         scope = meter.name, meter.version, meter.schema_url
         instrument.on_meter_set(self._provider.get_meter(*scope))
 
-    def _start(self) -> None:
-        self._create_provider()
-        self._pipeline = ExportPipeline(
-            self._encode, [self._destination], _Limits(), self._ledger, self._logger
-        )
-        # It would run before the exit handler that collects the final values.
-        atexit.unregister(self._pipeline._at_exit)  # noqa: SLF001  # see above
-        if sys.version_info[:2] == (3, 12):
-            self._pipeline._start()  # noqa: SLF001  # early releases cannot start threads at exit
-        self._start_thread()
-        # A forked child gets its thread with its first span, like the other threads.
-        open_spans = self._recorder.open_spans
-        previous = open_spans.on_first_span
-
-        def on_first_span() -> None:
-            if previous is not None:
-                previous()
-            self._start_thread()
-
-        open_spans.on_first_span = on_first_span
-        if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._after_fork)
-
     def _create_provider(self) -> None:
         sdk = import_module("opentelemetry.sdk.metrics")
         readers = import_module("opentelemetry.sdk.metrics.export")
@@ -134,6 +149,9 @@ class MetricExport:
         )
 
     def _after_fork(self) -> None:
+        self._start_ns = time_ns()
+        if self._provider is None:
+            return
         # The child would otherwise report the parent's measurements as its own.
         self._create_provider()
         for meter, instrument in self._instruments:
@@ -144,6 +162,9 @@ class MetricExport:
     def _start_thread(self) -> None:
         if self._thread_pid != os.getpid():
             self._thread_pid = os.getpid()
+            # Early releases of Python 3.12 cannot start threads at exit, and after
+            # gevent's patch, this thread would start greenlets in a hub of its own.
+            self._pipeline._start()  # noqa: SLF001  # see above
             thread = threading.Thread(
                 target=self._run, name="zerostate-metrics", daemon=True
             )
@@ -159,22 +180,38 @@ class MetricExport:
 
     def _flush(self, timeout_millis: float = 10_000) -> bool:
         self.collect()
-        pipeline = self._pipeline
-        return pipeline is None or pipeline.force_flush(timeout_millis / 1000)
+        return self._pipeline.force_flush(timeout_millis / 1000)
 
     def collect(self) -> None:
         """Queue the current value of every metric."""
-        if self._pipeline is None:
-            return
         try:
-            for encoded in _scope_metrics(
-                self._reader.get_metrics_data(), self._redact
-            ):
+            data = self._reader.get_metrics_data() if self._reader else None
+            for encoded in (*_scope_metrics(data, self._redact), *self._read_process()):
                 self._ledger.started()
                 self._ledger.ended()
                 self._pipeline.put(encoded)
         except Exception as error:  # noqa: BLE001  # thread entry point; logged
             self._logger.warning("cannot collect metrics: %s", error)
+
+    def _read_process(self) -> Iterator[bytes]:
+        """Yield the process metrics like `_scope_metrics`, once the export has started."""
+        if self._thread_pid != os.getpid():
+            return
+        times = {
+            "start_time_unix_nano": self._start_ns,
+            "time_unix_nano": time_ns(),
+        }
+        for metric in self._process_metrics:
+            points = b"".join(
+                delimited(
+                    b"\x0a", _point(SimpleNamespace(value=v, **times), keys, "Sum")
+                )
+                for v, keys in metric.points()
+            )
+            if points:
+                body = _text(b"\x0a", metric.name) + _text(b"\x1a", metric.unit)
+                body += _sum(points, is_monotonic=metric.is_monotonic)
+                yield _in_scope(_text(b"\x0a", SCOPE), body)
 
     def _encode(self, metrics: Sequence[bytes]) -> Encoded:
         attributes = self._redact(self._recorder.resource_attributes)
@@ -196,8 +233,16 @@ def _scope_metrics(data: Any, redact: _Redact) -> Iterator[bytes]:  # noqa: ANN4
                     + _text(b"\x1a", metric.unit)
                     + _data(metric.data, redact)
                 )
-                fields = delimited(b"\x0a", scope) + delimited(b"\x12", body)
-                yield delimited(b"\x12", fields)
+                yield _in_scope(scope, body)
+
+
+def _in_scope(scope: bytes, metric: bytes) -> bytes:
+    return delimited(b"\x12", delimited(b"\x0a", scope) + delimited(b"\x12", metric))
+
+
+def _sum(points: bytes, *, is_monotonic: bool) -> bytes:
+    flag = b"\x18\x01" if is_monotonic else b""
+    return delimited(b"\x3a", points + _CUMULATIVE + flag)
 
 
 def _data(data: Any, redact: _Redact) -> bytes:  # noqa: ANN401  # the SDK's Sum, Gauge or Histogram
@@ -209,8 +254,7 @@ def _data(data: Any, redact: _Redact) -> bytes:  # noqa: ANN401  # the SDK's Sum
     if kind == "Gauge":
         return delimited(b"\x2a", points)
     if kind == "Sum":
-        is_monotonic = b"\x18\x01" if data.is_monotonic else b""
-        return delimited(b"\x3a", points + _CUMULATIVE + is_monotonic)
+        return _sum(points, is_monotonic=data.is_monotonic)
     return delimited(b"\x4a", points + _CUMULATIVE)
 
 

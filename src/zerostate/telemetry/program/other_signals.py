@@ -1,5 +1,6 @@
 """The export of a traced program's log records and metrics."""
 
+import functools
 import os
 from collections.abc import Callable
 
@@ -7,6 +8,11 @@ from zerostate.errors import ConfigError
 from zerostate.telemetry.destinations import metrics_destination
 from zerostate.telemetry.program.metrics import MetricExport
 from zerostate.telemetry.program.own_providers import CONFIG_FILE_VARIABLE
+from zerostate.telemetry.program.process_metrics import (
+    SCOPE,
+    ProcessMetric,
+    process_metrics,
+)
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.tracer import TelemetryHandle
 
@@ -53,6 +59,23 @@ def _start_sdk_exporter(recorder: RecorderProvider, names: str) -> None:
     ]
     _, exporters, _ = sdk._import_exporters([], entries, [])  # noqa: SLF001  # see above
     sdk._init_metrics(exporters, recorder.resource)  # noqa: SLF001  # see above
+    _observe_process()
+
+
+def _observe_process() -> None:
+    from opentelemetry import metrics as api  # noqa: PLC0415  # rarely needed
+
+    def observe(metric: ProcessMetric, _options: object) -> list[api.Observation]:
+        return [api.Observation(*point) for point in metric.points()]
+
+    meter = api.get_meter(SCOPE)
+    for metric in process_metrics():
+        create = (
+            meter.create_observable_counter
+            if metric.is_monotonic
+            else meter.create_observable_up_down_counter
+        )
+        create(metric.name, [functools.partial(observe, metric)], metric.unit)
 
 
 def _protocol() -> str:
