@@ -47,9 +47,9 @@ def cpu_when_idle_s(pid: int) -> float:
 
 @contextmanager
 def running_stack(
-    checkout: Path | None = None, /, **variables: str
+    checkout: Path | None = None, /, directory: Path | None = None, **variables: str
 ) -> Iterator[Server]:
-    """Run a stack with an empty store and additional environment variables.
+    """Run a stack with additional environment variables, by default on an empty store.
 
     Another `checkout` runs in its own virtual environment if it has one, or else in this one.
     """
@@ -58,7 +58,8 @@ def running_stack(
         variables |= {"PYTHONPATH": str(checkout / "src")}
         if (own := checkout / ".venv/bin/python").exists():
             python = str(own)
-    with tempfile.TemporaryDirectory() as data:
+    with tempfile.TemporaryDirectory() as empty:
+        data = directory or empty
         ports = ["--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0", "--ready-json"]
         with subprocess.Popen(
             [python, "-m", "zerostate.stack", "--data", data, *ports],

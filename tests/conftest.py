@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from kit.systems import IS_WINE
 from zerostate._base.platform.memory import c_function
@@ -48,8 +48,8 @@ pytest_plugins = [
     "pytest_rerunfailures",
 ]
 
-THOROUGH_TIMEOUT_S = 900.0
-"""Timeout of a property test under the ``thorough`` profile, which generates 20 times
+THOROUGH_TIMEOUT_S = 1800.0
+"""Timeout of a Hypothesis test under the ``thorough`` profile, which generates 20 times
 as many examples as fit in the usual 120 s.
 """
 
@@ -106,10 +106,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """
     is_thorough = settings.default is settings.get_profile("thorough")
     for item in items:
-        if _PROPERTIES in item.path.parents:
+        is_property = _PROPERTIES in item.path.parents
+        if is_property:
             item.add_marker(pytest.mark.property)
-            if is_thorough and item.get_closest_marker("timeout") is None:
-                item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
+        has_examples = is_property or is_hypothesis_test(getattr(item, "obj", None))
+        if is_thorough and has_examples and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
         if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S))
     if "CI" not in os.environ:

@@ -308,15 +308,18 @@ sections:
       summary: The `findings` of a trace. A trace of more than 20,000 spans is not `analysed`, unless it is a job; that then has only its `jobSummary`.
       returns: TraceFindings
     /api/zs/incidents:
-      summary: The `incidents` that overlap the range, ongoing ones first, and its `deployments`. `notice` explains a false `enoughData` or `complete`. [Incidents](../internals/incidents.md#response) describes the fields.
+      summary: The `incidents` that overlap the range, ongoing ones first, and its `deployments`. An empty list means that there are none only if `state` is `current`. `notice` explains any other state, or names a blind spot. [Incidents](../internals/incidents.md#response) describes the fields.
       query: start end since service environment maxAge
       returns: Incidents
     /api/zs/incidents/{incident_id}:
-      summary: One incident, whatever its time. 404 if its spans are no longer stored.
+      summary: One incident, whatever its time. 404 if it has expired or its spans were deleted.
       returns: Incident
     /api/zs/incidents/{incident_id}/changes:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
       returns: ConcurrentChanges
+    /api/zs/triage/incidents/{incident_id}/accept:
+      summary: Ends an open incident by accepting its behaviour as normal, and returns it. This cannot be undone. 400 if it has ended. Needs the triage permission.
+      returns: Incident
     /api/zs/findings:
       summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result. With `incidents=true`, a finding that an incident explains has its `incidentId`, except in a partial result.
       query: start end since service environment preview incidents maxAge
@@ -475,7 +478,7 @@ sections:
     /tempo/api/metrics/query: TraceQL metrics as one value per series.
   Monitoring:
     /metrics: {summary: Span metrics and the stack's own metrics for Prometheus., media: text/plain}
-    /healthz: 503 if spans cannot be stored, otherwise 200 with `status` `ok` or `degraded`. With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
+    /healthz: 503 if spans cannot be stored, otherwise 200 with `status` `ok` or `degraded`. The UI port also reports the [evaluation of incidents](storage.md#monitoring-the-evaluation). With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
     /readyz: 503 if spans cannot be stored, otherwise 200. With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
   OTLP/HTTP:
     /v1/traces:

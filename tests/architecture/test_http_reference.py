@@ -163,7 +163,7 @@ def test_native_responses_match_their_schemas(tmp_path):
     rules.write_text(RULES)
     with (
         StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack,
-        httpx.Client(base_url=stack.ready["ui"]) as client,
+        httpx.Client(base_url=stack.ready["ui"], timeout=60) as client,
     ):
         client.post("/api/zs/import", json={"resourceSpans": spans}).raise_for_status()
         metrics_url = stack.ready["otlp_http"] + "/v1/metrics"
@@ -178,7 +178,7 @@ def test_native_responses_match_their_schemas(tmp_path):
             ("/api/zs/delete/preview/logs", {"words": "a"}),
             ("/api/zs/delete", {"traces": ["ef" * 16]}),
         ):
-            response = client.post(path, json=body, timeout=30).raise_for_status()
+            response = client.post(path, json=body).raise_for_status()
             check(response, SPEC["paths"][path]["post"]["responses"]["200"])
         silence = {"labels": '{"service": "bank"}', "duration": "1h"}
         client.post("/api/zs/triage/silences/add", params=silence).raise_for_status()

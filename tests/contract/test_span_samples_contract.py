@@ -17,6 +17,7 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.trace_analysis.changes.spans import Shape
 from zerostate.units import NS_PER_S
 
@@ -207,7 +208,7 @@ def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
 
     monkeypatch.setattr(Shape, "of", status_as_name)
     statuses = ("http.response.status_code", 404), ("rpc.grpc.status_code", 5)
-    served = span(1, 1, kind=SpanKind.SERVER, attributes=statuses)
+    served = span(1, 1, "GET /patched", kind=SpanKind.SERVER, attributes=statuses)
 
     found = query_store([batch(of_service("api", served))], read)
 
@@ -234,6 +235,90 @@ def test_of_period_is_independent_of_segments_and_caches(tmp_path):
 
     expected = _contents(_reference(_busy(), _period(0, 30)))
     assert list(map(_contents, asyncio.run(run()))) == [expected] * 2
+
+
+def test_of_period_decodes_a_file_with_long_spans_once(tmp_path, monkeypatch):
+    spans = (span(n, 1, duration_ms=n * 10_000) for n in range(1, 6))
+    read, files = SegmentFiles.read, []
+
+    def recorded(self, segment):
+        files.append(segment.number)
+        return read(self, segment)
+
+    async def run():
+        store = DurableStore.open(tmp_path)
+        try:
+            await store.write(batch(of_service("api", *spans)))
+            await store._spans.flush()
+            monkeypatch.setattr(SegmentFiles, "read", recorded)
+            found = [
+                await _period(at, at + 10)(store.reader) for at in (20, 30, 50, 10)
+            ]
+            return [len(each.rows) for each in found]
+        finally:
+            await store.aclose()
+
+    assert asyncio.run(run()) == [4, 3, 1, 5]
+    # The last period is earlier than those for which spans were cached.
+    assert len(files) == 2
+
+
+def test_of_period_reads_attributes_without_a_column(query_store):
+    frequent = tuple((f"key{number}", number) for number in range(40))
+    statements = 'SELECT "a" FROM b', "SELECT c FROM d", ""
+    calls = [
+        (
+            *frequent,
+            ("db.system.name", "mysql"),
+            ("db.query.text", text),
+            ("server.address", "db"),
+            ("server.port", 3306),
+        )
+        for text in statements
+    ]
+    spans = (
+        span(1, number, kind=SpanKind.CLIENT, attributes=attributes)
+        for number, attributes in enumerate([frequent, *calls, ()], 1)
+    )
+    stored = [batch(of_service("api", *spans))]
+
+    found = query_store(stored, _period(0, 10))
+
+    assert _contents(found) == _contents(_reference(stored, _period(0, 10)))
+    assert {each.text for each in found.shapes} >= set(statements[:2])
+
+
+@pytest.mark.parametrize("keys", [2, 20], ids=["joined", "too many columns"])
+def test_seal_after_reads_stores_the_same_spans(tmp_path, keys):
+    def part(number, count):
+        attributes = tuple((f"{number}.{key}", "value") for key in range(keys))
+        spans = (
+            span(1, number * 100 + at, attributes=attributes) for at in range(count)
+        )
+        return batch(of_service(f"service {number}", *spans))
+
+    async def stored(reader):
+        # Segments do not preserve the order of attributes.
+        return [
+            (replace(row.span, attributes=sorted(row.span.attributes)), row.origin)
+            for row in (await reader.trace(trace_id(1))).spans
+        ]
+
+    async def run():
+        store = DurableStore.open(tmp_path)
+        try:
+            for each in parts:
+                await _period(0, 10)(store.reader)
+                await store.write(each)
+            await store._spans.flush()
+            [segment] = store._spans.segment_set.current.segments
+            assert len(segment.labels.columns.values) == min(3 * keys, 32)
+            return await stored(store.reader)
+        finally:
+            await store.aclose()
+
+    parts = [part(1, 9), part(2, 4), part(3, 2)]
+    assert asyncio.run(run()) == _reference(parts, stored)
 
 
 def _in_minutes(trace, *minutes, trace_state=""):

@@ -50,7 +50,7 @@ def alertmanager(tmp_path):
 
 def test_alertmanager_shows_alerts_while_they_fire(tmp_path, alertmanager, monkeypatch):
     # Alertmanager uses the real time, so the simulation must end just before it.
-    for module in ("spans", "notifier"):
+    for module in ("spans", "incidents"):
         monkeypatch.setattr(
             f"kit.stack.{module}.T0_NS", (int(time.time()) - 360) * 10**9
         )

@@ -128,7 +128,9 @@ def test_notifications_are_delivered_across_crashes(tmp_path, webhook):
             webhook.statuses.put(200)
             assert webhook.receive() == "firing"
             _wait_until(stack, lambda status: status["webhook"]["waiting"] == 0)
-            assert stack.get("/healthz") == {"status": "ok", "firingAlerts": 1}
+            health = stack.get("/healthz")
+            del health["incidentEvaluator"], health["ongoingIncidents"]
+            assert health == {"status": "ok", "firingAlerts": 1}
             # Killed after the acknowledgement: it is not resent.
             stack.kill()
         traffic.fails = False

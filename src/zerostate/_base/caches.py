@@ -102,6 +102,11 @@ class LruCache(Cache, Generic[_Key, _Value]):
             self._entries.move_to_end(key)
             return entry[0]
 
+    def discard(self, key: _Key) -> None:
+        with self._lock:
+            if (entry := self._entries.pop(key, None)) is not None:
+                self._used_bytes -= entry[1]
+
     def put(self, key: _Key, value: _Value, size_bytes: int | None = None) -> None:
         """Replace the entry for `key`. A value above the limit only removes the old one.
 

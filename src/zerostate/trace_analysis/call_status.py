@@ -86,6 +86,13 @@ def status_of(attributes: Mapping[str, object]) -> Status:
     return Status(f"HTTP {http}", fault)
 
 
+def rejection_of(attributes: Mapping[str, object]) -> str:
+    """Return the status with which a server declined a request, or an empty string."""
+    status = status_of(attributes)
+    is_throttled = status.text in ("HTTP 429", "gRPC status 8")
+    return status.text if status.fault is Fault.CALLER or is_throttled else ""
+
+
 def grpc_status(attributes: Mapping[str, object]) -> int | None:
     name = first_of(attributes, keys.RPC_STATUS)
     return _GRPC_CODES.get(name.upper().replace("_", ""))

@@ -5,6 +5,7 @@ semantic conventions, the ones that they replaced, and those of common instrumen
 Diagnoses read attributes only through this table, and the stores derive their SQL from it.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -85,6 +86,25 @@ RPC_STATUS: Final = (
     "rpc.connect_rpc.error_code",
 )
 
+SWITCHING_PROTOCOLS: Final = "101"
+"""The span of a request with this status lasts as long as its WebSocket session."""
+
+NOT_FOUND_STATUSES: Final = ("HTTP 404", "gRPC status 5")
+
+PROBE_NAMES: Final = (
+    r"(?i)[/. ]_?(?:health(?:z|y|[-_]?check)?|read(?:y|yz|iness)|live(?:z|ness)?|alive"
+    r"|ping|metrics)(?:/|$)"
+)
+"""Matches the operations that an orchestrator or a monitor calls, and no user."""
+
+LONG_POLL_NAMES: Final = (
+    r"(?:^|[/. ])(?:(?:Long)?Poll|Watch|Subscribe)(?:[A-Z]\w*)?$|(?i:long[-_]?poll)"
+)
+"""Matches the RPC methods and routes that wait for an event by design."""
+
+LOCAL_ENVIRONMENTS: Final = frozenset(("dev", "development", "local"))
+"""The environments in which programs are stopped all the time."""
+
 GATEWAY_STATUSES: Final = ("502", "504")
 """A reverse proxy records these on its client span when the backend does not respond."""
 
@@ -115,6 +135,13 @@ GRPC_STATUSES: Final = (
 # Messaging.
 QUEUE: Final = ("messaging.destination.name", "messaging.destination")
 MESSAGING_OPERATION: Final = ("messaging.operation.type", "messaging.operation")
+PARTITION: Final = (
+    "messaging.destination.partition.id",
+    "messaging.kafka.destination.partition",
+    "messaging.kafka.partition",
+)
+OFFSET: Final = ("messaging.kafka.offset", "messaging.kafka.message.offset")
+MESSAGE_ID: Final = ("messaging.message.id", "messaging.message_id")
 
 # Generative AI, including OpenInference, the Vercel AI SDK and Pydantic AI.
 MODEL: Final = (
@@ -184,6 +211,48 @@ EVENT_NAME: Final = "event.name"
 
 LOG_MESSAGE: Final = ("logfire.msg",)
 
+# The fields of a log record's body in JSON or logfmt.
+LOG_MESSAGE_FIELDS: Final = (
+    "msg",
+    "message",
+    "Message",
+    "event",
+    "@m",
+    "@message",
+    "log",
+)
+LOG_ERROR_FIELDS: Final = ("error", "err")
+LOG_LEVEL_FIELDS: Final = ("level", "severity", "levelname", "log.level", "lvl", "@l")
+
+OPERATOR_ACTIONS: Final = (
+    r"(?i)\b(?:reload|reconfigur|migrat|rotat|failover|failing over|rebalanc"
+    r"|config\w* (?:\w+ )?(?:change|update|applie|load))"
+)
+"""Matches a log message that reports a change to a running program."""
+
+# Kubernetes and the Collector.
+UNKNOWN_SERVICE: Final = "unknown_service"
+OBJECT_NAME: Final = "k8s.object.name"
+"""The resource attribute of a Kubernetes event that names its pod or node."""
+
+EVENT_REASON: Final = ("k8s.event.reason",)
+
+# Exceptions and feature flags, as the attributes of events.
+EXCEPTION: Final = ("exception.type", "exception.message", "exception.stacktrace")
+FLAG_KEY: Final = "feature_flag.key"
+FLAG_RESULT: Final = (
+    "feature_flag.result.variant",
+    "feature_flag.variant",
+    "feature_flag.result.value",
+)
+
+NAME_RESOLUTION_ERRORS: Final = (
+    r"(?i)name ?resolution|getaddrinfo|gaierror|ENOTFOUND|EAI_AGAIN|UnknownHost"
+    r"|no such host|name or service not known|nodename nor servname|DNS resolution"
+    r"|could not (?:resolve|translate) host|failed to resolve|lookup \S+ on \S+:53"
+)
+"""Matches the errors of glibc, Python, Node.js, the JVM, Go, .NET, gRPC, curl and libpq."""
+
 CALL_KEYS: Final = (
     *DB_SYSTEM,
     *STATEMENT,
@@ -219,11 +288,28 @@ MEASURE_SUFFIXES: Final = (".port", ".size", "_length", "-length")
 """The endings of attributes whose values are numbers, even if they are recorded as text."""
 
 
+TIMINGS: Final = (
+    r"(?i)(?:time|duration|latency|elapsed|wait|delay|lag|attempt|retry|retries|resend"
+    r"|timestamp|deadline)(?![a-z])|[._](?:ms|ns|us|s|seconds)$"
+)
+"""Matches the attributes that measure a slowdown or a failure, and so cannot explain one."""
+
+RESULTS: Final = r"(?i)response|result|outcome|exit[._]?code|fail|success|rows|reason"
+"""Matches the attributes that a failure itself changes."""
+
+
 def is_outcome(key: str) -> bool:
     """Return whether an attribute or field describes the result of a span."""
     prefixes = "status", "error", "exception", "otel.status"
     suffixes = "status_code", "status_text", "statusMessage"
     return key.startswith(prefixes) or key.endswith(suffixes)
+
+
+def is_descriptive(key: str) -> bool:
+    """Return whether an attribute can explain why some requests of an operation are affected."""
+    return not (
+        key in EPHEMERAL or key in ROUTE or is_outcome(key) or re.search(TIMINGS, key)
+    )
 
 
 def first_text(attributes: Mapping[str, object], *keys: str) -> str:

@@ -4,6 +4,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeAlias
 
+from zerostate.units import NS_PER_S
+
 PROFILE_EVENT: Final = "zerostate.profile"
 PROFILE_PREFIX: Final = "zerostate.profile."
 
@@ -15,6 +17,9 @@ _CURRENT: Final = PROFILE_PREFIX + "current"
 """Frame indices of the latest sample; only in the report of a running span."""
 _SAMPLES: Final = PROFILE_PREFIX + "samples"
 _HAS_CPU: Final = PROFILE_PREFIX + "has_cpu"
+
+UNSAMPLED_S: Final = 0.05
+"""The time at the start of every span that its profile does not cover."""
 
 MAX_DEPTH: Final = 64
 """Frames per stack; the innermost are kept."""
@@ -61,6 +66,15 @@ class HotLine(NamedTuple):
     callee: str
 
 
+class GrownLine(NamedTuple):
+    """A line with its mean wall time per request; `callee` is that of `HotLine`."""
+
+    frame: Frame
+    callee: str
+    before_s: float
+    now_s: float
+
+
 @dataclass(slots=True)
 class FlameNode:
     """A function, with the time of all stacks that reach it by the same calls."""
@@ -78,6 +92,22 @@ class Profile:
     samples: int
     has_cpu: bool
     current: Stack = ()
+
+    @staticmethod
+    def merge(profiles: Iterable["Profile | None"]) -> "Profile | None":
+        """Return the sum of the profiles, or None without any.
+
+        A span's profile includes its descendants in the same process, so pass only
+        those of the outermost span in each process.
+        """
+        known = [profile for profile in profiles if profile is not None]
+        stacks: dict[Stack, Times] = {}
+        for profile in known:
+            for stack, times in profile.stacks.items():
+                stacks[stack] = times.plus(stacks.get(stack, Times()))
+        samples = sum(profile.samples for profile in known)
+        has_cpu = all(profile.has_cpu for profile in known)
+        return Profile(stacks, samples, has_cpu) if known else None
 
     @property
     def total(self) -> Times:
@@ -119,6 +149,51 @@ class Profile:
 def own_line(stack: Stack) -> Frame:
     """Return the innermost application frame, or else the innermost frame."""
     return next((frame for frame in reversed(stack) if frame.is_application), stack[-1])
+
+
+def grown_line(
+    now: Sequence[Profile | None], before: Sequence[Profile | None]
+) -> GrownLine | None:
+    """Return the `own_line` whose mean wall time per request grew most, if any grew.
+
+    Each side has one entry per request; a request without samples counts as zero time.
+    Lines are matched by file, function and source text, because a release shifts their
+    numbers. A line that is new is compared with one that its function has lost, longest
+    first, so that editing a hot line does not count as growth.
+    """
+    if not (now and before):
+        return None
+    new, old = _mean_lines(now), _mean_lines(before)
+    lost_s: dict[tuple[str, str], list[float]] = {}
+    for key, (_, time_s) in old.items():
+        if key not in new:
+            lost_s.setdefault(key[:2], []).append(time_s)
+    grown = []
+    for key, (line, now_s) in new.items():
+        if key in old:
+            _, before_s = old[key]
+        else:
+            edited_s = lost_s.get(key[:2])
+            before_s = edited_s.pop(0) if edited_s else 0.0
+        if now_s > before_s:
+            grown.append(GrownLine(line.frame, line.callee, before_s, now_s))
+    return max(grown, key=lambda line: line.now_s - line.before_s, default=None)
+
+
+def _mean_lines(
+    requests: Sequence[Profile | None],
+) -> dict[tuple[str, str, str], tuple[HotLine, float]]:
+    """Return the hottest line of each text and their seconds per request, longest first."""
+    merged = Profile.merge(requests)
+    groups: dict[tuple[str, str, str], list[HotLine]] = {}
+    for line in merged.hot_lines() if merged else ():
+        key = line.frame.file, line.frame.function, line.frame.source
+        groups.setdefault(key, []).append(line)
+    means = {}
+    for key, lines in groups.items():
+        wall_ns = sum(line.times.wall_ns for line in lines)
+        means[key] = lines[0], wall_ns / len(requests) / NS_PER_S
+    return means
 
 
 def _callee(stack: Stack, caller: Frame) -> str:

@@ -19,14 +19,19 @@ pytestmark = [pytest.mark.browser, pytest.mark.e2e, pytest.mark.slow]
 ROUTE = "GET /<b>*books*"
 
 
+def _commit(digit: str) -> tuple[tuple[str, str], ...]:
+    url = "https://me:secret@git.example/shop/api.git"
+    return ("vcs.ref.head.revision", digit * 40), ("vcs.repository.url.full", url)
+
+
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Yield a stack with a stalled cache, a bad version, and a worker that is still dead."""
     faults = (
-        during(0, 720, route=ROUTE),
+        during(0, 720, route=ROUTE, resource=_commit("a")),
         during(100, 130, query_fails=True),
         during(200, 230, cache=2_500),
-        during(300, 400, version="2", own=300),
+        during(300, 400, version="2", own=300, resource=_commit("b")),
         during(480, 720, is_consumed=False),
     )
     spans = traffic(*faults, length_s=720, rate=1).resource_spans
@@ -151,6 +156,21 @@ def test_last_step_before_a_gap_is_drawn(page: Page, url: str) -> None:
         }"""
     )
     assert 250 < width_px < 400
+
+
+@pytest.mark.parametrize("path", ["/", "/service?name=api"])
+def test_deployments_link_to_their_commits(page: Page, url: str, path: str) -> None:
+    page.goto(url + path)
+    commits = page.get_by_test_id("deployment-commits")
+    expect(commits.locator("div")).to_contain_text(
+        [
+            "api was deployed as 2, with commits aaaaaaa..bbbbbbb",
+            "api was rolled back to 1, without commits aaaaaaa..bbbbbbb",
+        ]
+    )
+    expect(commits.get_by_role("link").first).to_have_attribute(
+        "href", f"https://git.example/shop/api/compare/{'a' * 40}...{'b' * 40}"
+    )
 
 
 def test_service_page_leads_with_its_incidents(page: Page, url: str) -> None:

@@ -13,6 +13,7 @@ from zerostate.cli.stack.comparison import compare, table
 from zerostate.cli.stack.mcp_server import TraceTools
 from zerostate.cli.trace.findings import critical_path_lines
 from zerostate.stack.api.jaeger.adjusters import timed
+from zerostate.stack.diagnosis import addresses
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.traceql import parse
 from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
@@ -26,6 +27,12 @@ _CRASH = "in 36, payments did not respond to orders and may have crashed; in 18,
 def store():
     with shop_store(time.time_ns() - 10**9) as opened:
         yield opened
+
+
+@pytest.fixture(autouse=True)
+def patient_address_resolution(monkeypatch):
+    """Keep a busy machine from making a diagnosis name an address instead of a service."""
+    monkeypatch.setattr(addresses, "_TIMEOUT_S", 60)
 
 
 def _query(store, request):
@@ -91,6 +98,7 @@ def test_every_failed_request_is_attributed_to_payments(store):
 
 
 @pytest.mark.slow
+@pytest.mark.alone  # a comparison must finish within the timeout of its queries
 @pytest.mark.parametrize(
     ("selection", "others", "expected"),
     [

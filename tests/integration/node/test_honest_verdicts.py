@@ -10,6 +10,7 @@ from kit.node.reruns import rerun
 from kit.node.task_world import IDENTITIES, open_world
 from kit.stack.recorded_task import recording_of
 from zerostate.execution.examples import sha256_module
+from zerostate.node.task.queue import QueueEntry
 from zerostate.semconv import attributes as attr
 from zerostate.stack.otlp import Resource
 
@@ -72,12 +73,22 @@ async def until_recorded(recorder, name):
 
 
 @pytest.mark.slow
-async def test_task_that_times_out_in_the_queue_is_not_contradicted(tmp_path):
+async def test_task_that_times_out_in_the_queue_is_not_contradicted(
+    tmp_path, monkeypatch
+):
+    decline = QueueEntry.decline
+
+    async def expire_at_second_rejection(entry, error):
+        # How many attempts fit into a fixed time depends on the machine's load.
+        if entry.has_waited:
+            entry.deadline_s = trio.current_time()
+        await decline(entry, error)
+
+    monkeypatch.setattr(QueueEntry, "decline", expire_at_second_rejection)
     async with open_world(tmp_path) as world, trio.open_nursery() as nursery:
         nursery.start_soon(lambda: world.run(PRINTS_AND_LOOPS, manifest=ENDLESS))
         await until_recorded(world.recorders["executor"], "execution.wasm.instantiate")
-        # The busy executor delays each join by half a second.
-        report = await world.run(sha256_module(), queue_s=1.2)
+        report = await world.run(sha256_module(), queue_s=300)
         nursery.cancel_scope.cancel()
 
     recording = recording_of(world, report)

@@ -2,7 +2,12 @@
 
 import base64
 import json
-from contextlib import suppress
+import re
+import sqlite3
+import zlib
+from contextlib import closing, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pyarrow.parquet as pq
 import zstandard
@@ -103,9 +108,34 @@ def _contents(path):
     if path.suffix == ".parquet" and raw.endswith(b"PAR1"):
         table = pq.read_table(path)
         yield repr((table.schema.names, table.to_pylist())).encode()
+    if path.name.startswith("incidents.db"):
+        yield from _zlib_streams(raw)
+    if path.name == "incidents.db":
+        yield from _incident_blobs(path)
     if path.name.startswith("running-spans.json"):
         for entry in json.loads(raw)["spans"]:
             yield base64.b64decode(entry["traces"])
+
+
+def _incident_blobs(path):
+    """Yield the decompressed blobs of the live rows, which may span several pages."""
+    with TemporaryDirectory() as directory:
+        for each in (path, Path(f"{path}-wal")):
+            with suppress(FileNotFoundError):
+                Path(directory, each.name).write_bytes(_read(each))
+        with closing(sqlite3.connect(Path(directory, path.name))) as db:
+            query = "select content from summaries union all select content from facts"
+            yield from (zlib.decompress(content) for (content,) in db.execute(query))
+
+
+def _zlib_streams(raw):
+    """Yield the readable start of every zlib stream, also in free pages and in the WAL."""
+    for header in re.finditer(b"\x78\x01", raw):
+        decompressor, text = zlib.decompressobj(), b""
+        with suppress(zlib.error):
+            for at in range(header.start(), header.start() + 4096, 64):
+                text += decompressor.decompress(raw[at : at + 64])
+        yield text
 
 
 def _read(path):

@@ -1,12 +1,12 @@
-"""A store with its incident finder, alerting and silences, driven by a fake clock."""
+"""A store with its incidents, alerting and silences, driven by a fake clock."""
 
 from contextlib import asynccontextmanager
 
 from starlette.applications import Starlette
 
+from kit.stack.incidents import Clock, listing_of
 from kit.stack.response_schemas import checked_client
 from kit.stack.shared_duckdb import open_sharing_duckdb
-from kit.stack.spans import T0_NS
 from kit.stack.traffic import traffic
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
@@ -14,7 +14,6 @@ from zerostate.stack.alerts.news import News
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.webhook import UnreachableError
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
-from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.triage.store import TriageStore
@@ -22,15 +21,6 @@ from zerostate.stack.ui import AccessGuard
 
 PAGE = "http://127.0.0.1:1"
 WEBHOOK = "webhook: http://127.0.0.1:1/hook\n"
-
-
-class Clock:
-    now_s = 0
-
-    def wall_ns(self):
-        return T0_NS + self.now_s * 10**9
-
-    monotonic_ns = wall_ns
 
 
 class Notifier:
@@ -48,7 +38,7 @@ class Notifier:
         silences = Silences(triage, self.clock)
         self.triage = triage
         self.errors = ErrorTriage(reader, self.store.logs, triage, self.clock)
-        finder = IncidentFinder(reader, self.clock)
+        self.listing = listing_of(self.store, self.clock, self.directory, triage=triage)
         self.alerting = Alerting(
             WatchedRules(self.directory / "alerts.yaml"),
             reader=with_logged_exceptions(reader, self.store.logs),
@@ -56,7 +46,7 @@ class Notifier:
             page_url=PAGE,
             clock=self.clock,
             post=self.post,
-            news=News(reader, finder, self.errors, PAGE, silences.matches),
+            news=News(reader, self.listing, self.errors, PAGE, silences.matches),
             silences=silences,
         )
         api = AlertsApi(self.alerting, reader, lambda: 0, self.clock)
@@ -67,8 +57,12 @@ class Notifier:
         self.http = checked_client(guard)
 
     def restart(self):
-        self.alerting.close()
+        self.close()
         self.start()
+
+    def close(self):
+        self.alerting.close()
+        self.listing.evaluator.close()
 
     async def tick(self, seconds=20):
         self.clock.now_s += seconds
@@ -98,5 +92,5 @@ async def notifier(directory, text=WEBHOOK, post=None):
     try:
         yield stack
     finally:
-        stack.alerting.close()
+        stack.close()
         await store.aclose()

@@ -9,7 +9,8 @@ from collections import defaultdict
 from dataclasses import dataclass, replace
 
 from kit.stack.spans import T0_NS, batch, of_service, span
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import SpanKind, service_name
+from zerostate.stack.store import SpanOrigin, StoredSpan
 
 START_S = T0_NS / 10**9
 DATABASE = "postgresql://db:5432"
@@ -30,6 +31,7 @@ class Request:
     route: str = "GET /books"
     version: str = "1"
     instance: str = "a"
+    resource: tuple[tuple[str, str], ...] = ()
     own: int = 5
     connect: int = 1
     query: int = 8
@@ -72,9 +74,29 @@ def traffic(*faults, length_s=300, rate=2, seed=0, first_s=0):
     )
 
 
+def edited(spans, edit):
+    """Return a batch with `edit(service, span)` for each span, unless that is None."""
+    groups = []
+    for group in spans.resource_spans:
+        [scoped] = group.scope_spans
+        new = (edit(service_name(group.resource), each) for each in scoped.spans)
+        scoped = replace(scoped, spans=tuple(filter(None, new)))
+        groups.append(replace(group, scope_spans=(scoped,)))
+    return batch(*groups)
+
+
+def stored_spans(spans):
+    """Yield the spans of a batch as a store returns them."""
+    for group in spans.resource_spans:
+        [scoped] = group.scope_spans
+        name = service_name(group.resource)
+        origin = SpanOrigin(group.resource, scoped.scope, "", "", name)
+        yield from (StoredSpan(each, origin) for each in scoped.spans)
+
+
 def _spans(trace, start_ms, request, rng):
     resource = ("service.version", request.version), ("k8s.pod.name", request.instance)
-    web, api, worker = ("web", ()), ("api", resource), ("worker", ())
+    web, api, worker = ("web", ()), ("api", resource + request.resource), ("worker", ())
     failed, at_ms, inner = request.query_fails, start_ms + 2 + request.skew, []
 
     def call(name, duration_ms, attributes, kind=SpanKind.CLIENT, *, error=False):

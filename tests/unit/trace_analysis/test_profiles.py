@@ -9,6 +9,7 @@ from zerostate.trace_analysis.profiles import (
     Times,
     decode_profile,
     encode_profile,
+    grown_line,
 )
 
 MAIN = Frame("main", "app.py", 3, True, "load()")
@@ -67,3 +68,43 @@ def test_encoding_beyond_the_limits_keeps_the_total():
 def test_malformed_stack_is_rejected(stack):
     attributes = encode_profile(PROFILE) | {"zerostate.profile.stacks": [stack]}
     assert decode_profile(attributes) is None
+
+
+def request(*lines):
+    """Return a profile of pairs of a stack and its milliseconds."""
+    return Profile({stack: Times(ms * 10**6) for stack, ms in lines}, 1, has_cpu=False)
+
+
+def test_merge_adds_the_profiles_that_exist():
+    merged = Profile.merge([PROFILE, None, request(((MAIN,), 1))])
+    assert merged.stacks[MAIN,] == (1_003_000, 2000)
+    assert (merged.total.wall_ns, merged.samples) == (1_010_000, 11)
+    assert not merged.has_cpu
+    assert Profile.merge([None]) is None
+
+
+def test_grown_line_is_not_the_hottest_line_after_numbers_shift():
+    main, load = MAIN._replace(line=9), LOAD._replace(line=15)
+    before = [request(((MAIN,), 500), ((MAIN, LOAD, GET), 10))] * 3
+    now = [request(((main,), 510), ((main, load, GET), 60))]
+    assert grown_line(now, before) == (load, "get", 0.01, 0.06)
+
+
+def test_grown_line_counts_requests_without_samples_as_zero():
+    sampled = request(((LOAD,), 40))
+    assert grown_line([sampled], [sampled, None, None, None]) == (LOAD, "", 0.01, 0.04)
+    assert grown_line([sampled, None], [None]) == (LOAD, "", 0, 0.02)
+
+
+def test_grown_line_compares_an_edited_line_with_its_earlier_text():
+    edited = MAIN._replace(source="load(path)")
+    now = [request(((edited,), 500), ((edited, LOAD), 50))]
+    assert grown_line(now, [request(((MAIN,), 500))]) == (LOAD, "", 0, 0.05)
+
+
+@pytest.mark.parametrize(
+    ("now", "before"),
+    [([PROFILE], [PROFILE]), ([None], [PROFILE]), ([PROFILE], []), ([], [PROFILE])],
+)
+def test_grown_line_is_none_without_growth_or_requests(now, before):
+    assert grown_line(now, before) is None

@@ -162,17 +162,26 @@ def incidents(
     *,
     since: Since = "1h",
     environment: Environment = "",
+    accept: Annotated[
+        list[str] | None,
+        option("ID", "End an open incident by accepting its behaviour as normal."),
+    ] = None,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
     """List slowdowns, failures and backlogs, with their causes.
 
-    Each service, dependency and queue is compared with its own recent past.
+    Each service, dependency and queue is compared with its own recent past. --accept
+    can be repeated, and cannot be undone.
     """
     from zerostate.cli.stack.diagnoses import range_params
-    from zerostate.cli.stack.incidents import show_incidents
+    from zerostate.cli.stack.incidents import accept_incidents, show_incidents
 
+    if accept:
+        return run_async(
+            accept_incidents(accept, url=url, as_json=as_json), as_json=as_json
+        )
     with json_errors(as_json=as_json):
         params = range_params("--since", since, service, environment)
     return run_async(show_incidents(params, url=url, as_json=as_json), as_json=as_json)
@@ -201,9 +210,10 @@ def backup(
 ) -> int:
     """Back up a stack's data, even while it is running.
 
-    Copies traces, logs, tokens, alert and triage state, and retention options. Use
-    'zerostate up --read-only --data DIR' to open the backup without modifying it. If
-    traces are in ClickHouse, only tokens and the alert and triage state are copied.
+    Copies traces, logs, incidents, tokens, alert and triage state, and retention
+    options. Use 'zerostate up --read-only --data DIR' to open the backup without
+    modifying it. If traces are in ClickHouse, only incidents, tokens and the alert and
+    triage state are copied.
 
     Exit code: 0 complete, 3 incomplete because of damaged files. The intact data is
     still copied.
@@ -211,9 +221,11 @@ def backup(
     from zerostate.stack.access.tokens import TOKENS_FILE
     from zerostate.stack.alerts.state_backup import copy_alert_state
     from zerostate.stack.alerts.state_store import STATE_FILE_NAME
+    from zerostate.stack.app.incident_backup import copy_incidents
     from zerostate.stack.app.saved_retention import RETENTION_FILE
     from zerostate.stack.config.settings import default_data_dir
     from zerostate.stack.deletion.intents import intent_files
+    from zerostate.stack.incidents.database import INCIDENTS_FILE
     from zerostate.stack.store.segments.write.backup import back_up
     from zerostate.stack.triage.store import TRIAGE_FILE
 
@@ -228,14 +240,19 @@ def backup(
                 TRIAGE_FILE,
                 *(p.name for p in intent_files(source)),
             ),
-            databases={STATE_FILE_NAME: copy_alert_state},
+            databases={
+                STATE_FILE_NAME: copy_alert_state,
+                INCIDENTS_FILE: copy_incidents,
+            },
         )
     print_notes(
         f"warning: {path}: {problem}" for path, problem in result.damaged.items()
     )
+    # The stack rebuilds incidents itself, and 'zerostate repair' would not help.
+    damaged = [path for path in result.damaged if path.name != INCIDENTS_FILE]
     copied = f"{result.size_bytes / _MB:,.1f} MB to {to}"
     if not result.has_traces:
-        copied = f"tokens and alert state to {to}"
+        copied = f"incidents, tokens and alert state to {to}"
         print_notes(
             [
                 "The data directory has no traces; back up ClickHouse with its BACKUP statement."
@@ -246,19 +263,19 @@ def backup(
             {
                 "directory": str(to),
                 "bytes": result.size_bytes,
-                "complete": not result.damaged,
+                "complete": not damaged,
                 "has_traces": result.has_traces,
-                "damaged": [str(path) for path in result.damaged],
+                "damaged": [str(path) for path in damaged],
             }
         )
-    elif result.damaged:
+    elif damaged:
         remedy = (
             "Restore the damaged files or run 'zerostate repair', then back up again."
         )
         print_text([f"Incomplete backup: copied {copied}. {remedy}"])
     else:
         print_text([f"Backed up {copied}."])
-    return EXIT_ENVIRONMENT if result.damaged else EXIT_OK
+    return EXIT_ENVIRONMENT if damaged else EXIT_OK
 
 
 def repair(

@@ -1,6 +1,7 @@
 """Incidents as text, for ``zerostate incidents`` and MCP."""
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from zerostate.cli.failures import EXIT_OK, one_line
@@ -8,9 +9,11 @@ from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import format_time
+from zerostate.errors import InvalidQueryError
 from zerostate.stack.diagnosis.incident_schemas import Incident, Incidents
 
 _MAX_OPERATIONS: Final = 3
+_MAX_EPISODES: Final = 5
 _ENDINGS: Final = {
     "became_baseline": ", when it became the baseline",
     "no_data": ", when its spans stopped",
@@ -24,28 +27,55 @@ async def show_incidents(params: Mapping[str, str], *, url: str, as_json: bool) 
     return EXIT_OK
 
 
+async def accept_incidents(keys: Sequence[str], *, url: str, as_json: bool) -> int:
+    """Accept incidents in order, and stop at the first failure."""
+    for key in keys:
+        if not re.fullmatch(r"[0-9a-f]{16}", key):
+            raise InvalidQueryError(
+                f"invalid incident id {key[:40]!r}; expected the 16 hex digits that "
+                "`zerostate incidents` prints"
+            )
+    accepted = []
+    async with open_query(url) as query:
+        for key in keys:
+            path = f"/api/zs/triage/incidents/{key}/accept"
+            response = await query.request(path, content="")
+            accepted.append(check_response(Incident, response, "an incident"))
+            if not as_json:
+                print_text([f"Incident {key} is accepted as normal."])
+    if as_json:
+        print_json({"incidents": accepted})
+    return EXIT_OK
+
+
 async def fetch_incidents(query: QueryClient, params: Mapping[str, str]) -> Incidents:
     response = await query.request("/api/zs/incidents", params)
     return check_response(Incidents, response, "incidents")
 
 
 def incident_lines(response: Incidents) -> Iterator[str]:
+    # Release 0.3.0 reports no state.
+    is_judged = response["enoughData"] and response["complete"]
+    is_current = response["state"] == "current" if "state" in response else is_judged
+    # The notice comes first, because a long response is truncated.
+    if response["notice"] or not is_current:
+        yield one_line(response["notice"] or "Incidents may be missing.")
     for incident in response["incidents"]:
         yield one_line(incident["summary"])
         yield from (f"  {one_line(line)}" for line in _details(incident))
-    if response["enoughData"] and not response["incidents"]:
+    if is_current and not response["incidents"]:
         yield "no incidents"
     for each in response["deployments"]:
         verb = "rolled back" if each["rollback"] else "deployed"
+        commits = each.get("commits", "") and f"; commits {each['commits']}"
+        link = each.get("commitsUrl", "") and f" {each['commitsUrl']}"
         yield one_line(
             f"{format_time(int(each['timeUnixNano']))}: {each['service']} was {verb},"
-            f" {each['previousVersion']} → {each['version']}"
+            f" {each['previousVersion']} → {each['version']}{commits}{link}"
         )
     if response["enoughData"] and response["sparseServices"]:
         names = ", ".join(response["sparseServices"])
         yield one_line(f"Too few requests to detect changes in: {names}")
-    if response["notice"]:
-        yield one_line(response["notice"])
 
 
 def _details(incident: Incident) -> Iterator[str]:
@@ -54,6 +84,10 @@ def _details(incident: Incident) -> Iterator[str]:
         end = f"until {format_time(int(end_ns))}{_ENDINGS.get(incident['status'], '')}"
     environment = incident["environment"] and f" in {incident['environment']}"
     yield f"{start}, {end}; incident {incident['id']}{environment}"
+    if len(episodes := incident.get("episodes", [])) > 1:
+        starts = [format_time(int(each["startTimeUnixNano"])) for each in episodes]
+        omitted = "…, " if len(starts) > _MAX_EPISODES else ""
+        yield f"{len(starts):,} episodes, from {omitted}{', '.join(starts[-_MAX_EPISODES:])}"
     yield f"causes, most likely first: {', '.join(c['name'] for c in incident['causes'])}"
     if mechanism := incident["mechanism"]:
         yield mechanism["evidence"]
@@ -64,4 +98,6 @@ def _details(incident: Incident) -> Iterator[str]:
         )
     example, healthy = incident["example"], incident["healthyExample"]
     beside = f"; healthy trace {healthy['traceId']}" if healthy else ""
-    yield f"trace {example['traceId']}, span {example['spanId']}{beside}"
+    if example["traceId"]:
+        span = example["spanId"] and f", span {example['spanId']}"
+        yield f"trace {example['traceId']}{span}{beside}"

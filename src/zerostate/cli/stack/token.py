@@ -70,7 +70,11 @@ def add(
         bool, option("--delete", "Allow deleting traces and logs.")
     ] = False,
     triage: Annotated[
-        bool, option("--triage", "Allow resolving error groups and silencing alerts.")
+        bool,
+        option(
+            "--triage",
+            "Allow resolving errors, accepting incidents and silencing alerts.",
+        ),
     ] = False,
     expires: Annotated[
         str | None,

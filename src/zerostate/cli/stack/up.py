@@ -22,6 +22,7 @@ from zerostate.stack.access.variables import (
     TLS_KEY_VARIABLE,
 )
 from zerostate.stack.config.retention import (
+    KEEP_INCIDENTS_VARIABLE,
     KEEP_VARIABLE,
     MAX_DISK_VARIABLE,
     MAX_LOG_DISK_VARIABLE,
@@ -158,6 +159,14 @@ def up(
             envvar=KEEP_VARIABLE,
         ),
     ] = "",
+    keep_incidents: Annotated[
+        str,
+        option(
+            "TIME",
+            "Longer retention period for incidents, such as 90d. Default: same as --keep.",
+            envvar=KEEP_INCIDENTS_VARIABLE,
+        ),
+    ] = "",
     max_disk: Annotated[
         str,
         option(
@@ -252,7 +261,7 @@ def up(
     Receives traces over OTLP, stores them on disk, and serves the Jaeger and Tempo
     query APIs. Port 0 selects a free port. Press Ctrl-C to stop.
 
-    --keep and the --max-* options are saved in the data directory and apply to later
+    The --keep* and --max-* options are saved in the data directory and apply to later
     starts; the value "default" resets one.
     """
     given = dict(locals())  # `context.params` has strings instead of paths.

@@ -4,11 +4,13 @@ Both are tracked as the alerts of a pseudo-rule, so their state and their
 notifications are committed together.
 """
 
+import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final, final
 
+from zerostate.errors import StoreUnavailableError
 from zerostate.stack.alerts.evaluation import (
     NAME_LABEL,
     Alerts,
@@ -18,10 +20,12 @@ from zerostate.stack.alerts.evaluation import (
 from zerostate.stack.alerts.states import Alert, State, on_condition_false
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
 from zerostate.stack.diagnosis.incident_schemas import Incident
-from zerostate.stack.diagnosis.incidents import IncidentFinder
 from zerostate.stack.diagnosis.schemas import ErrorGroup
 from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.store import Reader
+from zerostate.trace_analysis.changes.incidents import digest
+from zerostate.trace_analysis.changes.thresholds import DAY_S, RECURRENCE_S
 from zerostate.units import NS_PER_S
 
 INCIDENT: Final = "ZeroStateIncident"
@@ -56,6 +60,17 @@ _OUTCOMES: Final = {
     "withdrawn": "No longer detected as a separate incident",
 }
 
+_NO_DATA: Final = "no-data"
+_NO_DATA_SUMMARY: Final = (
+    "No requests are being recorded{}, after hours of steady traffic. Either the system or"
+    " the export of its telemetry is down."
+)
+
+_UNCONFIRMED_NS: Final = DAY_S * NS_PER_S
+"""An outage whose data has stopped is reported as ended only after this time."""
+
+_OLD_SILENCE_NS: Final = 3_600 * NS_PER_S
+
 _ERASED: Final = "The details were erased by a deletion."
 
 
@@ -66,7 +81,7 @@ class News:
     def __init__(
         self,
         reader: Reader,
-        finder: IncidentFinder,
+        finder: IncidentListing,
         errors: ErrorTriage,
         page_url: str,
         is_silenced: Callable[[Mapping[str, str]], bool],
@@ -78,18 +93,27 @@ class News:
         self._is_silenced = is_silenced
         self._reported_ns = {name: deque[int]() for name in (INCIDENT, ERROR_GROUP)}
         self._limited_ns: dict[str, int] = {}
+        self._is_lagging = False
 
     async def incidents(
         self, before: Alerts, now_ns: int
     ) -> tuple[Alerts, list[Notification]]:
         """Return the tracked incidents by their first id, and the notifications to send."""
         current = await self._current(before, now_ns)
-        after: dict[str, Alert] = {}
         queue: list[Notification] = []
+        after = await self._no_data(before, now_ns, queue)
         for key, alert in before.items():
-            if key in current or alert.state is State.PENDING:
+            if (
+                key.startswith(_NO_DATA)
+                or key in current
+                or alert.state is State.PENDING
+            ):
                 continue
-            if alert.state is State.FIRING and now_ns - alert.seen_ns > SETTLE_NS:
+            if (
+                alert.state is State.FIRING
+                and now_ns - alert.seen_ns > SETTLE_NS
+                and not self._is_lagging
+            ):
                 after[key] = _close(alert, "withdrawn", now_ns, queue)
             elif alert.state is State.FIRING or on_condition_false(alert, now_ns):
                 after[key] = alert
@@ -99,13 +123,62 @@ class News:
         for key, incident in current.items():
             # The first signs of a further symptom usually merge into the open incident.
             is_minor = incident["affectedRequests"] < _MIN_FURTHER_REQUESTS
-            if key in before or not (
-                is_minor and incident["causes"][0]["name"] in causes
-            ):
+            is_covered = is_minor and incident["causes"][0]["name"] in causes
+            if key in before or not (is_covered or self._is_old_silence(incident)):
                 after[key] = self._advance(
                     key, before.get(key), incident, now_ns, queue
                 )
         return after, queue
+
+    def _is_old_silence(self, incident: Incident) -> bool:
+        """Return whether a service stopped long before the stack started, perhaps for good."""
+        started_ns = self._finder.evaluator.started_s * NS_PER_S
+        age_ns = started_ns - int(incident["startTimeUnixNano"])
+        return incident["effect"] == "silent" and age_ns > _OLD_SILENCE_NS
+
+    async def _no_data(
+        self, before: Alerts, now_ns: int, queue: list[Notification]
+    ) -> dict[str, Alert]:
+        """Report that all requests of an environment have stopped, which no incident does."""
+        after = {}
+        for key, tracked in before.items():
+            if key.startswith(_NO_DATA) and tracked.state is State.FIRING:
+                environment = tracked.labels.get("environment", "")
+                presence, times_s = (
+                    self._finder.evaluator.presence,
+                    (tracked.fired_ns / NS_PER_S, now_ns / NS_PER_S),
+                )
+                if (
+                    await asyncio.to_thread(
+                        presence.last_request_s, environment, *times_s
+                    )
+                    > times_s[0] + 1
+                ):
+                    _close(tracked, "recovered", now_ns, queue)
+                elif now_ns - tracked.fired_ns > _UNCONFIRMED_NS:
+                    _close(tracked, "no_data", now_ns, queue)
+                else:
+                    after[key] = tracked
+        for environment, last_s in (await self._finder.unusual_stops()).items():
+            key = f"{_NO_DATA}-{digest(environment, '')}" if environment else _NO_DATA
+            labels = {NAME_LABEL: INCIDENT, "id": key, "environment": environment}
+            last_ns, where = (
+                int(last_s * NS_PER_S),
+                f" in {environment}" if environment else "",
+            )
+            alert = _pending(
+                labels,
+                self._annotations(_NO_DATA_SUMMARY.format(where), "/"),
+                now_ns,
+                now_ns,
+            )
+            is_new = key not in after and now_ns - last_ns <= RECENT_NS
+            if is_new and self._admit(alert.labels, now_ns, queue):
+                queue.append(
+                    Notification("firing", alert.labels, alert.annotations, last_ns)
+                )
+                after[key] = replace(alert, state=State.FIRING, fired_ns=last_ns)
+        return after
 
     async def error_groups(
         self, before: Alerts, now_ns: int, *, with_incidents: bool
@@ -164,6 +237,9 @@ class News:
         after: dict[str, Alert] = {}
         queue: list[Notification] = []
         for key, tracked in before.items():
+            if key.startswith(_NO_DATA):
+                after[key] = tracked
+                continue
             alert = replace(tracked, annotations=_erased(tracked.annotations))
             if alert.state is State.FIRING:
                 if key in current and _names(current[key]) >= _text_of(alert.labels):
@@ -178,15 +254,21 @@ class News:
     async def _current(self, before: Alerts, now_ns: int) -> dict[str, Incident]:
         """Return the recent incidents, oldest first, by the id under which they are tracked."""
         body = await self._finder.incidents((now_ns - RECENT_NS, now_ns))
+        if body.get("state") == "failed":
+            raise StoreUnavailableError(body["notice"])
+        # Results that have not caught up cannot show that anything has ended.
+        self._is_lagging = body.get("state") == "lagging"
         found = {each["id"]: each for each in reversed(body["incidents"])}
         for key in sorted(before.keys() - found.keys()):
             alert = before[key]
             if alert.state is State.FIRING or now_ns - alert.since_ns < RECENT_NS:
-                # After a restart, the finder may give the same incident another id.
+                # An id changes when later spans revise the cause or the start.
                 same = await self._finder.incident(key)
                 if same and (same["id"] == key or same["id"] not in before):
                     found.pop(same["id"], None)
                     found[key] = same
+                elif not same and not body["complete"] and not key.startswith(_NO_DATA):
+                    raise StoreUnavailableError(body["notice"])
         return found
 
     def _advance(
@@ -199,12 +281,18 @@ class News:
     ) -> Alert:
         alert = self._alert(key, incident, now_ns)
         end_ns = int(incident["endTimeUnixNano"] or 0)
-        is_over = bool(end_ns) and now_ns - end_ns >= SETTLE_NS
+        is_over = (
+            bool(end_ns)
+            and now_ns - end_ns >= _settling_ns(incident)
+            and not self._is_lagging
+        )
         if tracked is None:
             # A second check must confirm it: the newest traces are still incomplete.
             return alert
         if tracked.state is State.RESOLVED and end_ns:
             return tracked
+        if tracked.state is State.PENDING and end_ns and now_ns - end_ns > RECENT_NS:
+            return replace(alert, state=State.RESOLVED)
         if tracked.state is State.FIRING:
             # The labels identify the alert at the receiver, even if the cause is revised.
             alert = replace(tracked, seen_ns=now_ns, annotations=alert.annotations)
@@ -277,6 +365,16 @@ class News:
                 Notification("firing", {NAME_LABEL: LIMIT, "id": name}, text, now_ns)
             )
         return False
+
+
+def _settling_ns(incident: Incident) -> int:
+    """Return how long after its last abnormal request the end of an incident is reported."""
+    if incident["status"] == "no_data" and incident["effect"] in ("failing", "silent"):
+        return _UNCONFIRMED_NS
+    is_intermittent = (
+        incident["status"] == "recovered" and len(incident.get("episodes", ())) > 1
+    )
+    return RECURRENCE_S * NS_PER_S + SETTLE_NS if is_intermittent else SETTLE_NS
 
 
 def is_news(notification: Notification) -> bool:

@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from zerostate.trace_analysis.changes.statistics import evidence
+
 Value: TypeAlias = str | float
 
 MAX_VALUES: Final = 5
-
-_ROUNDING_ERROR: Final = 1e-6
 
 MIN_SPANS: Final = 3
 """Minimum size of a set, and minimum support of a value; smaller samples may agree by chance."""
@@ -82,7 +82,7 @@ def differences(
     total = selected.spans + others.spans
     if min(selected.spans, others.spans) < MIN_SPANS:
         return ()
-    max_score = _log_likelihood_ratio(selected.spans, 0, 0, others.spans)
+    max_score = 2 * float(evidence(selected.spans, selected.spans, 0, others.spans))
     penalty = math.log(total) + 2 * math.log(sum(map(len, candidates.values())) or 1)
 
     def candidate_differences() -> Iterator[Difference]:
@@ -104,7 +104,9 @@ def differences(
                     selected.spans,
                     others.spans,
                 )
-                yield Difference(name, scored[0][0] / max_score, top, restates(name))
+                # Rounded, so that a value and its complement have exactly equal scores.
+                score = round(scored[0][0] / max_score, 9)
+                yield Difference(name, score, top, restates(name))
 
     return tuple(
         sorted(
@@ -132,7 +134,7 @@ def _top_values(
 
 
 def _gain(counts: ValueCounts, selected: int, others: int) -> float:
-    """Return the log-likelihood ratio of a value, or 0 below the minimum support or effect size."""
+    """Return the G statistic of a value, or 0 below the minimum support or effect size."""
     with_value = counts.selected, counts.others
     shares = counts.selected / selected, counts.others / others
     if (
@@ -140,23 +142,4 @@ def _gain(counts: ValueCounts, selected: int, others: int) -> float:
         or abs(shares[0] - shares[1]) < _MIN_DIFFERENCE
     ):
         return 0.0
-    return _log_likelihood_ratio(
-        *with_value, selected - with_value[0], others - with_value[1]
-    )
-
-
-def _log_likelihood_ratio(*table: float) -> float:
-    """Return the log-likelihood ratio of a 2x2 contingency table in row-major order."""
-    a, b, c, d = table
-    total = a + b + c + d
-    expected = (
-        (a, (a + b) * (a + c)),
-        (b, (a + b) * (b + d)),
-        (c, (c + d) * (a + c)),
-        (d, (c + d) * (b + d)),
-    )
-    return 2 * sum(
-        count * math.log(count * total / product)
-        for count, product in expected
-        if count > _ROUNDING_ERROR
-    )
+    return 2 * float(evidence(counts.selected, selected, counts.others, others))

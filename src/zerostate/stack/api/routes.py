@@ -28,7 +28,9 @@ from zerostate.stack.api.native.tasks import TasksApi
 from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
 from zerostate.stack.api.shared_views import SharedViews
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
-from zerostate.stack.diagnosis.incidents import IncidentFinder
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
@@ -44,7 +46,7 @@ def query_routes(
     metrics: MetricStore | None = None,
     running: RunningSpans | None = None,
     errors: ErrorTriage | None = None,
-    finder: IncidentFinder | None = None,
+    finder: IncidentListing | None = None,
 ) -> list[BaseRoute]:
     """Return the ``/api`` routes; any other ``/api`` routes must be mounted before them.
 
@@ -58,20 +60,31 @@ def query_routes(
     errors = errors or ErrorTriage(reader, logs, TriageStore(None), clock)
     running = RunningSpans(clock) if running is None else running
     live = live_reader(reader, running)
-    finder = finder or IncidentFinder(reader, clock)
+    if finder is None:
+        sources = Sources(
+            samples=reader.samples,
+            analysis=reader.analysis,
+            triage=TriageStore(None),
+            logs=logs,
+            metrics=metrics,
+            running=running,
+        )
+        finder = IncidentListing(Evaluator(sources, clock))
     jobs = JobsApi(reader, clock, running)
+    incidents = IncidentsApi(finder, clock)
     shared = SharedViews(
-        clock, lambda: (reader.analysis.generation, errors.decisions())
+        clock,
+        lambda: (reader.analysis.generation, errors.decisions(), incidents.acceptances),
     )
     routes = [
         # First, because routes are tried in order and these have the cheapest requests.
         *V1Api(reader, clock).routes(),
-        *CompareApi(reader, clock, logs).routes(),
+        *CompareApi(reader, clock, logs, metrics).routes(),
         *CriticalPathApi(live).routes(),
         *DurationsApi(reader, clock).routes(),
         *ErrorGroupsApi(reader, errors, clock).routes(),
         *FindingsApi(reader, live, clock, jobs, finder).routes(),
-        *IncidentsApi(finder, clock, (logs, metrics)).routes(),
+        *incidents.routes(),
         *jobs.routes(),
         *LinksApi(reader).routes(),
         *OutlinesApi(live, logs).routes(),

@@ -10,6 +10,7 @@ from zerostate.stack.alerts import Alerting
 from zerostate.stack.alerts.state_store import STATE_FILE_NAME
 from zerostate.stack.api.native.deletions import DeletionsApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
+from zerostate.stack.app.incident_evaluator import StoredIncidents
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.deletion import Deleter, Intent, Step, Tombstones
 from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
@@ -31,6 +32,7 @@ def deletion_service(  # one argument for each place
     prometheus: PrometheusApi,
     pipelines: Pipelines,
     triage: TriageStore,
+    incidents: StoredIncidents,
 ) -> tuple[Deleter | None, list[BaseRoute]]:
     """Restore the pending deletions, and return their runner and the API routes.
 
@@ -39,7 +41,7 @@ def deletion_service(  # one argument for each place
     Raises:
         StoreCorruptError: The record of a deletion is unreadable.
     """
-    directory = config.data_dir
+    directory, evaluator = config.data_dir, incidents.evaluator
 
     async def clear_memory(intent: Intent) -> None:
         store.reader.invalidate()
@@ -52,6 +54,9 @@ def deletion_service(  # one argument for each place
 
     async def erase_running(_intent: Intent) -> None:
         await upkeep.erase_deleted()
+
+    async def erase_incidents(_intent: Intent) -> None:
+        await evaluator.erase_deleted()
 
     async def erase_alerts(_intent: Intent) -> None:
         if alerting:
@@ -66,16 +71,24 @@ def deletion_service(  # one argument for each place
         )
 
     def unsearched_files() -> list[str]:
-        return [*store.eraser.unsearched_files(), *unused_files(config, alerting)]
+        return [
+            *store.eraser.unsearched_files(),
+            *unused_files(config, alerting),
+            *incidents.unsearched_files(),
+        ]
 
     steps: list[Step] = [
         clear_memory,
         erase_running,
         partial(_erase_triage, triage),
+        erase_incidents,
         erase_alerts,
         erase_queues,
     ]
     deleter = Deleter(directory, store.eraser, tombstones, steps, running.clock)
+    evaluator.is_deleting = lambda: any(
+        not each.completed.is_set() for each in deleter.progress.values()
+    )
     writable = None if config.read_only else deleter
     return writable, DeletionsApi(store, running, writable, unsearched_files).routes()
 

@@ -22,6 +22,9 @@ from zerostate.units import NS_PER_S
 
 RETENTION_FILE: Final = "retention.json"
 
+_EXTENDED: Final = ("keep_incidents",)
+"""Options that are saved apart, because release 0.3.0 fails on unknown ones in `options`."""
+
 _MB: Final = 10**6
 _DAY_S: Final = 86_400
 
@@ -66,7 +69,10 @@ def save_retention(config: StackConfig) -> None:
         return
     if _read(path, warn=False) == options:
         return
-    document = {"options": options, "crc32": _checksum(options)}
+    basic = {name: text for name, text in options.items() if name not in _EXTENDED}
+    document = {"options": basic, "crc32": _checksum(basic)}
+    if extended := {name: options[name] for name in _EXTENDED if name in options}:
+        document |= {"extended": extended, "extended_crc32": _checksum(extended)}
     try:
         replace_atomically(path, f"{json.dumps(document)}\n".encode())
     except OSError as error:
@@ -80,8 +86,12 @@ def save_retention(config: StackConfig) -> None:
 def _read(path: Path, *, warn: bool = True) -> dict[str, str] | None:
     try:
         document = json.loads(path.read_bytes())
-        if document["crc32"] == _checksum(document["options"]):
-            return dict(document["options"])
+        basic = document["options"]
+        extended = document.get("extended", {})
+        if document["crc32"] == _checksum(basic) and (
+            not extended or document["extended_crc32"] == _checksum(extended)
+        ):
+            return dict(basic) | {n: extended[n] for n in _EXTENDED if n in extended}
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError, KeyError, TypeError):

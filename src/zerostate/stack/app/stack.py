@@ -7,8 +7,8 @@ import os
 import shutil
 import sys
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import cache, partial
 from typing import Final, final
@@ -30,6 +30,8 @@ from zerostate.stack.api.prometheus.exposition import unsuffixed
 from zerostate.stack.api.prometheus.self_metrics import SelfMetrics, metric_store_lines
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.deletion_steps import deletion_service
+from zerostate.stack.app.incident_evaluator import StoredIncidents
+from zerostate.stack.app.incident_health import metric_lines
 from zerostate.stack.app.listeners import Listeners, open_listeners
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.saved_retention import (
@@ -46,7 +48,8 @@ from zerostate.stack.collector import (
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
-from zerostate.stack.diagnosis.incidents import IncidentFinder
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
 from zerostate.stack.pipelines import (
     Configuration,
@@ -204,7 +207,9 @@ class _Stack:
             with_intake(pipelines, None), Ledger(pipelines=pipelines.accounts)
         )
         reader = with_logged_exceptions(store.reader, store.logs)
-        finder = IncidentFinder(reader, running.clock)
+        incidents = StoredIncidents(self._config, store, triage, running)
+        evaluator = incidents.evaluator
+        finder = IncidentListing(evaluator)
         errors = ErrorTriage(store.reader, store.logs, triage, running.clock)
         silences = Silences(triage, running.clock)
         page_url = self._config.public_url.rstrip("/") or urls.ui
@@ -220,7 +225,10 @@ class _Stack:
         prometheus = PrometheusApi(
             store.reader,
             own_lines=partial(
-                _self_metric_lines, SelfMetrics(ingest.ledger, pipelines), store
+                _self_metric_lines,
+                SelfMetrics(ingest.ledger, pipelines),
+                store,
+                evaluator,
             ),
             span_totals=pipelines.span_totals.totals if pipelines.span_totals else None,
             is_exporter=shared.exports_metrics if shared else None,
@@ -235,6 +243,7 @@ class _Stack:
             prometheus=prometheus,
             pipelines=pipelines,
             triage=triage,
+            incidents=incidents,
         )
         stack_routes = [
             status_route(self._config, urls, problem),
@@ -275,31 +284,28 @@ class _Stack:
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
         servers += _otlp_http_servers(listeners, receivers, descriptors)
+        services = pipelines, upkeep, evaluator, alerting, self._audit, deleter
         try:
-            for listener in listeners.receivers:
-                if listener.port.protocol == "grpc":
-                    # grpcio binds its own sockets; these only reserved the port.
-                    listener.close()
-                    await receivers.start_grpc(
-                        listener.port,
-                        listener.certificates,
-                        ipv6_loopback=bool(listener.ipv6),
-                    )
-            async with asyncio.TaskGroup() as tasks:
-                background = [tasks.create_task(self._notifier.run_watchdog())]
-                background += [
-                    tasks.create_task(service.run())
-                    for service in (pipelines, upkeep, alerting, self._audit, deleter)
-                    if service
-                ]
+            await _start_grpc(listeners, receivers)
+            async with self._in_background(each.run for each in services if each):
                 await self._serve_until_stopped(servers, receivers, store, urls)
-                for task in background:
-                    task.cancel()
         finally:
             await receivers.aclose(0)
             await upkeep.save()
+            await asyncio.to_thread(incidents.close)
             if alerting:
                 alerting.close()
+
+    @asynccontextmanager
+    async def _in_background(
+        self, services: Iterable[Callable[[], Coroutine[object, object, None]]]
+    ) -> AsyncIterator[None]:
+        async with asyncio.TaskGroup() as tasks:
+            runs = self._notifier.run_watchdog, *services
+            background = [tasks.create_task(each()) for each in runs]
+            yield
+            for task in background:
+                task.cancel()
 
     def _guarded(self, page: ASGIApp, listeners: Listeners, tokens: Tokens) -> ASGIApp:
         guard = AccessGuard(
@@ -361,6 +367,16 @@ class _Stack:
         deadline.start()
 
 
+async def _start_grpc(listeners: Listeners, receivers: Receivers) -> None:
+    for listener in listeners.receivers:
+        if listener.port.protocol == "grpc":
+            # grpcio binds its own sockets; these only reserved the port.
+            listener.close()
+            await receivers.start_grpc(
+                listener.port, listener.certificates, ipv6_loopback=bool(listener.ipv6)
+            )
+
+
 def _otlp_http_servers(
     listeners: Listeners, receivers: Receivers, descriptors: DescriptorBudget
 ) -> list[WebServer]:
@@ -403,10 +419,11 @@ def _free_bytes(config: StackConfig) -> int:
 
 
 def _self_metric_lines(
-    metrics: SelfMetrics, store: Store, *, is_open: bool
+    metrics: SelfMetrics, store: Store, evaluator: Evaluator, *, is_open: bool
 ) -> Iterator[str]:
     yield from metrics.lines(is_open=is_open)
     yield from metric_store_lines(store.metrics, is_open=is_open)
+    yield from metric_lines(evaluator, is_open=is_open)
     yield from unsuffixed(
         "gauge",
         "zerostate_store_damaged_files",

@@ -16,12 +16,13 @@ from zerostate.stack.api.partial_results import PartialResults, damage_warnings
 from zerostate.stack.api.query_limits import QueryLimits
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.app.incident_health import health_fields, health_warnings
 from zerostate.stack.collector import (
     health_route,
     readiness_route,
 )
 from zerostate.stack.diagnosis.error_triage import ErrorTriage
-from zerostate.stack.diagnosis.incidents import IncidentFinder
+from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.running import (
     RunningSpans,
     live_reader,
@@ -40,7 +41,7 @@ def ui_app(
     running: RunningSpans | None = None,
     *,
     errors: ErrorTriage | None = None,
-    finder: IncidentFinder | None = None,
+    finder: IncidentListing | None = None,
 ) -> ASGIApp:
     running = RunningSpans() if running is None else running
     reader = with_logged_exceptions(store.reader, store.logs)
@@ -52,7 +53,12 @@ def ui_app(
         routes=[
             *stack_routes,
             health_route(
-                problem, alerting.firing_count if alerting else None, warnings
+                problem,
+                alerting.firing_count if alerting else None,
+                lambda: (
+                    warnings() | (health_warnings(finder.evaluator) if finder else {})
+                ),
+                lambda: health_fields(finder.evaluator) if finder else {},
             ),
             readiness_route(problem),
             *AlertsApi(alerting, reader, lambda: store.counters.oldest_ns).routes(),

@@ -75,25 +75,28 @@ def health_route(
     problem: Callable[[], str],
     firing_alerts: Callable[[], int] | None = None,
     warnings: Callable[[], Mapping[str, str]] = dict,
+    details: Callable[[], Mapping[str, object]] = dict,
 ) -> Route:
     """Return the ``GET /healthz`` route, which responds with 503 if `problem` returns a reason.
 
     The response includes the number of firing alerts if rules are configured. Alerts
-    concern other services and do not affect the status. With `warnings` about corrupt
-    files, the status is "degraded" but the code stays 200, because a restart would not
-    repair them.
+    concern other services and do not affect the status. With `warnings`, such as of
+    corrupt files, the status is "degraded" but the code stays 200, because a restart would
+    not help. `details` returns further fields.
     """
 
     async def healthz(_request: Request) -> Response:
-        alerts = {"firingAlerts": firing_alerts()} if firing_alerts else {}
+        fields = dict(details())
+        if firing_alerts:
+            fields["firingAlerts"] = firing_alerts()
         damage = (
             {"warnings": list(messages.values())} if (messages := warnings()) else {}
         )
         if reason := problem():
-            body = {"status": "unavailable", "problem": reason, **alerts, **damage}
+            body = {"status": "unavailable", "problem": reason, **fields, **damage}
             return JSONResponse(body, 503)
         return JSONResponse(
-            {"status": "degraded" if damage else "ok", **alerts, **damage}
+            {"status": "degraded" if damage else "ok", **fields, **damage}
         )
 
     return Route("/healthz", healthz, methods=["GET"])

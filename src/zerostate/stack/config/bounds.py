@@ -10,6 +10,9 @@ class StoreBounds:
     keep_s: float = 7 * 24 * 3600
     """The retention period in seconds, subject to the size limits."""
 
+    keep_incidents_s: float | None = None
+    """The retention period of incidents in seconds, if it is longer than `keep_s`."""
+
     max_spans: int = 10**12
     """Maximum number of stored spans."""
 
@@ -53,7 +56,7 @@ class StoreBounds:
         errors = [
             f"{name}: must be at least 1, is {getattr(self, name)}"
             for name in self.__slots__
-            if getattr(self, name) < 1
+            if getattr(self, name) is not None and getattr(self, name) < 1
         ]
         for unit in ("spans", "bytes"):
             generation = getattr(self, f"generation_{unit}")

@@ -27,6 +27,7 @@ class StackOptions:
     ui: int
     cors_origin: Sequence[str] | None
     keep: str
+    keep_incidents: str
     max_disk: str
     max_log_disk: str
     max_metric_disk: str
@@ -50,6 +51,7 @@ class StackOptions:
         data_dir = (self.data or default_data_dir()).absolute()
         retention = explicit_retention(
             keep=self.keep,
+            keep_incidents=self.keep_incidents,
             max_disk=self.max_disk,
             max_log_disk=self.max_log_disk,
             max_metric_disk=self.max_metric_disk,

@@ -12,6 +12,7 @@ from zerostate.stack.config.bounds import StoreBounds
 from zerostate.units import NS_PER_S, OPTION_UNITS, parse_duration, parse_quantity
 
 KEEP_VARIABLE: Final = "ZEROSTATE_KEEP"
+KEEP_INCIDENTS_VARIABLE: Final = "ZEROSTATE_KEEP_INCIDENTS"
 MAX_DISK_VARIABLE: Final = "ZEROSTATE_MAX_DISK"
 MAX_LOG_DISK_VARIABLE: Final = "ZEROSTATE_MAX_LOG_DISK"
 MAX_METRIC_DISK_VARIABLE: Final = "ZEROSTATE_MAX_METRIC_DISK"
@@ -49,6 +50,7 @@ def store_bounds(
     data_dir: Path,
     *,
     keep: str = "",
+    keep_incidents: str = "",
     max_disk: str = "",
     max_log_disk: str = "",
     max_metric_disk: str = "",
@@ -101,6 +103,11 @@ def store_bounds(
         if keep
         else defaults.keep_s
     )
+    keep_incidents_s = (
+        read("--keep-incidents", keep_incidents, _parse_keep_s, "90d", "second")
+        if keep_incidents
+        else None
+    )
     default_bytes = _default_max_bytes(data_dir, defaults.max_bytes)
     max_bytes = read_size("--max-disk", max_disk, default_bytes)
     max_log_bytes = read_size("--max-log-disk", max_log_disk, max_bytes)
@@ -124,6 +131,7 @@ def store_bounds(
         raise ConfigError(*problems)
     return StoreBounds(
         keep_s=keep_s,
+        keep_incidents_s=keep_incidents_s,
         max_bytes=max_bytes,
         max_log_bytes=max_log_bytes,
         max_metric_bytes=max_metric_bytes,

@@ -2,10 +2,12 @@
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.diagnosis.changes import Pairs
+from zerostate.stack.diagnosis.evidence import EvidenceReader, reason_json
 from zerostate.stack.diagnosis.incident_schemas import ComparedCause
 from zerostate.stack.diagnosis.trace_sample import within_budget
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
@@ -13,14 +15,19 @@ from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery, LogReader, Reader, TraceQuery
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
+from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Filter, SpansetExpression, is_span_level
 from zerostate.trace_analysis.changes.attribution import Attribution, attribute
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.log_templates import Log
-from zerostate.trace_analysis.changes.mechanisms import seconds
+from zerostate.trace_analysis.changes.records import Reason
+from zerostate.trace_analysis.changes.saturation import Periods
+from zerostate.trace_analysis.changes.sentences import seconds
 from zerostate.trace_analysis.changes.spans import Spans, keys_of
-from zerostate.trace_analysis.changes.symptoms import Effect
+from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 50_000
 MAX_LOGS: Final = 10_000
@@ -45,14 +52,17 @@ class Causes(NamedTuple):
 
 
 async def find_causes(
-    reader: Reader, logs: LogReader | None, sets: tuple[SpanSet, SpanSet], pairs: Pairs
+    reader: Reader,
+    stores: tuple[LogReader | None, MetricStore | None],
+    sets: tuple[SpanSet, SpanSet],
+    pairs: Pairs,
 ) -> Causes:
     """Explain what makes the selected spans worse, or else better, than the baseline.
 
     Only the spans of a set and their descendants are considered. The summary takes an
     operation's figures from `pairs`, which cover all spans.
     """
-    selection, baseline = sets
+    (selection, baseline), (logs, _) = sets, stores
     now, before = [await _sample(reader, each) for each in (selection, baseline)]
     records = await _logs(logs, selection.times)
     if selection.times == baseline.times:
@@ -60,9 +70,12 @@ async def find_causes(
     else:
         both = records, await _logs(logs, baseline.times)
 
-    def compute() -> Causes:
+    def rank() -> list[Attribution]:
         with CPU_LIMITER:
-            worse = attribute(now, before, both)
+            return attribute(now, before, both)
+
+    def describe() -> Causes:
+        with CPU_LIMITER:
             if worse and worse[0].evidence >= _MIN_SUMMARY_EVIDENCE:
                 return Causes(
                     list(map(_json, worse)), _regression(_exact(worse[0], pairs))
@@ -73,7 +86,32 @@ async def find_causes(
             summary = _improvement(_exact(better[0], swapped)) if is_better else ""
             return Causes(list(map(_json, worse)), summary)
 
-    return await asyncio.to_thread(compute)
+    worse = await asyncio.to_thread(rank)
+    result = await asyncio.to_thread(describe)
+    if worse and worse[0].evidence >= _MIN_SUMMARY_EVIDENCE:
+        evidence = EvidenceReader(adapt_reader(reader).analysis, *stores)
+        with suppress(StoreUnavailableError, QueryDeadlineError):
+            reasons = await _reasons(evidence, worse[0], sets)
+            result.causes[0]["reasons"] = list(map(reason_json, reasons))
+    return result
+
+
+async def _reasons(
+    evidence: EvidenceReader, cause: Attribution, sets: tuple[SpanSet, SpanSet]
+) -> list[Reason]:
+    """Examine the first cause with the sources of an incident."""
+    if cause.case is None:
+        return []
+    now_s, before_s = (
+        (each.times[0] / NS_PER_S, each.times[1] / NS_PER_S) for each in sets
+    )
+    case = replace(cause.case, periods=Periods(now_s, before_s))
+    if now_s == before_s:
+        # Logs and metrics cannot be divided between two sets of the same time.
+        return await evidence.without_signals().reasons(case)
+    services = {each.name for each in case.origins}
+    meters = await evidence.meters(services, before_s, now_s)
+    return await evidence.reasons(replace(case, meters=meters))
 
 
 async def _sample(reader: Reader, spans: SpanSet) -> Spans:
@@ -114,7 +152,7 @@ async def _logs(logs: LogReader | None, times: tuple[int, int]) -> list[Log]:
                     each.span_id,
                     each.body,
                     each.severity >= SEVERITY_NUMBERS["WARN"]
-                    or each.severity_text.upper().startswith(("WARN", "ERR", "FATAL")),
+                    or is_warning_text(each.severity_text),
                 )
                 for each in records
                 if each.span_id and isinstance(each.body, str)

@@ -33,6 +33,8 @@ from zerostate.stack.traceql.syntax import (
     SpansetOr,
     Type,
 )
+from zerostate.trace_analysis.changes.scales import Scale
+from zerostate.trace_analysis.changes.statistics import is_increase
 from zerostate.units import NS_PER_S
 
 MAX_OPERATIONS: Final = 100
@@ -68,9 +70,8 @@ _MIN_ERROR_INCREASE: Final = 0.05
 _MIN_ERRORS: Final = 3
 """Minimum failed calls for a change; one failure in ten calls is not a trend."""
 
-_MIN_SLOWDOWN: Final = 1.5
-_MIN_SLOWDOWN_S: Final = 0.001
-"""A latency change is significant if it reaches both this difference and `_MIN_SLOWDOWN`."""
+_SLOWDOWN_S: Final = Scale(margin=0.001, ratio=1.5)
+"""The smallest latency change that is significant."""
 
 _MIN_TAIL_CALLS: Final = 200
 """Minimum calls for a change of the 95th percentile: ten of them lie above it."""
@@ -195,7 +196,7 @@ def _change(now: Calls, before: Calls) -> tuple[float, float]:
         latencies.append((1, before.p95_s, now.p95_s))
     for priority, old_s, new_s in latencies:
         low_s, high_s = sorted((old_s, new_s))
-        if high_s >= max(low_s * _MIN_SLOWDOWN, low_s + _MIN_SLOWDOWN_S):
+        if is_increase(high_s, low_s, _SLOWDOWN_S):
             candidates.append((priority - 4 * (new_s < old_s), high_s - low_s))
     return max(candidates)
 

@@ -34,6 +34,7 @@ from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogReader, Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.evaluation.series import BASELINE, SELECTION, TOTAL
+from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.traceql.syntax import (
     Binary,
     Compare,
@@ -79,7 +80,14 @@ _MIN_NAME_SHARE: Final = 0.02
 class Comparer:
     """Compares spans with a baseline: other spans, or the same ones at another time."""
 
-    def __init__(self, reader: Reader, clock: Clock, logs: LogReader | None) -> None:
+    def __init__(
+        self,
+        reader: Reader,
+        clock: Clock,
+        logs: LogReader | None,
+        metrics: MetricStore | None = None,
+    ) -> None:
+        self._metrics = metrics
         self._logs = logs
         self._reader = reader
         self._clock = clock
@@ -172,8 +180,8 @@ class Comparer:
             body |= {"summary": text} if text else {}
         causes = Causes([], "")
         if sets and min(selected.spans, others.spans) >= MIN_SPANS:
-            logs = self._logs if operations else None
-            causes = await find_causes(self._reader, logs, sets, pairs)
+            stores = (self._logs, self._metrics) if operations else (None, None)
+            causes = await find_causes(self._reader, stores, sets, pairs)
         body["causes"] = causes.causes
         if causes.summary and operations:
             note = " (estimated from sampled spans)" * ("estimated" in body)

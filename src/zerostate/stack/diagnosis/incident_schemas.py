@@ -1,6 +1,6 @@
 """Result types of incidents and causes. The rules of `schemas` apply."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class Cause(TypedDict):
@@ -12,6 +12,22 @@ class Cause(TypedDict):
 class Mechanism(TypedDict):
     kind: str
     evidence: str
+
+
+class ReasonQuery(TypedDict):
+    signal: str
+    text: str
+    service: str
+    startTimeUnixNano: str
+    endTimeUnixNano: str
+    url: str
+
+
+class Reason(TypedDict):
+    kind: str
+    text: str
+    evidence: str
+    query: ReasonQuery
 
 
 class AffectedOperation(TypedDict):
@@ -37,6 +53,7 @@ class ComparedCause(Cause):
     service: str
     operation: str
     example: ExampleSpan
+    reasons: NotRequired[list[Reason]]
 
 
 class SignalSeries(TypedDict):
@@ -50,6 +67,11 @@ class SignalSeries(TypedDict):
     values: list[float | None]
 
 
+class Episode(TypedDict):
+    startTimeUnixNano: str
+    endTimeUnixNano: str
+
+
 class Incident(TypedDict):
     id: str
     summary: str
@@ -58,8 +80,10 @@ class Incident(TypedDict):
     endTimeUnixNano: str | None
     status: str
     effect: str
+    episodes: NotRequired[list[Episode]]
     causes: list[Cause]
     mechanism: Mechanism | None
+    reasons: NotRequired[list[Reason]]
     affectedRequests: int
     failedRequests: int
     estimated: bool
@@ -77,6 +101,8 @@ class Deployment(TypedDict):
     previousVersion: str
     timeUnixNano: str
     rollback: bool
+    commits: NotRequired[str]
+    commitsUrl: NotRequired[str]
 
 
 class Incidents(TypedDict):
@@ -88,3 +114,5 @@ class Incidents(TypedDict):
     screenedMinutes: int
     complete: bool
     notice: str
+    state: NotRequired[str]
+    lastRequestUnixNano: NotRequired[str | None]

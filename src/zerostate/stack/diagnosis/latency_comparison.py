@@ -13,13 +13,13 @@ from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.changes.attribution import Attribution, attribute
+from zerostate.trace_analysis.changes.reasons.attributes import plain_value
 from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Spans, keys_of
-from zerostate.trace_analysis.changes.symptoms import Effect
+from zerostate.trace_analysis.changes.tracks import Effect
 
 _MIN_SHARE: Final = 0.5
 """Minimum share of the slow requests that must have the value."""
 
-_MAX_VALUE_CHARS: Final = 100
 _RESOURCE_KEYS: Final = [
     key
     for field in ("version", "instance", "host", "zone")
@@ -133,15 +133,9 @@ def _values(row: StoredSpan) -> Iterator[tuple[str, str, str]]:
         if isinstance(text := resource.get(key), str):
             yield "resource", key, text
     for key, value in row.span.attributes:
-        # Headers are arrays, nearly always of one element.
-        text = value[0] if isinstance(value, tuple) and len(value) == 1 else value
-        if (
-            isinstance(text, str)
-            and len(text) <= _MAX_VALUE_CHARS
-            and not (key in keys.EPHEMERAL or key in keys.ROUTE or keys.is_outcome(key))
-            and not key.endswith(keys.MEASURE_SUFFIXES)
-        ):
-            yield "span", key, text
+        is_wanted = keys.is_descriptive(key) and not key.endswith(keys.MEASURE_SUFFIXES)
+        if is_wanted and isinstance(plain := plain_value(value), str):
+            yield "span", key, plain
 
 
 def _has(row: StoredSpan, suspect: Suspect) -> bool:

@@ -31,6 +31,8 @@ from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUT
 from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis
 from zerostate.stack.store.context.omissions import has_omission
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.scales import Scale
+from zerostate.trace_analysis.changes.statistics import is_increase
 from zerostate.trace_analysis.finding import MAX_SUBJECT_CHARS
 from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
 
@@ -41,15 +43,15 @@ A request counts with at most a second, so that one stall cannot take all places
 """
 
 MIN_REQUESTS: Final = 5
-MIN_SLOWDOWN: Final = 3
-MIN_SLOWDOWN_NS: Final = 100 * NS_PER_MS
-"""The medians with and without the value must differ by this and by `MIN_SLOWDOWN`."""
+
+_SLOWDOWN_NS: Final = Scale(margin=100 * NS_PER_MS, ratio=3)
+"""The smallest difference between the medians with and without the value."""
 
 _QUANTILES: Final = (0.1, 0.5, 0.7, 0.8, 0.9, 0.94, 0.97)
 """The fast mode, and the durations at which to look for slow ones."""
 
 _MIN_FAR_RATIO: Final = 0.2
-"""Share of a slow mode that must exceed the fast one by `MIN_SLOWDOWN_NS`.
+"""Share of a slow mode that must exceed the fast one by the margin of `_SLOWDOWN_NS`.
 
 Half of the mode must have a suspect's value, and half of those must be that slow for their
 median to confirm it. The rest is a margin for sampling. A mere long tail falls short.
@@ -216,13 +218,14 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
         # Each slow mode is sampled separately, so that a stall cannot hide a regression.
         ceiling_ns = None
         for slow_ns in reversed(levels_ns):
-            if _is_slower(slow_ns, fast_ns) and slow_ns < (ceiling_ns or math.inf):
+            is_slower = is_increase(slow_ns, fast_ns, _SLOWDOWN_NS)
+            if is_slower and slow_ns < (ceiling_ns or math.inf):
                 # Nearer to the slow mode, so that ordinary jitter stays below it.
                 floor_ns = round(
-                    max(math.sqrt(fast_ns * slow_ns), slow_ns / MIN_SLOWDOWN)
+                    max(math.sqrt(fast_ns * slow_ns), slow_ns / _SLOWDOWN_NS.ratio)
                 )
                 top_ns = ceiling_ns or MAX_DURATION_NS
-                bounds_ns = floor_ns, round(fast_ns + MIN_SLOWDOWN_NS), top_ns
+                bounds_ns = floor_ns, round(fast_ns + _SLOWDOWN_NS.margin), top_ns
                 fast, near, below = durations.up_to(bounds_ns)
                 modes = _Modes(floor_ns, top_ns, below - fast, fast)
                 if below - near < modes.slow * _MIN_FAR_RATIO:
@@ -230,10 +233,6 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
                 ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns
     return [(operation, modes) for _, operation, modes in sorted(ranked)]
-
-
-def _is_slower(slow_ns: float, fast_ns: float) -> bool:
-    return slow_ns >= max(fast_ns * MIN_SLOWDOWN, fast_ns + MIN_SLOWDOWN_NS)
 
 
 def _requests(window: Window, operation: Operation) -> str:
@@ -282,7 +281,7 @@ async def _confirm(
     if (
         min(affected, others) < MIN_REQUESTS
         or slow.median_ns < explanation.min_median_ns
-        or not _is_slower(slow.median_ns, fast.median_ns)
+        or not is_increase(slow.median_ns, fast.median_ns, _SLOWDOWN_NS)
     ):
         return None
     is_version = suspect.scope == "resource" and suspect.key == VERSION_KEY

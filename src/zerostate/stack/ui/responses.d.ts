@@ -144,6 +144,7 @@ export interface ComparedCause extends Cause {
   service: string;
   operation: string;
   example: ExampleSpan;
+  reasons?: Reason[];
 }
 
 export interface Comparison extends OperationChanges {
@@ -194,6 +195,8 @@ export interface Deployment {
   previousVersion: string;
   timeUnixNano: string;
   rollback: boolean;
+  commits?: string;
+  commitsUrl?: string;
 }
 
 export interface Diagnosis {
@@ -248,6 +251,11 @@ export interface Edge extends RedMetrics {
   peers: string[];
   /** TraceQL condition for the spans that name the topic or one of up to 3 `peers`; may be empty */
   condition?: string;
+}
+
+export interface Episode {
+  startTimeUnixNano: string;
+  endTimeUnixNano: string;
 }
 
 export interface ErrorGroup {
@@ -446,8 +454,10 @@ export interface Incident {
   endTimeUnixNano: string | null;
   status: string;
   effect: string;
+  episodes?: Episode[];
   causes: Cause[];
   mechanism: Mechanism | null;
+  reasons?: Reason[];
   affectedRequests: number;
   failedRequests: number;
   /** `true` if the figures are extrapolated from sampled spans */
@@ -468,6 +478,8 @@ export interface Incidents {
   screenedMinutes: number;
   complete: boolean;
   notice: string;
+  state?: string;
+  lastRequestUnixNano?: string | null;
 }
 
 export interface Job extends JobSummary {
@@ -967,6 +979,22 @@ export interface RankedFindings {
   preview: boolean;
 }
 
+export interface Reason {
+  kind: string;
+  text: string;
+  evidence: string;
+  query: ReasonQuery;
+}
+
+export interface ReasonQuery {
+  signal: string;
+  text: string;
+  service: string;
+  startTimeUnixNano: string;
+  endTimeUnixNano: string;
+  url: string;
+}
+
 export interface RedMetrics extends Quantiles {
   /** number of calls */
   calls: number;
@@ -1101,6 +1129,7 @@ export interface Settings {
   dataDirectory: string | null;
   store: string | null;
   keepSeconds: number;
+  keepIncidentsSeconds: number;
   maxBytes: number | null;
   maxMetricBytes: number | null;
   maxLogBytes: number | null;

@@ -7,25 +7,30 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.blame import blame
+from zerostate.trace_analysis.changes.blame import blame, periods_of
 from zerostate.trace_analysis.changes.charges import (
     Charges,
     Series,
     Signal,
     charges_of,
 )
-from zerostate.trace_analysis.changes.detection import MIN_SHARE, Scale, evidence
-from zerostate.trace_analysis.changes.incidents import Cause, Example, kind_of
+from zerostate.trace_analysis.changes.episodes import Cause, Example, kind_of
 from zerostate.trace_analysis.changes.log_templates import (
     Deviation,
     Log,
     deviations,
     templates_by_request,
 )
-from zerostate.trace_analysis.changes.mechanisms import describe, label_of
+from zerostate.trace_analysis.changes.reasons.case import Case
+from zerostate.trace_analysis.changes.saturation import Meters
+from zerostate.trace_analysis.changes.scales import Scale
+from zerostate.trace_analysis.changes.sentences import describe, label_of
 from zerostate.trace_analysis.changes.spans import Array, Spans, find, roots
-from zerostate.trace_analysis.changes.symptoms import Effect, Symptom, measured, median
+from zerostate.trace_analysis.changes.statistics import evidence, median
+from zerostate.trace_analysis.changes.symptoms import Symptom, measured
+from zerostate.trace_analysis.changes.thresholds import MIN_SHARE
 from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.changes.tracks import Effect
 
 MAX_CAUSES: Final = 10
 MIN_EVIDENCE: Final = 5.0
@@ -56,6 +61,7 @@ class Attribution(NamedTuple):
         before: The median time or the failure ratio of the operation in the baseline.
         after: The same in the selection.
         spans: The keys of the spans at which the selection is abnormal.
+        case: What the sources of reasons need, apart from the times of the two sets.
     """
 
     cause: Cause
@@ -70,6 +76,7 @@ class Attribution(NamedTuple):
     after: float
     example: Example
     spans: Array
+    case: Case | None = None
 
 
 def attribute(
@@ -160,7 +167,7 @@ def _tests(now: Timeline, before: Timeline) -> Iterator[_Test]:
             factors = np.maximum(values[is_hit] / max(limit, usual_values[-1]), 1)
             hits = rows[is_valid][is_hit]
             yield _Test(
-                Symptom(code, series, effect, hits, usual[was_valid], 0, is_open=False),
+                Symptom(code, series, effect, hits, usual[was_valid]),
                 (len(hits), count, usual_hits, len(usual_values)),
                 shares[is_hit],
                 np.log(factors).sum() * (effect is Effect.SLOW and not is_new),
@@ -203,7 +210,8 @@ def _of_symptom(  # noqa: PLR0917  # private
     score: float,
     strength: float,
 ) -> Attribution:
-    series, server = symptom.series, blame(now, symptom, others).server
+    blamed = blame(now, symptom, others)
+    series, server = symptom.series, blamed.server
     name = series.resource if server == series.server else server
     clause = describe(
         now.labels, series, symptom.effect, symptom.rows, symptom.baseline
@@ -226,6 +234,13 @@ def _of_symptom(  # noqa: PLR0917  # private
         figures[1],
         Example.of(symptom.rows),
         symptom.rows["span"],
+        Case(
+            timeline=now,
+            blame=blamed,
+            symptoms=[symptom],
+            periods=periods_of([symptom]),
+            meters=Meters(),
+        ),
     )
 
 

@@ -3,25 +3,45 @@
 from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
+from itertools import product
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Signal
-from zerostate.trace_analysis.changes.detection import MIN_AFFECTED, evidence
+from zerostate.trace_analysis.changes.contrast import (
+    MIN_CONFINEMENT_EVIDENCE,
+    Confinement,
+    Requests,
+    confinement,
+)
+from zerostate.trace_analysis.changes.saturation import (
+    STALLING,
+    Meters,
+    Periods,
+    Saturation,
+)
+from zerostate.trace_analysis.changes.scales import CALLS, TIME
 from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.symptoms import (
-    CALLS,
-    TIME,
-    Effect,
-    Symptom,
-    median,
+from zerostate.trace_analysis.changes.statistics import median, quantile
+from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.thresholds import (
+    BASELINE_S,
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    MIN_BASELINE,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.changes.tracks import Effect
 
 _MAX_ROLLOUT_S: Final = 600
-_MIN_CONFINEMENT: Final = 0.9
-_MIN_CONFINEMENT_EVIDENCE: Final = 8.0
+_MIN_VERSION_EVIDENCE: Final = 5.0
+"""A version is one candidate, and a likely one."""
+
+_MAX_DELAY_RATIO: Final = 3
+"""A packet delay applies once to a response, but several times to a call with a handshake."""
+
+_TOTAL_SHARE: Final = 0.9
 _MIN_POOL_WAIT_S: Final = 0.1
 """A refused connection fails faster than this, and a pool's timeout does not."""
 
@@ -39,6 +59,15 @@ class Mechanism(StrEnum):
     BLOCKED = "blocked"
     CONCURRENCY_LIMIT = "concurrency_limit"
     MORE_LOAD = "more_load"
+    HANGING = "hanging"
+    DELAYED_CALLER = "delayed_caller"
+    SATURATION = "saturation"
+    NAME_RESOLUTION = "name_resolution"
+    CACHE_MISSES = "cache_misses"
+
+
+PLACES: Final = (Mechanism.INSTANCE, Mechanism.HOST, Mechanism.ZONE)
+"""Their values are the names of fields of `Origin`, narrowest first."""
 
 
 class Blame(NamedTuple):
@@ -48,10 +77,14 @@ class Blame(NamedTuple):
     server: str
     mechanism: Mechanism | None = None
     value: str = ""
+    proof: Confinement | None = None
 
 
 def blame(  # noqa: PLR0911  # a list of rules
-    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
+    timeline: Timeline,
+    symptom: Symptom,
+    others: Sequence[Symptom],
+    meters: Meters | None = None,
 ) -> Blame:
     """Attribute a symptom, given those of its environment that start at about the same time."""
     series, rows, baseline = symptom.series, symptom.rows, symptom.baseline
@@ -59,14 +92,18 @@ def blame(  # noqa: PLR0911  # a list of rules
         return Blame(symptom, series.server)
     if _is_relay_slow(symptom, others):
         return Blame(symptom, series.relay)
-    is_outgoing = series.signal is not Signal.OWN
+    is_outgoing = series.signal not in (Signal.OWN, Signal.REQUEST)
     # A callee that also fails its other callers, or itself, is at fault.
     is_shared = is_outgoing and any(
         each.series.server == series.server and each.series.service != series.service
         for each in others
     )
-    if not is_shared and (version := _new_version(timeline, symptom)):
-        return Blame(symptom, series.service, Mechanism.DEPLOYMENT, version)
+    version, proof = confined(timeline, symptom, "origin", "version")
+    if not is_shared and proof and proof.is_new:
+        return Blame(symptom, series.service, Mechanism.DEPLOYMENT, version, proof)
+    is_delay = is_outgoing and not is_shared and symptom.effect is Effect.SLOW
+    if is_delay and (mechanism := _callers_delay(timeline, symptom, others, meters)):
+        return Blame(symptom, series.service, mechanism)
     if series.signal is Signal.CONNECTION:
         has_slow_queries = any(
             each.series.server == series.server and each.series.signal is Signal.CALL
@@ -79,12 +116,8 @@ def blame(  # noqa: PLR0911  # a list of rules
             return Blame(symptom, series.service, Mechanism.POOL)
     elif makes_more_calls(rows, baseline) and not are_retries(rows, baseline):
         return Blame(symptom, series.service, Mechanism.MORE_CALLS)
-    if series.signal is Signal.TRANSIT and (
-        place := _place(timeline, symptom, "callee")
-    ):
-        return Blame(symptom, series.server, *place)
-    if not is_shared and (place := _place(timeline, symptom, "origin")):
-        return Blame(symptom, series.service, *place)
+    if place := _blamed_place(timeline, symptom, is_shared=is_shared):
+        return place
     if is_outgoing and _is_caller_stalled(timeline, symptom, others):
         return Blame(symptom, series.service, Mechanism.STALLED_CALLER)
     return Blame(symptom, series.server)
@@ -123,58 +156,134 @@ def are_retries(rows: Array, baseline: Array) -> bool:
     )
 
 
-def _values(timeline: Timeline, field: str, origins: Array) -> Array:
+def field_of(timeline: Timeline, field: str, origins: Array) -> Array:
+    """Return a field of each of the origins, or an empty string for -1."""
     return np.array([*(getattr(each, field) for each in timeline.origins), ""])[origins]
 
 
-def _commonest(values: Array) -> tuple[str, float]:
+def commonest(values: Array) -> tuple[str, float]:
     distinct, counts = np.unique(values, return_counts=True)
     return str(distinct[counts.argmax()]), int(counts.max()) / len(values)
 
 
-def _new_version(timeline: Timeline, symptom: Symptom) -> str:
-    """Return the version that has had the symptom since it started, unlike the one before."""
-    rows = symptom.rows
-    version, share = _commonest(_values(timeline, "version", rows["origin"]))
-    if not version or share < _MIN_CONFINEMENT:
-        return ""
-    own = timeline.own(symptom.code)
-    past = timeline.during(own, symptom.start_s - _MAX_ROLLOUT_S, symptom.start_s)
-    is_same = _values(timeline, "version", past["origin"]) == version
-    if np.count_nonzero(~is_same) < MIN_AFFECTED:
-        return ""
-    # Requests that the version served well show that something else changed later.
-    during = timeline.during(own, symptom.start_s - 1, rows["start_s"][-1])
-    served = int(
-        np.count_nonzero(_values(timeline, "version", during["origin"]) == version)
+def confined(
+    timeline: Timeline, symptom: Symptom, side: str, field: str
+) -> tuple[str, Confinement | None]:
+    """Test the commonest value of a field of the ``origin`` or ``callee`` of a symptom's rows."""
+    value, share = commonest(field_of(timeline, field, symptom.rows[side]))
+    if not value or share < CERTAIN_SHARE:
+        return "", None
+    # A call that a release has added has no earlier rows, but its requests do.
+    code = timeline.own(symptom.code) if side == "origin" else symptom.code
+    starts_s = symptom.rows["request_start_s"]
+    rows = timeline.during(
+        code, starts_s.min() - _MAX_ROLLOUT_S, symptom.rows["start_s"][-1]
     )
-    expected = int(np.count_nonzero(is_same)) * len(rows) / max(int(served), len(rows))
-    return version if expected <= MIN_AFFECTED + 1 else ""
+    is_affected = np.isin(rows["request"], symptom.rows["request"])
+    requests = Requests(
+        is_affected,
+        ~is_affected & (rows["request_start_s"] < starts_s.min()),
+        np.ones(len(rows)),
+        rows["series"],
+    )
+    known = field_of(timeline, field, np.append(np.arange(len(timeline.origins)), -1))
+    has_value = (known == value)[rows[side]]
+    is_version = field == "version"
+    min_evidence = _MIN_VERSION_EVIDENCE if is_version else MIN_CONFINEMENT_EVIDENCE
+    return value, confinement(requests, has_value, rows[side] >= 0, min_evidence)
 
 
-def _place(
-    timeline: Timeline, symptom: Symptom, side: str
-) -> tuple[Mechanism, str] | None:
-    """Return the instance, host or zone to which a symptom is confined."""
-    during = timeline.during(symptom.code, *symptom.rows["start_s"][[0, -1]])
-    during = during[during[side] >= 0]
-    is_abnormal = np.isin(during["span"], symptom.rows["span"])
-    if is_abnormal.all() or not is_abnormal.any():
-        return None
-    for mechanism in (Mechanism.INSTANCE, Mechanism.HOST, Mechanism.ZONE):
-        values = _values(timeline, mechanism.value, during[side])
-        value, share = _commonest(values[is_abnormal])
-        here, elsewhere = is_abnormal[values == value], is_abnormal[values != value]
-        if (
-            value
-            and share >= _MIN_CONFINEMENT
-            and len(elsewhere)
-            and here.mean() > elsewhere.mean()
-            and evidence(here.sum(), len(here), elsewhere.sum(), len(elsewhere))
-            >= _MIN_CONFINEMENT_EVIDENCE
-        ):
-            return mechanism, value
+def _blamed_place(
+    timeline: Timeline, symptom: Symptom, *, is_shared: bool
+) -> Blame | None:
+    """Find the instance, host or zone of either side to which a symptom is confined."""
+    series, sides = symptom.series, {}
+    if series.signal is Signal.TRANSIT:
+        sides["callee"] = series.server
+    if not is_shared:
+        sides["origin"] = series.service
+    for (side, service), mechanism in product(sides.items(), PLACES):
+        value, proof = confined(timeline, symptom, side, mechanism.value)
+        # Every restart replaces the only instance of a service.
+        if proof and not proof.is_against_past:
+            return Blame(symptom, service, mechanism, value, proof)
     return None
+
+
+def periods_of(symptoms: Sequence[Symptom]) -> Periods:
+    start_s = min(each.start_s for each in symptoms)
+    end_s = max(each.end_s for each in symptoms)
+    return Periods((start_s, end_s), (start_s - 2 * BASELINE_S, start_s))
+
+
+def saturations(
+    timeline: Timeline, meters: Meters, origins: Array, periods: Periods
+) -> list[Saturation]:
+    """Return what was saturated in the processes of affected requests, and not in their peers."""
+    codes, counts = np.unique(origins[origins >= 0], return_counts=True)
+    affected = {
+        timeline.origins[code]: count
+        for code, count in zip(codes.tolist(), counts.tolist(), strict=True)
+    }
+    services = {each.service for each in affected}
+    instances = {each.instance for each in affected}
+    served = timeline.served(services, *periods.during_s)["origin"]
+    healthy = [
+        timeline.origins[code]
+        for code in np.flatnonzero(np.bincount(served) >= MIN_BASELINE).tolist()
+        if timeline.origins[code].instance not in instances
+    ]
+    return meters.saturations(affected, healthy, periods)
+
+
+def _callers_delay(
+    timeline: Timeline,
+    symptom: Symptom,
+    others: Sequence[Symptom],
+    meters: Meters | None,
+) -> Mechanism | None:
+    """Return why a caller is itself at fault for its slow calls, if it is."""
+    periods = periods_of([symptom])
+    found = (
+        saturations(timeline, meters, symptom.rows["origin"], periods) if meters else ()
+    )
+    # A callee on the same host may be what saturates that.
+    if any(e.meter.resource in STALLING and not e.meter.is_of_host for e in found):
+        return Mechanism.SATURATION
+    return (
+        Mechanism.DELAYED_CALLER
+        if _is_caller_delayed(timeline, symptom, others)
+        else None
+    )
+
+
+def _is_caller_delayed(
+    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
+) -> bool:
+    """Return whether a service's responses are as late as its calls, by a constant delay.
+
+    A service whose workers wait for a slow callee also responds late, but its queue makes
+    that delay vary.
+    """
+    series = symptom.series
+    added_s = symptom.added_s / max(1, median(symptom.rows["calls"]))
+    for inbound in others:
+        is_inbound = inbound.series.server == series.service != inbound.series.service
+        if not is_inbound or inbound.series.signal is not Signal.TRANSIT:
+            continue
+        rows = inbound.rows
+        delay_s = inbound.added_s / max(1, median(rows["calls"]))
+        times_s = rows["time_s"] / np.maximum(rows["calls"], 1)
+        low_s, high_s = (quantile(times_s, rows["weight"], q) for q in (0.25, 0.75))
+        calls = timeline.during(inbound.code, *rows["start_s"][[0, -1]])
+        if (
+            inbound.effect is Effect.SLOW
+            and max(added_s, delay_s) <= _MAX_DELAY_RATIO * min(added_s, delay_s)
+            and high_s - low_s <= delay_s / 2
+            and len(rows) >= _TOTAL_SHARE * len(calls)
+        ):
+            return True
+    return False
 
 
 def _is_caller_stalled(

@@ -1,13 +1,20 @@
 """The division of each request's time and failures among the resources that it used."""
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Final, NamedTuple, Self, TypeVar
+from typing import Final, NamedTuple, Self
 
 import numpy as np
 
+from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.calls import TimedCall, duplicate_calls
+from zerostate.trace_analysis.changes.arrays import (
+    combine,
+    encode,
+    largest_of,
+    union_lengths,
+)
 from zerostate.trace_analysis.changes.spans import (
     Array,
     Kind,
@@ -16,6 +23,7 @@ from zerostate.trace_analysis.changes.spans import (
     Spans,
     find,
     roots,
+    span_keys,
 )
 from zerostate.units import NS_PER_S
 
@@ -31,6 +39,12 @@ class Signal(StrEnum):
     QUEUE = "queue_wait"
     RECEIPT = "receipt"
     """The start of a consumer, which `timeline` joins with its message."""
+    REQUEST = "request"
+    """A whole request. Only summaries have this signal and the following ones."""
+    UNFINISHED = "unfinished"
+    """A trace with spans whose parent, in the same service, has not ended."""
+    LOG = "log"
+    """A log record of severity ERROR or higher."""
 
 
 class Series(NamedTuple):
@@ -45,6 +59,8 @@ class Series(NamedTuple):
     """The resource without its database name, because databases of a server fail together."""
     relay: str = ""
     """The intermediary that forwards the calls, if their spans name one."""
+    address: str = ""
+    """The resource to which calls of `Signal.TRANSIT` would be charged without a response."""
 
 
 class Label(NamedTuple):
@@ -60,6 +76,8 @@ CHARGE: Final = np.dtype(
         *((name, "f4") for name in ("time_s", "request_time_s", "weight")),
         *((name, "i4") for name in ("series", "label", "origin", "callee", "calls")),
         *((name, "?") for name in ("failed", "has_error", "request_failed")),
+        *((name, "?") for name in ("has_failed_span", "rejected", "request_rejected")),
+        *((name, "?") for name in ("is_orphan", "is_job", "is_model", "is_open_ended")),
     ],
     align=True,
 )
@@ -69,30 +87,26 @@ A request is a span at which work enters a service, and ``caller`` is the reques
 or 0. ``span``, ``start_s`` and ``label`` describe the step that failed or took most of
 the time. ``callee`` is the origin of the other side, or -1. ``failed`` is set only where
 a failure originated, and ``has_error`` also where a call passed one on or was retried.
-Each request has exactly one row of `Signal.OWN`.
+``has_failed_span`` includes the rejections that the request handled. ``time_s`` counts
+concurrent calls once.
+
+Each request has exactly one row of `Signal.OWN`. There, ``rejected`` is set where a
+rejection originated, ``is_orphan`` if an inner span lacks its parent, ``is_job`` for a root
+that serves no request or message, and ``is_open_ended`` if it waits for a stream or a model.
 """
 
 _MAX_DETACHED_DEPTH: Final = 3
-
-_DENSE_RATIO: Final = 8
-"""Up to this many possible keys per row, counting them is faster than sorting."""
-
-_Item = TypeVar("_Item", bound=Hashable)
+_MAX_DEPTH: Final = 64
 
 
 @dataclass(frozen=True, slots=True)
 class Charges:
-    """Rows of `CHARGE`, and the lists that they index.
-
-    Attributes:
-        addresses: The environment, calling service, address and responding service of calls.
-    """
+    """Rows of `CHARGE`, and the lists that they index."""
 
     rows: Array
     series: Sequence[Series]
     labels: Sequence[Label]
     origins: Sequence[Origin]
-    addresses: frozenset[tuple[str, str, str, str]]
 
     def where(self, selected: Array) -> Self:
         return replace(self, rows=self.rows[selected])
@@ -101,6 +115,22 @@ class Charges:
         """Return a mask of the rows."""
         matches = np.array([each.signal is signal for each in self.series], bool)
         return np.asarray(matches[self.rows["series"]])
+
+    def compacted(self) -> Self:
+        """Drop the series and origins that no row refers to."""
+        rows = self.rows.copy()
+        series, rows["series"] = np.unique(rows["series"], return_inverse=True)
+        origins = np.union1d(rows["origin"], rows["callee"][rows["callee"] >= 0])
+        for name in ("origin", "callee"):
+            rows[name] = np.where(
+                rows[name] < 0, -1, np.searchsorted(origins, rows[name])
+            )
+        return replace(
+            self,
+            rows=rows,
+            series=[self.series[code] for code in series.tolist()],
+            origins=[self.origins[code] for code in origins.tolist()],
+        )
 
     @classmethod
     def join(cls, parts: Sequence[Self]) -> Self:
@@ -128,30 +158,7 @@ class Charges:
                 ("callee", 2),
             ):
                 own[name] = new[index][own[name]]
-        addresses = frozenset().union(*(part.addresses for part in parts))
-        return cls(rows, list(series), list(labels), list(origins), addresses)
-
-
-def encode(items: Iterable[_Item], codes: dict[_Item, int]) -> Array:
-    """Return the code of each item, adding new items to `codes`."""
-    return np.array([codes.setdefault(item, len(codes)) for item in items], np.int32)
-
-
-def combine(*columns: Array) -> tuple[Array, Array]:
-    """Group rows by integer columns; return a row of each group, and each row's group."""
-    keys = np.zeros(len(columns[0]), np.int64)
-    for column in columns:
-        size = int(column.max(initial=0)) + 2
-        if int(keys.max(initial=0)) * size >= 2**62:
-            keys = np.unique(keys, return_inverse=True)[1]
-        keys = keys * size + column + 1
-    if keys.max(initial=0) < _DENSE_RATIO * len(keys):
-        groups = (np.bincount(keys) > 0).cumsum()[keys] - 1
-    else:
-        groups = np.unique(keys, return_inverse=True)[1]
-    examples = np.zeros(groups.max(initial=-1) + 1, np.int64)
-    examples[groups] = np.arange(len(groups))
-    return examples, groups
+        return cls(rows, list(series), list(labels), list(origins))
 
 
 def charges_of(spans: Spans) -> Charges:
@@ -215,44 +222,71 @@ class _Forest:
         calls, has_failed_call = self._calls(self_s)
         parts = [self._own(own_s, self_s, has_failed_call), calls, *self._messages()]
         rows = np.concatenate([part.view(np.uint8) for part in parts]).view(CHARGE)
-        return Charges(
-            rows,
-            list(self.series),
-            list(self.labels),
-            self.spans.origins,
-            self._addresses(),
-        )
+        # Rounding errors depend on the other traces, and must not change a bucket.
+        rows["time_s"] = rows["time_s"].astype(float).round(6)
+        return Charges(rows, list(self.series), list(self.labels), self.spans.origins)
 
     def _uncovered_s(self, covers: Array, owners: Array, start_s: Array) -> Array:
         """Return the time of each span that none of the spans it owns covers."""
         owner = owners[covers]
         length_s = self.time_s[owner]
         begin_s = start_s[covers] - self.start_s[owner]
-        # With the owners laid end to end, one running maximum merges all intervals.
-        offset_s = np.cumsum(self.time_s)[owner] - length_s
-        end_s = np.clip(begin_s + self.time_s[covers], 0, length_s) + offset_s
-        begin_s = np.clip(begin_s, 0, length_s) + offset_s
-        order = np.argsort(begin_s, kind="stable")
-        reach_s = np.maximum.accumulate(np.append(0, end_s[order]))[:-1]
-        gain_s = np.maximum(end_s[order] - np.maximum(begin_s[order], reach_s), 0)
-        covered_s = np.bincount(owner[order], gain_s, len(self.rows))
-        return np.maximum(self.time_s - covered_s, 0)
+        end_s = np.clip(begin_s + self.time_s[covers], 0, length_s)
+        covered_s = union_lengths(
+            owner, np.clip(begin_s, 0, length_s), end_s, len(self.rows)
+        )
+        return np.asarray(np.maximum(self.time_s - covered_s, 0))
 
     def _own(self, own_s: Array, self_s: Array, has_failed_call: Array) -> Array:
         inner = np.flatnonzero(~self.is_call | self.is_entry)
         failed = self.rows["failed"]
-        largest = _largest(self.request[inner], self_s[inner])
-        entries = self.request[inner[largest]]
+        largest = inner[largest_of(self.request[inner], self_s[inner])]
+        entries = self.request[largest]
         failures = self._own_failures(failed & self.is_entry & ~has_failed_call)[
             entries
         ]
-        is_origin = failures >= 0
-        rows = self._rows(np.where(is_origin, failures, inner[largest]), Signal.OWN)
-        rows["start_s"], rows["failed"] = self.start_s[entries], is_origin
-        rows["time_s"] = np.where(
-            self.fact("is_blocking")[entries], np.nan, own_s[entries]
-        )
+        is_rejected, is_origin = self._rejections()
+        shown = np.where((failed | is_rejected)[entries], entries, largest)
+        rows = self._rows(np.where(failures >= 0, failures, shown), Signal.OWN)
+        rows["start_s"], rows["failed"] = self.start_s[entries], failures >= 0
+        rows["rejected"] = is_origin[entries]
+        rows["request_rejected"] = is_rejected[entries]
+        is_blocking = self.fact("is_blocking") > 0
+        rows["time_s"] = np.where(is_blocking[entries], np.nan, own_s[entries])
+        is_waiting = self._with_ancestors(is_blocking | (self.fact("is_model") > 0))
+        rows["is_open_ended"] = is_waiting[entries]
+        spans = self.rows.take(entries)
+        no_parent = span_keys(spans["trace_high"], spans["trace_low"], np.uint64(0))
+        is_inner = ~np.isin(self.kind[entries], (Kind.SERVER, Kind.CONSUMER))
+        is_inner &= ~self.has_parent[entries]
+        rows["is_job"] = is_inner & (spans["parent"] == no_parent)
+        rows["is_orphan"] = is_inner & (spans["parent"] != no_parent)
         return rows
+
+    def _with_ancestors(self, is_marked: Array) -> Array:
+        """Extend a mask of spans to those that wait for them."""
+        is_marked, at = is_marked.copy(), np.flatnonzero(is_marked)
+        for _ in range(_MAX_DEPTH):
+            at = self.parent[at[self.kind[at] != Kind.CONSUMER]]
+            if not len(at := np.unique(at[~is_marked[at]])):
+                break
+            is_marked[at] = True
+        return np.asarray(is_marked)
+
+    def _rejections(self) -> tuple[Array, Array]:
+        """Return masks of the rejected requests, and of those at which that originated."""
+        statuses = [each.rejection for each in self.spans.shapes]
+        shapes = self.rows["shape"]
+        is_rejected = np.array(list(map(bool, statuses)), bool)[shapes] & self.is_entry
+        at = np.flatnonzero(is_rejected & self.is_served)
+        callers = self.request[self.parent[at]]
+        is_origin = is_rejected.copy()
+        is_origin[callers] = False
+        # To a caller that goes on, "not found" is a normal response.
+        is_missing = np.isin(statuses, conventions.NOT_FOUND_STATUSES)[shapes[at]]
+        is_handled = is_missing & ~(is_rejected | self.rows["failed"])[callers]
+        is_origin[at[is_handled]] = False
+        return is_rejected, is_origin
 
     def _own_failures(self, is_unexplained: Array) -> Array:
         """Return the span at which each request's own failure originated, or -1.
@@ -304,13 +338,27 @@ class _Forest:
         time_s = np.where(self.fact("is_blocking")[at], 0, self_s[at])
         _, groups = combine(self.request[at], rows["series"])
         step_s = np.bincount(steps, time_s)[steps]
-        rows = rows[_largest(groups, time_s, step_s, is_failure)]
-        rows["time_s"] = np.bincount(groups, time_s)
+        rows = rows[largest_of(groups, time_s, step_s, is_failure)]
         is_outer = ~self.is_call[self.parent[at]] | self.is_entry[at]
+        rows["time_s"] = np.bincount(groups, time_s)
+        rows["time_s"] /= self._concurrency(at[is_outer], groups[is_outer], len(rows))
+        rows["has_failed_span"] = np.bincount(groups, failed[at]) > 0
+        rows["is_model"] = np.bincount(groups, self.fact("is_model")[at]) > 0
         rows["calls"] = np.bincount(groups, is_outer)
         rows["failed"] = np.bincount(groups, is_failure) > 0
         rows["has_error"] = np.bincount(groups, has_error) > 0
         return rows, has_failed_call
+
+    def _concurrency(self, at: Array, groups: Array, count: int) -> Array:
+        """Return the mean number of spans that run while any span of their group does."""
+        is_several = np.bincount(groups)[groups] > 1
+        at, groups = at[is_several], groups[is_several]
+        first_s = np.full(count, np.inf)
+        np.minimum.at(first_s, groups, self.start_s[at])
+        begin_s, time_s = self.start_s[at] - first_s[groups], self.time_s[at]
+        covered_s = union_lengths(groups, begin_s, begin_s + time_s, count)
+        total_s = np.bincount(groups, time_s, count)
+        return np.asarray(np.maximum(total_s / np.maximum(covered_s, 1e-9), 1))
 
     def _are_copies(self) -> Array:
         """Return a mask of the `duplicate_calls`."""
@@ -371,28 +419,12 @@ class _Forest:
             for a, b, c, d in distinct
         )
         labels = (
-            Label(shapes[named].text, shapes[own].error)
+            Label(shapes[named].text, shapes[own].error or shapes[own].rejection)
             for named, own in zip(shape[other[firsts]], shape[at[firsts]], strict=True)
         )
         rows["series"] = encode(series, self.series)[groups]
         rows["label"] = encode(labels, self.labels)[groups]
         return rows
-
-    def _addresses(self) -> frozenset[tuple[str, str, str, str]]:
-        at = np.flatnonzero(self.is_call & (self.server >= 0))
-        shape, origin = self.rows["shape"], self.rows["origin"]
-        columns = origin[self.request[at]], shape[at], origin[self.server[at]]
-        firsts, _ = combine(*columns)
-        shapes, origins = self.spans.shapes, self.spans.origins
-        return frozenset(
-            (
-                origins[caller].environment,
-                origins[caller].service,
-                shapes[call].peer or shapes[call].name,
-                origins[callee].service,
-            )
-            for caller, call, callee in zip(*(c[firsts] for c in columns), strict=True)
-        )
 
 
 def _series(
@@ -405,10 +437,5 @@ def _series(
         server = step.server or resource
     caller = origin.environment, origin.service, entry.name
     relay = "" if signal is Signal.OWN else step.relay
-    return Series(*caller, signal, resource, server, relay)
-
-
-def _largest(groups: Array, *values: Array) -> Array:
-    """Return the index of the largest row of each group; the last of `values` decides first."""
-    order = np.lexsort((*values, groups))
-    return order.compress(np.diff(groups[order], append=-1) != 0)
+    address = (step.peer or step.name) if signal is Signal.TRANSIT else ""
+    return Series(*caller, signal, resource, server, relay, address)

@@ -1,274 +1,258 @@
-"""Detection of the periods in which a series of observations differs from its healthy past.
+"""Detection of the periods in which a track differs from its healthy past.
 
-Observations are counted by step and by level. For each step, the windows that end with it
-are compared with the steps before them, at every level that is far above the usual value.
-The test is a likelihood ratio of two proportions, so it assumes no distribution and needs
-more evidence where the baseline is short or has a heavy tail.
+The result depends only on the summaries, and not on how time is divided among the calls.
 """
 
-from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.alarms import Alarm, Test, alarms
+from zerostate.trace_analysis.changes.materiality import Suspicion, is_material
+from zerostate.trace_analysis.changes.progress import (
+    abnormal_of,
+    acceptance_s,
+    follow,
+    open_change,
+)
+from zerostate.trace_analysis.changes.records import IGNORED, Change, History, Status
+from zerostate.trace_analysis.changes.scales import Scale
+from zerostate.trace_analysis.changes.silences import Silences
 from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.statistics import quantile
+from zerostate.trace_analysis.changes.summaries import CELL, Summary, concatenate
+from zerostate.trace_analysis.changes.tracks import (
+    HIT,
+    Effect,
+    Observer,
+    Track,
+    effects_at,
+    min_rise,
+    scale_of,
+)
 
-STEP_S: Final = 10
-QUIET_S: Final = 30
-"""A change ends after this time without further evidence."""
-
-ADOPTION_S: Final = 1_800
-"""A change that lasts this long becomes the baseline."""
-
-MIN_EVIDENCE: Final = 17.0
-"""The log-likelihood ratio that opens a change; chance reaches it once in 10**8 tests."""
-
-MIN_BASELINE: Final = 10
-MIN_AFFECTED: Final = 3
-MIN_SHARE: Final = 0.05
-"""The share of abnormal observations must rise by this much, and to `_MIN_RISK_RATIO` times."""
-
-_MIN_RISK_RATIO: Final = 3
-_CERTAIN_SHARE: Final = 0.5
-"""A rise of this much needs no ratio, which a high baseline could not reach."""
-
-_WINDOWS: Final = np.array([1, 2, 3, 4, 5, 6, 8, 12])
-_BASELINE_STEPS: Final = 90
-"""Both count only steps with observations, so they are longer for rare operations."""
-
-_MAX_WINDOW_S: Final = 600
-_CHUNK_STEPS: Final = 360
-_BATCH_STEPS: Final = 500
-_LEVELS_PER_OCTAVE: Final = 4
-_MAX_LEVEL: Final = 63
-_RECOVERY_EVIDENCE: Final = 2.0
+_BATCH_CELLS: Final = 20_000
+"""Short tracks are first tested together, which takes a fraction of the time."""
 
 
-class Scale(NamedTuple):
-    """What counts as abnormal: `ratio` times the median, and at least `margin` more."""
-
-    margin: float
-    ratio: float = 2
-    min_share: float = MIN_SHARE
-
-    def limit(self, usual: Array | float) -> Array:
-        return np.asarray(np.maximum(usual * self.ratio, usual + self.margin))
-
-    def level(self, values: Array) -> Array:
-        octaves = np.log2(np.maximum(values / self.margin, 0.25)) + 2
-        return np.asarray(
-            np.minimum(octaves * _LEVELS_PER_OCTAVE, _MAX_LEVEL), np.int64
-        )
-
-    def value(self, levels: Array) -> Array:
-        return np.asarray(self.margin * 2.0 ** (levels / _LEVELS_PER_OCTAVE - 2))
-
-
-class Run(NamedTuple):
-    """A change, as indexes of observations.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Period:
+    """The steps of one resolution from `since_s`, a step's start, until `until_s`.
 
     Attributes:
-        alarm_s: The start of the step in which the evidence became sufficient.
-        is_open: Whether later observations do not show a recovery.
+        finer: The changes that finer resolutions found. Their steps are skipped.
+        accepted: The times at which operators accepted changes, by `digest_of` their track.
     """
 
-    abnormal: Array
-    baseline: Array
-    alarm_s: float
-    is_open: bool
+    step_s: int
+    since_s: int
+    until_s: float
+    history: History
+    finer: Sequence[Change] = ()
+    accepted: Mapping[str, Sequence[float]]
+
+    @property
+    def first_s(self) -> int:
+        return self.since_s - thresholds.LOOKBACK_STEPS * self.step_s
 
 
-def evidence(
-    hits: Array | float, count: Array | float, usual: Array | float, base: Array | float
-) -> Array:
-    """Return the log-likelihood ratio that `hits` of `count` and `usual` of `base` differ."""
-
-    def entropy(part: Array | float, total: Array | float) -> Array:
-        terms = [n * np.log(np.maximum(n, 1e-9)) for n in (total, part, total - part)]
-        return np.asarray(terms[0] - terms[1] - terms[2])
-
-    pooled = entropy(hits + usual, count + base)
-    return np.asarray(pooled - entropy(hits, count) - entropy(usual, base))
-
-
-def runs(
-    times_s: Array,
-    values: Array,
-    scale: Scale,
-    is_material: Callable[[Array, Array], bool],
-) -> Iterator[Run]:
-    """Yield the changes of a series whose times ascend.
-
-    `is_material` can reject an alarm, given its abnormal and its baseline observations.
-    An alarm depends only on earlier observations, so later data never withdraws it.
-    """
-    if np.count_nonzero(values >= scale.margin) < MIN_AFFECTED:
-        return
-    levels, steps = scale.level(values), (times_s // STEP_S).astype(np.int64)
-    healthy, position = np.empty(0, np.int64), 0
-    firsts = np.append(np.flatnonzero(np.diff(steps, prepend=-1)), len(steps))
-    while position < len(steps):
-        ahead = min(
-            int(np.searchsorted(firsts, position)) + _CHUNK_STEPS, len(firsts) - 1
-        )
-        at = np.append(healthy, np.arange(position, firsts[ahead]))
-        one_series = np.zeros(len(at), np.int64)
-        for window, baseline, level in _alarms(
-            one_series, steps[at], levels[at], len(healthy), scale
-        ):
-            tested, base = at[window], at[baseline]
-            if is_material(tested[levels[tested] >= level], base):
-                break
+def advance(changes: Sequence[Change], period: Period) -> list[Change]:
+    """Return the changes of a resolution after a period, given those before it."""
+    summary = period.history.summary(period.step_s, period.first_s, period.until_s)
+    starts_s = summary.cells["start_s"]
+    is_inside = (starts_s >= period.first_s) & (starts_s < period.until_s)
+    summary = summary._replace(cells=summary.cells[is_inside])
+    result, recent = [], defaultdict(list)
+    for change in changes:
+        if change.closed_s <= period.first_s:
+            result.append(change)
         else:
-            healthy, position = _latest(at, steps), firsts[ahead]
-            continue
-        run = _extend(times_s, levels >= level, tested, base, position)
-        # The best evidence may be in the worst requests, but milder ones are affected too.
-        usual = np.sort(values[run.baseline])
-        limit = np.maximum(
-            scale.limit(usual[len(usual) // 2]), usual[-1 - len(usual) // 100]
-        )
-        is_abnormal = (levels >= level) | (values > limit)
-        core = np.arange(run.abnormal[0], run.abnormal[-1] + 1)
-        wider = _extend(times_s, is_abnormal, core, run.baseline, position)
-        run = wider._replace(alarm_s=run.alarm_s)
-        yield run
-        first, last = run.abnormal[[0, -1]]
-        position = int(np.searchsorted(steps, steps[max(last, tested[-1])], "right"))
-        is_adopted = times_s[last] - times_s[first] >= ADOPTION_S
-        kept = np.arange(first, position) if is_adopted else at[at < first]
-        healthy = _latest(kept, steps)
-
-
-def suspects(series: Array, times_s: Array, values: Array, scale: Scale) -> set[int]:
-    """Return the series for which `runs` may yield a change, given rows in that order.
-
-    Testing many short series in one pass takes a fraction of the time.
-    """
-    is_tested = np.bincount(series, values >= scale.margin)[series] >= MIN_AFFECTED
-    series, steps = series[is_tested], (times_s[is_tested] // STEP_S).astype(np.int64)
-    levels = scale.level(values[is_tested])
-    sizes = np.bincount(series, _is_first(series, steps)).astype(np.int64)
-    is_short = sizes <= _CHUNK_STEPS
-    found = set(np.flatnonzero(~is_short).tolist())
-    batches = np.where(is_short, np.cumsum(sizes * is_short) // _BATCH_STEPS, -1)[
-        series
-    ]
-    for batch in np.unique(batches[batches >= 0]):
-        at = np.flatnonzero(batches == batch)
-        for window, _, _ in _alarms(series[at], steps[at], levels[at], 0, scale):
-            found.add(int(series[at[window.start]]))
-    return found
-
-
-def _is_first(series: Array, steps: Array) -> Array:
-    return np.asarray(np.diff(steps, prepend=-1) | np.diff(series, prepend=-1) != 0)
-
-
-def _latest(at: Array, steps: Array) -> Array:
-    firsts = np.flatnonzero(np.diff(steps[at], prepend=-1))
-    return at[firsts[-_BASELINE_STEPS - _WINDOWS[-1] :][0] :] if len(at) else at
-
-
-def _alarms(
-    series: Array, steps: Array, levels: Array, first: int, scale: Scale
-) -> Iterator[tuple[slice, slice, int]]:
-    """Yield the window, baseline and level of each alarm from the observation `first`."""
-    is_first = _is_first(series, steps)
-    origins = np.searchsorted(series[is_first], series[is_first])
-    bounds = np.append(np.flatnonzero(is_first), len(steps))
-    numbers, lowest = steps[is_first], levels.min()
-    width = levels.max() - lowest + 1
-    cells = (np.cumsum(is_first) - 1) * width + levels - lowest
-    counts = np.bincount(cells, minlength=len(numbers) * width).reshape(-1, width)
-    tails = counts[:, ::-1].cumsum(1)[:, ::-1]
-    totals = np.vstack([np.zeros(width, np.int32), tails.cumsum(0, np.int32)])
-    values = scale.value(np.arange(width) + lowest)
-
-    def baseline(ends: Array) -> tuple[Array, Array, Array]:
-        starts = np.maximum(ends - _BASELINE_STEPS, origins[ends])
-        usual = totals[ends] - totals[starts]
-        median = values[(2 * usual > usual[:, :1]).sum(1) - 1]
-        return starts, usual, values >= scale.limit(median)[:, None] * 0.999
-
-    # Only a step with an abnormal observation can raise an alarm.
-    rows = np.arange(np.searchsorted(bounds, first), len(numbers))
-    earliest = np.minimum(rows, origins[rows] + 2)
-    is_high = baseline(np.maximum(rows - _WINDOWS[-1], earliest))[2]
-    rows = rows[((is_high | baseline(rows)[2]) & (tails[rows] > 0)).any(1)]
-    lasts = np.repeat(rows, len(_WINDOWS))
-    begins = lasts + 1 - np.tile(_WINDOWS, len(rows))
-    has_past = begins > origins[lasts] + 1
-    lasts, begins = lasts[has_past], begins[has_past]
-    starts, usual, is_high = baseline(begins)
-    hits = totals[lasts + 1] - totals[begins]
-    share, usual_share = hits / hits[:, :1], usual / usual[:, :1]
-    rise = share - usual_share
-    is_short = (numbers[lasts] - numbers[begins]) * STEP_S < _MAX_WINDOW_S
-    test, level = np.nonzero(
-        is_high
-        & (is_short & (usual[:, 0] >= MIN_BASELINE))[:, None]
-        & (tails[lasts] > 0)
-        & (hits >= MIN_AFFECTED)
-        & (rise >= scale.min_share)
-        & ((share >= _MIN_RISK_RATIO * usual_share) | (rise >= _CERTAIN_SHARE))
+            recent[change.track.effect].append(change)
+    for effect in effects_at(period.step_s):
+        result += _Detector(summary, effect, period).advance(recent[effect])
+    silences = Silences(summary, period.step_s, period.history, period.finer)
+    return result + silences.advance(
+        recent[Effect.SILENT], (period.since_s, period.until_s), period.accepted
     )
-    scores = evidence(
-        hits[test, level], hits[test, 0], usual[test, level], usual[test, 0]
-    )
-    # Callers that wait send no further requests, so a stall has few observations. Even
-    # with a Pareto tail, one that is k times the baseline's maximum is k times as rare.
-    largest = values[(usual > 0).sum(1) - 1]
-    excess = np.log(values[level] / np.maximum(largest[test], scale.margin))
-    scores += MIN_AFFECTED * np.maximum(excess - np.log(scale.ratio), 0)
-    seen = set()
-    order = np.lexsort((-scores.round(6), lasts[test]))
-    for index in order[scores[order] >= MIN_EVIDENCE]:
-        each, column = test[index], level[index]
-        if each in seen:
-            continue
-        seen.add(each)
-        # Bursts, such as garbage collections, are normal where they keep recurring.
-        past = tails[starts[each] : begins[each]]
-        is_burst = past[:, column] >= np.maximum(
-            past[:, 0] * share[each, column] / 2, MIN_AFFECTED
-        )
-        if np.count_nonzero(np.diff(is_burst, prepend=False) & is_burst) < MIN_AFFECTED:
-            yield (
-                slice(bounds[begins[each]], bounds[lasts[each] + 1]),
-                slice(bounds[starts[each]], bounds[begins[each]]),
-                int(column + lowest),
+
+
+@final
+class _Detector:
+    """The detection of one effect in one period."""
+
+    def __init__(self, summary: Summary, effect: Effect, period: Period) -> None:
+        self._period, self._series = period, summary.series
+        self._observer = Observer(summary, effect)
+        self._finer: defaultdict[int, list[Change]] = defaultdict(list)
+        for change in period.finer:
+            if change.closed_s > period.first_s and change.start_s < period.until_s:
+                for code in self._observer.members.get(change.track, ()):
+                    self._finer[code].append(change)
+
+    def advance(self, changes: Sequence[Change]) -> Iterator[Change]:
+        by_track = defaultdict(list)
+        for change in sorted(changes, key=lambda each: each.alarm_s):
+            by_track[change.track].append(change)
+        active = self._observer.active(self._period.since_s)
+        for track in self._suspects([each for each in active if each not in by_track]):
+            by_track[track] = []
+        for track, own in by_track.items():
+            yield from self._scan(track, own)
+
+    def _cells(self, track: Track) -> Array:
+        """Return the observations of a track, except in the steps of finer changes."""
+        cells, step_s = self._observer.of(track), self._period.step_s
+        for code in self._observer.members.get(track, ()):
+            for change in self._finer.get(code, ()):
+                steps_s = cells["start_s"] // step_s * step_s
+                is_covered = (steps_s + step_s > change.start_s) & (
+                    steps_s < change.closed_s
+                )
+                if track.effect is not Effect.LOGGING:
+                    is_covered &= cells["series"] == code
+                cells = cells[~is_covered]
+        return cells
+
+    def _test(self, track: Track, since_s: float) -> Test:
+        step_s = self._period.step_s
+        scale = scale_of(track.series.signal, track.effect, step_s)
+        return Test(scale, min_rise(track, step_s), int(since_s // step_s))
+
+    def _steps(self, cells: Array) -> Array:
+        return np.asarray(cells["start_s"] // self._period.step_s, np.int64)
+
+    def _suspects(self, tracks: Sequence[Track]) -> Iterator[Track]:
+        """Yield the tracks that have an alarm, material or not."""
+        by_test = defaultdict(list)
+        for track in tracks:
+            by_test[self._test(track, self._period.since_s)].append(track)
+        for test, own in by_test.items():
+            batch, parts, size = [], [], 0
+            for track in own:
+                batch.append(track)
+                parts.append(_known(self._cells(track), track))
+                size += len(parts[-1])
+                if size >= _BATCH_CELLS or track is own[-1]:
+                    owners = np.repeat(np.arange(len(batch)), list(map(len, parts)))
+                    cells = concatenate(parts)
+                    found = alarms(owners, self._steps(cells), cells, test)
+                    yield from (
+                        batch[at] for at in {owners[a.window.start] for a in found}
+                    )
+                    batch, parts, size = [], [], 0
+
+    def _scan(self, track: Track, changes: list[Change]) -> list[Change]:
+        """Follow the open change of a track, and find those that come after it."""
+        cells, period = self._cells(track), self._period
+        while True:
+            if changes and changes[-1].is_open:
+                accepted_s = acceptance_s(changes[-1], period.accepted)
+                followed = follow(
+                    changes.pop(), cells, self._series, accepted_s, period.until_s
+                )
+                changes += followed
+                if len(followed) > 1:
+                    continue
+                if changes[-1].is_open:
+                    return changes
+            if (
+                new := self._next(track, cells, changes[-1] if changes else None)
+            ) is None:
+                return changes
+            changes.append(new)
+
+    def _next(self, track: Track, cells: Array, last: Change | None) -> Change | None:
+        since_s, earliest_s = float(self._period.since_s), -math.inf
+        cells = _known(cells, track)
+        steps = self._steps(cells)
+        if last is not None:
+            since_s, earliest_s = max(since_s, last.closed_s), last.progress.last_s
+            if last.progress.status is Status.RECOVERED:
+                cells, steps = self._after(last, cells, steps)
+            else:
+                is_kept = cells["start_s"] >= last.start_s
+                cells, steps = cells[is_kept], steps[is_kept]
+        test = self._test(track, since_s)
+        for alarm in alarms(np.zeros(len(cells), np.int64), steps, cells, test):
+            window, baseline = cells[alarm.window], cells[alarm.baseline]
+            if self._is_accepted(track, baseline, window):
+                continue
+            if not (limits := self._limits(track, alarm, window, baseline, test.scale)):
+                continue
+            is_abnormal, _ = abnormal_of(window, *limits)
+            suspicion = Suspicion(
+                track,
+                self._period.step_s,
+                alarm.evidence,
+                window,
+                window[is_abnormal],
+                baseline,
+                is_aftermath=window["start_s"][0]
+                < earliest_s + thresholds.RECURRENCE_S,
             )
+            if is_material(suspicion, self._period.history):
+                return open_change(suspicion, limits, self._series, earliest_s)
+        return None
+
+    def _after(self, last: Change, cells: Array, steps: Array) -> tuple[Array, Array]:
+        """Replace the steps up to the end of a change with the baseline that it froze."""
+        step = int(last.progress.last_s // last.step_s)
+        frozen = np.frombuffer(last.baseline, CELL).copy()
+        codes = {each: code for code, each in enumerate(self._series)}
+        owners = np.array([*(codes.get(each, -1) for each, _ in last.limits), -1])
+        frozen["series"] = owners[frozen["series"]]
+        frozen["start_s"] = (step + 1) * last.step_s - last.baseline_s
+        frozen_steps = np.full(len(frozen), step - thresholds.MIN_BASELINE_STEPS)
+        is_later = steps > step
+        return concatenate([frozen, cells[is_later]]), np.append(
+            frozen_steps, steps[is_later]
+        )
+
+    def _is_accepted(self, track: Track, baseline: Array, window: Array) -> bool:
+        """Return whether a finer change became normal after the start of the baseline."""
+        return any(
+            change.progress.status is Status.ADOPTED
+            and baseline["start_s"].min() < change.closed_s <= window["start_s"][-1]
+            for code in self._observer.members.get(track, ())
+            for change in self._finer.get(code, ())
+        )
+
+    @staticmethod
+    def _limits(
+        track: Track, alarm: Alarm, window: Array, baseline: Array, scale: Scale
+    ) -> tuple[int, dict[int, int]] | None:
+        """Return the lowest abnormal level, and its exceptions by series.
+
+        In a pool, each series is judged by its own past. Otherwise more requests to an
+        operation that is always slow, or always fails, would look like a change.
+        """
+        if not track.is_pooled:
+            return alarm.level, {}
+        is_slow, limits = track.effect is Effect.SLOW, {}
+        for code in np.unique(baseline["series"][baseline["series"] >= 0]).tolist():
+            own = baseline[baseline["series"] == code]
+            usual = quantile(own["level"], own["weight"])
+            if is_slow:
+                highest = quantile(own["level"], own["weight"], 0.9)
+                limit = scale.level(scale.limit(scale.value(usual + 1)))
+                limits[code] = max(int(limit), int(highest) + 1)
+            elif usual >= HIT:
+                limits[code] = IGNORED
+        level = IGNORED if is_slow else alarm.level
+        is_abnormal, is_known = abnormal_of(window, level, limits)
+        hits = window["weight"][is_abnormal].sum()
+        is_mixture = hits < window["weight"][window["level"] >= alarm.level].sum() / 2
+        is_single = len(np.union1d(window["series"], baseline["series"])) == 1
+        return (
+            None if is_mixture or is_single or not is_known.any() else (level, limits)
+        )
 
 
-def _extend(
-    times_s: Array, is_abnormal: Array, window: Array, baseline: Array, earliest: int
-) -> Run:
-    """Find the most likely first and last observation of a change, with cumulative sums."""
-    usual = (is_abnormal[baseline].sum() + 0.5) / (len(baseline) + 1)
-    share = (
-        max(is_abnormal[window].mean(), usual + (1 - usual) * MIN_SHARE) + usual
-    ) / 2
-    gain, loss = np.log(share / usual), np.log((1 - share) / (1 - usual))
-    anchor = window[is_abnormal[window]][-1]
-    past = np.append(baseline[baseline >= earliest], window[window <= anchor])[::-1]
-    first = past[np.where(is_abnormal[past], gain, loss).cumsum().argmax()]
-    limit = np.searchsorted(times_s, times_s[first] + ADOPTION_S + _MAX_WINDOW_S)
-    ahead = np.arange(anchor, max(limit, anchor + 1))
-    sums = np.where(is_abnormal[ahead], gain, loss).cumsum()
-    peaks = np.maximum.accumulate(sums)
-    latest = np.maximum.accumulate(np.where(sums == peaks, ahead, 0))
-    is_over = (times_s[ahead] - times_s[latest] > QUIET_S) & (
-        peaks - sums >= _RECOVERY_EVIDENCE
-    )
-    is_over |= np.diff(times_s[ahead], append=0) > _MAX_WINDOW_S
-    is_over |= times_s[latest] - times_s[first] >= ADOPTION_S
-    last = latest[is_over.argmax() if is_over.any() else -1]
-    abnormal = first + np.flatnonzero(is_abnormal[first : last + 1])
-    before = baseline[baseline < first]
-    return Run(
-        abnormal,
-        before if len(before) else baseline,
-        times_s[anchor] // STEP_S * STEP_S,
-        not is_over.any(),
-    )
+def _known(cells: Array, track: Track) -> Array:
+    """Drop the unconsumed messages that have no wait; see `with_queue_cells`."""
+    return cells[cells["is_timed"] > 0] if track.effect is Effect.SLOW else cells

@@ -7,15 +7,23 @@ from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
 from zerostate.trace_analysis.changes.charges import Signal
-from zerostate.trace_analysis.changes.detection import QUIET_S
-from zerostate.trace_analysis.changes.silences import silences
-from zerostate.trace_analysis.changes.symptoms import ONSET_S, Effect, Symptom, symptoms
+from zerostate.trace_analysis.changes.saturation import Meters
+from zerostate.trace_analysis.changes.shared_causes import with_shared_causes
+from zerostate.trace_analysis.changes.statistics import median
+from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
+    MIN_GAP_RATIO,
+    ONSET_S,
+    QUIET_S,
+)
 from zerostate.trace_analysis.changes.timeline import Timeline
-
-_AFTERMATH_S: Final = 60
-"""Queues and retries make a symptom outlast its cause by up to this time."""
+from zerostate.trace_analysis.changes.tracks import Effect
 
 _LEAD_S: Final = 3
+_MINOR_RATIO: Final = 5
+_MIN_STALL_S: Final = 0.5
+"""A shorter delay neither reaches a timeout nor fills a backlog of connections."""
 
 
 @dataclass
@@ -48,15 +56,19 @@ class Group:
         return [self, *(g for each in self.explained for g in each.with_explained())]
 
 
-def groups_of(timeline: Timeline) -> list[Group]:
+def groups_of(
+    timeline: Timeline, symptoms: Sequence[Symptom], meters: Meters
+) -> list[Group]:
     """Return the groups that no other one explains, by start."""
     by_environment = defaultdict(list)
-    found = [*symptoms(timeline), *silences(timeline)]
-    for symptom in sorted(found, key=lambda s: (s.start_s, s.code, s.effect)):
+    for symptom in sorted(symptoms, key=lambda s: (s.start_s, s.code, s.effect)):
         by_environment[symptom.series.environment].append(symptom)
     tops = []
     for environment, found in by_environment.items():
-        blames = [blame(timeline, each, _concurrent(each, found)) for each in found]
+        blames = [
+            blame(timeline, each, _concurrent(each, found), meters) for each in found
+        ]
+        blames = with_shared_causes(timeline, blames, meters)
         tops += _nest(timeline, environment, _merge(blames))
     return sorted(tops, key=lambda group: (group.start_s, group.server))
 
@@ -81,11 +93,17 @@ def _continues(group: Group, new: Blame) -> bool:
     is_open = any(each.is_open and each.code == symptom.code for each in group.symptoms)
     if symptom.start_s > group.end_s + QUIET_S and not is_open:
         return False
+    is_repeated = any(
+        (each.code, each.effect) == (symptom.code, symptom.effect)
+        and symptom.start_s <= each.last_s
+        for each in group.symptoms
+    )
     # A lasting regression must not absorb the later incidents of its service.
     return (
-        not group.has(Mechanism.DEPLOYMENT)
+        is_repeated
+        or not group.has(Mechanism.DEPLOYMENT)
         or new.mechanism is Mechanism.DEPLOYMENT
-        or symptom.start_s <= group.start_s + _AFTERMATH_S
+        or symptom.start_s <= group.start_s + AFTERMATH_S
         or (
             (new.mechanism is None and symptom.start_s >= group.end_s - ONSET_S > 0)
             and symptom.series.signal is Signal.TRANSIT
@@ -112,7 +130,7 @@ def _nest(timeline: Timeline, environment: str, groups: list[Group]) -> list[Gro
         causes = [
             cause
             for cause in groups
-            if spans_s[id(cause)][0] - ONSET_S
+            if spans_s[id(cause)][0] - ONSET_S - _uncertainty_s(group)
             <= group.start_s
             <= spans_s[id(cause)][1] + ONSET_S / 2
             and not any(cause is each for each in group.with_explained())
@@ -127,11 +145,19 @@ def _nest(timeline: Timeline, environment: str, groups: list[Group]) -> list[Gro
     return tops
 
 
+def _uncertainty_s(group: Group) -> float:
+    """Return how long before its real start a silence may have had its last request."""
+    gaps_s = [each.change.usual_gap_s for each in group.symptoms if each.change]
+    return MIN_GAP_RATIO * min(gaps_s) if _is_silence(group) else 0
+
+
 def _explains(  # noqa: PLR0911  # a list of rules
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
     """Return whether `group` is the consequence of a concurrent `cause`."""
     first = group.symptoms[0]
+    if _is_silence(cause) and _is_silence(group):
+        return _stopped_together(cause, group)
     if _is_silence(cause) and _is_slow_itself(group):
         # Its callers wait for the remaining capacity.
         return group.server in waiting and abs(group.start_s - cause.start_s) <= ONSET_S
@@ -151,11 +177,13 @@ def _explains(  # noqa: PLR0911  # a list of rules
         resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()
         is_stranded = resumed_s > cause.end_s + QUIET_S
         return not (is_queue or is_stranded or waiting.isdisjoint(ends))
-    if group.has(Mechanism.DEPLOYMENT) or group.end_s > cause.end_s + _AFTERMATH_S:
+    outlasts = group.end_s > cause.end_s + AFTERMATH_S
+    if group.has(Mechanism.DEPLOYMENT) or outlasts or _is_too_small(cause, group):
         return False
     delay_s = group.start_s - cause.start_s
     if _spills_into(cause, group):
-        return abs(delay_s) <= ONSET_S
+        # It may spill only once it has become worse, which starts further symptoms.
+        return any(abs(group.start_s - s.start_s) <= ONSET_S for s in cause.symptoms)
     if group.server not in waiting or _spills_into(group, cause):
         return False
     if all(each.series.signal is Signal.QUEUE for each in cause.symptoms):
@@ -167,11 +195,35 @@ def _explains(  # noqa: PLR0911  # a list of rules
         each.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
         for each in group.symptoms
     )
-    return delay_s <= (_AFTERMATH_S if is_queueing else ONSET_S)
+    return delay_s <= (AFTERMATH_S if is_queueing else ONSET_S)
+
+
+def _is_too_small(cause: Group, group: Group) -> bool:
+    """Return whether a slowdown is too slight to have made a service refuse its calls."""
+    is_refused = any(
+        each.effect is Effect.FAILING
+        and each.series.signal is Signal.TRANSIT
+        and median(each.rows["callee"]) < 0
+        for each in group.symptoms
+    )
+    return is_refused and all(
+        each.effect is Effect.SLOW and each.added_s < _MIN_STALL_S
+        for each in cause.symptoms
+    )
 
 
 def _is_silence(group: Group) -> bool:
     return all(each.effect is Effect.SILENT for each in group.symptoms)
+
+
+def _stopped_together(cause: Group, group: Group) -> bool:
+    """Return whether two services fell silent at once; the busier one stands for both."""
+    gaps_s = [
+        (min(s.change.usual_gap_s for s in each.symptoms if s.change), each.server)
+        for each in (cause, group)
+    ]
+    slack_s = ONSET_S + MIN_GAP_RATIO * gaps_s[1][0]
+    return gaps_s[0] < gaps_s[1] and abs(group.start_s - cause.start_s) <= slack_s
 
 
 def _is_slow_itself(group: Group) -> bool:
@@ -188,14 +240,20 @@ def _spills_into(cause: Group, group: Group) -> bool:
         for each in cause.symptoms
         if each.series.signal is Signal.OWN and each.effect is Effect.SLOW
     ]
+    largest_s = max(each.added_s for each in group.symptoms)
+    # On a shared host, the callee's other callers see a fraction of the delay.
+    relevant = [
+        each
+        for each in group.symptoms
+        if each.effect is not Effect.SLOW or each.added_s * _MINOR_RATIO >= largest_s
+    ]
     return (
         bool(own)
         and cause.start_s <= group.start_s + _LEAD_S
+        and largest_s <= max(own)
         and all(
-            each.series.service == cause.server
-            and each.effect is Effect.SLOW
-            and each.added_s <= max(own)
-            for each in group.symptoms
+            each.series.service == cause.server and each.effect is Effect.SLOW
+            for each in relevant
         )
     )
 

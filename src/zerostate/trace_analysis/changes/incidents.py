@@ -1,335 +1,374 @@
-"""Incidents: what changed, when, why, and which requests it affected."""
+"""Incidents: the episodes of one fault, brought up to date with the progress of their changes."""
 
-from collections import Counter
-from enum import StrEnum
-from typing import Final, NamedTuple
+import hashlib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.blame import Mechanism
-from zerostate.trace_analysis.changes.charges import Series, Signal
-from zerostate.trace_analysis.changes.detection import ADOPTION_S, QUIET_S, STEP_S
-from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
-from zerostate.trace_analysis.changes.mechanisms import (
-    Explanation,
-    describe,
-    explain,
-    rows_of,
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
+from zerostate.trace_analysis.changes.records import Change, Reason, Status
+from zerostate.trace_analysis.changes.sentences import seconds, summary_of
+from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
+    EXPLAINED_S,
+    QUIET_S,
 )
-from zerostate.trace_analysis.changes.spans import Array, find, span_keys
-from zerostate.trace_analysis.changes.symptoms import (
-    BASELINE_S,
-    WAIT,
-    Effect,
-    Symptom,
-    measured,
-)
-from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
 
-MAX_OPERATIONS: Final = 20
-_MAX_CAUSES: Final = 5
-_MAX_DEPTH: Final = 32
-_MAX_POINTS: Final = 120
-MAX_IDLE_S: Final = 300
-"""An incident without a recovery counts as ongoing until its series is idle this long."""
+_IDLE_GAPS: Final = 10
+"""A rare operation has no data after this many of its usual intervals."""
 
-_BACKGROUND_FAILURE_RATIO: Final = 0.2
-"""Fewer failures among slow requests are not ascribed to the incident without a test."""
-
-_MINUTES_FROM_S: Final = 120
+_MAX_ESCALATION_S: Final = 1_800
+_SIMILAR_RATIO: Final = 2
+_BUSIER_RATIO: Final = 4
+_UNITS: Final = (("days", 86_400, 3), ("h", 3_600, 3), ("min", 60, 2))
+"""The units of a duration, their lengths, and the number from which each is used."""
 
 
-class Status(StrEnum):
-    ONGOING = "ongoing"
-    RECOVERED = "recovered"
-    ADOPTED = "became_baseline"
-    NO_DATA = "no_data"
+def digest(environment: str, resource: str) -> str:
+    text = f"{environment}\0{resource}".encode(errors="replace")
+    return hashlib.blake2b(text, digest_size=4).hexdigest()
 
 
-class Cause(NamedTuple):
-    """A ``service``, ``dependency`` or ``queue``, and a clause about what changed in it."""
-
-    name: str
-    kind: str
-    evidence: str
-
-
-class Impact(NamedTuple):
-    """The requests of an operation that an incident affected, by sampling weight."""
-
-    service: str
-    operation: str
-    is_entry: bool
-    affected: int
-    failed: int
-    total: int
-
-
-class Example(NamedTuple):
-    trace_id: str
-    span_id: str
-
-    @classmethod
-    def of(cls, rows: Array) -> "Example":
-        """Return the row with the median time."""
-        row = rows.take(np.argsort(rows["time_s"], kind="stable")[[len(rows) // 2]])
-        [span_id] = span_keys(row["trace_high"], row["trace_low"], row["span"])
-        high, low = row["trace_high"][0], row["trace_low"][0]
-        return cls(f"{high:016x}{low:016x}", f"{span_id:016x}")
+def clusters(changes: Iterable[Change]) -> Iterator[list[Change]]:
+    """Group the changes that are explained together, because they may share a cause."""
+    by_environment = defaultdict(list)
+    for change in sorted(changes, key=lambda each: (each.start_s, each.key)):
+        by_environment[change.track.series.environment].append(change)
+    for first, *others in by_environment.values():
+        cluster, end_s = [first], _reach_s(first)
+        for change in others:
+            age_s = change.start_s - cluster[0].start_s
+            is_same_onset = change.start_s - cluster[-1].start_s <= thresholds.ONSET_S
+            max_age_s = EXPLAINED_S * (1.5 if is_same_onset else 1)
+            if change.start_s > end_s + AFTERMATH_S or age_s > max_age_s:
+                yield cluster
+                cluster, end_s = [], 0
+            cluster.append(change)
+            end_s = max(end_s, _reach_s(change))
+        yield cluster
 
 
-class Chart(NamedTuple):
-    """A signal by step: a mean in seconds or calls, a ratio, or a rate. None without data."""
-
-    series: Series
-    effect: Effect
-    start_s: int
-    step_s: int
-    values: list[float | None]
+def _reach_s(change: Change) -> float:
+    is_silent = change.track.effect is Effect.SILENT and change.is_open
+    return np.inf if is_silent else change.progress.end_s
 
 
-class Incident(NamedTuple):
-    """A change with one cause.
+def window_s(cluster: Sequence[Change]) -> tuple[int, int]:
+    """Return the entire minutes whose spans explain a cluster."""
+    end_s = max(map(_reach_s, cluster)) + 2 * AFTERMATH_S
+    end_s = min(end_s, cluster[-1].start_s + EXPLAINED_S)
+    return int(cluster[0].start_s - EXPLAINED_S) // 60 * 60, int(end_s) // 60 * 60 + 60
+
+
+@dataclass(frozen=True)
+class Incident:
+    """The episodes of one fault, by start, and their changes.
 
     Attributes:
-        key: The environment and the resource on which the symptoms were observed.
-        alarm_s: The step in which the evidence first sufficed.
-        path: The resource, then the services and operations up to an entry point.
-        requests: The affected requests at their entry points, or the delayed messages.
+        witnessed_s: For its open silences, the time of the latest other telemetry.
     """
 
-    key: tuple[str, str]
-    start_s: float
-    end_s: float
-    alarm_s: float
-    status: Status
-    effect: Effect
-    subject: str
-    state: str
-    circumstance: str
-    consequence: str
-    mechanism: Mechanism | None
-    evidence: str
-    causes: list[Cause]
-    operations: list[Impact]
-    path: list[tuple[str, str]]
-    requests: int
-    failed_requests: int
-    is_estimate: bool
-    example: Example
-    healthy_example: Example | None
-    chart: Chart
+    episodes: Sequence[Episode]
+    changes: Sequence[Change]
+    witnessed_s: float = 0
 
     @property
-    def summary(self) -> str:
-        length_s = max(1, round(self.end_s - self.start_s))
-        length = (
-            f"{length_s} s"
-            if length_s < _MINUTES_FROM_S
-            else f"{length_s / 60:.0f} min"
+    def id(self) -> str:
+        first = self.episodes[0]
+        return f"{int(first.alarm_s):08x}{digest(first.environment, first.resource)}"
+
+    @cached_property
+    def main(self) -> Episode:
+        """The episode that stands for the incident."""
+        return max(
+            self.episodes, key=lambda each: (each.failed_requests, each.requests)
         )
-        if self.status in (Status.ADOPTED, Status.NO_DATA):
-            length = f"at least {length}"
-        verb = "has been" if self.status is Status.ONGOING else "was"
-        text = f"{self.subject} {verb} {self.state} for {length}{self.circumstance}"
-        return f"{text}; {self.consequence}." if self.consequence else f"{text}."
 
+    @property
+    def start_s(self) -> float:
+        return self.episodes[0].start_s
 
-def find_incidents(timeline: Timeline) -> list[Incident]:
-    """Return the incidents of a timeline, by start."""
-    return [_incident(timeline, group) for group in groups_of(timeline)]
+    @cached_property
+    def periods_s(self) -> list[tuple[float, float]]:
+        """The starts and ends of the episodes, joined where they overlap."""
+        periods: list[tuple[float, float]] = []
+        for episode in self.episodes:
+            start_s, end_s = episode.start_s, self._end_of(episode)
+            if periods and start_s <= periods[-1][1] + QUIET_S:
+                start_s, earlier_s = periods.pop()
+                end_s = max(end_s, earlier_s)
+            periods.append((start_s, end_s))
+        return periods
 
+    @property
+    def end_s(self) -> float:
+        return self.periods_s[-1][1]
 
-def _incident(timeline: Timeline, group: Group) -> Incident:
-    explanation = explain(timeline, group)
-    main, members = explanation.main, group.with_explained()
-    symptoms = [each for member in members for each in member.symptoms]
-    start_s = min(each.start_s for each in symptoms)
-    end_s = min(max(each.end_s for each in symptoms), timeline.end_s)
-    status = _status(timeline, symptoms)
-    if status is Status.ADOPTED:
-        # Unconsumed messages wait for as long as the timeline lasts.
-        end_s = min(end_s, max(each.last_s for each in symptoms))
-    operations, tops = _impact(timeline, symptoms, start_s, end_s)
-    is_queue = main.series.signal is Signal.QUEUE
-    if is_queue:
-        queue = {"server": group.server, "signal": Signal.QUEUE}
-        tops = rows_of(timeline, main.series, start_s - STEP_S, end_s, **queue)
-        tops = tops[tops["time_s"] >= WAIT.limit(main.usual_s)]
-        tops["request_failed"] = False
-    requests = round(float(tops["weight"].sum()))
-    failed = round(float(tops["weight"][tops["request_failed"]].sum()))
-    has_failures = any(each.effect is Effect.FAILING for each in symptoms)
-    if not has_failures and failed < requests * _BACKGROUND_FAILURE_RATIO:
-        failed = 0
-    is_estimate = bool(tops["weight"].max(initial=1) > 1)
-    healthy = main.baseline[~main.baseline["request_failed"]][-20:]
-    return Incident(
-        (main.series.environment, group.server),
-        start_s,
-        max(start_s, end_s),
-        min(each.alarm_s for each in symptoms),
-        status,
-        main.effect,
-        explanation.subject,
-        explanation.state,
-        explanation.circumstance,
-        _consequence(main, requests, failed, is_estimate=is_estimate),
-        explanation.mechanism,
-        explanation.evidence,
-        _causes(timeline, group, explanation),
-        operations,
-        _path(timeline, main),
-        requests,
-        failed,
-        is_estimate,
-        Example.of(main.rows),
-        Example.of(healthy) if len(healthy) else None,
-        _chart(timeline, main, start_s, end_s),
-    )
+    def _end_of(self, episode: Episode) -> float:
+        ends_s = [episode.end_s]
+        for change in (each for each in self.changes if each.key in episode.changes):
+            if change.track.effect is Effect.SILENT:
+                ends_s.append(
+                    self.witnessed_s if change.is_open else change.progress.end_s
+                )
+            elif change.progress.last_s >= episode.known_s:
+                ends_s.append(
+                    min(change.progress.end_s, change.progress.seen_s + QUIET_S)
+                )
+        return max(ends_s)
 
+    @cached_property
+    def outlasts_spans(self) -> bool:
+        """Whether it went on after the spans that explain it."""
+        return any(self._end_of(each) > each.known_s for each in self.episodes)
 
-def _consequence(
-    main: Symptom, requests: int, failed: int, *, is_estimate: bool
-) -> str:
-    is_queue = main.series.signal is Signal.QUEUE
-    noun, state = ("message", "delayed") if is_queue else ("request", "slow")
-    others = requests - failed
-    if main.effect in (Effect.FAILING, Effect.SILENT):
-        others, state = 0 if failed else others, "affected"
-    verb = f"{'was' if others == 1 else 'were'} {state}"
-    count = failed or others
-    text = f"{'about ' * is_estimate}{count:,} {noun}{'s' * (count != 1)}"
-    if failed:
-        return f"{text} failed" + f" and {others:,} {verb}" * bool(others)
-    return f"{text} {verb}" if others else ""
-
-
-def _status(timeline: Timeline, symptoms: list[Symptom]) -> Status:
-    last = max(symptoms, key=lambda each: each.end_s)
-    if last.last_s >= last.start_s + ADOPTION_S:
-        return Status.ADOPTED
-    open_s = [each.end_s for each in symptoms if each.is_open]
-    if not open_s or max(open_s) < last.end_s - QUIET_S:
-        return Status.RECOVERED
-    is_idle = timeline.end_s - max(open_s) > MAX_IDLE_S
-    return Status.NO_DATA if is_idle else Status.ONGOING
-
-
-def kind_of(timeline: Timeline, name: str, series: Series) -> str:
-    if series.signal is Signal.QUEUE and name == series.resource:
-        return "queue"
-    is_called = series.signal in (Signal.CALL, Signal.CONNECTION)
-    is_dependency = is_called and name != series.service
-    return "dependency" if is_dependency or name not in timeline.services else "service"
-
-
-def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[Cause]:
-    """Rank the blamed resource, the other side of its symptom, and what it explains."""
-    causes: dict[str, Cause] = {}
-    for member in group.with_explained():
-        main = (explanation if member is group else explain(timeline, member)).main
-        series = main.series
-        resources = {each.series.resource for each in member.symptoms}
-        is_charged = member.server == series.server and len(resources) == 1
-        names = [series.resource if is_charged else member.server]
-        names += [] if member.server == series.server else [series.resource]
-        if series.signal is Signal.QUEUE:
-            is_stopped = member is group and explanation.mechanism is Mechanism.STOPPED
-            at = 0 if is_stopped else 1
-            names[at:at] = consumers(timeline, main)
-        evidence = "it sent no spans"
-        if main.effect is not Effect.SILENT:
-            rows = main.rows, main.baseline
-            evidence = describe(timeline.labels, series, main.effect, *rows)
-        for name in names:
-            kind = kind_of(timeline, name, series)
-            causes.setdefault(name, Cause(name, kind, evidence))
-    return list(causes.values())[:_MAX_CAUSES]
-
-
-def _end_s(rows: Array) -> Array:
-    return np.asarray(rows["request_start_s"] + rows["request_time_s"])
-
-
-def _impact(
-    timeline: Timeline, symptoms: list[Symptom], start_s: float, end_s: float
-) -> tuple[list[Impact], Array]:
-    """Return the affected operations, and the affected requests that nothing else waits for."""
-    keys = [
-        each.rows["request"]
-        for each in symptoms
-        if each.effect is not Effect.SILENT and each.series.signal is not Signal.QUEUE
-    ]
-    receipts = timeline.of_signal(Signal.RECEIPT)
-    messages, consumed = (timeline.rows[name][receipts] for name in ("span", "request"))
-    keys += [
-        consumed[np.isin(messages, each.rows["span"])]
-        for each in symptoms
-        if each.series.signal is Signal.QUEUE
-    ]
-    known = new = np.unique(np.concatenate([consumed[:0], *keys]))
-    for _ in range(_MAX_DEPTH):
-        callees = timeline.find_requests(new)
-        callers = timeline.find_requests(callees["caller"])
-        at = find(callers["request"], callees["caller"])
-        callees, callers = callees[at >= 0], callers.take(at[at >= 0])
-        # A producer is affected only if it waits for its consumer, or fails with it.
-        waits = ~np.isin(callees["request"], consumed)
-        waits |= _end_s(callers) >= _end_s(callees)
-        waits |= callees["failed"] & callers["request_failed"]
-        if not len(new := np.setdiff1d(callers["request"][waits], known)):
-            break
-        known = np.append(known, new)
-    rows = timeline.find_requests(known)
-    is_top = ~np.isin(rows["caller"], rows["request"])
-    operations = []
-    for code in np.unique(rows["series"]).tolist():
-        is_own = rows["series"] == code
-        own = rows[is_own]
-        during = timeline.during(code, min(start_s, own["start_s"].min()), end_s)
-        affected, failed, total = (
-            round(float(each["weight"].sum()))
-            for each in (own, own[own["request_failed"]], during)
-        )
-        _, service, operation, *_ = timeline.series[code]
-        is_entry = bool(is_top[is_own].any())
-        operations.append(
-            Impact(service, operation, is_entry, affected, failed, max(total, affected))
-        )
-    operations.sort(key=lambda each: (-each.failed, -each.affected, each))
-    return operations[:MAX_OPERATIONS], rows[is_top]
-
-
-def _path(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
-    series, keys = main.series, main.rows["request"]
-    path = [] if series.signal is Signal.OWN else [(series.resource, "")]
-    while len(path) < _MAX_DEPTH and len(rows := timeline.find_requests(keys)):
-        [(code, _)] = Counter(np.sort(rows["series"]).tolist()).most_common(1)
-        path.append(timeline.series[code][1:3])
-        keys = rows["caller"][rows["series"] == code]
-    return path
-
-
-def _chart(timeline: Timeline, main: Symptom, start_s: float, end_s: float) -> Chart:
-    step_s = STEP_S * (
-        1 + int(end_s - start_s + 2 * BASELINE_S) // STEP_S // _MAX_POINTS
-    )
-    first_s = int(start_s - BASELINE_S) // step_s * step_s
-    last_s = min(end_s + BASELINE_S, timeline.end_s)
-    rows = timeline.during(main.code, first_s, last_s)
-    is_valid, values = measured(rows, main.series.signal, main.effect)
-    steps = ((rows["start_s"] - first_s) // step_s).astype(int)
-    count = int(last_s - first_s) // step_s + 1
-    points: list[float | None]
-    if main.effect is Effect.SILENT:
-        is_seen = (rows["callee"] >= 0) | (main.series.signal is Signal.OWN)
-        points = (np.bincount(steps, rows["weight"] * is_seen, count) / step_s).tolist()
-    else:
-        sums = np.bincount(steps[is_valid], values[is_valid], count)
-        sizes = np.bincount(steps[is_valid], minlength=count)
-        points = [
-            round(total / size, 6) if size else None
-            for total, size in zip(sums.tolist(), sizes.tolist(), strict=True)
+    @cached_property
+    def _open(self) -> list[Change]:
+        """The open changes, without those of rare series that merely lack proof of recovery."""
+        return [
+            each
+            for each in self.changes
+            if each.is_open
+            and (
+                not each.progress.recovery
+                or _reach_s(each) >= self.end_s - QUIET_S
+                or _is_sole(each, self.changes)
+            )
+            and not _is_outweighed(each, self.changes)
         ]
-    return Chart(main.series, main.effect, first_s, step_s, points)
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self._open)
+
+    def status(self, now_s: float) -> Status:
+        for change in self._open:
+            seen_s, idle_s = change.progress.seen_s, _IDLE_GAPS * change.usual_gap_s
+            if change.track.effect is Effect.SILENT:
+                seen_s, idle_s = self.witnessed_s, 0
+            if now_s - seen_s <= max(thresholds.MAX_IDLE_S, idle_s, 2 * change.step_s):
+                return Status.ONGOING
+        if self._open:
+            return Status.NO_DATA
+        is_adopted = any(
+            each.progress.status is Status.ADOPTED for each in self.changes
+        )
+        return Status.ADOPTED if is_adopted else Status.RECOVERED
+
+    @cached_property
+    def _growth(self) -> tuple[float, float]:
+        """The factors from the failed and the other requests in the spans to all of them."""
+        if not self.outlasts_spans:
+            return 1, 1
+        factors: list[float] = []
+        for at, is_failure in enumerate((True, False)):
+            # A pool counts the same observations as its series.
+            totals: defaultdict[object, list[float]] = defaultdict(lambda: [0, 0])
+            for change in self.changes:
+                series, effect, is_pooled = change.track
+                if (effect in FAILURES) is is_failure:
+                    totals[series.signal, series.server, effect, change.step_s][
+                        is_pooled
+                    ] += change.progress.weight
+            seen = sum(each.abnormal[at] for each in self.episodes)
+            factor = sum(map(max, totals.values())) / seen if seen else 0
+            # Only the spans of several episodes can overlap, and count an observation twice.
+            factors.append(
+                max(1, factor) if seen and len(self.episodes) == 1 else factor
+            )
+        return factors[0] or factors[1] or 1, factors[1] or factors[0] or 1
+
+    def _grown(self, affected: float, failed: float) -> tuple[int, int]:
+        failures = failed * self._growth[0]
+        return round(failures + (affected - failed) * self._growth[1]), round(failures)
+
+    @cached_property
+    def requests(self) -> tuple[int, int]:
+        """The affected requests at their entry points, and the failed ones among them."""
+        affected = sum(each.requests for each in self.episodes)
+        return self._grown(
+            affected, sum(each.failed_requests for each in self.episodes)
+        )
+
+    @cached_property
+    def is_estimate(self) -> bool:
+        """Whether the counts come from a sample, or are extrapolated from the first minutes."""
+        is_one_to_one = all(
+            each.abnormal
+            == (each.failed_requests, each.requests - each.failed_requests)
+            for each in self.episodes
+        )
+        is_extrapolated = not is_one_to_one and any(each != 1 for each in self._growth)
+        return is_extrapolated or any(each.is_estimate for each in self.episodes)
+
+    @cached_property
+    def operations(self) -> list[Impact]:
+        parts = defaultdict(list)
+        for impact in (
+            each for episode in self.episodes for each in episode.operations
+        ):
+            parts[impact.service, impact.operation].append(impact)
+        found = []
+        for key, own in parts.items():
+            affected, failed, total = np.sum(
+                [each[3:] for each in own], axis=0
+            ).tolist()
+            grown, failures = self._grown(affected, failed)
+            total = round(total * grown / max(affected, 1))
+            found.append(
+                Impact(*key, any(e.is_entry for e in own), grown, failures, total)
+            )
+        return sorted(found, key=lambda each: (-each.failed, -each.affected, each))
+
+    @cached_property
+    def causes(self) -> list[Cause]:
+        causes: dict[str, Cause] = {}
+        for episode in (self.main, *self.episodes):
+            for cause in episode.causes:
+                causes.setdefault(cause.name, cause)
+        return list(causes.values())[:MAX_CAUSES]
+
+    def summary(self, status: Status) -> str:
+        main, length = self.main, format_length(self.end_s - self.start_s)
+        if status in (Status.ADOPTED, Status.NO_DATA):
+            length = f"at least {length}"
+        verb = "has been" if status is Status.ONGOING else "was"
+        state = main.state + (" intermittently" if len(self.periods_s) > 1 else "")
+        lead = f"{main.subject} {verb} {state} for {length}"
+        consequence = f"; {text}." if (text := self._consequence()) else "."
+        return summary_of(
+            lead, main.circumstance + self._lately(), consequence, self.reasons
+        )
+
+    @cached_property
+    def reasons(self) -> list[Reason]:
+        """The reasons of the main episode, then those that only a later stage of it shows."""
+        found: dict[str, Reason] = {}
+        for episode in (self.main, *self.episodes):
+            for reason in episode.reasons:
+                found.setdefault(reason.kind, reason)
+        return list(found.values())
+
+    def _lately(self) -> str:
+        """Qualify the times of the first minutes if they have changed since."""
+        main = self.main
+        if not self.outlasts_spans or main.effect is not Effect.SLOW:
+            return ""
+        if main.chart.series.signal is Signal.QUEUE:
+            return "" if main.mechanism is Mechanism.STOPPED else " at first"
+        own = [each for each in self.changes if each.track == main.track]
+        if not own or main.track.series.signal is not main.chart.series.signal:
+            return " at first"
+        recent_s = max(own, key=lambda each: each.progress.last_s).progress.recent_s
+        return (
+            ""
+            if _is_similar(recent_s, main.time_s)
+            else f" at first, and lately {seconds(recent_s)}"
+        )
+
+    def _consequence(self) -> str:
+        (requests, failed), effect = self.requests, self.main.effect
+        is_queue = self.main.chart.series.signal is Signal.QUEUE
+        noun, state = ("message", "delayed") if is_queue else ("request", "slow")
+        others = requests - failed
+        if effect in (*FAILURES, Effect.SILENT):
+            others, state = 0 if failed else others, "affected"
+        if effect is Effect.LOGGING:
+            noun, state = "record", "logged"
+        count = failed or others
+        text = f"{'about ' if self.is_estimate else ''}{count:,} {noun}{'' if count == 1 else 's'}"
+        verb = f"{'was' if others == 1 else 'were'} {state}"
+        if not failed:
+            return f"{text} {verb}" if others else ""
+        outcomes = {
+            Effect.REJECTING: f"{'was' if failed == 1 else 'were'} rejected",
+            Effect.HANGING: "did not end",
+        }
+        text = f"{text} {outcomes.get(effect, 'failed')}"
+        return f"{text} and {others:,} {verb}" if others else text
+
+
+def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
+    """Return whether a rare series looks healthy again, and far busier ones have recovered."""
+    recovered = sum(
+        each.progress.weight
+        for each in changes
+        if each.progress.status is Status.RECOVERED
+        and _reach_s(each) >= _reach_s(change) - QUIET_S
+    )
+    progress = change.progress
+    return progress.recovery > 0 and recovered >= _BUSIER_RATIO * progress.weight > 0
+
+
+def _is_sole(change: Change, changes: Sequence[Change]) -> bool:
+    """Return whether no other change of the incident has been seen to end after this one."""
+    return all(each.is_open or _reach_s(each) < _reach_s(change) for each in changes)
+
+
+def format_length(length_s: float) -> str:
+    for name, unit_s, smallest in _UNITS:
+        if length_s >= smallest * unit_s:
+            return f"{length_s / unit_s:.0f} {name}"
+    return f"{max(1, round(length_s))} s"
+
+
+def _is_similar(one: float, other: float) -> bool:
+    return max(one, other) <= _SIMILAR_RATIO * min(one, other)
+
+
+def assemble(
+    episodes: Iterable[Episode],
+    changes: Mapping[str, Change],
+    witnessed_s: Mapping[str, float],
+) -> list[Incident]:
+    """Merge episodes into incidents. Both mappings are by the keys of changes."""
+    by_resource: defaultdict[tuple[str, str], list[Incident]] = defaultdict(list)
+    for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
+        keys = [key for key in episode.changes if key in changes]
+        seen_s = max((witnessed_s.get(key, 0) for key in keys), default=0)
+        new = Incident([episode], [changes[key] for key in keys], seen_s)
+        earlier = by_resource[episode.environment, episode.resource]
+        for at in range(len(earlier) - 1, max(-1, len(earlier) - MAX_CAUSES), -1):
+            if _continues(earlier[at], episode):
+                old = earlier.pop(at)
+                merged = {each.key: each for each in (*old.changes, *new.changes)}
+                seen_s = max(seen_s, old.witnessed_s)
+                new = Incident([*old.episodes, episode], list(merged.values()), seen_s)
+                break
+        earlier.append(new)
+    found = [each for own in by_resource.values() for each in own]
+    return sorted(found, key=lambda each: (each.start_s, each.id))
+
+
+def _continues(incident: Incident, episode: Episode) -> bool:
+    """Return whether an episode of the same resource is the same fault."""
+    last, pause_s = incident.episodes[-1], episode.start_s - incident.end_s
+    if pause_s > thresholds.RECURRENCE_S:
+        return False
+    is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
+    if episode.effect is not last.effect:
+        # A lasting fault must not absorb the later incidents of its resource.
+        is_recent = episode.start_s - last.start_s <= _MAX_ESCALATION_S
+        is_own_fault = is_deployment or Effect.LOGGING in (episode.effect, last.effect)
+        return pause_s <= QUIET_S and is_recent and not is_own_fault
+    if not is_deployment and pause_s <= QUIET_S:
+        return True
+    is_same = episode.subject == last.subject or episode.track == last.track
+    if is_deployment and not (is_same or episode.error):
+        return False
+    shared = {each[:2] for each in last.operations} & {
+        each[:2] for each in episode.operations
+    }
+    is_alike = episode.error == last.error and (
+        episode.effect is not Effect.SLOW or _is_similar(episode.time_s, last.time_s)
+    )
+    is_same_signal = episode.chart.series.signal is last.chart.series.signal
+    return is_alike and is_same_signal and (bool(shared) or episode.track == last.track)

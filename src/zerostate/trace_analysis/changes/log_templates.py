@@ -8,9 +8,10 @@ from typing import Final, NamedTuple, TypeAlias
 import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Series, request_keys
-from zerostate.trace_analysis.changes.detection import evidence
 from zerostate.trace_analysis.changes.spans import Array, Spans, find, keys_of
+from zerostate.trace_analysis.changes.statistics import evidence
 from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.log_messages import message_of
 
 _MAX_READ_CHARS: Final = 300
 _TEMPLATE_WORDS: Final = 6
@@ -48,7 +49,11 @@ class Deviation(NamedTuple):
 
 
 def template_of(text: str) -> str:
-    line = text[:_MAX_READ_CHARS]
+    line = (
+        message_of(text).text
+        if text.startswith("{") or "msg=" in text
+        else text[:_MAX_READ_CHARS]
+    )
     if location := _LOCATION.search(line):
         return location[0]
     return " ".join(_WORD.findall(_VALUE.sub(" ", line))[:_TEMPLATE_WORDS])

@@ -1,7 +1,7 @@
 """The mechanism of an incident, if its spans prove one, and the sentence that describes it."""
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -9,29 +9,50 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import (
     Blame,
     Mechanism,
-    are_retries,
-    makes_more_calls,
+    field_of,
 )
-from zerostate.trace_analysis.changes.charges import Label, Series, Signal
-from zerostate.trace_analysis.changes.detection import MIN_BASELINE
+from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.grouping import Group, consumers
+from zerostate.trace_analysis.changes.sentences import describe, seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.symptoms import (
+from zerostate.trace_analysis.changes.statistics import median
+from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
-    Effect,
-    Symptom,
-    median,
+    MIN_BASELINE,
+    QUIET_S,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
-from zerostate.units import NS_PER_S, format_duration
+from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+from zerostate.trace_analysis.conventions import PROBE_NAMES
 
-_MAX_QUOTED_CHARS: Final = 80
 _MIN_CORRELATION: Final = 0.8
 _MIN_LOAD_RATIO: Final = 2
 _MIN_STOP_S: Final = 15
+_MIN_TIMEOUT_S: Final = 1
+_LEAD_S: Final = 3
 _TOTAL_SHARE: Final = 0.9
 _HELD_RATIO: Final = 0.9
 _AT_LIMIT_SHARE: Final = 0.7
+STATES: Final = {
+    Effect.SLOW: "slow",
+    Effect.MORE_CALLS: "slow",
+    Effect.FAILING: "failing",
+    Effect.REJECTING: "rejecting requests",
+    Effect.HANGING: "hanging",
+    Effect.LOGGING: "logging errors",
+    Effect.SILENT: "silent",
+}
+_EVIDENCE: Final = {
+    Mechanism.DELAYED_CALLER: "Its responses and its calls were late by the same time.",
+    Mechanism.SATURATION: "It lacked CPU time, which also lengthened the calls that it timed.",
+    Mechanism.NAME_RESOLUTION: "Calls to several addresses failed to resolve their names.",
+    Mechanism.CACHE_MISSES: "Requests that read the cache went on to query a database.",
+    Mechanism.MORE_CALLS: "The number of calls per request rose.",
+    Mechanism.STALLED_CALLER: "Its calls to several callees slowed down at once, and only"
+    " for it, so its event loop, CPU or network is at fault.",
+    None: "",
+}
 _REASONS: Final = {
     Mechanism.CONTENTION: "contention",
     Mechanism.CONCURRENCY_LIMIT: "a concurrency limit",
@@ -57,64 +78,24 @@ class Explanation(NamedTuple):
     evidence: str = ""
 
 
-def seconds(time_s: float) -> str:
-    return format_duration(round(time_s * NS_PER_S))
-
-
-def shorten(text: str) -> str:
-    """Fit a statement or message into a sentence; of a query, omit the columns first."""
-    columns, separator, rest = text.partition(" FROM ")
-    if len(text) > _MAX_QUOTED_CHARS and separator and columns.startswith("SELECT "):
-        text = f"{columns[:7]}…{separator}{rest}"
-    return text if len(text) <= _MAX_QUOTED_CHARS else f"{text[:_MAX_QUOTED_CHARS]}…"
-
-
-def label_of(labels: Sequence[Label], rows: Array) -> Label:
-    counts = Counter[Label](labels[code] for code in rows["label"].tolist())
-    return min(counts, key=lambda label: (-counts[label], label))
-
-
-def describe(
-    labels: Sequence[Label], series: Series, effect: Effect, rows: Array, usual: Array
-) -> str:
-    """Return a clause about how the rows of a series differ from the usual ones."""
-    label, operation = label_of(labels, rows), series.operation
-    step = shorten(label.text)
-    if effect is Effect.FAILING:
-        error = f" with {shorten(label.error)}" if label.error else ""
-        return f"{step} failed{error}"
-    calls, earlier = (round(median(each["calls"])) for each in (rows, usual))
-    if are_retries(rows, usual):
-        return (
-            f"{operation} retried {step}, with {calls} calls instead of {earlier or 1}"
-        )
-    if series.signal is not Signal.OWN and makes_more_calls(rows, usual):
-        return f"{operation} made {calls} calls instead of {earlier}, mostly {step}"
-    now, before = seconds(median(rows["time_s"])), median(usual["time_s"])
-    times = f"{now} instead of {seconds(before)}" if usual["calls"].any() else now
-    inner = "" if label.text == operation else f", mostly in {step}"
-    return {
-        Signal.OWN: f"{operation} spent {times} in its own code{inner}",
-        Signal.TRANSIT: f"calls from {series.service} to {series.resource} spent"
-        f" {times} outside the server span",
-        Signal.CONNECTION: f"{operation} waited {times} for a connection",
-        Signal.QUEUE: f"messages waited {times}",
-    }.get(series.signal, f"{operation} waited {times} for {step}")
-
-
-def explain(timeline: Timeline, group: Group) -> Explanation:
-    """Choose the symptom and the mechanism that describe a group best."""
+def main_blame(group: Group) -> Blame:
+    """Choose the symptom that describes a group best."""
 
     def size(each: Blame) -> tuple[bool, bool, float]:
         symptom = each.symptom
-        cost_s = 1 if symptom.effect is Effect.FAILING else min(symptom.added_s, 1)
+        cost_s = 1 if symptom.effect in FAILURES else min(symptom.added_s, 1)
         return (
-            each.mechanism is Mechanism.DEPLOYMENT,
+            each.mechanism is Mechanism.DEPLOYMENT
+            or (each.mechanism is Mechanism.CACHE_MISSES and each.proof is not None),
             symptom.effect is not Effect.SILENT,
             len(symptom.rows) * cost_s,
         )
 
-    main, server, mechanism, value = max(group.blames, key=size)
+    return max(group.blames, key=size)
+
+
+def explain(timeline: Timeline, group: Group) -> Explanation:
+    main, server, mechanism, value, _ = main_blame(group)
     series = main.series
     resources = {each.series.resource for each in group.symptoms}
     is_charged = server == series.server and len(resources) == 1
@@ -122,44 +103,33 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
     if series.signal is Signal.QUEUE:
         return _queue(timeline, group, main)
     if main.effect is Effect.SILENT:
-        note = "" if series.signal is Signal.OWN else ", although calls to it succeeded"
-        return Explanation(
-            main,
-            subject,
-            "silent",
-            note,
-            Mechanism.STOPPED,
-            "Its spans stopped while other services continued.",
-        )
+        return _silence(timeline, group, main, subject)
     if mechanism is Mechanism.POOL:
         return _pool(timeline, group, main)
-    state = "failing" if main.effect is Effect.FAILING else "slow"
+    state = STATES[main.effect]
     clause = describe(timeline.labels, series, main.effect, main.rows, main.baseline)
     is_unanswered = series.signal is Signal.TRANSIT and (main.rows["callee"] < 0).all()
     if state == "failing" and is_unanswered and mechanism is None:
-        calls = timeline.during(main.code, *main.rows["start_s"][[0, -1]])
-        is_partial = len(main.rows) < _TOTAL_SHARE * len(calls)
-        state, mechanism = "partly " * is_partial + "unreachable", Mechanism.STOPPED
-    evidence = {
-        Mechanism.DEPLOYMENT: f"The change started with version {value} and is confined to it.",
-        Mechanism.STOPPED: "Its callers failed, and it recorded no span for their calls.",
-        Mechanism.MORE_CALLS: "The number of calls per request rose.",
-        Mechanism.STALLED_CALLER: "Its calls to several callees slowed down at once, and only"
-        " for it, so its event loop, CPU or network is at fault.",
-        None: "",
-    }.get(mechanism, f"The change is confined to the {mechanism} {value}.")
+        return _unanswered(timeline, main, subject, clause)
+    evidence = _EVIDENCE.get(
+        mechanism, f"The change is confined to the {mechanism} {value}."
+    )
     if mechanism is Mechanism.DEPLOYMENT:
-        subject = f"{subject} {value}"
+        circumstance = f" after its deployment: {clause}"
+        evidence = f"The change started with version {value} and is confined to it."
         return Explanation(
-            main,
-            subject,
-            state,
-            f" after its deployment: {clause}",
-            mechanism,
-            evidence,
+            main, f"{subject} {value}", state, circumstance, mechanism, evidence
         )
-    if value:
-        subject += f" ({mechanism} {value})"
+    subject = {
+        Mechanism.DELAYED_CALLER: f"The network of {server}",
+        Mechanism.CACHE_MISSES: series.resource,
+        Mechanism.NAME_RESOLUTION: server.capitalize(),
+        None: subject,
+    }.get(mechanism, f"{subject} ({mechanism} {value})" if value else subject)
+    if value == server:
+        services = sorted({each.series.server for each in group.symptoms})
+        subject = f"{str(mechanism).capitalize()} {value}"
+        clause = f"it affected {shorten(', '.join(services))}"
     if mechanism is None and main.effect is Effect.SLOW:
         proven = dict(_waits(timeline, group, main))
         mechanism, evidence = next(iter(proven), None), " ".join(proven.values())
@@ -167,6 +137,78 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
         state = "blocked" if mechanism is Mechanism.BLOCKED else state
         state += f" under {' and '.join(reasons)}" if reasons else ""
     return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
+
+
+def _unanswered(
+    timeline: Timeline, main: Symptom, subject: str, clause: str
+) -> Explanation:
+    """Describe calls that failed without a server span, by what the callee did meanwhile."""
+    first_s, last_s = main.rows["start_s"][[0, -1]].tolist()
+    served = timeline.served({main.series.server}, first_s - BASELINE_S, last_s)
+    count = np.count_nonzero(served["start_s"] > first_s + _LEAD_S)
+    state, mechanism = "unreachable", Mechanism.STOPPED
+    evidence = "Its callers failed, and it recorded no span for their calls."
+    if count >= MIN_BASELINE and median(main.rows["request_time_s"]) >= _MIN_TIMEOUT_S:
+        state, mechanism = "hanging", Mechanism.HANGING
+        evidence = (
+            "It served other requests, but these calls timed out without a server span."
+        )
+    operations = np.array([each.operation for each in timeline.series])
+    parts = {
+        "instance ": field_of(timeline, "instance", served["origin"]),
+        "": operations[served["series"]],
+    }
+    for prefix, names in parts.items():
+        if name := _only_stopped(names, served["start_s"] - first_s):
+            evidence = (
+                f"{name} finished no request, while the others finished {count:,}."
+            )
+            subject += f" ({prefix}{shorten(name)})"
+            return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
+    calls = timeline.during(main.code, first_s, last_s)
+    if mechanism is Mechanism.STOPPED and len(main.rows) < _TOTAL_SHARE * len(calls):
+        state = "partly unreachable"
+    return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
+
+
+def _only_stopped(names: Array, offsets_s: Array) -> str:
+    """Return the one instance or operation whose requests stopped at time 0 while others went on."""
+    is_during = offsets_s > _LEAD_S
+    during, count = set(names[is_during]), np.count_nonzero(is_during)
+    stopped = [
+        name
+        for name in set(names[~is_during & (offsets_s > -QUIET_S)]) - during
+        if np.mean(names[~is_during] == name) * count >= MIN_BASELINE
+    ]
+    # The instances of a rollout also stop, but others take their place.
+    is_replaced = not during <= set(names[offsets_s < 0])
+    return str(stopped[0]) if len(stopped) == 1 and not is_replaced else ""
+
+
+def _silence(
+    timeline: Timeline, group: Group, main: Symptom, subject: str
+) -> Explanation:
+    changes = [each.change for each in group.symptoms if each.change]
+    if all(each.track.series.operation for each in changes):
+        period = seconds(round(changes[0].usual_gap_s))
+        name = changes[0].track.series.operation
+        circumstance = f": {name} has stopped running every {period}"
+    else:
+        strays = timeline.served(
+            {main.series.service}, main.start_s + 1, main.last_s - 1
+        )
+        is_stray = [
+            not re.search(PROBE_NAMES, timeline.series[code].operation)
+            for code in strays["series"].tolist()
+        ]
+        circumstance = f": it served {'almost ' if any(is_stray) else ''}no requests"
+    others = sorted(each.server for each in group.with_explained()[1:])
+    if others:
+        circumstance += f", and {shorten(', '.join(others))} stopped at the same time"
+    evidence = "Its requests stopped while other telemetry continued."
+    return Explanation(
+        main, subject, "silent", circumstance, Mechanism.STOPPED, evidence
+    )
 
 
 def rows_of(

@@ -9,7 +9,12 @@ import numpy as np
 
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_peers import Peer
-from zerostate.trace_analysis.call_status import Fault, status_of
+from zerostate.trace_analysis.call_status import (
+    Fault,
+    http_status,
+    rejection_of,
+    status_of,
+)
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.service_names import qualified_name
@@ -26,15 +31,18 @@ ID_IN_NAME: Final = r"([/ ])(?:[0-9a-fA-F-]{16,}|[0-9]+)\b"
 ORIGIN_KEYS: Final = {
     "namespace": ("service.namespace",),
     "environment": ("deployment.environment.name", "deployment.environment"),
-    "version": ("service.version",),
+    "version": ("service.version", "vcs.ref.head.revision"),
     "instance": ("k8s.pod.name", "service.instance.id"),
     "host": ("k8s.node.name", "host.name"),
     "zone": ("cloud.availability_zone",),
+    "process": ("service.instance.id", "container.id", "process.pid"),
+    "revision": ("vcs.ref.head.revision", "vcs.repository.ref.revision"),
+    "repository": ("vcs.repository.url.full",),
 }
 """The resource attributes of each field of `Origin`, in order of precedence."""
 
 ERROR_KEYS: Final = (*keys.STATUS_KEYS, "error.type")
-"""The attributes that `Shape.of` reads only from failed spans."""
+"""The attributes that describe the outcome of a span."""
 
 SPAN: Final = np.dtype(
     [
@@ -72,6 +80,9 @@ class Origin(NamedTuple):
     instance: str
     host: str
     zone: str
+    process: str
+    revision: str
+    repository: str
 
     @classmethod
     def of(cls, name: str, resource: Mapping[str, object]) -> Self:
@@ -89,7 +100,9 @@ class Shape(NamedTuple):
         text: The template of a call, or else the name.
         peer: The callee or queue, as the service graph names it.
         server: The callee without its database name.
+        is_blocking: Whether the span waits by design, like a stream or a blocking read.
         is_rejected: Whether the callee responded that the request is invalid.
+        rejection: The status of a server span that is neither a success nor an error.
     """
 
     name: str
@@ -104,6 +117,8 @@ class Shape(NamedTuple):
     is_blocking: bool = False
     is_rejected: bool = False
     relay: str = ""
+    rejection: str = ""
+    is_model: bool = False
 
     @classmethod
     def of(
@@ -124,6 +139,12 @@ class Shape(NamedTuple):
         shape = cls(
             name, kind, name, (error or "").partition("\n")[0][:MAX_TEXT_CHARS], scope
         )
+        is_stream = http_status(attributes) == keys.SWITCHING_PROTOCOLS or bool(
+            re.search(keys.LONG_POLL_NAMES, name)
+        )
+        if kind == Kind.SERVER:
+            rejection = rejection_of(attributes) if error is None else ""
+            return shape._replace(rejection=rejection, is_blocking=is_stream)
         if kind == Kind.PRODUCER:
             return shape._replace(peer=queue_of(attributes))
         operation = first_text(attributes, *keys.MESSAGING_OPERATION)
@@ -132,7 +153,7 @@ class Shape(NamedTuple):
             is_blocking = bool(BLOCKING.fullmatch(operation))
             return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
-        if kind == Kind.SERVER or call is None or call.kind is CallKind.TOOL:
+        if call is None or call.kind is CallKind.TOOL:
             return shape
         peer = Peer.of(attributes)
         fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))
@@ -143,7 +164,8 @@ class Shape(NamedTuple):
             server=peer._replace(database="").name,
             is_query=call.kind is CallKind.QUERY,
             is_connection=call.kind is CallKind.CONNECTION,
-            is_blocking=call.is_blocking,
+            is_blocking=call.is_blocking or is_stream,
+            is_model=call.kind is CallKind.MODEL,
             is_rejected=status.fault is Fault.CALLER,
             relay=first_text(attributes, *keys.RELAY),
         )
@@ -229,6 +251,22 @@ class Spans(NamedTuple):
         is_cyclic = parents[tops] != tops
         return cls(rows, np.where(is_cyclic, index, parents), shapes, origins, links)
 
+    def detached(self, margin_s: float, max_time_s: float) -> Self:
+        """Cut spans off a parent that is very long, or not within a margin of them.
+
+        The remaining relations are the same in every read that covers that margin.
+        """
+        starts_s, times_s = self.rows["start_s"], self.rows["time_s"]
+        delays_s = starts_s - starts_s[self.parents]
+        is_consumer = np.array([s.kind == Kind.CONSUMER for s in self.shapes], bool)
+        is_distant = (delays_s < -margin_s) | (
+            delays_s > times_s[self.parents] + margin_s
+        )
+        is_cut = is_distant & ~is_consumer[self.rows["shape"]]
+        is_cut |= times_s[self.parents] > max_time_s
+        index = np.arange(len(is_cut))
+        return self._replace(parents=np.where(is_cut, index, self.parents))
+
     def below(self, span_keys: Array) -> Self:
         """Return the given spans and their descendants."""
         is_top = np.isin(self.rows["key"], span_keys)
@@ -243,7 +281,9 @@ def id_numbers(ids: Sequence[bytes], size_bytes: int) -> Array:
     return np.frombuffer(data, ">u8").astype(np.uint64).reshape(-1, size_bytes // 8)
 
 
-def span_keys(trace_high: Array, trace_low: Array, span_ids: Array) -> Array:
+def span_keys(
+    trace_high: Array, trace_low: Array, span_ids: Array | np.uint64
+) -> Array:
     """Return numbers that identify spans across traces. Given keys, return the span ids."""
     mixed = trace_high * np.uint64(0x9E3779B97F4A7C15) + trace_low
     mixed = (mixed ^ mixed >> np.uint64(31)) * np.uint64(0xBF58476D1CE4E5B9)

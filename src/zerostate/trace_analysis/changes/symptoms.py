@@ -1,70 +1,36 @@
-"""The changes of every signal in a timeline, before they are attributed and grouped."""
+"""The requests behind a change, read from the spans around its start."""
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Series, Signal
-from zerostate.trace_analysis.changes.detection import (
-    MIN_AFFECTED,
-    MIN_BASELINE,
-    STEP_S,
-    Run,
-    Scale,
-    evidence,
-    runs,
-    suspects,
-)
+from zerostate.trace_analysis.changes.records import Change
+from zerostate.trace_analysis.changes.scales import TIME
 from zerostate.trace_analysis.changes.spans import Array, by_start
+from zerostate.trace_analysis.changes.statistics import evidence, median
+from zerostate.trace_analysis.changes.summaries import as_requests
+from zerostate.trace_analysis.changes.thresholds import (
+    BASELINE_S,
+    CERTAIN_SHARE,
+    EXPORT_DELAY_S,
+    MIN_AFFECTED,
+    MIN_PERIOD_EVIDENCE,
+    MIN_REQUEST_SLOWDOWN,
+    ONSET_S,
+)
 from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.changes.tracks import Effect, scale_of
 
+_MAX_SHARE_RATIO: Final = 10
+"""A series takes part in the change of its pool unless its share is this much lower."""
 
-class Effect(StrEnum):
-    SLOW = "slow"
-    FAILING = "failing"
-    MORE_CALLS = "more_calls"
-    SILENT = "silent"
-
-
-TIME: Final = Scale(margin=0.02)
-WAIT: Final = Scale(margin=1.0)
-"""Queues exist to absorb short waits."""
-
-CALLS: Final = Scale(margin=2, ratio=2.5)
-_OCCURRENCE: Final = Scale(margin=0.1)
-"""Ones are far above this margin, which adds evidence if the baseline has only zeros."""
-
-MIN_REQUEST_SLOWDOWN: Final = 1.25
-"""A slow step matters only if it makes its requests this much slower."""
-
-_NOTICEABLE_S: Final = 0.1
-_MIN_LOST_RATIO: Final = 0.05
-"""A delay that no user notices matters if it adds up to this many seconds per second."""
-
-_MIN_CALL_DELAY_S: Final = 0.005
-"""A busy scheduler adds less than this to each call of a loop."""
-
-_MIN_SECONDS: Final = 5
-"""Abnormal requests must touch this many seconds, because one pause delays many at once."""
-
-_POOLED_SHARE: Final = 0.5
-_RARE_PER_S: Final = 1.0
-"""The series of a resource that are rarer than this are also tested together."""
-
-MIN_SILENCE_S: Final = 30
-ONSET_S: Final = 20
-"""Symptoms of one cause start within this time of each other."""
-
-BASELINE_S: Final = 300
-"""Explanations compare an incident with this time before it."""
-
-_MIN_PERIOD_EVIDENCE: Final = 6.0
-"""One test of a given period needs less evidence than a search of all periods."""
+_SLACK_S: Final = 0.001
+"""The times in summaries are rounded."""
 
 
 @dataclass(frozen=True)
@@ -74,6 +40,7 @@ class Symptom:
     Attributes:
         rows: The abnormal rows, in time order. For a service that fell silent, its last row.
         baseline: Earlier healthy rows; empty if the series is new.
+        change: The change that this is a part of, if it comes from detection.
     """
 
     code: int
@@ -81,9 +48,12 @@ class Symptom:
     effect: Effect
     rows: Array
     baseline: Array
-    alarm_s: float
-    is_open: bool
+    change: Change | None = None
     until_s: float = 0
+
+    @property
+    def is_open(self) -> bool:
+        return self.change is not None and self.change.is_open
 
     @cached_property
     def start_s(self) -> float:
@@ -108,36 +78,191 @@ class Symptom:
         return max(0, median(self.rows["time_s"]) - self.usual_s)
 
 
-def median(values: Array) -> float:
-    """Return the median of the known values, or 0 without any."""
-    known = np.sort(values[~np.isnan(values)])
-    middle = (len(known) - 1) // 2, len(known) // 2
-    return float(known[middle[0]] + known[middle[1]]) / 2 if len(known) else 0
-
-
-def symptoms(timeline: Timeline) -> list[Symptom]:
-    """Return the changes of all series."""
+def symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
+    """Return the symptoms of changes, one for each series that has abnormal requests."""
     found: list[Symptom] = []
-    rare, tested = defaultdict(list), set(_suspects(timeline))
-    for code, series in enumerate(timeline.series):
-        rows = timeline.of(code)
-        if series.signal is Signal.RECEIPT or not len(rows):
-            continue
-        if len(rows) >= MIN_AFFECTED:
-            found += _of_series(timeline, code, tested)
-        if len(rows) <= _RARE_PER_S * np.ptp(rows["start_s"]) + MIN_AFFECTED:
-            rare[series.environment, series.signal, series.server].append(code)
-    for codes in rare.values():
-        if len(codes) > 1:
-            found += [
-                each for each in _pooled(timeline, codes) if not _repeats(each, found)
-            ]
+    for change in changes:
+        if change.track.effect is Effect.SILENT:
+            found += _of_silence(timeline, change)
+        elif change.track.series.signal is Signal.REQUEST:
+            found += _of_requests(timeline, change)
+        else:
+            found += _of_resource(timeline, change)
+    found = [each for each in found if not _is_premature(timeline, each)]
     slow = [
         s for s in found if (s.series.signal, s.effect) == (Signal.OWN, Effect.SLOW)
     ]
     for failures in (each for s in slow for each in _earlier_failures(timeline, s)):
         found += [] if _repeats(failures, found) else [failures]
     return found
+
+
+def _is_premature(timeline: Timeline, symptom: Symptom) -> bool:
+    """Return whether the server spans of failed calls may yet arrive, and blame another resource."""
+    rows = symptom.rows
+    return bool(
+        (symptom.series.signal, symptom.effect) == (Signal.TRANSIT, Effect.FAILING)
+        and (rows["callee"] < 0).all()
+        and symptom.start_s > timeline.end_s - EXPORT_DELAY_S
+    )
+
+
+def _of_silence(timeline: Timeline, change: Change) -> Iterator[Symptom]:
+    track = change.track.series
+    codes = {
+        code
+        for each, code in timeline.sources.items()
+        if (each[:2], each.signal) == (track[:2], Signal.OWN)
+        and track.operation in ("", each.operation)
+    }
+    times_s = change.start_s - BASELINE_S, change.start_s + _SLACK_S
+    parts = [timeline.during(code, *times_s) for code in sorted(codes)]
+    if len(rows := by_start(np.concatenate([timeline.rows[:0], *parts]))):
+        code = int(rows["series"][-1])
+        until_s = min(change.progress.last_s, timeline.end_s)
+        until_s = timeline.end_s if change.is_open else until_s
+        yield Symptom(
+            code, timeline.series[code], Effect.SILENT, rows[-1:], rows, change, until_s
+        )
+
+
+class _Member(NamedTuple):
+    """The rows of one series of a track: its abnormal ones, and the healthy ones before."""
+
+    code: int
+    abnormal: Array
+    baseline: Array
+
+
+def _members(timeline: Timeline, change: Change) -> list[_Member]:
+    """Return the series that take part in a change."""
+    track, limits = change.track, dict(change.limits)
+    is_whole = track.series.signal is Signal.REQUEST
+    levels = {}
+    for source, code in sorted(timeline.sources.items()):
+        is_request = is_whole and source.signal is Signal.OWN
+        series = source._replace(signal=Signal.REQUEST) if is_request else source
+        if track.covers(series):
+            levels[code] = limits.get(series, change.level)
+    members, totals = [], []
+    for code, level in sorted(levels.items()):
+        rows = as_requests(timeline.of(code)) if is_whole else timeline.of(code)
+        signal = Signal.REQUEST if is_whole else timeline.series[code].signal
+        is_valid, values = measured(rows, signal, track.effect)
+        is_high = scale_of(signal, track.effect).level(np.nan_to_num(values)) >= level
+        starts_s = rows["request_start_s"]
+        is_before = is_valid & (starts_s < change.start_s - _SLACK_S)
+        is_during = (
+            is_valid & ~is_before & (starts_s <= change.progress.last_s + _SLACK_S)
+        )
+        if (is_during & is_high).any():
+            members.append(
+                _Member(code, rows[is_during & is_high], rows[is_before & ~is_high])
+            )
+            totals.append(float(rows["weight"][is_during].sum()))
+    # The other series of a pool have their usual few failures and stalls meanwhile.
+    hits = [float(each.abnormal["weight"].sum()) for each in members]
+    return [
+        member
+        for member, own, total in zip(members, hits, totals, strict=True)
+        if own / total * _MAX_SHARE_RATIO >= sum(hits) / sum(totals)
+    ]
+
+
+def _of_resource(timeline: Timeline, change: Change) -> Iterator[Symptom]:
+    effect = change.track.effect
+    for code, abnormal, baseline in _members(timeline, change):
+        # A call that fails just as often in successful requests is not why they fail.
+        is_handled = baseline["has_failed_span"] & ~baseline["has_error"]
+        is_usual = len(baseline) >= MIN_AFFECTED and is_handled.mean() >= CERTAIN_SHARE
+        if effect is not Effect.FAILING or not is_usual:
+            yield Symptom(
+                code, timeline.series[code], effect, abnormal, baseline, change
+            )
+
+
+def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
+    """Find what changed in the traces of requests, or else blame the service that suffers."""
+    effect = change.track.effect
+    for code, abnormal, healthy in _members(timeline, change):
+        series = timeline.series[code]
+        if effect is Effect.SLOW:
+            series = series._replace(signal=Signal.REQUEST)
+        located = _located(timeline, change, abnormal, healthy)
+        if located and _is_other_route(timeline, located, abnormal, healthy):
+            continue
+        yield located or Symptom(code, series, effect, abnormal, healthy, change)
+
+
+def _is_other_route(
+    timeline: Timeline, located: Symptom, abnormal: Array, healthy: Array
+) -> bool:
+    """Return whether a proxy's slow requests merely go to an operation that was never faster."""
+    own = timeline.series[int(abnormal["series"][0])]
+    if located.effect is not Effect.SLOW or located.series[:3] == own[:3]:
+        return False
+    served = timeline.of(timeline.own(located.code))
+    times_s = served["request_time_s"]
+    earlier_s = times_s[served["start_s"] < located.start_s - ONSET_S]
+    now_s = median(located.rows["request_time_s"])
+    is_slower = len(earlier_s) > 0 and now_s >= MIN_REQUEST_SLOWDOWN * median(earlier_s)
+    now, before = (
+        len(np.unique(_below(timeline, each)["request"])) / len(each)
+        for each in (abnormal, healthy)
+    )
+    return not is_slower and now < before + 0.5
+
+
+def _below(timeline: Timeline, requests: Array) -> Array:
+    """Return the rows of requests and of all that they called, except for their messages."""
+    rows = timeline.rows[np.isin(timeline.rows["trace_low"], requests["trace_low"])]
+    is_message = np.array(
+        [e.signal in (Signal.QUEUE, Signal.RECEIPT) for e in timeline.series]
+    )
+    is_receipt = np.array([each.signal is Signal.RECEIPT for each in timeline.series])
+    consumers = rows["request"][is_receipt[rows["series"]]]
+    rows = rows[~is_message[rows["series"]]]
+    is_below, keys = np.isin(rows["request"], requests["request"]), requests["request"]
+    is_awaited = ~np.isin(rows["request"], consumers)
+    while (is_new := np.isin(rows["caller"], keys) & is_awaited & ~is_below).any():
+        is_below |= is_new
+        keys = rows["request"][is_new]
+    return np.asarray(rows[is_below])
+
+
+def _located(
+    timeline: Timeline, change: Change, abnormal: Array, healthy: Array
+) -> Symptom | None:
+    """Return the series that accounts for most of the difference between two sets of requests."""
+    if min(len(healthy), len(abnormal)) < MIN_AFFECTED:
+        return None
+    now, before = _below(timeline, abnormal), _below(timeline, healthy)
+    effect, size = change.track.effect, len(timeline.series)
+
+    def per_request(rows: Array, requests: Array) -> Array:
+        values = np.nan_to_num(rows["time_s"])
+        if effect is Effect.FAILING:
+            values = rows["failed"] | rows["has_failed_span"] & (requests is healthy)
+        return np.asarray(np.bincount(rows["series"], values, size) / len(requests))
+
+    added = per_request(now, abnormal) - per_request(before, healthy)
+    total = 1.0
+    if effect is Effect.SLOW:
+        total = float(abnormal["time_s"].mean() - healthy["time_s"].mean())
+    code = int(added.argmax())
+    if added[code] < total / 2:
+        return None
+    rows, baseline = now[now["series"] == code], before[before["series"] == code]
+    if effect is Effect.FAILING:
+        rows = rows[rows["failed"]]
+    else:
+        is_slow = rows["time_s"] >= TIME.limit(median(baseline["time_s"]))
+        rows = rows[is_slow] if is_slow.any() else rows
+    if not len(baseline):
+        # The dependency is new, so the earlier requests made no call to it.
+        baseline = healthy.copy()
+        baseline["time_s"] = baseline["calls"] = 0
+    return Symptom(code, timeline.series[code], effect, rows, baseline, change)
 
 
 def _earlier_failures(timeline: Timeline, slow: Symptom) -> Iterator[Symptom]:
@@ -156,7 +281,7 @@ def _earlier_failures(timeline: Timeline, slow: Symptom) -> Iterator[Symptom]:
     usual = before["request_failed"].sum()
     if (
         len(failed) * len(before) <= usual * count
-        or evidence(len(failed), count, usual, len(before)) < _MIN_PERIOD_EVIDENCE
+        or evidence(len(failed), count, usual, len(before)) < MIN_PERIOD_EVIDENCE
     ):
         return
     rows = timeline.rows.take(timeline.requests)
@@ -166,9 +291,7 @@ def _earlier_failures(timeline: Timeline, slow: Symptom) -> Iterator[Symptom]:
         series, past = timeline.series[code], timeline.during(code, *baseline_s)
         if 2 * counts[series.service] > len(failed):
             parts = by_start(rows[rows["series"] == code]), past[~past["failed"]]
-            yield Symptom(
-                code, series, Effect.FAILING, *parts, slow.alarm_s, slow.is_open
-            )
+            yield Symptom(code, series, Effect.FAILING, *parts)
 
 
 def _repeats(symptom: Symptom, found: list[Symptom]) -> bool:
@@ -185,134 +308,9 @@ def measured(rows: Array, signal: Signal, effect: Effect) -> tuple[Array, Array]
     is_own = signal is Signal.OWN
     if effect is Effect.FAILING:
         return np.ones(len(rows), bool), rows["failed"].astype(float)
-    if effect is Effect.SILENT:
-        return ~rows["request_failed"], (rows["callee"] < 0).astype(float)
+    if effect is Effect.REJECTING:
+        return np.ones(len(rows), bool), rows["rejected"].astype(float)
     # A failure may end a step early or late, which says nothing about its speed.
     is_valid = ~rows["request_failed" if is_own else "failed"]
     values = rows["time_s" if effect is Effect.SLOW else "calls"].astype(float)
     return is_valid & ~np.isnan(values), values
-
-
-def _scale(signal: Signal, effect: Effect) -> Scale:
-    if effect is Effect.SLOW:
-        return WAIT if signal is Signal.QUEUE else TIME
-    if effect is Effect.SILENT:
-        return _OCCURRENCE._replace(min_share=0.9)
-    return CALLS if effect is Effect.MORE_CALLS else _OCCURRENCE
-
-
-def _effects(signal: Signal) -> list[Effect]:
-    effects = [Effect.SLOW, Effect.FAILING]
-    effects += [Effect.MORE_CALLS] * (signal in (Signal.CALL, Signal.TRANSIT))
-    return effects + [Effect.SILENT] * (signal is Signal.TRANSIT)
-
-
-def _suspects(timeline: Timeline) -> Iterator[tuple[int, Effect]]:
-    for signal in set(Signal) - {Signal.RECEIPT}:
-        rows = timeline.rows.take(timeline.of_signal(signal))
-        for effect in _effects(signal) if len(rows) else ():
-            is_valid, values = measured(rows, signal, effect)
-            codes, times_s = rows["series"][is_valid], rows["start_s"][is_valid]
-            for code in suspects(
-                codes, times_s, values[is_valid], _scale(signal, effect)
-            ):
-                yield code, effect
-
-
-def _of_series(
-    timeline: Timeline, code: int, tested: set[tuple[int, Effect]]
-) -> Iterator[Symptom]:
-    series, own = timeline.series[code], timeline.of(code)
-    padded = _padded(timeline, code)
-    for effect in _effects(series.signal):
-        found: list[Symptom] = []
-        variants = [] if padded is None or effect is Effect.SILENT else [padded]
-        for rows in variants + [own] * ((code, effect) in tested):
-            is_valid, values = measured(rows, series.signal, effect)
-            for run, at in _runs(
-                rows, is_valid, values, _scale(series.signal, effect), series, effect
-            ):
-                abnormal, baseline = rows.take(at[run.abnormal]), at[run.baseline]
-                symptom = Symptom(
-                    code, series, effect, abnormal, rows.take(baseline), *run[2:]
-                )
-                found += [] if _repeats(symptom, found) else [symptom]
-        yield from found
-
-
-def _padded(timeline: Timeline, code: int) -> Array | None:
-    """Return the rows of a new dependency, with a zero for each request that did not use it."""
-    rows, requests = timeline.of(code), timeline.of(timeline.own(code))
-    if timeline.series[code].signal not in (Signal.CALL, Signal.TRANSIT):
-        return None
-    first_s = rows["request_start_s"][0] - 2 * STEP_S
-    if len(requests) < MIN_BASELINE or requests["start_s"][MIN_BASELINE - 1] > first_s:
-        return None
-    zeros = requests[~np.isin(requests["request"], rows["request"])]
-    zeros["time_s"] = zeros["calls"] = zeros["failed"] = 0
-    return by_start(np.concatenate([zeros, rows]))
-
-
-def _pooled(timeline: Timeline, codes: list[int]) -> Iterator[Symptom]:
-    """Test series together, by the time that each adds to its own median."""
-    series = timeline.series[codes[0]]
-    rows = timeline.rows.take(np.concatenate(list(map(timeline.indexes, codes))))
-    order = np.argsort(rows["start_s"], kind="stable")
-    sizes = [len(timeline.of(code)) for code in codes]
-    medians_s = [median(timeline.of(code)["time_s"]) for code in codes]
-    rows, usual_s = rows.take(order), np.repeat(medians_s, sizes)[order]
-    for effect in (Effect.SLOW, Effect.FAILING):
-        scale = _scale(series.signal, effect)
-        is_valid, values = measured(rows, series.signal, effect)
-        if effect is Effect.SLOW:
-            values = np.where(values >= scale.limit(usual_s), values - usual_s, 0)
-            scale = scale._replace(min_share=_POOLED_SHARE)
-        for run, at in _runs(rows, is_valid, values, scale, series, effect):
-            abnormal, baseline = (rows.take(at[each]) for each in run[:2])
-            for code in np.unique(abnormal["series"]).tolist():
-                parts = (each[each["series"] == code] for each in (abnormal, baseline))
-                yield Symptom(code, timeline.series[code], effect, *parts, *run[2:])  # type: ignore[call-arg]  # two parts
-
-
-def _runs(  # noqa: PLR0917  # private
-    rows: Array,
-    is_valid: Array,
-    values: Array,
-    scale: Scale,
-    series: Series,
-    effect: Effect,
-) -> Iterator[tuple[Run, Array]]:
-    at = np.flatnonzero(is_valid)
-    is_material = _materiality(rows, at, series.signal, effect)
-    for run in runs(rows["start_s"][at], values[at], scale, is_material):
-        yield run, at
-
-
-def _materiality(
-    rows: Array, at: Array, signal: Signal, effect: Effect
-) -> Callable[[Array, Array], bool]:
-    def is_material(abnormal: Array, baseline: Array) -> bool:
-        starts_s = rows["start_s"][at[abnormal]]
-        if effect is Effect.SILENT:
-            return bool(np.ptp(starts_s) >= MIN_SILENCE_S)
-        ends_s = np.floor(starts_s + np.nan_to_num(rows["time_s"][at[abnormal]])) + 1
-        reach_s = np.maximum.accumulate(np.append(0, ends_s))[:-1]
-        seconds = np.maximum(ends_s - np.maximum(np.floor(starts_s), reach_s), 0)
-        if seconds.sum() < _MIN_SECONDS:
-            return False
-        if effect is Effect.FAILING or signal is Signal.QUEUE:
-            return True
-        now_s, usual_s = (
-            median(rows["request_time_s"][at[each]]) for each in (abnormal, baseline)
-        )
-        if now_s < usual_s * MIN_REQUEST_SLOWDOWN:
-            return False
-        slow, usual = rows.take(at[abnormal]), rows.take(at[baseline])
-        added_s = median(slow["time_s"]) - median(usual["time_s"])
-        lost_ratio = added_s * slow["weight"].sum() / max(np.ptp(starts_s), STEP_S)
-        return effect is Effect.MORE_CALLS or (
-            added_s >= _MIN_CALL_DELAY_S * median(usual["calls"])
-            and (added_s >= _NOTICEABLE_S or lost_ratio >= _MIN_LOST_RATIO)
-        )
-
-    return is_material

@@ -1,23 +1,20 @@
 """Charges by series and time, completed with the facts that span several traces."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
+from collections.abc import Collection
 from functools import cached_property
 from typing import Final, final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Charges, Series, Signal, encode
-from zerostate.trace_analysis.changes.spans import Array, find
+from zerostate.trace_analysis.changes.arrays import encode
+from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
+from zerostate.trace_analysis.changes.spans import Array, by_start, find
+from zerostate.trace_analysis.changes.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.service_names import service_names
-
-EXPORT_DELAY_S: Final = 7
-"""SDKs export every 5 s by default."""
 
 _MIN_UNCONSUMED: Final = 3
 """Messages are overdue once this many should have been consumed, at the usual share."""
-
-_MAX_OPERATIONS: Final = 200
-"""The rarer operations of a service share their series, since names may contain values."""
 
 
 @final
@@ -29,6 +26,7 @@ class Timeline:
 
     Attributes:
         end_s: The time up to which the rows are complete.
+        sources: The code of each series of the charges.
     """
 
     def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
@@ -40,14 +38,11 @@ class Timeline:
         self.labels = charges.labels
         by_instance = {o.instance: o.service for o in self.origins if o.instance}
         responders = defaultdict(set)
-        for *call, service in charges.addresses:
-            responders[tuple(call)].add(service)
-
-        rare = _rare_operations(charges) if is_continuous else set()
+        for each in charges.series:
+            if each.signal is Signal.TRANSIT:
+                responders[*each[:2], each.address].add(each.resource)
 
         def resolved(each: Series) -> Series:
-            if each[:3] in rare:
-                each = each._replace(operation="other operations")
             callees = responders.get(
                 (each.environment, each.service, each.resource), ()
             )
@@ -60,14 +55,21 @@ class Timeline:
             )
             relay = by_instance.get(each.relay, each.relay)
             return each._replace(
-                service=service, resource=resource, server=server, relay=relay
+                service=service,
+                resource=resource,
+                server=server,
+                relay=relay,
+                address="",
             )
 
         # Sorted, so that no result depends on the order in which spans were read.
         series = list(map(resolved, charges.series))
         self.series = sorted(set(series))
         self.codes = {each: code for code, each in enumerate(self.series)}
-        codes = encode(series, self.codes)[charges.rows["series"]]
+        new_codes = encode(series, self.codes)
+        self.sources = dict(zip(charges.series, new_codes.tolist(), strict=True))
+        self.display_names = shown
+        codes = new_codes[charges.rows["series"]]
         order = np.argsort(charges.rows["start_s"], kind="stable")
         narrow = np.uint16 if len(self.series) <= 2**16 else np.int32
         order = order[np.argsort(codes[order].astype(narrow), kind="stable")]
@@ -77,10 +79,6 @@ class Timeline:
         self.end_s = float(rows["start_s"].max(initial=0))
         transits = self.of_signal(Signal.TRANSIT)
         unanswered = transits[rows["callee"][transits] < 0]
-        ends_s = rows["start_s"][unanswered] + rows["time_s"][unanswered]
-        # The server span of a recent failure may yet arrive, and blame another resource.
-        if is_continuous:
-            rows["failed"][unanswered] &= ends_s < self.end_s - EXPORT_DELAY_S
         rows["time_s"][unanswered] = np.nan
         self._join_messages(is_continuous=is_continuous)
 
@@ -100,6 +98,15 @@ class Timeline:
     def of_signal(self, signal: Signal) -> Array:
         codes = (at for at, each in enumerate(self.series) if each.signal is signal)
         return np.concatenate([np.empty(0, int), *map(self.indexes, codes)])
+
+    def served(self, services: Collection[str], start_s: float, end_s: float) -> Array:
+        """Return a row for each request that services began in an inclusive range, by start."""
+        parts = [
+            self.during(code, start_s, end_s)
+            for code, each in enumerate(self.series)
+            if each.signal is Signal.OWN and each.service in services
+        ]
+        return by_start(np.concatenate([self.rows[:0], *parts]))
 
     def own(self, code: int) -> int:
         """Return the series that has a row for each request of the operation of a series."""
@@ -148,15 +155,3 @@ class Timeline:
                     unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
                     waits_s = self.end_s - waiting["start_s"]
                     waiting["time_s"] = np.where(waits_s > unseen_s, waits_s, np.nan)
-
-
-def _rare_operations(charges: Charges) -> set[tuple[str, str, str]]:
-    counts = np.bincount(charges.rows["series"], minlength=len(charges.series))
-    ranks: Counter[tuple[str, str]] = Counter()
-    rare = set()
-    for _, each in sorted(zip((-counts).tolist(), charges.series, strict=True)):
-        if each.signal is Signal.OWN:
-            ranks[each[:2]] += 1
-            if ranks[each[:2]] > _MAX_OPERATIONS:
-                rare.add(each[:3])
-    return rare

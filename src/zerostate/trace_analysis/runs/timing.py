@@ -1,13 +1,14 @@
 """The resources on which a test or endpoint spends more or less time. Needs NumPy."""
 
 import math
-import statistics
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping
 from typing import Final
 
+import numpy as np
+
 from zerostate.trace_analysis.changes.charges import Signal, charges_of
-from zerostate.trace_analysis.changes.detection import MIN_AFFECTED
+from zerostate.trace_analysis.changes.scales import TIME
 from zerostate.trace_analysis.changes.spans import (
     Kind,
     Origin,
@@ -16,7 +17,11 @@ from zerostate.trace_analysis.changes.spans import (
     Spans,
     span_keys,
 )
-from zerostate.trace_analysis.changes.symptoms import MIN_REQUEST_SLOWDOWN, TIME
+from zerostate.trace_analysis.changes.statistics import is_increase, median
+from zerostate.trace_analysis.changes.thresholds import (
+    MIN_AFFECTED,
+    MIN_REQUEST_SLOWDOWN,
+)
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Summary
 from zerostate.trace_analysis.runs.executions import (
     Execution,
@@ -25,10 +30,13 @@ from zerostate.trace_analysis.runs.executions import (
     RunSpan,
     stable_text,
 )
+from zerostate.trace_analysis.runs.slower_lines import with_grown_line
 from zerostate.units import NS_PER_S
 
 _SINGLE_TIME: Final = TIME._replace(margin=0.2)
 """For fewer than `MIN_AFFECTED` executions, where one pause or import looks like a change."""
+
+_OWN_WORK: Final = "own work"
 
 _Times = defaultdict[int, defaultdict[str, float]]
 """Seconds by the `id` of an execution and by resource."""
@@ -43,29 +51,34 @@ def time_changes(
     times = _times(runs[0]), _times(runs[1])
     for operation in sorted(old.keys() & new.keys()):
         # A failure may end an execution early or late, which says nothing about its speed.
+        executions = [
+            [each for each in summary.executions if not each.is_failed]
+            for summary in (old[operation], new[operation])
+        ]
         before, after = (
-            [own[id(each)] for each in summary.executions if not each.is_failed]
-            for own, summary in zip(
-                times, (old[operation], new[operation]), strict=True
-            )
+            [own[id(each)] for each in side]
+            for own, side in zip(times, executions, strict=True)
         )
         if not (before and after):
             continue
         scale = TIME if min(len(before), len(after)) >= MIN_AFFECTED else _SINGLE_TIME
         totals_s = [
-            statistics.median(sum(t.values()) for t in s) for s in (before, after)
+            median(np.array([sum(t.values()) for t in s])) for s in (before, after)
         ]
         for resource in sorted({name for each in (*before, *after) for name in each}):
             old_s, new_s = (
-                statistics.median(each.get(resource, 0) for each in side)
+                median(np.array([each.get(resource, 0) for each in side]))
                 for side in (before, after)
             )
             low_s, high_s = sorted((old_s, new_s))
             is_material = high_s - low_s >= min(totals_s) * (MIN_REQUEST_SLOWDOWN - 1)
-            if is_material and high_s >= scale.limit(low_s):
+            if is_material and is_increase(high_s, low_s, scale):
                 kind = ChangeKind.SLOWER if new_s > old_s else ChangeKind.FASTER
                 old_ns, new_ns = round(old_s * NS_PER_S), round(new_s * NS_PER_S)
-                yield operation, Change(kind, resource, before=old_ns, after=new_ns)
+                change = Change(kind, resource, before=old_ns, after=new_ns)
+                if kind is ChangeKind.SLOWER and resource == _OWN_WORK:
+                    change = with_grown_line(change, runs, executions)
+                yield operation, change
 
 
 def _times(run: Run) -> _Times:
@@ -89,7 +102,7 @@ def _times(run: Run) -> _Times:
             # The name of the service may differ between the runs.
             is_own = series.signal is Signal.OWN
             name = f"{series.signal} {stable_text(series.resource)}"
-            times[id(owner)]["own work" if is_own else name] += time_s
+            times[id(owner)][_OWN_WORK if is_own else name] += time_s
     return times
 
 

@@ -160,6 +160,7 @@ def test_deletion_erases_the_text_of_queued_and_tracked_items(tmp_path):
             deletion = Deletion(KeySet(ids))
             await stack.store.eraser.locate(deletion)
             await stack.store.eraser.erase(deletion)
+            await stack.listing.evaluator.erase_deleted()
             stack.alerting.sender.problem = ""
             with pytest.raises(StoreUnavailableError, match="waiting for the webhook"):
                 await stack.alerting.erase_orphaned()
@@ -192,3 +193,158 @@ def test_incident_that_continues_after_a_gap_in_the_data_is_reported_again(tmp_p
             return [status for status, _ in _names(stack)]
 
     assert asyncio.run(run()) == ["firing", "resolved", "firing"]
+
+
+def test_outage_is_not_resolved_while_it_lasts(tmp_path):
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            fault = during(300, 10**6, query_fails=True)
+            for first_s in range(0, 7_200, 600):
+                part = traffic(fault, first_s=first_s, length_s=first_s + 600, rate=0.1)
+                await stack.store.write(part)
+                await stack.tick(600)
+            return _names(stack)
+
+    assert asyncio.run(run()) == [("firing", INCIDENT)]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_incident_is_not_resolved_while_the_evaluator_fails(
+    tmp_path, monkeypatch, restarts
+):
+    async def unavailable():
+        raise StoreUnavailableError("the server is unreachable")
+
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            await stack.play(during(60, 999, query=400), 120)
+            monkeypatch.setattr(
+                stack.store.reader.samples, "minute_counts", unavailable
+            )
+            if restarts:
+                stack.restart()
+            # The last results grow so old that their incident seems to have no data.
+            for _ in range(3):
+                await stack.tick(200)
+            assert "unreachable" in stack.alerting.evaluations[INCIDENT].error
+            return _names(stack)
+
+    assert asyncio.run(run()) == [("firing", INCIDENT)]
+
+
+@pytest.mark.parametrize(
+    ("hours", "pause_s", "statuses"),
+    [(7, 0, ["firing", "resolved"]), (2, 0, []), (7, 900, [])],
+)
+def test_end_of_all_traffic_is_reported_only_after_steady_hours(
+    tmp_path, hours, pause_s, statuses
+):
+    def requests(times_s):
+        spans = (span(at_s + 1, 1, "GET /", start_ms=at_s * 1000) for at_s in times_s)
+        return batch(of_service("shop", *spans))
+
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            end_s = hours * 3_600
+            times_s = (s for s in range(0, end_s, 30) if not 0 <= s - 600 < pause_s)
+            await stack.store.write(requests(times_s))
+            await stack.tick(end_s)
+            assert stack.messages == []
+            for _ in range(3):
+                await stack.tick(150)
+            await stack.store.write(requests([stack.clock.now_s]))
+            await stack.tick()
+            return [status for status, _ in _names(stack)]
+
+    assert asyncio.run(run()) == statuses
+
+
+@pytest.mark.parametrize(("start_s", "count"), [(900, 1), (5_000, 0)])
+def test_service_that_stopped_long_before_the_stack_started_is_not_reported(
+    tmp_path, start_s, count
+):
+    def requests(name, end_s):
+        spans = (
+            span(at_s + 1, len(name), "GET /" + name, start_ms=at_s * 1000)
+            for at_s in range(0, end_s, 3)
+        )
+        return of_service(name, *spans)
+
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            await stack.store.write(
+                batch(requests("shop", start_s), requests("retired", 600))
+            )
+            stack.clock.now_s = start_s
+            stack.restart()
+            await stack.tick()
+            await stack.tick()
+            body = await stack.listing.incidents((T0_NS, stack.clock.wall_ns()))
+            assert [each["status"] for each in body["incidents"]] == ["ongoing"]
+            return len(stack.alerts())
+
+    assert asyncio.run(run()) == count
+
+
+def test_outage_whose_spans_stop_keeps_firing_for_a_day(tmp_path):
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            await stack.play(during(60, 999, query_fails=True), 120)
+            await stack.tick(80_000)
+            assert _names(stack) == [("firing", INCIDENT)]
+            await stack.tick(7_000)
+            return stack.alerts()
+
+    _, ended = asyncio.run(run())
+
+    assert ended["annotations"]["outcome"] == "no_data"
+
+
+def test_known_intermittent_fault_does_not_flap(tmp_path):
+    def fault(at_s, request):
+        is_failing = 100 <= at_s < 700 and (at_s - 100) % 180 < 30
+        return (
+            during(0, 999, query_fails=True)(at_s, request) if is_failing else request
+        )
+
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            await stack.play(fault, 1_100)
+            return [status for status, _ in _names(stack)]
+
+    # Only its second episode shows that it is intermittent.
+    assert asyncio.run(run()) == ["firing", "resolved", "firing", "resolved"]
+
+
+def test_nothing_is_resolved_while_the_evaluation_lags(tmp_path, monkeypatch):
+    async def never_catches_up(*_arguments):
+        return False
+
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            await stack.play(during(60, 999, query=400), 120)
+            monkeypatch.setattr(stack.listing.evaluator, "catch_up", never_catches_up)
+            await stack.tick(500)
+            return _names(stack)
+
+    assert asyncio.run(run()) == [("firing", INCIDENT)]
+
+
+def test_end_of_one_environment_is_reported_while_another_continues(tmp_path):
+    def requests(name, times_s):
+        first = 1 if name == "prod" else 10**6
+        spans = (span(first + at, 1, "GET /", start_ms=at * 1000) for at in times_s)
+        resource = (("deployment.environment.name", name),)
+        return batch(of_service("shop", *spans, resource=resource))
+
+    async def run():
+        async with notifier(tmp_path, _INCIDENTS) as stack:
+            await stack.store.write(requests("prod", range(0, 25_000, 30)))
+            await stack.store.write(requests("staging", range(0, 26_000, 30)))
+            await stack.tick(25_200)
+            await stack.tick(200)
+            return stack.alerts()
+
+    [alert] = asyncio.run(run())
+
+    assert (alert["status"], alert["labels"]["environment"]) == ("firing", "prod")

@@ -1,5 +1,8 @@
 """Retention options that are saved in the data directory."""
 
+import json
+import zlib
+
 import pytest
 
 from kit.stack.stores import with_store, write
@@ -28,6 +31,23 @@ def test_options_persist_until_overridden_or_reset(tmp_path):
     bounds = start(tmp_path)
     assert (bounds.keep_s, bounds.max_bytes) == (2 * DAY_S, 50 * 10**9)
     assert bounds.max_spans == StoreBounds().max_spans
+
+
+def test_keep_incidents_is_saved_outside_the_options_that_release_0_3_reads(tmp_path):
+    start(tmp_path, keep="2d", max_disk="1GB", keep_incidents="90d")
+
+    document = json.loads((tmp_path / "retention.json").read_text())
+    assert document["options"] == {"keep": "2d", "max_disk": "1GB"}
+    text = json.dumps(document["options"], sort_keys=True)
+    assert document["crc32"] == zlib.crc32(text.encode())
+    assert start(tmp_path).keep_incidents_s == 90 * DAY_S
+    start(tmp_path, keep_incidents="default")
+    assert start(tmp_path).keep_incidents_s is None
+
+
+def test_invalid_keep_incidents_is_rejected(tmp_path):
+    with pytest.raises(ConfigError, match="--keep-incidents: "):
+        start(tmp_path, keep_incidents="soon")
 
 
 def test_backup_carries_the_options(tmp_path):

@@ -6,6 +6,7 @@ import httpx
 import pytest
 from starlette.applications import Starlette
 
+from kit.stack.incidents import Clock
 from kit.stack.logs import log_request, text_record
 from kit.stack.metrics import T0_S, metric_request, point
 from kit.stack.spans import T0_NS
@@ -38,7 +39,9 @@ def _logs(text, times, service="api", **fields):
 
 async def _responses(path):
     store = open_store(None, path, StoreBounds())
-    routes = query_routes(store.reader, logs=store.logs, metrics=store.metrics)
+    routes = query_routes(
+        store.reader, Clock(1_000), logs=store.logs, metrics=store.metrics
+    )
     transport = httpx.ASGITransport(Starlette(routes=routes))
     times = {"start": T0_NS, "end": T0_NS + 200 * _S}
     try:

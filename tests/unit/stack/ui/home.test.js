@@ -7,7 +7,7 @@ import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
 import { byUrgency, excludeFrequentQuery, groupByRoot, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
-import { isSymptom, periodText } from "./static/incidents/model.js";
+import { bandsOf, isSymptom, periodText, signalOf } from "./static/incidents/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
@@ -18,7 +18,7 @@ test("rate uses two significant digits and a suitable unit", () => {
   for (const [perSecond, text] of expected) assert.equal(rate(perSecond), text);
 });
 
-const found = (...incidents) => ({ incidents, enoughData: true, notice: "" });
+const found = (...incidents) => ({ incidents, state: "current", notice: "" });
 const busy = (errors) => [{ service: "a", calls: 100, errors, callsPerSecond: 2, p95: 5 }];
 
 test("verdictOf is green only with current, healthy traffic that can be judged", () => {
@@ -30,12 +30,36 @@ test("verdictOf is green only with current, healthy traffic that can be judged",
     [found(), busy(40), "error", "40% of requests are failing"],
     [found(), [], "quiet", "No spans in the last 2 minutes"],
     [found(), null, "quiet", "No incidents in the selected range"],
-    [{ ...found(), enoughData: false }, busy(0), "quiet", "Receiving spans"],
+    [{ ...found(), state: "too_little_data" }, busy(0), "quiet", "Receiving spans"],
   ];
   for (const [incidents, current, ...expected] of cases) {
     const { tone, title } = verdictOf(incidents, current);
     assert.deepEqual([tone, title], expected);
   }
+});
+
+test("verdictOf claims nothing unless the state is current, and always has the notice", () => {
+  for (const state of ["too_little_data", "no_data", "lagging", "failed", "unheard_of", "current"]) {
+    for (const current of [busy(0), busy(40), [], null]) {
+      for (const incidents of [[], [{ status: "recovered" }], [{ status: "ongoing" }]]) {
+        const { tone, title, notice } = verdictOf({ incidents, state, enoughData: true, notice: "Why." }, current);
+        assert.equal(notice, "Why.");
+        if (state !== "current") assert.doesNotMatch(`${tone} ${title}`, /good|(no|0) (ongoing )?incidents/i);
+      }
+    }
+  }
+});
+
+test("bandsOf shades each episode, and the last one until the incident ends", () => {
+  const episodes = [[1, 2], [5, 6]].map(([start, end]) => ({ startTimeUnixNano: `${start}e6`, endTimeUnixNano: `${end}e6` }));
+  const bands = bandsOf({ startTimeUnixNano: "1e6", endTimeUnixNano: null, episodes });
+  assert.deepEqual(bands.map(({ startMs }) => startMs), [1, 5]);
+  assert.deepEqual([bands[0].endMs, bands[1].endMs > 6], [2, true]);
+});
+
+test("signalOf names the signals that are counted per second", () => {
+  const labels = ["request", "unfinished", "log"].map((signal) => signalOf({ signal, unit: "requests_per_second" })[0]);
+  assert.deepEqual(labels, ["Request rate", "Unfinished requests", "Error log records"]);
 });
 
 test("stoppedServices omits a service that has recovered or returned", () => {

@@ -4,45 +4,26 @@ import heapq
 
 import pytest
 
-from zerostate.trace_analysis.changes.charges import charges_of
-from zerostate.trace_analysis.changes.incidents import find_incidents
-from zerostate.trace_analysis.changes.spans import (
-    Kind,
-    Origin,
-    Shape,
-    SpanRecord,
-    Spans,
-)
-from zerostate.trace_analysis.changes.timeline import Timeline
+from kit.stack.incidents import causes, mechanism
+from kit.stack.recording import JOBS, MYSQL, Recording
+from zerostate.stack.otlp import SpanKind
 
-_START_S = 1_700_000_000
 _FAULT_S = range(100, 140)
-_DB = {"db.system": "mysql", "db.statement": "UPDATE stock SET n = 1"}
-_QUEUE = {"messaging.system": "rq", "messaging.destination.name": "jobs"}
 
 
 class _Recording:
+    """A `Recording` of spans that are given by their parent, start and end."""
+
     def __init__(self):
-        self.spans = []
+        self._spans = Recording()
 
     def add(self, parent, name, kind, times_s, facts=(), error=None):  # noqa: PLR0917  # a span
-        """Record a span. `name` is the service and the operation."""
-        service, operation = name.split(" ", 1)
-        number = len(self.spans) + 1
-        span = SpanRecord(
-            parent.trace_id if parent else number.to_bytes(16),
-            number.to_bytes(8),
-            parent.span_id if parent else b"",
-            *(round((_START_S + each) * 10**9) for each in times_s),
-            Shape.of(operation, kind, dict(facts), error),
-            Origin.of(service, {}),
-            error is not None,
-        )
-        self.spans.append(span)
-        return span
+        start_s, end_s = times_s
+        fields = {"parent": parent, "kind": kind, "facts": facts, "error": error}
+        return self._spans.add(name, start_s, end_s - start_s, **fields)
 
     def incidents(self):
-        return find_incidents(Timeline(charges_of(Spans.of(self.spans))))
+        return self._spans.incidents(201)
 
 
 def test_retries_do_not_blame_the_caller_of_a_dead_service():
@@ -50,16 +31,16 @@ def test_retries_do_not_blame_the_caller_of_a_dead_service():
     rpc = {"rpc.system": "grpc", "rpc.grpc.status_code": 14}
     for at in range(200):
         failure = error if at in _FAULT_S else None
-        top = spans.add(None, "web GET", Kind.SERVER, (at, at + 0.1), (), failure)
+        top = spans.add(None, "web GET", SpanKind.SERVER, (at, at + 0.1), (), failure)
         for attempt in range(3 if failure else 1):
             times_s = at + attempt * 0.03, at + attempt * 0.03 + 0.02
-            call = spans.add(top, "web Quote", Kind.CLIENT, times_s, rpc, failure)
+            call = spans.add(top, "web Quote", SpanKind.CLIENT, times_s, rpc, failure)
         if not failure:
-            spans.add(call, "pricing Quote", Kind.SERVER, times_s)
+            spans.add(call, "pricing Quote", SpanKind.SERVER, times_s)
 
     [incident] = spans.incidents()
 
-    assert incident.summary == (
+    assert incident["summary"] == (
         "pricing was unreachable for 39 s: Quote failed with gRPC status 14;"
         " 40 requests failed."
     )
@@ -73,15 +54,15 @@ def test_successful_retries_differ_from_more_calls(error, cause, clause):
     spans = _Recording()
     for at in range(200):
         errors = [error, error, None] if at in _FAULT_S else [None]
-        top = spans.add(None, "web GET", Kind.SERVER, (at, at + 0.1 * len(errors)))
+        top = spans.add(None, "web GET", SpanKind.SERVER, (at, at + 0.1 * len(errors)))
         for attempt, each in enumerate(errors):
             times_s = at + attempt * 0.1, at + attempt * 0.1 + 0.09
-            spans.add(top, "web UPDATE", Kind.CLIENT, times_s, _DB, each)
+            spans.add(top, "web UPDATE", SpanKind.CLIENT, times_s, MYSQL, each)
 
     [incident] = spans.incidents()
 
-    assert incident.causes[0].name == cause
-    assert clause in incident.summary
+    assert causes(incident)[0] == cause
+    assert clause in incident["summary"]
 
 
 @pytest.mark.parametrize(("usual_s", "count"), [((), 1), ((20, 70), 0)])
@@ -89,7 +70,7 @@ def test_first_failures_need_less_evidence_than_more_failures(usual_s, count):
     spans = _Recording()
     for at in range(200):
         error = "KeyError" if at in (*usual_s, *_FAULT_S[::4]) else None
-        spans.add(None, "web GET", Kind.SERVER, (at, at + 0.01), (), error)
+        spans.add(None, "web GET", SpanKind.SERVER, (at, at + 0.01), (), error)
 
     assert len(spans.incidents()) == count
 
@@ -101,14 +82,14 @@ def test_long_requests_that_occupy_the_workers_are_named():
         name, time_s = ("GET /report", 1.95) if is_long else ("GET /item", 0.01)
         start_s = max(at, free_s[0])
         heapq.heapreplace(free_s, end_s := start_s + time_s)
-        top = spans.add(None, f"web {name}", Kind.SERVER, (at, end_s))
-        call = spans.add(top, "web GET", Kind.CLIENT, (at, end_s))
-        spans.add(call, f"api {name}", Kind.SERVER, (start_s + 0.001, end_s))
+        top = spans.add(None, f"web {name}", SpanKind.SERVER, (at, end_s))
+        call = spans.add(top, "web GET", SpanKind.CLIENT, (at, end_s))
+        spans.add(call, f"api {name}", SpanKind.SERVER, (start_s + 0.001, end_s))
 
     [incident] = spans.incidents()
 
-    assert (incident.causes[0].name, incident.mechanism) == ("api", "concurrency_limit")
-    assert incident.evidence == (
+    assert (causes(incident)[0], mechanism(incident)) == ("api", "concurrency_limit")
+    assert incident["mechanism"]["evidence"] == (
         "api handled at most 2 at a time while others waited,"
         " and spent 99 % of that time on GET /report."
     )
@@ -122,35 +103,35 @@ def test_job_in_a_client_span_is_the_consumers_work(time_s, error, status, cause
     spans, job = _Recording(), {"messaging.operation.type": "process"}
     for at in range(200):
         length_s, failure = (time_s, error) if at in _FAULT_S else (0.02, None)
-        top = spans.add(None, "worker consume", Kind.CONSUMER, (at, at + length_s))
+        top = spans.add(None, "worker consume", SpanKind.CONSUMER, (at, at + length_s))
         run = spans.add(
-            top, "worker perform", Kind.CLIENT, (at, at + length_s), job, failure
+            top, "worker perform", SpanKind.CLIENT, (at, at + length_s), job, failure
         )
         http = {"http.url": "http://mail/send", "http.status_code": status}
         rejection = failure if status != 200 else None
-        spans.add(run, "worker POST", Kind.CLIENT, (at, at + 0.01), http, rejection)
+        spans.add(run, "worker POST", SpanKind.CLIENT, (at, at + 0.01), http, rejection)
 
     [incident] = spans.incidents()
 
-    assert incident.causes[0].name == cause
+    assert causes(incident)[0] == cause
 
 
 @pytest.mark.parametrize(
-    ("last_job_s", "causes"),
+    ("last_job_s", "names"),
     [(200, ["mysql"]), (139, ["mysql", "worker"])],
 )
-def test_backlog_belongs_to_an_outage_if_its_consumer_resumes(last_job_s, causes):
+def test_backlog_belongs_to_an_outage_if_its_consumer_resumes(last_job_s, names):
     spans, free_s = _Recording(), 0
     for at in range(200):
         sent_s = (_FAULT_S.stop if at in _FAULT_S else at) + 0.01
-        top = spans.add(None, "web POST", Kind.SERVER, (at, sent_s))
-        spans.add(top, "web UPDATE", Kind.CLIENT, (at, sent_s), _DB)
-        message = spans.add(top, "web send", Kind.PRODUCER, (sent_s, sent_s), _QUEUE)
+        top = spans.add(None, "web POST", SpanKind.SERVER, (at, sent_s))
+        spans.add(top, "web UPDATE", SpanKind.CLIENT, (at, sent_s), MYSQL)
+        message = spans.add(top, "web send", SpanKind.PRODUCER, (sent_s, sent_s), JOBS)
         free_s = max(free_s, sent_s) + 0.2
         if sent_s < last_job_s:
-            spans.add(message, "worker job", Kind.CONSUMER, (free_s - 0.2, free_s))
+            spans.add(message, "worker job", SpanKind.CONSUMER, (free_s - 0.2, free_s))
 
     found = spans.incidents()
 
-    assert [each.causes[0].name for each in found] == causes
-    assert "jobs" in [each.name for each in found[-1].causes]
+    assert [causes(each)[0] for each in found] == names
+    assert "jobs" in causes(found[-1])

@@ -17,6 +17,7 @@ from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.diagnosis.compare import ALL_SPANS, Comparer
 from zerostate.stack.diagnosis.self_time import sample_self_times_ns
 from zerostate.stack.store import LogReader, Reader
+from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
     Filter,
@@ -31,9 +32,13 @@ class CompareApi:
     """``/api/zs/compare`` and ``/api/zs/self-time``, with errors in the v3 envelope."""
 
     def __init__(
-        self, reader: Reader, clock: Clock, logs: LogReader | None = None
+        self,
+        reader: Reader,
+        clock: Clock,
+        logs: LogReader | None = None,
+        metrics: MetricStore | None = None,
     ) -> None:
-        self._comparer = Comparer(reader, clock, logs)
+        self._comparer = Comparer(reader, clock, logs, metrics)
         self._reader = reader
         self._clock = clock
 

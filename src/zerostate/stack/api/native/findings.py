@@ -15,7 +15,7 @@ from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.diagnosis.explained_findings import explaining_incident
 from zerostate.stack.diagnosis.findings import FindingRanker, findings_of_trace
-from zerostate.stack.diagnosis.incidents import IncidentFinder
+from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.store import Reader
 from zerostate.stack.store.context.result_memory import attempt
 
@@ -30,7 +30,7 @@ class FindingsApi:
         live: Reader,
         clock: Clock,
         jobs: JobsApi,
-        finder: IncidentFinder,
+        finder: IncidentListing,
     ) -> None:
         self._finder = finder
         self._jobs = jobs

@@ -1,39 +1,41 @@
-"""Incident endpoints: those of a time range, and one by its id."""
+"""Incident endpoints: those of a time range, one by its id, and its acceptance."""
 
-from typing import final
+from typing import TypeVar, final
 
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
-from zerostate.errors import TraceNotFoundError
+from zerostate.errors import InvalidQueryError, TraceNotFoundError
+from zerostate.stack.access.audit import record_triage
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
-from zerostate.stack.diagnosis.concurrent_changes import concurrent_changes
 from zerostate.stack.diagnosis.incident_schemas import Incident
-from zerostate.stack.diagnosis.incidents import IncidentFinder
-from zerostate.stack.store import LogReader
-from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.trace_analysis.changes.records import Status
+
+_Body = TypeVar("_Body")
 
 
 @final
 class IncidentsApi:
-    def __init__(
-        self,
-        finder: IncidentFinder,
-        clock: Clock,
-        stores: tuple[LogReader | None, MetricStore | None] = (None, None),
-    ) -> None:
-        self._stores = stores
+    def __init__(self, finder: IncidentListing, clock: Clock) -> None:
         self._finder = finder
         self._clock = clock
+        self.acceptances = 0
+        """A count whose change invalidates shared responses."""
 
     def routes(self) -> list[BaseRoute]:
         return [
             Route("/api/zs/incidents", v3_errors(self._of_range)),
             Route("/api/zs/incidents/{incident_id}", v3_errors(self._by_id)),
             Route("/api/zs/incidents/{incident_id}/changes", v3_errors(self._changes)),
+            Route(
+                "/api/zs/triage/incidents/{incident_id}/accept",
+                v3_errors(self._accept),
+                methods=["POST"],
+            ),
         ]
 
     async def _of_range(self, request: Request) -> Response:
@@ -49,12 +51,25 @@ class IncidentsApi:
         return json_response(await self._find(request))
 
     async def _changes(self, request: Request) -> Response:
-        incident, now_ns = await self._find(request), self._clock.wall_ns()
-        body = await concurrent_changes(incident, self._finder, self._stores, now_ns)
-        return json_response(body)
+        body = await self._finder.changes(request.path_params["incident_id"])
+        return json_response(_found(body))
+
+    async def _accept(self, request: Request) -> Response:
+        incident = await self._find(request)
+        key = incident["id"]
+        if incident["status"] not in (Status.ONGOING, Status.NO_DATA):
+            raise InvalidQueryError(f"incident {key} has already ended")
+        record_triage(request.scope, incident=key, state="accepted")
+        try:
+            return json_response(_found(await self._finder.accept(key)))
+        finally:
+            self.acceptances += 1
 
     async def _find(self, request: Request) -> Incident:
-        incident = await self._finder.incident(request.path_params["incident_id"])
-        if incident is None:
-            raise TraceNotFoundError("no such incident; its spans may have expired")
-        return incident
+        return _found(await self._finder.incident(request.path_params["incident_id"]))
+
+
+def _found(body: _Body | None) -> _Body:
+    if body is None:
+        raise TraceNotFoundError("no such incident; it may have expired")
+    return body

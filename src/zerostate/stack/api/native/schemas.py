@@ -295,6 +295,7 @@ class Settings(TypedDict):
     dataDirectory: str | None
     store: str | None
     keepSeconds: float
+    keepIncidentsSeconds: float
     maxBytes: int | None
     maxMetricBytes: int | None
     maxLogBytes: int | None

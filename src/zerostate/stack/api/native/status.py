@@ -66,6 +66,7 @@ def _settings(config: StackConfig) -> Settings:
         "dataDirectory": None if config.store else str(config.data_dir.absolute()),
         "store": str(config.store) if config.store else None,
         "keepSeconds": bounds.keep_s,
+        "keepIncidentsSeconds": max(bounds.keep_s, bounds.keep_incidents_s or 0),
         # An external store enforces its own limits.
         "maxBytes": None if config.store else bounds.max_bytes,
         "maxMetricBytes": None if config.store else bounds.max_metric_bytes,

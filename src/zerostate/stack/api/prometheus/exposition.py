@@ -31,7 +31,7 @@ class HistogramRow:
 
 
 def counter(
-    name: str, help_text: str, rows: Iterable[tuple[Labels, int]], *, is_open: bool
+    name: str, help_text: str, rows: Iterable[tuple[Labels, float]], *, is_open: bool
 ) -> Iterator[str]:
     """Yield the lines of a counter; `name` excludes the ``_total`` suffix."""
     family = name if is_open else f"{name}_total"

@@ -22,7 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.trace_analysis.changes.charges import combine
+from zerostate.trace_analysis.changes.arrays import combine
 from zerostate.trace_analysis.changes.spans import ID_IN_NAME, Array, span_keys
 from zerostate.units import NS_PER_S
 
@@ -63,11 +63,11 @@ def id_columns(column: pa.ChunkedArray, size_bytes: int) -> Array:
 
 
 def sample_keys(spans: pa.Table) -> pa.Table:
-    """Reduce the `KEY_COLUMNS` of at least one span to what `sample_factors` reads."""
+    """Reduce the `KEY_COLUMNS` of at least one span to what selects the sample."""
     high, low = id_columns(spans["trace_id"], 16)
     is_root = spans["parent_id"].is_null().to_numpy()
     is_entry = is_root | np.isin(spans["kind"].to_numpy(), ENTRY_KINDS)
-    names = _encoded(spans["operation"])
+    names = dictionary_of(spans["operation"])
     masked = pc.replace_substring_regex(names.dictionary, ID_IN_NAME, r"\1?")
     operations = masked.dictionary_encode().take(
         pc.if_else(is_entry, names.indices, None)
@@ -76,7 +76,9 @@ def sample_keys(spans: pa.Table) -> pa.Table:
         "trace": span_keys(high, low, np.zeros_like(low)),
         "bucket": low.astype(np.uint16),
         "span": id_columns(spans["span_id"], 8)[0],
-        "service": _encoded(spans["service"]),
+        "start_ns": spans["start_ns"],
+        "duration_ns": spans["duration_ns"],
+        "service": dictionary_of(spans["service"]),
         "operation": operations,
         "is_root": is_root,
         "is_entry": is_entry,
@@ -89,8 +91,8 @@ def sample_factors(keys: pa.Table, steps: Array) -> Array:
     """Return the inverse probability of each span that is kept, and 0 for the others.
 
     Args:
-        keys: The `sample_keys` of all spans of a period.
-        steps: Their `steps_in` the period.
+        keys: The `sample_keys` of all `candidates` of a period.
+        steps: Their steps.
     """
     if np.bincount(combine(steps)[1]).max(initial=0) <= STEP_SPANS:
         return np.ones(len(keys), np.float32)
@@ -102,28 +104,49 @@ def sample_factors(keys: pa.Table, steps: Array) -> Array:
     factors = (~is_cut).astype(np.float32)
     is_ordinary = ~np.isin(traces, traces[is_cut], kind="table")
     factors[is_ordinary] = sample_factors(keys.filter(is_ordinary), steps[is_ordinary])
-    is_notable = pc.or_(keys["is_entry"], keys["is_failed"]).to_numpy()
-    at = np.flatnonzero(is_cut & is_notable)
+    at = np.flatnonzero(is_cut & _is_notable(keys))
     spans, is_entry, is_root, is_failed = (
         keys[name].to_numpy()[at]
         for name in ("span", "is_entry", "is_root", "is_failed")
     )
     groups = combine(parts[at], is_failed)[1]
-    order = np.lexsort((spans, ~is_entry, ~is_root, groups))
-    positions = np.arange(len(at)) - np.searchsorted(groups[order], groups[order])
-    factors[at[order[positions < MAX_HUGE_TRACE_SPANS]]] = 1
+    positions = _positions(groups, ~is_root, ~is_entry, spans)
+    factors[at[positions < MAX_HUGE_TRACE_SPANS]] = 1
     return factors
 
 
-def steps_in(spans: pa.Table, first_ns: int, last_ns: int) -> tuple[Array, Array]:
-    """Return a mask of the spans of a period, and their steps. Step 0 precedes the period."""
-    starts_ns = spans["start_ns"].to_numpy()
-    ends_ns = starts_ns + np.maximum(spans["duration_ns"].to_numpy(), 0).view(np.uint64)
-    is_wanted = (starts_ns >= first_ns - LOOKBACK_NS) & (starts_ns <= last_ns)
-    is_wanted &= ends_ns >= first_ns
-    starts_ns = starts_ns[is_wanted]
-    steps = (starts_ns // STEP_NS).astype(np.int32) - (first_ns // STEP_NS - 1)
-    return is_wanted, np.where(starts_ns < first_ns, 0, steps)
+def candidates(keys: pa.Table, first_ns: int, last_ns: int) -> tuple[Array, Array]:
+    """Return the indices and steps of the spans of a period. Step 0 precedes the period.
+
+    Of a huge trace, it omits the spans that cannot affect the sample, to save memory.
+    """
+    starts_ns = keys["start_ns"].to_numpy()
+    is_started = (starts_ns >= first_ns - LOOKBACK_NS) & (starts_ns <= last_ns)
+    at = np.flatnonzero(is_started & (ends_ns(keys) >= first_ns))
+    steps = (starts_ns[at] // STEP_NS).astype(np.int32) - (first_ns // STEP_NS - 1)
+    steps[starts_ns[at] < first_ns] = 0
+    if np.bincount(keys["bucket"].to_numpy()).max() <= STEP_SPANS:
+        return at, steps
+    parts = combine(_codes(keys["trace"])[at], steps)[1]
+    is_needed = _is_notable(keys)[at] | (_positions(parts) <= STEP_SPANS)
+    return at[is_needed], steps[is_needed]
+
+
+def ends_ns(spans: pa.Table) -> Array:
+    durations_ns = np.maximum(spans["duration_ns"].to_numpy(), 0)
+    return np.asarray(spans["start_ns"].to_numpy() + durations_ns.view(np.uint64))
+
+
+def _is_notable(keys: pa.Table) -> Array:
+    return np.asarray(pc.or_(keys["is_entry"], keys["is_failed"]).to_numpy())
+
+
+def _positions(groups: Array, *sort_keys: Array) -> Array:
+    """Return the position of each row in its group."""
+    order = np.lexsort((*reversed(sort_keys), groups))
+    sizes, positions = np.bincount(groups), np.empty_like(order)
+    positions[order] = np.arange(len(order)) - np.repeat(sizes.cumsum() - sizes, sizes)
+    return positions
 
 
 def _stratified(keys: pa.Table, traces: Array, steps: Array, parts: Array) -> Array:
@@ -160,10 +183,16 @@ def _ranks(keys: pa.Table, steps: Array) -> Array:
     return np.where(is_failed[rows], ranks - FAILED_RANKS, ranks).take(strata)
 
 
-def _encoded(column: pa.ChunkedArray) -> pa.DictionaryArray:
+def dictionary_of(column: pa.ChunkedArray) -> pa.DictionaryArray:
     return column.dictionary_encode().unify_dictionaries().combine_chunks()
+
+
+def recoded(values: pa.DictionaryArray, codes: Array) -> Array:
+    """Return the element of `codes` at each dictionary index, and -1 for null."""
+    indices: Array = values.indices.fill_null(-1).to_numpy()
+    return np.append(codes, np.int32(-1)).take(indices)
 
 
 def _codes(column: pa.ChunkedArray) -> Array:
     """Return equal numbers for equal values, and -1 for null."""
-    return np.asarray(_encoded(column).indices.fill_null(-1).to_numpy())
+    return np.asarray(dictionary_of(column).indices.fill_null(-1).to_numpy())

@@ -1,11 +1,9 @@
 """Samples of traces as columns, and span counts by minute, for the analysis of changes."""
 
 import asyncio
-import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from itertools import compress
 from typing import Final, Protocol, final
 
 import pyarrow as pa
@@ -17,16 +15,15 @@ from zerostate.stack.store.capabilities.period_sample import (
     BUCKET_BITS,
     KEY_COLUMNS,
     LOOKBACK_NS,
+    candidates,
     sample_factors,
     sample_keys,
-    steps_in,
 )
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS, SpanOrigin, StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.trace_analysis.changes.spans import Origin, Shape, SpanRecord, Spans
-from zerostate.units import NS_PER_S
 
 BUCKETS: Final = 2**BUCKET_BITS
 """The last two bytes of a trace id are its bucket. Samplers decide by the bytes before."""
@@ -34,36 +31,7 @@ BUCKETS: Final = 2**BUCKET_BITS
 _MAX_PLAIN_SPANS: Final = 200_000
 
 
-MAX_CENSUS_ROWS: Final = 500_000
-CENSUS: Final = pa.schema(
-    {
-        "minute": pa.int64(),
-        **dict.fromkeys(
-            ("service", "namespace", "environment", "version"), pa.string()
-        ),
-        **dict.fromkeys(("kind", "operation", "spans", "errors"), pa.int64()),
-        **dict.fromkeys(("first_ns", "last_ns"), pa.int64()),
-        **dict.fromkeys(("logs", "squares"), pa.float64()),
-    }
-)
-"""Totals of spans; a key may have several rows.
-
-``operation`` is the length of the name, which separates most operations and cannot have
-many values. ``logs`` and ``squares``
-sum the natural logarithm of the duration in seconds, plus `CENSUS_FLOOR_S`, and its square.
-"""
-
-CENSUS_FLOOR_S: Final = 0.01
-"""Makes changes of a few milliseconds negligible."""
-
-
 class SpanSamples(Protocol):
-    async def census(self, first_ns: int, last_ns: int) -> pa.Table:
-        """Return a table of `CENSUS` for at least the given range, newest parts first.
-
-        It stops at about `MAX_CENSUS_ROWS` rows.
-        """
-
     async def minute_counts(self) -> Mapping[int, int]:
         """Return the number of stored spans per start minute, whatever their weights.
 
@@ -142,9 +110,10 @@ def _period(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
     types = {"parent_id": pa.binary(), "start_ns": pa.uint64()}
     columns = zip(KEY_COLUMNS, zip(*values, strict=True), strict=True)
     table = pa.table({name: pa.array(each, types.get(name)) for name, each in columns})
-    is_wanted, steps = steps_in(table, first_ns, last_ns)
-    factors = sample_factors(sample_keys(table).filter(is_wanted), steps)
-    kept = _records(compress(compress(rows, is_wanted), factors))
+    keys = sample_keys(table)
+    at, steps = candidates(keys, first_ns, last_ns)
+    factors = sample_factors(keys.take(at), steps)
+    kept = _records(rows[each] for each in at[factors > 0])
     return Spans.of(
         record._replace(weight=record.weight * factor)
         for record, factor in zip(kept, factors[factors > 0].tolist(), strict=True)
@@ -162,19 +131,6 @@ class PlainSamples:
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._counts: Mapping[int, int] = {}
-
-    async def census(self, first_ns: int, last_ns: int) -> pa.Table:
-        rows = []
-        for row in await self._find(SpanRange(None, first_ns, last_ns)):
-            span, origin = row.span, _origin(row.origin)
-            log = math.log(span.duration_ns / NS_PER_S + CENSUS_FLOOR_S)
-            values = (
-                *(span.start_ns // MINUTE_NS, *origin[1:5], span.kind, len(span.name)),
-                *(1, int(span.status.code == StatusCode.ERROR)),
-                *(span.start_ns, span.start_ns, log, log**2),
-            )
-            rows.append(dict(zip(CENSUS.names, values, strict=True)))
-        return pa.Table.from_pylist(rows, CENSUS)
 
     async def minute_counts(self) -> Mapping[int, int]:
         rows = await self._find(SpanRange(None, 0, END_OF_TIME_NS))

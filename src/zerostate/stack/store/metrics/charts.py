@@ -4,7 +4,7 @@ docs/reference/otlp-metrics.md defines each statistic.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from itertools import pairwise
@@ -48,6 +48,7 @@ class ChartQuery:
         filters: The required string values of such attributes.
         is_survey: Group by all data point attributes instead of by `group_by`, and
             save the queries that bridge long gaps in a series.
+        accepts: Selects the series by their resource attributes.
     """
 
     service: str
@@ -61,6 +62,7 @@ class ChartQuery:
     group_by: tuple[str, ...] = ()
     filters: Mapping[str, str] = field(default_factory=dict)
     is_survey: bool = False
+    accepts: Callable[[Mapping[str, str]], bool] = lambda _: True
 
     @property
     def selection(self) -> Selection:
@@ -146,7 +148,8 @@ def _streams(query: ChartQuery, samples: Samples) -> list[Stream]:
     @cache
     def is_in_service(resource: tuple[tuple[str, str], ...]) -> bool:
         service = Service.of(Resource(resource))
-        return is_selected(service, query.service, query.environment)
+        is_own = is_selected(service, query.service, query.environment)
+        return is_own and query.accepts(dict(resource))
 
     by_id = {
         series.id: series

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections import Counter
+from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 
 import pyarrow.compute as pc
@@ -21,7 +22,9 @@ from zerostate.stack.store.metrics.contract import (
     MetricBackend,
     MetricInfo,
     Samples,
+    Selection,
 )
+from zerostate.stack.store.metrics.curves import Curve, curves_of
 from zerostate.stack.store.metrics.streams import MAX_INTERVAL_NS
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.model.service_identity import display_names, plain_names
@@ -127,6 +130,18 @@ class MetricStore:
             samples = await self._load(query)
             now_ns = self._clock.wall_ns()
             return await asyncio.to_thread(evaluate, query, samples, now_ns)
+
+    async def curves(
+        self, services: Sequence[str], name: str, start_ns: int, end_ns: int
+    ) -> list[Curve]:
+        """Return each series of a metric of several services. Raises like `chart`."""
+        length_ns = end_ns - start_ns + 1
+        selection = Selection(
+            tuple(services), name, start_ns, end_ns, start_ns, length_ns
+        )
+        async with self._chart_slots:
+            samples = await self._backend.samples(selection)
+            return await asyncio.to_thread(curves_of, samples, start_ns)
 
     async def _load(self, query: ChartQuery) -> Samples:
         """Load the points in the chart, and those outside on which its values depend."""

@@ -18,6 +18,12 @@ _PREFIXES: Final = {
 }
 
 
+def is_warning_text(text: str) -> bool:
+    """Return whether a severity text means a warning or worse."""
+    prefixes = (*_PREFIXES["WARN"], *_PREFIXES["ERROR"], *_PREFIXES["FATAL"])
+    return text.upper().startswith(prefixes)
+
+
 def severity_sql(number: str, text: str) -> str:
     """Return DuckDB and ClickHouse SQL for the severity number, given the two columns."""
     cases = " ".join(

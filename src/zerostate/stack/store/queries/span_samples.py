@@ -11,16 +11,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from sqlglot import exp, parse_one
 
+from zerostate._base.caches import memoise
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
-from zerostate.stack.store.capabilities.period_sample import id_columns
+from zerostate.stack.store.capabilities.period_sample import (
+    dictionary_of,
+    id_columns,
+    recoded,
+)
 from zerostate.stack.store.capabilities.span_samples import (
     BUCKETS,
-    CENSUS,
-    CENSUS_FLOOR_S,
-    MAX_CENSUS_ROWS,
 )
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import (
@@ -33,7 +34,7 @@ from zerostate.stack.store.queries.backend import (
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.changes.charges import combine
+from zerostate.trace_analysis.changes.arrays import combine
 from zerostate.trace_analysis.changes.spans import (
     ERROR_KEYS,
     ID_IN_NAME,
@@ -53,6 +54,9 @@ MAX_SAMPLED_SPANS: Final = 1_000_000
 
 _MAX_VALUE_CHARS: Final = 1_000
 
+_SHAPE_CACHE_BYTES: Final = 4 * 10**6
+"""Successive segments mostly have the same shapes."""
+
 _PEER_KEYS: Final = [key for each in keys.PEER_KEYS.values() for key in each]
 SPAN_KEYS: Final = tuple(
     dict.fromkeys((*_PEER_KEYS, *keys.RELAY, *keys.CALL_KEYS, *ERROR_KEYS))
@@ -62,7 +66,7 @@ RESPONSE_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS))
 
 _NUMERIC_KEYS: Final = frozenset(
     (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
-)
+) | frozenset(ORIGIN_KEYS["process"][-1:])
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
 
 _MASKS: Final = {
@@ -106,11 +110,6 @@ class SqlSamples(ABC):
     async def of_period(self, first_ns: int, last_ns: int) -> Spans:
         return await self._query(partial(self.read_period, first_ns, last_ns))
 
-    async def census(self, first_ns: int, last_ns: int) -> pa.Table:
-        return await self._query(
-            partial(self._census, SpanRange(None, first_ns, last_ns))
-        )
-
     async def of_range(self, first_ns: int, last_ns: int, buckets: int) -> Spans:
         times = first_ns, last_ns
         return await self._query(
@@ -133,27 +132,10 @@ class SqlSamples(ABC):
             lambda each: _spans(each.of_traces(trace_ids), BUCKETS)
         )
 
-    def counts(self, spans: SpanRange, snapshot: BackendSnapshot) -> Iterator[pa.Table]:
-        return snapshot.partial_results(spans, "census", self.count)
-
-    def count(self, selection: BackendSelection) -> pa.Table:
-        statement, columns = _census_query()
-        names = zip(statement.named_selects, CENSUS.types, strict=True)
-        table = selection.table(statement, columns, pa.schema(list(names)))
-        return table.rename_columns(CENSUS.names)
-
     def read(
         self, selection: BackendSelection, _times: tuple[int, int], buckets: int, /
     ) -> Spans:
         return _spans(selection, buckets)
-
-    def _census(self, spans: SpanRange, snapshot: BackendSnapshot) -> pa.Table:
-        parts = [CENSUS.empty_table()]
-        for part in self.counts(spans, snapshot):
-            parts.append(part)
-            if sum(map(len, parts)) >= MAX_CENSUS_ROWS:
-                break
-        return pa.concat_tables(parts)
 
     async def _query(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
         result: _Result = await self._run(
@@ -174,28 +156,6 @@ def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
         return name
     columns[f"{name}n"] = Column(attribute, Type.NUMBER, is_label=True)
     return f"coalesce({name}, CAST(TRY_CAST({name}n AS BIGINT) AS TEXT))"
-
-
-@cache
-def _census_query() -> tuple[exp.Select, Columns]:
-    columns: dict[str, Column] = {}
-
-    def first(field: str) -> str:
-        values = (_text(columns, Scope.RESOURCE, key) for key in ORIGIN_KEYS[field])
-        return f"coalesce({', '.join(values)}, '') AS of_{field}"
-
-    text = f"""
-        SELECT CAST((start_ns - start_ns % {MINUTE_NS}) / {MINUTE_NS} AS BIGINT) AS of_minute,
-            service, {first("namespace")}, {first("environment")}, {first("version")},
-            kind, length(operation) AS name_chars, count(*) AS span_count,
-            count(CASE WHEN status = {int(StatusCode.ERROR)} THEN 1 END) AS errors,
-            min(start_ns) AS first_ns, max(start_ns) AS last_ns,
-            sum(log_s) AS logs, sum(log_s * log_s) AS squares
-        FROM (SELECT *, ln(greatest(duration_ns, 0) / {NS_PER_S} + {CENSUS_FLOOR_S}) AS log_s
-            FROM {SPANS} WHERE start_ns <= {2**63 - 1})
-        GROUP BY of_minute, service, of_namespace, of_environment, of_version, kind,
-            name_chars"""  # noqa: S608  # our own names
-    return _parse(text), columns
 
 
 @cache
@@ -290,7 +250,7 @@ def convert(
         rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
         rows["weight"], rows["origin"] = weights, origins[0]
         rows["shape"], distinct = _distinct(facts | {"kind": table["kind"]})
-        shapes = list(map(_shape, distinct))
+        shapes = [_shape(tuple(each.items())) for each in distinct]
         links = table["links"].combine_chunks()
         owners = rows["key"][links.value_parent_indices().to_numpy()]
         ids = (each.to_pylist() for each in links.flatten().flatten()[:2])
@@ -313,7 +273,9 @@ def joined(parts: Sequence[Converted]) -> Spans:
         return Spans.of_rows(rows, list(shapes), list(origins), links)
 
 
-def _shape(facts: dict[str, Any]) -> Shape:
+@memoise(_SHAPE_CACHE_BYTES)
+def _shape(items: tuple[tuple[str, Any], ...]) -> Shape:
+    facts = dict(items)
     name, kind = facts["operation"], facts["kind"]
     return Shape.of(name, kind, facts, facts.get("error"), facts.get("scope", ""))
 
@@ -326,13 +288,13 @@ def _distinct(
     for name, column in columns.items():
         if column.null_count == len(column):
             continue
-        encoded = column.dictionary_encode().unify_dictionaries().combine_chunks()
+        encoded = dictionary_of(column)
         distinct = encoded.dictionary
         if name in _MASKS:
             distinct = pc.utf8_slice_codeunits(distinct, 0, _MAX_VALUE_CHARS)
             distinct = pc.replace_substring_regex(distinct, *_MASKS[name])
         masked = distinct.dictionary_encode()
-        codes[name] = masked.indices.take(encoded.indices).fill_null(-1).to_numpy()
+        codes[name] = recoded(encoded, masked.indices.to_numpy())
         values[name] = masked.dictionary.to_pylist()
     # `Peer` ignores the IP address of a named host, which would multiply the combinations.
     for host in codes.keys() & keys.PEER_KEYS["host"]:

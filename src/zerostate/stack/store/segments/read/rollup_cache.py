@@ -25,6 +25,7 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
     EncodedRollups,
     decode_rollup,
     decode_service_graph,
+    decode_span_counts,
 )
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_graph
@@ -209,11 +210,9 @@ class RollupCache:
         if first == segment.last_start_ns // MINUTE_NS:
             return np.array([[first], [segment.span_count]])
         stored = self._catalog.rollups("minutes", [segment.number], None)
-        parts = [decode_rollup(data) for _, data in stored]
-        # The rollups of sampled spans hold their weights instead of their number.
-        if parts and not any(part.estimated.any() for part in parts):
-            minutes = np.concatenate([np.repeat(p.minutes, p.sizes) for p in parts])
-            spans = np.concatenate([part.counts for part in parts])
+        parts = [counts for _, data in stored if (counts := decode_span_counts(data))]
+        if stored and len(parts) == len(stored):
+            minutes, spans = map(np.concatenate, zip(*parts, strict=True))
         else:
             starts_ns = segment_columns(segment, self._files, ["start_ns"])[
                 0

@@ -6,6 +6,7 @@ takes to run.
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Final, cast, final
 from weakref import ref
 
@@ -20,16 +21,15 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.period_sample import (
     KEY_COLUMNS,
     LOOKBACK_NS,
+    candidates,
+    dictionary_of,
+    ends_ns,
     id_columns,
+    recoded,
     sample_factors,
     sample_keys,
-    steps_in,
 )
-from zerostate.stack.store.capabilities.span_samples import (
-    BUCKETS,
-    CENSUS,
-    CENSUS_FLOOR_S,
-)
+from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
 from zerostate.stack.store.queries.span_samples import (
@@ -42,6 +42,7 @@ from zerostate.stack.store.queries.span_samples import (
     convert,
     joined,
 )
+from zerostate.stack.store.segments.format.arrays import masked
 from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
 from zerostate.stack.store.segments.format.json_text import (
     resource_from_text,
@@ -59,11 +60,8 @@ from zerostate.stack.store.segments.rollups.span_columns import (
     weights_of,
 )
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
-from zerostate.trace_analysis.changes.charges import combine
 from zerostate.trace_analysis.changes.spans import ERROR_KEYS, Array, Origin, Spans
-from zerostate.units import NS_PER_S
 
-_COUNTED: Final = ("start_ns", "duration_ns", "kind", "status", "operation", "resource")
 _ATTRIBUTES: Final = {
     key: [column_name(key, suffix) for suffix in "si"] for key in SPAN_KEYS
 }
@@ -79,9 +77,13 @@ _LIVE_NS: Final = 3 * MINUTE_NS
 _MAX_CACHED_BUCKETS: Final = BUCKETS // 8
 """Every refresh reads the newest minutes again, so small samples of them are cached."""
 
-_MIN_CONVERTED_RATIO: Final = 1 / 16
-"""A new segment of which a period keeps this share is converted entirely, and cached. The
-periods that follow overlap, so that is cheaper than converting each of their samples."""
+_MAX_CACHED_SPANS: Final = 360_000
+"""The newest spans, whose keys and rows fit into the `PartialCache` at 110 bytes each."""
+
+_MIN_FILE_RATIO: Final = 1 / 16
+_MIN_MEMTABLE_RATIO: Final = 1 / 2
+"""A new segment of which a period keeps this share is converted entirely, and cached, because
+the next periods overlap. A busy memtable is sealed too soon for that, and needs no decoding."""
 
 _LABEL_BYTES: Final = 1_000
 """Size of a shape or an origin."""
@@ -102,36 +104,27 @@ class SegmentSamples(SqlSamples):
         self, first_ns: int, last_ns: int, snapshot: BackendSnapshot
     ) -> Spans:
         stored = cast("Snapshot", snapshot)
+        segments = dict(_of_period(stored, first_ns, last_ns))
         wanted, keys, steps = {}, [], []
-        for segment in stored.segments:
-            if (
-                segment.first_start_ns <= last_ns
-                and segment.last_start_ns >= first_ns - LOOKBACK_NS
-                and last_end_ns(stored.engine.files, segment) >= first_ns
-            ):
-                own = _keys(stored, segment)
-                wanted[segment], own_steps = steps_in(own, first_ns, last_ns)
-                keys.append(
-                    own if wanted[segment].all() else own.filter(wanted[segment])
-                )
-                steps.append(own_steps)
+        for segment, is_cached in segments.items():
+            own = _keys(stored, segment, is_cached=is_cached)
+            at, own_steps = candidates(own, first_ns, last_ns)
+            own = own.drop_columns(["start_ns", "duration_ns"])
+            wanted[segment] = at
+            keys.append(own if len(at) == len(own) else own.take(at))
+            steps.append(own_steps)
         if not any(map(len, steps)):
             return Spans.of(())
         factors = sample_factors(pa.concat_tables(keys), np.concatenate(steps))
         split = np.split(factors, np.cumsum([len(each) for each in steps])[:-1])
         parts = []
-        for (segment, is_wanted), own in zip(wanted.items(), split, strict=True):
+        for (segment, at), own in zip(wanted.items(), split, strict=True):
             if len(kept := np.flatnonzero(own > 0)):
-                parts.append(_rows(stored, segment, np.flatnonzero(is_wanted)[kept]))
+                parts.append(
+                    _rows(stored, segment, at[kept], is_cached=segments[segment])
+                )
                 parts[-1].rows["weight"] *= own[kept]
         return joined(parts) if parts else Spans.of(())
-
-    @override
-    def count(self, selection: BackendSelection) -> pa.Table:
-        spans = _segments(selection)
-        files = spans.stored.engine.files
-        parts = (_census(segment_columns(s, files, _COUNTED)) for s in spans.segments)
-        return pa.concat_tables([CENSUS.empty_table(), *parts]).combine_chunks()
 
     @override
     def read(
@@ -150,22 +143,55 @@ class SegmentSamples(SqlSamples):
         return joined([_convert(table, _segments(selection).segments)])
 
 
-def _keys(stored: Snapshot, segment: Segment) -> pa.Table:
-    """Return the `sample_keys` and the times of a segment's spans."""
+def _of_period(
+    stored: Snapshot, first_ns: int, last_ns: int
+) -> Iterator[tuple[Segment, bool]]:
+    """Yield the segments that may have spans of a period, and whether to cache their columns."""
+    newer_spans = 0
+    for segment in reversed(stored.segments):
+        newer_spans += segment.span_count
+        if (
+            segment.first_start_ns > last_ns
+            or segment.last_start_ns < first_ns - LOOKBACK_NS
+            or last_end_ns(stored.engine.files, segment) < first_ns
+        ):
+            continue
+        if segment.last_start_ns >= first_ns or segment.table is not None:
+            yield segment, newer_spans <= _MAX_CACHED_SPANS
+        elif (running := _running(stored, segment, first_ns)).span_count:
+            yield running, True
+
+
+def _running(stored: Snapshot, segment: Segment, at_ns: int) -> Segment:
+    """Return a segment in memory with at least the spans of a file that end from `at_ns` on.
+
+    A few long spans would otherwise have the file decoded for each of the next periods.
+    """
+    check_deadline(stored.deadline_s)
+    key = "running", ref(segment)
+    if (entry := stored.rollups.partials.get(key)) and entry[1][0] <= at_ns:
+        return cast("Segment", entry[1][1])
+    table = segment_columns(segment, stored.engine.files, ("service", *_READ))
+    table = table.filter(ends_ns(table) >= at_ns)
+    running = replace(segment, table=table, span_count=len(table))
+    stored.rollups.partials.put(key, [segment], (at_ns, running), table.nbytes)
+    return running
+
+
+def _keys(stored: Snapshot, segment: Segment, *, is_cached: bool) -> pa.Table:
     check_deadline(stored.deadline_s)
     key = "sample keys", ref(segment)
     if entry := stored.rollups.partials.get(key):
         return entry[1]
-    table = segment_columns(segment, stored.engine.files, KEY_COLUMNS)
-    keys = sample_keys(table)
-    for name in ("start_ns", "duration_ns"):
-        keys = keys.append_column(name, table[name])
-    if _is_live(stored, segment):
+    keys = sample_keys(segment_columns(segment, stored.engine.files, KEY_COLUMNS))
+    if is_cached:
         stored.rollups.partials.put(key, [segment], keys, keys.nbytes)
     return keys
 
 
-def _rows(stored: Snapshot, segment: Segment, indices: Array) -> Converted:
+def _rows(
+    stored: Snapshot, segment: Segment, indices: Array, *, is_cached: bool
+) -> Converted:
     """Return a converted copy of some spans of a segment."""
     check_deadline(stored.deadline_s)
     key = "sample rows", ref(segment)
@@ -173,21 +199,18 @@ def _rows(stored: Snapshot, segment: Segment, indices: Array) -> Converted:
         whole: Converted = entry[1]
     else:
         table = segment_columns(segment, stored.engine.files, _READ)
-        is_few = len(indices) < len(table) * _MIN_CONVERTED_RATIO
-        if is_few or not _is_live(stored, segment):
+        ratio = _MIN_FILE_RATIO if segment.table is None else _MIN_MEMTABLE_RATIO
+        if len(indices) < len(table) * ratio or not is_cached:
             return _convert(table.take(indices), [segment])
         whole = _convert(table, [segment])
         size_bytes = whole.rows.nbytes + whole.links.nbytes
         size_bytes += (len(whole.shapes) + len(whole.origins)) * _LABEL_BYTES
         stored.rollups.partials.put(key, [segment], whole, size_bytes)
     rows = whole.rows.take(indices)
-    links = whole.links[np.isin(whole.links[:, 0], rows["key"])]
+    links = whole.links
+    if len(links):
+        links = links[np.isin(links[:, 0], rows["key"])]
     return whole._replace(rows=rows, links=links)
-
-
-def _is_live(stored: Snapshot, segment: Segment) -> bool:
-    # By arrival, because one span with a wrong clock may start far in the future.
-    return segment.last_start_ns >= stored.segments[-1].first_start_ns - _LIVE_NS
 
 
 def _convert(table: pa.Table, segments: Iterable[Segment]) -> Converted:
@@ -211,6 +234,9 @@ def _tables(selection: BackendSelection, buckets: int) -> Iterator[pa.Table]:
     Those in memory come as one table.
     """
     stored, in_memory = _segments(selection).stored, []
+    live_ns = (
+        max((each.last_start_ns for each in stored.segments), default=0) - _LIVE_NS
+    )
     for segment in _segments(selection).segments:
         check_deadline(stored.deadline_s)
         key = "sample", buckets, ref(segment)
@@ -221,7 +247,7 @@ def _tables(selection: BackendSelection, buckets: int) -> Iterator[pa.Table]:
             if buckets < BUCKETS:
                 own = id_columns(table["trace_id"], 16)[1] % BUCKETS
                 table = table.filter(own < buckets)
-            if buckets <= _MAX_CACHED_BUCKETS and _is_live(stored, segment):
+            if buckets <= _MAX_CACHED_BUCKETS and segment.last_start_ns >= live_ns:
                 stored.rollups.partials.put(key, [segment], table, table.nbytes)
         if segment.table is None:
             yield table
@@ -250,62 +276,49 @@ def _facts(table: pa.Table, overflowing: set[str]) -> dict[str, pa.ChunkedArray]
         ),
         "error": _column(messages, errors, is_failed),
     }
-    overflow = table[OVERFLOW].combine_chunks()
+    overflow, present = table[OVERFLOW].combine_chunks(), set(table.schema.names)
     for key, names in _ATTRIBUTES.items():
-        sources = [encoded(table[name]) for name in names if name in table.schema.names]
+        sources = [table[name] for name in names if name in present]
         is_wanted = is_failed if key in ERROR_KEYS else is_call
         if key in RESPONSE_KEYS:
             is_wanted = np.ones(len(table), bool)
         if key in overflowing:
             sources.append(_members(overflow, key, is_wanted))
-        codes, values = np.zeros(len(table), np.int32), [""]
-        for own, distinct in sources:
-            is_set = np.array([value != "" for value in distinct])[own]
-            codes = np.where(is_set & (codes == 0), own + len(values), codes)
-            values += map(str, distinct)
         if sources:
-            facts[key] = _column(codes, values, is_wanted & (codes > 0))
+            facts[key] = _first_text(sources, is_wanted)
     return facts
 
 
-def _members(objects: pa.Array, key: str, is_wanted: Array) -> tuple[Array, list[str]]:
-    """Encode the string or integer `key` of JSON objects, as `encoded` does."""
+def _first_text(sources: list[pa.ChunkedArray], is_wanted: Array) -> pa.ChunkedArray:
+    """Return the first value of each wanted row that is not empty, as a string."""
+    codes, texts = np.full(len(is_wanted), -1, np.int32), list[pa.Array]()
+    for values in map(dictionary_of, sources):
+        distinct = values.dictionary.cast(pa.string())
+        numbers = np.arange(len(distinct), dtype=np.int32) + sum(map(len, texts))
+        numbers[pc.binary_length(distinct).to_numpy() == 0] = -1
+        own = recoded(values, numbers)
+        codes = np.where(codes < 0, own, codes) if texts else own
+        texts.append(distinct)
+    return _column(codes, pa.concat_arrays(texts), is_wanted & (codes >= 0))
+
+
+def _members(objects: pa.Array, key: str, is_wanted: Array) -> pa.ChunkedArray:
+    """Return the string or integer `key` of JSON objects."""
     pattern = rf'[{{,]"{re.escape(key)}":(?P<value>"(?:[^"\\]|\\.)*"|-?\d+)[,}}]'
-    at = np.flatnonzero(is_wanted & objects.is_valid().to_numpy(zero_copy_only=False))
-    found = pc.struct_field(pc.extract_regex(objects.take(at), pattern), "value")
-    own, texts = encoded(pa.chunked_array([found]))
-    codes = np.full(len(objects), len(texts))
-    codes[at] = own
-    values = (str(value_from_text(t)) if "\\" in t else t.strip('"') for t in texts)
-    return codes, [*values, ""]
+    is_wanted = is_wanted & objects.is_valid().to_numpy(zero_copy_only=False)
+    found = pc.struct_field(
+        pc.extract_regex(objects.filter(is_wanted), pattern), "value"
+    )
+    is_escaped = pc.match_substring(found, "\\").fill_null(fill_value=False)
+    escaped = found.filter(is_escaped).to_pylist()
+    decoded = pa.array([value_from_text(text) for text in escaped], pa.string())
+    texts = pc.replace_with_mask(pc.ascii_trim(found, '"'), is_escaped, decoded)
+    return pa.chunked_array([texts.take(masked(is_wanted.cumsum() - 1, is_wanted))])
 
 
-def _column(codes: Array, values: list[str], is_valid: Array) -> pa.ChunkedArray:
-    indices = pa.array(codes, pa.int32(), mask=~is_valid)
+def _column(
+    codes: Array, values: list[str] | pa.Array, is_valid: Array
+) -> pa.ChunkedArray:
+    indices = masked(codes.astype(np.int32), is_valid)
     dictionary = pa.array(values, pa.string())
     return pa.chunked_array([pa.DictionaryArray.from_arrays(indices, dictionary)])
-
-
-def _census(table: pa.Table) -> pa.Table:
-    starts_ns = table["start_ns"].to_numpy().view(np.int64)
-    resources, texts = encoded(table["resource"])
-    operations, names = encoded(table["operation"])
-    kinds = np.clip(table["kind"].to_numpy(), 0, max(SpanKind))
-    lengths = np.array([len(name.encode()) for name in names])[operations]
-    minutes = np.maximum(starts_ns, 0) // MINUTE_NS
-    rows, groups = combine(minutes - minutes.min(), resources, kinds, lengths)
-    logs = np.log(
-        np.maximum(table["duration_ns"].to_numpy(), 0) / NS_PER_S + CENSUS_FLOOR_S
-    )
-    is_failed = table["status"].to_numpy() == StatusCode.ERROR
-    firsts_ns, lasts_ns = starts_ns[rows], starts_ns[rows]
-    np.minimum.at(firsts_ns, groups, starts_ns)
-    np.maximum.at(lasts_ns, groups, starts_ns)
-    services = zip(*(_origin(texts[at])[1:5] for at in resources[rows]), strict=True)
-    counted = (groups, groups[is_failed])
-    columns = [
-        *(minutes[rows], *services, kinds[rows], lengths[rows]),
-        *(np.bincount(each, minlength=len(rows)) for each in counted),
-        *(firsts_ns, lasts_ns, np.bincount(groups, logs), np.bincount(groups, logs**2)),
-    ]
-    return pa.table(list(map(pa.array, columns)), CENSUS.names).cast(CENSUS)

@@ -106,6 +106,15 @@ def decode_rollup(data: bytes) -> Rollup:
     return Rollup(tuple(map(tuple, series)), **columns)
 
 
+def decode_span_counts(data: bytes) -> tuple[Numbers, Numbers] | None:
+    """Return the minute and the span count of each row, or None if they are weighted."""
+    if data[:1] != b"i":
+        return None
+    columns = _from_bytes(data[1:], _LAYOUTS[b"i"], reads_metadata=False)[1]
+    firsts = columns["sizes"].cumsum(dtype=np.intp) - columns["sizes"]
+    return columns["minutes"], np.add.reduceat(columns["counts"], firsts)
+
+
 def decode_service_graph(rollup: bytes, ends: bytes) -> ServiceGraph:
     """Decode a service graph from one of its rollups and its unpaired spans.
 
@@ -147,12 +156,12 @@ def _to_bytes(
 
 
 def _from_bytes(
-    data: bytes, tables: list[_Columns]
+    data: bytes, tables: list[_Columns], *, reads_metadata: bool = True
 ) -> tuple[list[Any], dict[str, Numbers]]:
     size, offset, *counts = np.frombuffer(data, _SIZES, 2 + len(tables)).tolist()
     rest = memoryview(data)[(2 + len(tables)) * _SIZES.itemsize :]
     raw = pa.decompress(rest, size, codec="zstd", asbytes=True)
-    metadata = json.loads(raw[:offset])
+    metadata = json.loads(raw[:offset]) if reads_metadata else []
     columns = {}
     for kinds, count in zip(tables, counts, strict=True):
         for name, kind in kinds.items():

@@ -6,12 +6,14 @@ from threading import Lock
 from typing import Any, Final, final
 
 import numpy as np
+import pyarrow as pa
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.model.records import END_OF_TIME_NS, Accepted
+from zerostate.stack.store.segments.format.columns import MAX_ATTRIBUTE_COLUMNS
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.signal import SPANS, Signal
 from zerostate.stack.store.writing.merge_copies import identities, merged_blocks
@@ -171,8 +173,21 @@ class Memtable:
 
     def to_segment(self) -> Segment:
         """Return all published spans as a single in-memory segment."""
-        segment = self._signal.segment(self.published)
+        segment = self._from_converted() or self._signal.segment(self.published)
         return replace(segment, request_bytes=self.body_bytes)
+
+    def _from_converted(self) -> Segment | None:
+        """Concatenate the tables of readers, as a compaction would, if that saves work."""
+        if self._signal is not SPANS or not _can_join(
+            [c.segment for c in self._converted]
+        ):
+            return None
+        if not _can_join(parts := self.segments()):
+            return None
+        tables = (part.table for part in parts)
+        return Segment.merged(
+            parts, pa.concat_tables(tables, promote_options="default")
+        )
 
     def segments(self) -> tuple[Segment, ...]:
         """Return the published spans as in-memory segments.
@@ -214,6 +229,11 @@ def max_request_bytes(bounds: StoreBounds, span_count: int) -> int:
     """Return the size limit of the requests in one memtable or compacted segment."""
     long_bytes = max(_LONG_RECORDS_BYTES, span_count * _LONG_RECORD_BYTES)
     return min(bounds.generation_bytes, long_bytes)
+
+
+def _can_join(parts: Sequence[Segment]) -> bool:
+    columns = frozenset().union(*(part.labels.columns.values for part in parts))
+    return bool(parts) and len(columns) <= MAX_ATTRIBUTE_COLUMNS
 
 
 def _overlap(keys: Numbers, ordered: Numbers) -> bool:

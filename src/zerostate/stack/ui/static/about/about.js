@@ -50,6 +50,7 @@ function draw(about, ledger) {
         ["Data directory", setting("--data", settings.dataDirectory)],
         ["Database", setting("ZEROSTATE_STORE", settings.store)],
         ["Retention", setting("--keep", formatRetention(settings.keepSeconds))],
+        ["Incident retention", setting("--keep-incidents", formatRetention(settings.keepIncidentsSeconds))],
         ["Disk limit", setting("--max-disk", settings.maxBytes && diskSize(settings.maxBytes))],
         ["Log disk limit", setting("--max-log-disk", settings.maxLogBytes && diskSize(settings.maxLogBytes))],
         ["Metric disk limit", setting("--max-metric-disk", settings.maxMetricBytes && diskSize(settings.maxMetricBytes))],

@@ -48,11 +48,21 @@ export async function show(page) {
   const [top, left, right] = columns(page, services, recent, (environments) => filters.prepend(...environmentPicker(page, environments)));
   const cards = [...top, ...left, ...right];
   /** @param {Page} refreshing */
-  const reload = async (refreshing) => {
+  const load = async (refreshing) => {
     const next = columns(refreshing, await getServices(page.signal), recent).flat();
     await Promise.all(refreshing.pending ?? []);
+    return next;
+  };
+  /** @param {Page} refreshing */
+  const reload = async (refreshing) => {
+    const next = await load(refreshing).catch((error) => {
+      // The other cards may keep their last figures, but the verdict is a claim about the present.
+      const notice = `The overview cannot be refreshed, so incidents may be missing. ${error.message}`;
+      cards[0].querySelector(".home-verdict")?.replaceWith(drawVerdict(page, { tone: "warn", title: "The current state is unknown", detail: "", notice }, false));
+      throw error;
+    });
     // A new state must appear even if the pointer rests on the page.
-    const state = (/** @type {Element[]} */ [status]) => `${status.querySelector(".home-verdict")?.className} ${status.querySelectorAll("time").length}`;
+    const state = (/** @type {Element[]} */ [status]) => `${status.querySelector(".home-verdict")?.className} ${status.querySelectorAll("time").length} ${status.querySelectorAll(".incident-notice").length}`;
     const update = cardUpdate(cards, next);
     return (/** @type {boolean} */ isForced) => update(isForced || state(cards) !== state(next));
   };

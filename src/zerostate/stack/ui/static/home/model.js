@@ -38,25 +38,33 @@ export function stoppedServices(incidents, current) {
   return new Set(stops.flatMap(({ causes, status }) => causes.filter(({ name, kind }) => kind === "service" && isStopped(name, status)).map(({ name }) => name)));
 }
 
+/** @type {Record<string, string>} */
+const IMPAIRED = { failed: "Incident detection has failed", lagging: "Incident detection is behind" };
+
+/** @typedef {{tone: "error" | "warn" | "good" | "quiet", title: string, detail: string, notice: string}} Verdict */
+
 /**
- * Say whether anything is wrong now. Green needs current traffic and enough of it to judge.
+ * Say whether anything is wrong now. Green needs current traffic that the stack was able to judge.
  *
  * @param {Incidents} found
  * @param {ServiceRow[] | null} current Null for a fixed time range.
- * @returns {{tone: "error" | "warn" | "good" | "quiet", title: string, detail: string}}
+ * @returns {Verdict}
  */
-export function verdictOf({ incidents, enoughData, notice }, current) {
+export function verdictOf({ incidents, state = "", notice }, current) {
   const ongoing = incidents.filter(({ status }) => status === "ongoing");
   const total = totalOf((current ?? []).map((service) => service.spans ?? service));
   const figures = total.calls ? `Now: ${rate(total.callsPerSecond)} across ${plural(current?.length ?? 0, "service")}, ${formatRatio(total.errorRatio)} failed.` : "";
-  const detail = `${figures} ${notice}`.trim();
-  if (ongoing.length) return { tone: ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn", title: plural(ongoing.length, "ongoing incident"), detail };
-  if (!current) return { tone: "quiet", title: `${incidents.length || !enoughData ? plural(incidents.length, "incident") : "No incidents"} in the selected range`, detail };
-  if (!total.calls) return { tone: "quiet", title: `No spans in the last ${CURRENT_MIN} minutes`, detail: "The current state is unknown." };
-  if (total.errorRatio >= HIGH_ERROR_RATIO) return { tone: "error", title: `${formatRatio(total.errorRatio)} of requests are failing`, detail };
+  /** @type {(tone: Verdict["tone"], title: string, detail?: string) => Verdict} */
+  const verdict = (tone, title, detail = figures) => ({ tone, title, detail, notice });
+  if (ongoing.length) return verdict(ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn", plural(ongoing.length, "ongoing incident"));
+  if (total.errorRatio >= HIGH_ERROR_RATIO) return verdict("error", `${formatRatio(total.errorRatio)} of requests are failing`);
+  if (IMPAIRED[state]) return verdict("warn", IMPAIRED[state]);
+  if (!current && incidents.length) return verdict("quiet", `${plural(incidents.length, "incident")} in the selected range`);
+  if (!current) return verdict("quiet", state === "current" ? "No incidents in the selected range" : "The selected range cannot be judged");
+  if (!total.calls) return verdict("quiet", `No spans in the last ${CURRENT_MIN} minutes`, notice ? "" : "The current state is unknown.");
   const unresolved = incidents.filter(({ status }) => status !== "recovered").length;
-  if (unresolved) return { tone: "warn", title: `${plural(unresolved, "incident")} without a recovery`, detail };
-  return enoughData ? { tone: "good", title: "No ongoing incidents", detail } : { tone: "quiet", title: "Receiving spans", detail };
+  if (unresolved) return verdict("warn", `${plural(unresolved, "incident")} without a recovery`);
+  return state === "current" ? verdict("good", "No ongoing incidents") : verdict("quiet", "Receiving spans");
 }
 
 /**

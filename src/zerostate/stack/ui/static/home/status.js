@@ -9,7 +9,9 @@ import { timeChart } from "../base/chart.js";
 import { h } from "../base/dom.js";
 import { rate } from "../base/format.js";
 import { rangeParams } from "../base/timerange.js";
-import { deploymentMarks, periodOf, severityOf } from "../incidents/model.js";
+import { incidentNotice } from "../incidents/list.js";
+import { bandsOf, deploymentMarks } from "../incidents/model.js";
+import { deploymentCommits } from "../services/deployments.js";
 import { RED_RATIO, formatMicros, formatRatio } from "../services/format.js";
 import { fillGaps } from "../services/steps.js";
 import { withParams } from "../services/urls.js";
@@ -17,12 +19,12 @@ import { totalOf } from "./model.js";
 
 /**
  * @param {Page} page
- * @param {ReturnType<typeof import("./model.js").verdictOf>} verdict
+ * @param {import("./model.js").Verdict} verdict
  * @param {boolean} isPast Whether the time range is fixed.
  */
-export function drawVerdict(page, { tone, title, detail }, isPast) {
+export function drawVerdict(page, { tone, title, detail, notice }, isPast) {
   const toNow = h("a", { href: withParams(page.url, { start: "", end: "" }), "data-nav": true }, "Back to now");
-  return h("div", { class: `home-verdict ${tone}`, "data-testid": "verdict" }, h("h2", {}, title), h("p", {}, detail), isPast && toNow);
+  return h("div", { class: `home-verdict ${tone}`, "data-testid": "verdict" }, h("h2", {}, title), h("p", {}, detail), isPast && toNow, ...incidentNotice(notice));
 }
 
 /**
@@ -47,12 +49,12 @@ export function drawTimeline(page, { steps, services }, found) {
     { title: "Failed", values: totals.map(({ calls, errorRatio }) => (calls ? errorRatio : null)), format: formatRatio, colour: "--bad", minTop: 10 * RED_RATIO },
     { title: "Highest p95", values: totals.map(({ calls, p95 }) => (calls ? p95 : null)), format: formatMicros, unit: microsUnit },
   ];
-  const periods = found.then((result) => (result?.incidents ?? []).map((each) => ({ ...periodOf(each), className: severityOf(each), href: `/incidents/${each.id}`, label: each.summary })));
+  const periods = found.then((result) => (result?.incidents ?? []).flatMap((each) => bandsOf(each).map((band) => ({ ...band, href: `/incidents/${each.id}`, label: each.summary }))));
   const deployments = found.then((result) => deploymentMarks(result?.deployments ?? []));
   const charts = lanes.map(({ values, colour, ...options }, at) => {
     const isLast = at === lanes.length - 1;
     const series = [{ label: options.title, values, colour }];
     return timeChart({ ...options, timesS, endS: steps.endMs / 1000, series, lane: isLast ? "last" : at ? "middle" : "first", heightPx: isLast ? 94 : at ? 54 : 70, periods, deployments, onSelect });
   });
-  return [...charts, h("p", { class: "hint" }, "All services. Shaded periods are incidents (red for failures, amber for delays), and dashed lines are deployments. Drag to select a range.")];
+  return [...charts, h("p", { class: "hint" }, "All services. Shaded periods are incidents (red for failures, amber for delays), and dashed lines are deployments. Drag to select a range."), deploymentCommits(found)];
 }

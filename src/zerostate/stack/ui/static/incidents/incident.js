@@ -3,7 +3,7 @@
 
 /** @import { ConcurrentChanges, Incident } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
-import { ApiError, getJson, getServices } from "../base/api.js";
+import { ApiError, getJson, getServices, postJson } from "../base/api.js";
 import { microsUnit } from "../base/axis.js";
 import { sparkline, timeChart } from "../base/chart.js";
 import { serviceColours } from "../base/colours.js";
@@ -19,7 +19,7 @@ import { serviceUrl, viewParams } from "../services/urls.js";
 import { getOutline } from "../trace/api.js";
 import { buildTrace } from "../trace/model.js";
 import { getIncidents } from "./list.js";
-import { STATUSES, attributesText, axisOf, changeText, deploymentMarks, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
+import { STATUSES, attributesText, axisOf, bandsOf, changeText, deploymentMarks, episodesOf, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
 import { waterfall } from "./waterfall.js";
 
 /** @param {Page} page */
@@ -32,7 +32,7 @@ export async function show(page) {
     incident = await getJson(url, page.signal);
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error;
-    page.view.replaceChildren(notice("empty", "Incident not found", h("p", {}, "Its spans may have expired or been deleted. ", link("/", "Go to the overview"), ".")));
+    page.view.replaceChildren(notice("empty", "Incident not found", h("p", {}, "It may have expired, or its spans may have been deleted. ", link("/", "Go to the overview"), ".")));
     return;
   }
   setTitle(`Incident: ${displayName(incident.causes[0].name)}`);
@@ -58,6 +58,7 @@ export async function show(page) {
       h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, link(incident.status === "ongoing" ? "/" : buildUrl("/", viewParams(rangeAround(incident))), "Overview"), " / Incident"),
       incident.status === "ongoing" && liveControl(page, reload),
       source,
+      isOpen(incident) && acceptControl(page, incident),
       copyButton(markdown, "as Markdown", "Copy as Markdown"),
     ),
     ...shown,
@@ -67,14 +68,48 @@ export async function show(page) {
 }
 
 /** @param {Incident} incident */
+const isOpen = ({ status }) => status === "ongoing" || status === "no_data";
+
+/**
+ * Render the button that accepts an incident. It needs a confirmation, because nothing undoes it.
+ *
+ * @param {Page} page
+ * @param {Incident} incident
+ */
+function acceptControl(page, { id }) {
+  const message = h("span", { role: "status" });
+  const confirming = (/** @type {boolean} */ isConfirming) => {
+    [start.hidden, confirm.hidden, cancel.hidden] = [isConfirming, !isConfirming, !isConfirming];
+    [message.className, message.textContent] = ["hint", isConfirming ? "This ends the incident, and the same behaviour is no longer reported." : ""];
+    (isConfirming ? cancel : start).focus();
+  };
+  const accept = async () => {
+    try {
+      if (!isOpen(await postJson(`/api/zs/triage/incidents/${id}/accept`, page.signal))) return page.navigate(page.url.href);
+      confirm.hidden = cancel.hidden = true;
+      [message.className, message.textContent] = ["hint", "Accepted. The incident ends once the evaluation has caught up."];
+    } catch (error) {
+      [message.className, message.textContent] = ["field-error", error instanceof Error ? error.message : String(error)];
+    }
+  };
+  const start = h("button", { type: "button", onclick: () => confirming(true) }, "Accept as normal");
+  const confirm = h("button", { type: "button", hidden: true, onclick: () => void accept() }, "Accept");
+  const cancel = h("button", { type: "button", hidden: true, onclick: () => confirming(false) }, "Cancel");
+  return h("span", { class: "incident-accept" }, message, start, confirm, cancel);
+}
+
+/** @param {Incident} incident */
 function headline(incident) {
   const { status, summary, environment } = incident;
   const [label, explanation] = STATUSES[status];
+  const episodes = episodesOf(incident);
+  const episodeLink = (/** @type {import("./model.js").Period} */ each) => link(buildUrl("/", viewParams(rangeAround({ ...incident, ...each }))), periodText(each));
   return h(
     "header",
     { class: "incident-head" },
     h("h1", {}, h("bdi", {}, escapeName(summary))),
     h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : severityOf(incident)}` }, label), ` ${periodText(incident)}`, environment && `, in ${displayName(environment)}`, `. ${explanation}`),
+    episodes.length > 1 && h("div", { class: "incident-episodes" }, `${number(episodes.length)} episodes:`, h("ol", {}, ...episodes.map((each) => h("li", {}, episodeLink(each))))),
   );
 }
 
@@ -85,6 +120,7 @@ function headline(incident) {
 function signalCard(page, incident) {
   const { series } = incident;
   const [label, format] = signalOf(series);
+  if (series.values.every((value) => value === null)) return card(label, null, h("p", { class: "nothing" }, "No values are stored for this incident."));
   const { timesS, endS, skipped } = axisOf(incident);
   const shownRange = { startMs: timesS[0] * 1000, endMs: endS * 1000, environment: incident.environment };
   const caller = [series.service !== series.resource && series.service, series.operation].filter(Boolean).join(" ");
@@ -96,7 +132,7 @@ function signalCard(page, incident) {
     format,
     unit: (top) => (series.unit === "seconds" ? { ...microsUnit(top * 1e6), size: microsUnit(top * 1e6).size / 1e6 } : undefined),
     heightPx: 210,
-    periods: [{ ...periodOf(incident), className: severityOf(incident) }],
+    periods: bandsOf(incident),
     deployments: getIncidents(shownRange, page.signal).then(({ deployments }) => deploymentMarks(deployments), () => []),
     onSelect: (startMs, endMs) => page.navigate(tracesWith({ startMs, endMs, lookback: "" }, ofService(series.service, incident.environment))),
   });
@@ -138,18 +174,29 @@ function causeCard(incident) {
  */
 function traces(page, { example, healthyExample }) {
   const examples = healthyExample ? [example, healthyExample] : [example];
-  const data = Promise.all([getServices(page.signal), Promise.all(examples.map(async ({ traceId }) => buildTrace(await getOutline(traceId, page.signal))))]);
+  /** Incidents outlive their traces, and some have none. */
+  const load = async (/** @type {string} */ traceId) => {
+    try {
+      return traceId ? buildTrace(await getOutline(traceId, page.signal)) : null;
+    } catch (error) {
+      if (error instanceof ApiError && error.status === 404) return null;
+      throw error;
+    }
+  };
+  const data = Promise.all([getServices(page.signal), Promise.all(examples.map(({ traceId }) => load(traceId)))]);
   /** @param {Awaited<typeof data>} loaded */
   const draw = ([names, pair]) => {
-    const scaleNs = Math.max(1, ...pair.map(({ durationNs }) => durationNs));
+    const scaleNs = Math.max(1, ...pair.map((trace) => trace?.durationNs ?? 0));
     const colour = serviceColours(names);
     // Both sides mark the same operation, if the healthy trace has it.
-    const marked = pair[0].bySpanId.get(example.spanId);
+    const marked = pair[0]?.bySpanId.get(example.spanId);
     const twin = pair[1]?.spans.find(({ service, name, summary }) => service === marked?.service && name === marked.name && summary === marked.summary);
     if (twin) examples[1] = { ...examples[1], spanId: twin.spanId };
     return pair.map((trace, at) => {
-      const action = at ? link(buildUrl("/compare", { a: example.traceId, b: trace.traceId }), "Compare traces") : link(buildUrl(`/trace/${trace.traceId}`, { span: example.spanId }), "Open trace");
-      return card(`${at ? "Healthy" : "Affected"} trace: ${duration(trace.durationNs)}`, action, ...waterfall(trace, examples[at], scaleNs, colour));
+      const title = `${at ? "Healthy" : "Affected"} trace`;
+      if (!trace) return card(title, null, h("p", { class: "nothing" }, examples[at].traceId ? "The trace is no longer stored." : "This incident has no example trace."));
+      const action = at && pair[0] ? link(buildUrl("/compare", { a: example.traceId, b: trace.traceId }), "Compare traces") : link(buildUrl(`/trace/${trace.traceId}`, { span: examples[at].spanId }), "Open trace");
+      return card(`${title}: ${duration(trace.durationNs)}`, action, ...waterfall(trace, examples[at], scaleNs, colour));
     });
   };
   return asyncSection(page, data, draw, "cards incident-cards");
@@ -167,7 +214,7 @@ function changeCards(incident, { services, logs, metrics, complete }) {
       `${noun} that changed`,
       link(href, "View all"),
       items.length ? h("ul", { class: "entries" }, ...items) : h("p", { class: "nothing" }, `None found for ${displayName(services.join(", "))}.`),
-      h("p", { class: "hint" }, items.length > 0 && "Before → during the incident. A change at the same time need not be its cause. ", !complete && "The comparison timed out, so changes may be missing."),
+      h("p", { class: "hint" }, items.length > 0 && "Before → during the incident. A change at the same time need not be its cause. ", !complete && "The comparison is incomplete, so changes may be missing."),
     );
   const logsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/logs", { ...params, ...viewParams(range) });
   const metricsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/service-metrics", { ...params, ...viewParams(range) });
@@ -190,7 +237,7 @@ function changeCards(incident, { services, logs, metrics, complete }) {
       { class: "metric-change", "data-testid": "metric-change" },
       link(metricsUrl({ service, name, kind, unit, statistic, attributes: JSON.stringify(attributes) }), untrustedText(name, "main mono")),
       h("p", {}, h("b", {}, changeText(metric)), untrustedText(service), attributesText(metric) && untrustedText(attributesText(metric))),
-      trend,
+      values.length > 0 && trend,
     );
   });
   return [section("Logs", logsUrl({ service: services[0] }), logItems), section("Metrics", metricsUrl({ service: services[0] }), metricItems)];

@@ -22,6 +22,15 @@ export function getIncidents({ startMs, endMs, environment }, signal, service) {
 }
 
 /**
+ * Render the reason why a list of incidents may be incomplete, if there is one.
+ *
+ * @param {string} text
+ */
+export function incidentNotice(text) {
+  return text ? [h("p", { class: "incident-notice", "data-testid": "incident-notice" }, h("bdi", {}, escapeName(text)))] : [];
+}
+
+/**
  * @param {Incident[]} incidents
  * @param {Promise<RankedFinding[]>} findings Each is folded into the incident that explains it. Never rejects.
  * @param {boolean} hasEnvironment Whether to name the environment of each incident.

@@ -7,16 +7,21 @@ import { dateMinute, duration, number, rate } from "../base/format.js";
 import { formatter } from "../metrics/units.js";
 import { formatRatio } from "../services/format.js";
 
+/** @typedef {Pick<Incident, "startTimeUnixNano" | "endTimeUnixNano">} Period An incident or an episode. */
+
 /** @type {Record<string, [string, string]>} The label and explanation of each status. */
 export const STATUSES = {
   ongoing: ["Ongoing", ""],
   recovered: ["Recovered", ""],
-  became_baseline: ["Not recovered", "The change has lasted so long that it now counts as normal."],
+  became_baseline: ["Not recovered", "The change now counts as normal, because it was accepted or has lasted so long."],
   no_data: ["Outcome unknown", "The data ends before any recovery."],
 };
 
 /** @type {Record<string, string>} */
-const SIGNALS = { own_work: "Time in its own code", transit: "Time in transit", call: "Time in calls", connection: "Wait for a connection", queue_wait: "Wait so far, by time of sending" };
+const SIGNALS = { own_work: "Time in its own code", transit: "Time in transit", call: "Time in calls", connection: "Wait for a connection", queue_wait: "Wait so far, by time of sending", request: "Request duration" };
+
+/** @type {Record<string, string>} The signals that are counted per second, other than requests. */
+const RATES = { unfinished: "Unfinished requests", log: "Error log records" };
 
 /** Links from an incident include this much time on either side. */
 const MARGIN_MS = 300_000;
@@ -24,10 +29,27 @@ const MARGIN_MS = 300_000;
 /** Requests that are in flight at either end of an incident suffer from it, too. */
 const SLACK_MS = 5000;
 
-/** @param {Incident} incident */
+/** @param {Period} period */
 export function periodOf({ startTimeUnixNano, endTimeUnixNano }) {
   return { startMs: Number(startTimeUnixNano) / 1e6, endMs: endTimeUnixNano ? Number(endTimeUnixNano) / 1e6 : Date.now() };
 }
+
+/**
+ * Return the episodes of an incident. The last one ends with it, so it may be ongoing.
+ *
+ * @param {Incident} incident
+ * @returns {Period[]}
+ */
+export function episodesOf({ episodes = [], startTimeUnixNano, endTimeUnixNano }) {
+  return [...episodes.slice(0, -1), { startTimeUnixNano: episodes.at(-1)?.startTimeUnixNano ?? startTimeUnixNano, endTimeUnixNano }];
+}
+
+/**
+ * Return the periods that a chart shades for an incident.
+ *
+ * @param {Incident} incident
+ */
+export const bandsOf = (incident) => episodesOf(incident).map((each) => ({ ...periodOf(each), className: severityOf(incident) }));
 
 /**
  * @param {Incident} incident
@@ -51,7 +73,7 @@ export function clockTime(atMs, todayMs = Date.now()) {
 /**
  * An ongoing incident has no duration here. Its summary states how long it has been observed.
  *
- * @param {Incident} incident
+ * @param {Period} incident
  */
 export function periodText(incident) {
   const { startMs, endMs } = periodOf(incident);
@@ -87,7 +109,7 @@ export const severityOf = ({ effect }) => (effect === "failing" ? "error" : "war
 export function signalOf({ signal, unit }) {
   if (unit === "seconds") return [SIGNALS[signal] ?? "Duration", (value) => duration(value * 1e9)];
   if (unit === "failure_ratio") return ["Failures", formatRatio];
-  return unit === "requests_per_second" ? ["Request rate", rate] : ["Calls per request", (value) => String(Number(value.toPrecision(3)))];
+  return unit === "requests_per_second" ? [RATES[signal] ?? "Request rate", rate] : ["Calls per request", (value) => String(Number(value.toPrecision(3)))];
 }
 
 /**
@@ -131,13 +153,15 @@ export function markdownOf(incident, changes, base) {
   /** @type {(title: string, items: string[]) => string[]} */
   const list = (title, items) => (items.length ? [`**${title}**`, items.map((item) => `- ${item}`).join("\n")] : []);
   /** @type {(name: string, example: ExampleSpan | null) => string[]} */
-  const trace = (name, example) => (example ? [`[${name}](${base}/trace/${example.traceId}?span=${example.spanId})`] : []);
+  const trace = (name, example) => (example?.traceId ? [`[${name}](${base}/trace/${example.traceId}?span=${example.spanId})`] : []);
   const { causes, mechanism, path, operations, environment, estimated } = incident;
   const count = (/** @type {number} */ value) => `${estimated ? "about " : ""}${number(value)}`;
+  const episodes = episodesOf(incident);
   return `${[
     `### ${text(incident.summary)}`,
     `${STATUSES[incident.status][0]}. ${periodText(incident)}${environment ? `, in ${text(environment)}` : ""}. [Incident page](${base}/incidents/${incident.id})`,
     ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), `Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`].map(text)),
+    ...list("Episodes", episodes.length > 1 ? episodes.map(periodText) : []),
     ...list("Affected operations", operations.map((each) => text(`${each.service} ${each.operation}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),
     ...list("Traces", [...trace("Affected trace", incident.example), ...trace("Healthy trace", incident.healthyExample)]),
     ...list("Logs that changed", (changes?.logs ?? []).map((each) => text(`${each.service}: ${each.example} (${changeText(each)})`))),

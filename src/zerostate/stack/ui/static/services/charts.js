@@ -9,7 +9,8 @@ import { microsUnit, rateUnit } from "../base/axis.js";
 import { timeChart } from "../base/chart.js";
 import { h } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { deploymentMarks, periodOf, severityOf } from "../incidents/model.js";
+import { bandsOf, deploymentMarks } from "../incidents/model.js";
+import { deploymentCommits } from "./deployments.js";
 import { RED_RATIO, formatMicros, formatRatio } from "./format.js";
 import { duration, spansWith, tracesUrl } from "./queries.js";
 import { fillGaps } from "./steps.js";
@@ -31,7 +32,7 @@ export function historyCharts(page, steps, history, conditions, events) {
     page.navigate(tracesUrl(spansWith(...conditions, condition(at[index] ?? null)), { startMs: fromMs, endMs: toMs }));
   };
   const deployments = events.then((found) => deploymentMarks(found?.deployments ?? [], false));
-  const periods = events.then((found) => (found?.incidents ?? []).map((each) => ({ ...periodOf(each), className: severityOf(each) })));
+  const periods = events.then((found) => (found?.incidents ?? []).flatMap(bandsOf));
   const shared = { timesS, endS: steps.endMs / 1000, deployments, periods };
   const charts = [
     timeChart({
@@ -68,5 +69,6 @@ export function historyCharts(page, steps, history, conditions, events) {
     {},
     h("div", { class: "cards service-charts" }, ...charts.map((chart) => h("section", { class: "card" }, chart))),
     h("p", { class: "service-hint charts-hint" }, "Click a point or drag across a range to view traces. Shaded periods are incidents, and dashed lines are deployments."),
+    deploymentCommits(events),
   );
 }

@@ -11,7 +11,7 @@ import { asyncSection, card, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { rankedFindings } from "../findings/findings.js";
-import { getIncidents, incidentList } from "../incidents/list.js";
+import { getIncidents, incidentList, incidentNotice } from "../incidents/list.js";
 import { runtimeMetrics } from "../metrics/runtime.js";
 import { historyCharts } from "./charts.js";
 import { getHistory, getOperationTrends } from "./api.js";
@@ -162,9 +162,10 @@ function diagnosis(page, { service }, range, found) {
   const errors = h("a", { href: buildUrl("/errors", { service, ...viewParams(range) }), "data-nav": true }, "Error groups");
   const findings = rankedFindings(page, range, service);
   /** @param {Incidents} result */
-  const draw = ({ incidents, notice: text }) => [
+  const draw = ({ incidents, state, notice: text }) => [
+    ...incidentNotice(text),
     ...(incidents.length ? incidentList(incidents, findings.all, new Set(incidents.map(({ environment }) => environment)).size > 1) : []),
-    h("p", { class: "nothing" }, text || (incidents.length ? "" : "No incidents in this time range.")),
+    ...(state === "current" && !incidents.length ? [h("p", { class: "nothing" }, "No incidents in this time range.")] : []),
   ];
   return h("div", { class: "service-diagnosis" }, card("Incidents", null, asyncSection(page, found, draw)), card("Findings", errors, findings.element));
 }

@@ -1,0 +1,72 @@
+"""The state of the incident evaluator, as ``/healthz`` and ``/metrics`` report it."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from zerostate.stack.api.prometheus.exposition import counter, unsuffixed
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.trace_analysis.changes.records import Status
+from zerostate.units import NS_PER_S
+
+MAX_LAG_S: Final = 120
+"""Six rounds without a success are not just a burst of spans."""
+
+_PREFIX: Final = "zerostate_incident_evaluator"
+
+
+def health_warnings(evaluator: Evaluator) -> dict[str, str]:
+    health = evaluator.health
+    if health.problem:
+        return {"incidents": f"incidents cannot be evaluated: {health.problem}"}
+    if (lag_s := evaluator.clock.wall_ns() / NS_PER_S - health.success_s) > MAX_LAG_S:
+        return {
+            "incidents": f"the evaluation of incidents has not caught up for {lag_s:,.0f} s,"
+            " so incidents may be missing"
+        }
+    return {}
+
+
+def health_fields(evaluator: Evaluator) -> dict[str, object]:
+    health = evaluator.health
+    return {
+        "ongoingIncidents": _count_ongoing(evaluator),
+        "incidentEvaluator": {
+            "lastSuccessUnixNano": str(round(health.success_s * NS_PER_S)),
+            "rounds": health.rounds,
+            "failures": health.failures,
+            "busySeconds": health.busy_s,
+            "backlogSpans": health.backlog_spans,
+        },
+    }
+
+
+def metric_lines(evaluator: Evaluator, *, is_open: bool) -> Iterator[str]:
+    health = evaluator.health
+    for name, help_text, value in (
+        ("rounds", "Rounds of incident evaluation.", health.rounds),
+        ("failures", "Rounds of incident evaluation that failed.", health.failures),
+        ("busy_seconds", "Time spent in rounds of incident evaluation.", health.busy_s),
+    ):
+        yield from counter(
+            f"{_PREFIX}_{name}", help_text, [({}, value)], is_open=is_open
+        )
+    for name, help_text, value in (
+        (
+            f"{_PREFIX}_last_success_timestamp_seconds",
+            "Start of the last round that evaluated all data, or else of the stack.",
+            health.success_s,
+        ),
+        (f"{_PREFIX}_backlog_spans", "Spans to be evaluated.", health.backlog_spans),
+        (
+            "zerostate_ongoing_incidents",
+            "Ongoing incidents.",
+            _count_ongoing(evaluator),
+        ),
+    ):
+        yield from unsuffixed("gauge", name, help_text, [({}, value)], is_open=is_open)
+
+
+def _count_ongoing(evaluator: Evaluator) -> int:
+    now_s = evaluator.clock.wall_ns() / NS_PER_S
+    statuses = [incident.status(now_s) for incident, _ in evaluator.results.incidents]
+    return statuses.count(Status.ONGOING)

@@ -1,0 +1,207 @@
+"""The reading of the spans, logs and metrics from which the reasons of a fault are found.
+
+`docs/internals/incident-evidence.md` describes the method.
+"""
+
+import asyncio
+import math
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from typing import Final, final
+from urllib.parse import urlencode
+
+from zerostate.errors import InvalidQueryError
+from zerostate.stack.diagnosis import incident_schemas as schemas
+from zerostate.stack.diagnosis.log_changes import Periods, Scope, log_changes, places_of
+from zerostate.stack.diagnosis.trace_sample import sample_traces
+from zerostate.stack.otlp import StatusCode
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import LogQuery, LogReader, Trace
+from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.trace_analysis.changes.reasons.case import Case, LogChange, SpanDetail
+from zerostate.trace_analysis.changes.reasons.sources import reasons_of
+from zerostate.trace_analysis.changes.records import Reason
+from zerostate.trace_analysis.changes.saturation import Meters, Reading
+from zerostate.trace_analysis.changes.spans import Origin, keys_of
+from zerostate.trace_analysis.changes.thresholds import ONSET_S
+from zerostate.trace_analysis.conventions import UNKNOWN_SERVICE
+from zerostate.trace_analysis.metric_conventions import METER_NAMES, SECONDS_PER_UNIT
+from zerostate.units import NS_PER_S
+
+MAX_SERVICES: Final = 3
+"""The services whose logs are compared."""
+
+_MAX_METERED_S: Final = 6 * 3_600
+"""Comparisons that span more time do not read metrics."""
+
+_ROUTES: Final = {
+    "traces": ("/api/zs/spans", "query.traceql"),
+    "logs": ("/api/zs/logs", "words"),
+    "metrics": ("/api/zs/metrics/chart", "name"),
+}
+"""The route that runs each kind of `Query`, and the parameter of its text."""
+
+
+@final
+class EvidenceReader:
+    """Methods raise like the queries of the stores."""
+
+    def __init__(
+        self, analysis: Analysis, logs: LogReader | None, metrics: MetricStore | None
+    ) -> None:
+        self._analysis = analysis
+        self.logs: Final = logs
+        self.metrics: Final = metrics
+
+    async def volume(self, first_s: float, last_s: float) -> tuple[int, int]:
+        """Return the numbers of log records and of data points in a range."""
+        start_ns, end_ns = _nanos(first_s, last_s)
+        records = points = 0
+        if self.logs:
+            query = LogQuery(start_ns=start_ns, end_ns=end_ns)
+            counts = await self.logs.volume(query, end_ns - start_ns + 1)
+            records = sum(sum(each.values()) for each in counts.values())
+        if self.metrics:
+            listing = await self.metrics.listing("", start_ns, end_ns)
+            points = sum(e.point_count for own in listing.metrics.values() for e in own)
+        return records, points
+
+    def without_signals(self) -> "EvidenceReader":
+        return EvidenceReader(self._analysis, None, None)
+
+    async def meters(
+        self, services: Collection[str], *periods_s: tuple[float, float]
+    ) -> Meters:
+        """Read the known metrics of services, given by plain name, and of all pods and hosts."""
+        first_s, last_s = (
+            min(each[0] for each in periods_s),
+            max(each[1] for each in periods_s),
+        )
+        if self.metrics is None or last_s - first_s > _MAX_METERED_S:
+            return Meters()
+        times_ns = _nanos(first_s, last_s)
+        listing = await self.metrics.listing("", *times_ns)
+        owners: dict[str, set[str]] = {}
+        for info in (each for own in listing.metrics.values() for each in own):
+            # Any service may report the metrics of its host.
+            is_wanted = info.service.name in (
+                *services,
+                UNKNOWN_SERVICE,
+            ) or info.name.startswith("system.")
+            if is_wanted and info.name in METER_NAMES:
+                owners.setdefault(info.name, set()).add(info.service.name)
+        readings = []
+        for name, names in sorted(owners.items()):
+            # A metric with too many series gives no evidence.
+            with suppress(InvalidQueryError):
+                for series, times, values in await self.metrics.curves(
+                    sorted(names), name, *times_ns
+                ):
+                    service = series.resource.get("service.name") or UNKNOWN_SERVICE
+                    owner = Origin.of(service, series.resource)
+                    scaled = values * SECONDS_PER_UNIT.get(series.unit, 1)
+                    readings.append(
+                        Reading(
+                            name, owner, series.attributes, times / NS_PER_S, scaled
+                        )
+                    )
+        return await asyncio.to_thread(Meters, readings)
+
+    async def reasons(self, case: Case) -> list[Reason]:
+        traces = await sample_traces(
+            self._analysis, await asyncio.to_thread(case.traces)
+        )
+        logs = await self._log_changes(case)
+
+        def find() -> list[Reason]:
+            with CPU_LIMITER:
+                return reasons_of(case.with_telemetry(_details(traces), logs))
+
+        return await asyncio.to_thread(find)
+
+    async def _log_changes(self, case: Case) -> list[LogChange]:
+        if self.logs is None:
+            return []
+        (start_s, end_s), (first_s, last_s) = case.periods
+        # A cause is logged before the first request suffers from it.
+        lead_s = ONSET_S if last_s == start_s else 0
+        periods = Periods(
+            _nanos(first_s, last_s - lead_s), _nanos(start_s - lead_s, end_s + 1)
+        )
+        names = list(dict.fromkeys(each.service for each in case.origins))[
+            :MAX_SERVICES
+        ]
+        scopes = [
+            Scope.of_service(name, case.main.series.environment) for name in names
+        ]
+        if places := places_of(case.origins):
+            scopes.append(Scope.of_places(places))
+        return [
+            e
+            for scope in scopes
+            for e in (await log_changes(self.logs, scope, periods))[0]
+        ]
+
+
+def reason_json(reason: Reason) -> schemas.Reason:
+    signal, text, service, (first_s, last_s) = reason.query
+    start_s, end_s = max(0, math.floor(first_s)), math.ceil(last_s)
+    path, name = _ROUTES[signal]
+    parameters = {name: text, "service": service, "start": start_s, "end": end_s}
+    query = urlencode({key: value for key, value in parameters.items() if value != ""})
+    return {
+        "kind": reason.kind,
+        "text": reason.text,
+        "evidence": reason.evidence,
+        "query": {
+            "signal": signal,
+            "text": text,
+            "service": service,
+            "startTimeUnixNano": str(start_s * NS_PER_S),
+            "endTimeUnixNano": str(end_s * NS_PER_S),
+            "url": f"{path}?{query}",
+        },
+    }
+
+
+def _nanos(first_s: float, last_s: float) -> tuple[int, int]:
+    return max(0, round(first_s * NS_PER_S)), max(0, round(last_s * NS_PER_S))
+
+
+def _details(traces: Iterable[Trace]) -> dict[int, list[SpanDetail]]:
+    """Return the spans of each trace by start, by the last 64 bits of its id."""
+    resources: dict[int, tuple[Origin, dict[str, object]]] = {}
+    found = {}
+    for trace in traces:
+        rows = sorted(
+            trace.spans, key=lambda row: (row.span.start_ns, -row.span.end_ns)
+        )
+        keys = keys_of([(row.span.trace_id, row.span.span_id) for row in rows])
+        parents = keys_of(
+            [(row.span.trace_id, row.span.parent_span_id) for row in rows]
+        )
+        spans = []
+        for row, key, parent in zip(rows, keys.tolist(), parents.tolist(), strict=True):
+            if id(row.origin) not in resources:
+                attributes: dict[str, object] = dict(row.origin.resource.attributes)
+                resources[id(row.origin)] = (
+                    Origin.of(row.origin.service_name, attributes),
+                    attributes,
+                )
+            origin, resource = resources[id(row.origin)]
+            failed = row.span.status.code == StatusCode.ERROR
+            events = [(each.name, dict(each.attributes)) for each in row.span.events]
+            spans.append(
+                SpanDetail(
+                    key,
+                    parent,
+                    origin,
+                    failed,
+                    dict(row.span.attributes),
+                    resource,
+                    events,
+                )
+            )
+        found[int.from_bytes(rows[0].span.trace_id[-8:])] = spans
+    return found

@@ -1,0 +1,1 @@
+"""The continuous evaluation of incidents, and its stored results."""

@@ -1,0 +1,123 @@
+"""Summaries of the log records of severity ERROR or higher, by service and template."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+
+from zerostate.errors import QueryDeadlineError
+from zerostate.stack.diagnosis.log_changes import exception_of, message_in
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.store import LogQuery, LogReader
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.model.logs import StoredLog
+from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.changes.arrays import encode
+from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.episodes import Episode, Example
+from zerostate.trace_analysis.changes.outlines import outline
+from zerostate.trace_analysis.changes.reasons.logs import logged_exception
+from zerostate.trace_analysis.changes.records import Change
+from zerostate.trace_analysis.changes.summaries import CELL, Summary, merge_cells
+from zerostate.trace_analysis.changes.thresholds import STEP_S
+from zerostate.trace_analysis.error_fingerprint import normalise_message
+from zerostate.units import NS_PER_S
+
+_MAX_RECORDS: Final = 2_000
+"""The records that are read at a time. Those of a busier minute are extrapolated."""
+
+_MAX_SERVICES: Final = 300
+"""In a busier minute, the records of up to this many services are read separately."""
+
+_MAX_EXAMPLES: Final = 50
+
+_ERRORS: Final = LogQuery(severity_min=SEVERITY_NUMBERS["ERROR"], limit=_MAX_RECORDS)
+
+
+def _query(first: int, last: int) -> LogQuery:
+    return replace(
+        _ERRORS, start_ns=first * MINUTE_NS, end_ns=(last + 1) * MINUTE_NS - 1
+    )
+
+
+async def error_counts(logs: LogReader, first: int, last: int) -> Counter[int]:
+    """Count the records of each minute in an inclusive range."""
+    counts = Counter[int]()
+    for steps in (await logs.volume(_query(first, last), MINUTE_NS)).values():
+        counts.update({first + step: count for step, count in steps.items()})
+    return counts
+
+
+def _batches(minutes: Sequence[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
+    batch: list[int] = []
+    wanted, total = set(minutes), 0
+    for minute in sorted(counts.keys() | wanted):
+        count = counts.get(minute, 0)
+        if batch and (minute not in wanted or total + count > _MAX_RECORDS):
+            yield batch
+            batch, total = [], 0
+        if minute in wanted:
+            batch.append(minute)
+            total += count
+    if batch:
+        yield batch
+
+
+async def summarise_errors(
+    logs: LogReader, minutes: Sequence[int], counts: Mapping[int, int]
+) -> dict[int, Summary]:
+    """Return the summary of each of the minutes, given `error_counts`."""
+    summaries = dict.fromkeys(minutes, Summary())
+    for batch in _batches(minutes, counts):
+        query = _query(batch[0], batch[-1])
+        parts = [query]
+        if counts.get(batch[0], 0) > _MAX_RECORDS:
+            # The newest records may all be those of one noisy service.
+            services = await logs.services()
+            parts = [replace(query, service=each) for each in services[:_MAX_SERVICES]]
+            parts = parts if len(services) <= _MAX_SERVICES else [query]
+        summary = Summary.join([await _summarise(logs, each) for each in parts])
+        summaries |= {n: each for n, each in summary.split(60) if n in summaries}
+    return summaries
+
+
+async def _summarise(logs: LogReader, query: LogQuery) -> Summary:
+    page = await logs.find(query)
+    if page.is_partial:
+        raise QueryDeadlineError("reading the log records timed out")
+    series: dict[Series, int] = {}
+    cells = np.zeros(len(page.logs), CELL)
+    cells["series"] = encode(map(_series, page.logs), series)
+    cells["start_s"] = [each.record.time_ns / NS_PER_S for each in page.logs]
+    cells["count"] = cells["weight"] = 1
+    if len(page.logs) == _MAX_RECORDS:
+        volume = await logs.volume(query, MINUTE_NS)
+        total = sum(sum(each.values()) for each in volume.values())
+        cells["weight"] = max(1, total / _MAX_RECORDS)
+    return Summary(list(series), merge_cells(cells, STEP_S))
+
+
+async def log_episode(logs: LogReader | None, change: Change) -> Episode:
+    """Describe a change of `Signal.LOG`, with the span and the exception of its first records."""
+    minute, series = int(change.start_s // 60), change.track.series
+    query = replace(_query(minute, minute + 1), oldest_first=True)
+    page = (await logs.find(query)).logs if logs else ()
+    own = [each for each in page if _series(each) == series][:_MAX_EXAMPLES]
+    examples = [
+        Example(each.record.trace_id.hex(), each.record.span_id.hex())
+        for each in own
+        if each.record.span_id
+    ]
+    reasons = logged_exception(change, list(map(exception_of, own)))
+    return replace(outline(change, next(iter(examples), None)), reasons=tuple(reasons))
+
+
+def _series(log: StoredLog) -> Series:
+    service = Service.of(log.origin.resource)
+    name = service.qualified_name if service.namespace else service.name
+    text = message_in(log).text
+    return Series(
+        service.environment, name, normalise_message(text), Signal.LOG, name, name
+    )

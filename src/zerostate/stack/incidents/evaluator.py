@@ -1,0 +1,402 @@
+"""The background evaluation of incidents. `docs/internals/incidents.md` describes the method."""
+
+import asyncio
+import logging
+import math
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from contextvars import Context
+from dataclasses import dataclass, replace
+from time import monotonic
+from typing import Final, NamedTuple, final
+
+from zerostate.clock import Clock
+from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.stack.incidents.database import DamagedError, Database
+from zerostate.stack.incidents.explainer import Explainer
+from zerostate.stack.incidents.presence import Presence
+from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.summariser import RECENT_S, Summariser
+from zerostate.stack.incidents.surveys import Surveys
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.triage.store import Entry, Section
+from zerostate.trace_analysis.changes.episodes import Chart
+from zerostate.trace_analysis.changes.incidents import Incident, clusters
+from zerostate.trace_analysis.changes.progress import with_acceptance
+from zerostate.trace_analysis.changes.records import Change, Witness, digest_of
+from zerostate.trace_analysis.changes.replay import Replay
+from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, ONSET_S
+from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.units import NS_PER_S
+
+INTERVAL_S: Final = 60
+"""The longest time between rounds. A read starts one at once, so nobody waits for this."""
+
+READ_WAIT_S: Final = 15
+_BACKLOG_WAIT_S: Final = 1
+_MAX_AWAITED_SPANS: Final = 2_000_000
+"""A read waits for a round, unless so many spans remain that it would time out anyway."""
+
+_UPKEEP_INTERVAL_S: Final = 60
+
+_ACCEPTED: Final = "accepted_incidents"
+
+_log: Final = logging.getLogger(__name__)
+
+
+class Retention(NamedTuple):
+    """How long summaries and incidents are stored. Both last at least as long as their spans."""
+
+    keep_s: float = math.inf
+    keep_incidents_s: float = math.inf
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Health:
+    """The state of the evaluator.
+
+    Attributes:
+        problem: Why the last round failed, or an empty string.
+        success_s: When the last round began that evaluated all data, or else the evaluator.
+        backlog_spans: The spans that remain to be summarised.
+        busy_s: The duration of all rounds.
+    """
+
+    success_s: float
+    problem: str = ""
+    backlog_spans: int = 0
+    rounds: int = 0
+    failures: int = 0
+    busy_s: float = 0
+
+
+class Results(NamedTuple):
+    """The incidents by start, the silences that are only gaps, and the spans of the future."""
+
+    incidents: Sequence[tuple[Incident, Chart]] = ()
+    blind_spots: Sequence[Change] = ()
+    early_spans: int = 0
+
+
+class _State:
+    """The contents of the database. After any error, they are loaded again."""
+
+    def __init__(self, database: Database, sources: Sources) -> None:
+        self.summariser = Summariser(database, sources)
+        self.explainer = Explainer(database, sources, self.summariser)
+        self.changes = database.facts("changes", Change)
+        self.is_explained = False
+        self.accepted: dict[str, list[float]] = {}
+        self.upkeep_s = -math.inf
+        self.needs_scrub = False
+        stored_s = (each.stored_s for each in self.summariser.archive.minutes.values())
+        self.quiet_s = max(stored_s, default=0) - RECENT_S
+        """The start of the last round before any deletion that is under way."""
+
+
+@final
+class Evaluator:
+    """Keeps the stored incidents up to date with the telemetry, in rounds.
+
+    Share one instance among all readers. It also works without `run`, in the rounds that
+    reads start.
+    """
+
+    def __init__(
+        self,
+        sources: Sources,
+        clock: Clock,
+        database: Database | None = None,
+        retention: Retention | None = None,
+    ) -> None:
+        self._sources, self.clock = sources, clock
+        self._database = database or Database(None)
+        self._retention = retention or Retention()
+        self.presence: Final = Presence(self._database)
+        self.surveys: Final = Surveys(self._database, sources.evidence)
+        self.results = Results()
+        self.is_deleting: Callable[[], bool] = lambda: False
+        """Whether spans may be missing through a deletion that `erase_deleted` has yet to see."""
+        self.started_s: Final = self._now_s()
+        self._health = Health(success_s=self.started_s)
+        self._state: _State | None = None
+        self._round: asyncio.Task[None] | None = None
+        self._started_rounds = self._last_complete = 0
+        self._last_start_s = -math.inf
+        self._erasures = self._done_erasures = 0
+        self._is_closed = False
+
+    @property
+    def health(self) -> Health:
+        backlog = self._state.summariser.backlog if self._state else 0
+        return replace(self._health, backlog_spans=backlog)
+
+    async def run(self) -> None:
+        """Evaluate until cancelled."""
+        try:
+            while True:
+                await asyncio.wait([self._current_round()])
+                if self.health.problem or not self.health.backlog_spans:
+                    while (idle_s := self._last_start_s + INTERVAL_S - monotonic()) > 0:  # noqa: ASYNC110  # a timer that reads postpone
+                        await asyncio.sleep(idle_s)
+        finally:
+            self._is_closed = True
+            if self._round:
+                self._round.cancel()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._database.close()
+
+    async def catch_up(self, timeout_s: float = READ_WAIT_S) -> bool:
+        """Wait until the results cover all acknowledged data, and return whether they do."""
+        wanted, start_s = self._started_rounds + 1, monotonic()
+        while self._last_complete < wanted:
+            is_long = (
+                timeout_s < math.inf and self.health.backlog_spans > _MAX_AWAITED_SPANS
+            )
+            left_s = start_s + (_BACKLOG_WAIT_S if is_long else timeout_s) - monotonic()
+            if left_s <= 0:
+                return False
+            task = self._current_round()
+            await asyncio.wait([task], timeout=min(left_s, _BACKLOG_WAIT_S))
+            if task.done() and self._health.problem and self._started_rounds >= wanted:
+                return False
+        return True
+
+    async def erase_deleted(self) -> None:
+        """Remove everything that was derived from deleted telemetry, also from the file.
+
+        Raises:
+            StoreUnavailableError: A round failed.
+        """
+        self._erasures += 1
+        if not await self.catch_up(math.inf):
+            raise StoreUnavailableError(
+                f"cannot evaluate incidents: {self._health.problem}"
+            )
+        await asyncio.to_thread(self._database.scrub)
+
+    def has_expired_history(self) -> bool:
+        """Return whether incidents outlive their spans, so that no deletion can find them."""
+        if self._state is None:
+            return False
+        counts, minutes = (
+            self._state.summariser.counts,
+            self._state.summariser.archive.minutes,
+        )
+        logged = {number for number, each in minutes.items() if each.logs}
+        episodes = (e for each, _ in self.results.incidents for e in each.episodes)
+        return any(
+            not any(
+                int(each.start_s // 60) + offset
+                in (logged if each.effect is Effect.LOGGING else counts)
+                for offset in (-1, 0, 1)
+            )
+            for each in episodes
+        )
+
+    async def accept(self, incident: Incident) -> None:
+        """Make the present behaviour of an open incident normal. Raises like `TriageStore.update`."""
+        now_s, changes = self._now_s(), self._state.changes if self._state else {}
+        first_s = incident.start_s - 2 * ONSET_S
+        environment = incident.main.environment
+        services = {each.service for each in incident.operations} | {
+            incident.main.resource
+        }
+        # Its callers' requests would otherwise become an incident of their own.
+        secondary = [
+            each
+            for each in changes.values()
+            if each.is_secondary and each.is_open and each.start_s >= first_s
+            if each.track.series.environment == environment
+            and each.track.series.server.rpartition("/")[2]
+            in {s.rpartition("/")[2] for s in services}
+        ]
+        digests = {digest_of(each.track) for each in (*incident.changes, *secondary)}
+        entry = Entry("accepted", int(now_s * NS_PER_S), digests=tuple(sorted(digests)))
+
+        def add(entries: Section) -> None:
+            known = {each.id for each, _ in self.results.incidents}
+            for key in entries.keys() - known:
+                del entries[key]
+            entries[incident.id] = entry
+
+        await self._sources.triage.update(_ACCEPTED, add)
+
+    def _now_s(self) -> float:
+        return self.clock.wall_ns() / NS_PER_S
+
+    def _current_round(self) -> asyncio.Task[None]:
+        if self._round is None or self._round.done():
+            self._started_rounds += 1
+            self._last_start_s = monotonic()
+            # A round belongs to no request, so the limits of its first reader must not apply.
+            self._round = asyncio.create_task(self._attempt(), context=Context())
+        return self._round
+
+    async def _attempt(self) -> None:
+        now_s, problem, number = self._now_s(), "", self._started_rounds
+        try:
+            try:
+                await self._evaluate(now_s)
+            except DamagedError as error:
+                _log.warning("%s; rebuilding it from the stored telemetry", error)
+                await asyncio.to_thread(self._rebuild)
+                await self._evaluate(now_s)
+        except asyncio.CancelledError:
+            self._state = None
+            raise
+        except Exception as error:  # noqa: BLE001  # task entry point: a bug must not stop the stack
+            self._state, problem = None, str(error) or repr(error)
+            if problem != self._health.problem and not self._is_closed:
+                is_bug = not isinstance(error, ZeroStateError)
+                _log.error("cannot evaluate incidents: %s", problem, exc_info=is_bug)
+        old = self.health
+        is_complete = not problem and not old.backlog_spans
+        self._last_complete = number if is_complete else self._last_complete
+        self._health = Health(
+            success_s=now_s if is_complete else old.success_s,
+            problem=problem,
+            rounds=old.rounds + 1,
+            failures=old.failures + (1 if problem else 0),
+            busy_s=old.busy_s + monotonic() - self._last_start_s,
+        )
+
+    def _rebuild(self) -> None:
+        """Start a new file, with the incidents that were loaded before the damage showed."""
+        self._database.discard()
+        if state := self._state:
+            self._database.update_facts("changes", {}, state.changes)
+            state.explainer.save_all()
+        self._state = None
+
+    async def _evaluate(self, now_s: float) -> None:
+        if self._state is None:
+            self._state = await asyncio.to_thread(_State, self._database, self._sources)
+        state, erasures = self._state, self._erasures
+        is_upkeep_due = now_s - state.upkeep_s >= min(
+            _UPKEEP_INTERVAL_S, self._retention.keep_s / 10
+        )
+        is_shared = self._sources.arrivals() is None
+        if erasures > self._done_erasures:
+            await asyncio.to_thread(state.summariser.drop_expired)
+            # A minute may have gained as many spans as it lost, or been read in between.
+            minutes = state.summariser.archive.minutes
+            touched = {
+                n
+                for n, e in minutes.items()
+                if e.stored_s >= state.quiet_s - 2 * INTERVAL_S
+            }
+            touched.update(await state.summariser.shrunken())
+            await self._forget(state, sorted(touched), now_s)
+            await state.explainer.forget_logs()
+            await asyncio.to_thread(self.surveys.keep, ())
+            state.is_explained, self._done_erasures = False, erasures
+        elif is_upkeep_due and is_shared and math.isfinite(self._retention.keep_s):
+            # Another stack may have deleted spans. The database expires only the oldest.
+            oldest = (now_s - self._retention.keep_s) // 60 + 1
+            await self._forget(
+                state,
+                [n for n in await state.summariser.shrunken() if n > oldest],
+                now_s,
+            )
+        has_changed = await state.summariser.refresh(now_s)
+        has_changed |= await asyncio.to_thread(self._detect, state, now_s)
+        has_changed |= await state.explainer.witness(state.changes.values(), now_s)
+        if is_upkeep_due and not (state.summariser.backlog or self.is_deleting()):
+            state.upkeep_s = now_s
+            await state.summariser.note_expired_logs(now_s)
+            has_changed |= await asyncio.to_thread(self._expire, state, now_s)
+        accepted = self._accepted()
+        if has_changed or accepted != state.accepted or not state.is_explained:
+            state.accepted = accepted
+            changes = [
+                with_acceptance(each, accepted) for each in state.changes.values()
+            ]
+            incidents = await state.explainer.incidents(changes, now_s)
+            await asyncio.to_thread(
+                self.surveys.keep, [each.id for each, _ in incidents]
+            )
+            blind = [each for each in changes if each.witness is Witness.CALLS_SUCCEED]
+            self.results, state.is_explained = (
+                Results(incidents, blind),
+                state.explainer.is_settled,
+            )
+        ahead = (
+            n
+            for minute, n in state.summariser.counts.items()
+            if minute * 60 > now_s + MAX_IDLE_S
+        )
+        self.results = self.results._replace(early_spans=sum(ahead))
+        if not self.is_deleting():
+            state.quiet_s = now_s
+        if state.needs_scrub:
+            # After a backup has finished reading, a later round succeeds.
+            with suppress(StoreUnavailableError):
+                await asyncio.to_thread(self._database.scrub)
+                state.needs_scrub = False
+
+    async def _forget(
+        self, state: _State, minutes: Sequence[int], now_s: float
+    ) -> None:
+        if minutes:
+            await asyncio.to_thread(state.explainer.forget, minutes)
+            await asyncio.to_thread(self.surveys.keep, ())
+            await state.summariser.forget(minutes, now_s)
+            state.is_explained, state.needs_scrub = False, True
+
+    def _accepted(self) -> dict[str, list[float]]:
+        accepted = defaultdict(list)
+        for entry in self._sources.triage.entries(_ACCEPTED).values():
+            for name in entry.digests:
+                accepted[name].append(entry.at_ns / NS_PER_S)
+        return accepted
+
+    def _detect(self, state: _State, now_s: float) -> bool:
+        summariser, accepted = state.summariser, self._accepted()
+        was_stale = any(summariser.position.stale.values())
+        with CPU_LIMITER:
+            replay = Replay(summariser.archive, accepted, now_s, self._check_open)
+            found = replay.run(state.changes.values(), summariser.position)
+        return self._save(state, found, is_forced=was_stale)
+
+    def _save(
+        self, state: _State, changes: Sequence[Change], *, is_forced: bool = False
+    ) -> bool:
+        new = {each.key: each for each in changes}
+        has_changed = new != state.changes
+        if has_changed or is_forced:
+            with self._database.transaction():
+                self._database.update_facts("changes", state.changes, new)
+                state.summariser.save_position()
+        state.changes = new
+        return has_changed
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise StoreUnavailableError("the stack is stopping")
+
+    def _expire(self, state: _State, now_s: float) -> bool:
+        keep_s, keep_incidents_s = self._retention
+        has_changed = state.summariser.expire(now_s - keep_s)
+        minutes, witnessed_s = (
+            state.summariser.archive.minutes,
+            state.explainer.witnessed_s,
+        )
+
+        def is_kept(change: Change) -> bool:
+            progress = change.progress
+            last_s = max(
+                progress.end_s, progress.seen_s, witnessed_s.get(change.key, 0)
+            )
+            is_recent = last_s >= now_s - max(keep_s, keep_incidents_s)
+            return is_recent or int(progress.seen_s // 60) in minutes
+
+        # The changes of a cluster share their explanation, so they expire together.
+        groups = clusters(state.changes.values())
+        kept = [e for cluster in groups if any(map(is_kept, cluster)) for e in cluster]
+        has_changed |= self._save(state, kept)
+        state.needs_scrub |= has_changed
+        return has_changed

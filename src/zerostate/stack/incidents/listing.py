@@ -1,0 +1,302 @@
+"""Queries of the stored incidents. Nothing is computed from spans here."""
+
+import asyncio
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.errors import InvalidQueryError, ZeroStateError
+from zerostate.stack.diagnosis import incident_schemas as schemas
+from zerostate.stack.diagnosis.concurrent_changes import period_ns, periods_of
+from zerostate.stack.diagnosis.log_changes import places_of
+from zerostate.stack.diagnosis.schemas import ConcurrentChanges
+from zerostate.stack.incidents.encoding import incident_json, nanos
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
+from zerostate.trace_analysis.changes.episodes import Chart
+from zerostate.trace_analysis.changes.incidents import Incident, digest, format_length
+from zerostate.trace_analysis.changes.records import Status
+from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
+from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
+from zerostate.units import NS_PER_S
+
+MAX_INCIDENTS: Final = 200
+
+NO_DATA_S: Final = 120
+"""Without a request for this long, the absence of incidents says nothing about the present."""
+
+_BUSY_MINUTES: Final = 10
+_STEADY_MINUTES: Final = 6 * 60
+"""The traffic after which the stop of one environment gets a notice, and a notification."""
+
+_MAX_PAUSE_MINUTES: Final = 10
+"""An environment that paused for longer within a day may just be idle, as at night."""
+
+_ID: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})")
+
+
+@final
+class IncidentListing:
+    def __init__(self, evaluator: Evaluator) -> None:
+        self.evaluator: Final = evaluator
+
+    async def incidents(
+        self, times: tuple[int, int], service: str = "", environment: str = ""
+    ) -> schemas.Incidents:
+        """Return the incidents that overlap a range: ongoing ones first, then the newest.
+
+        `service` selects those that it causes or suffers from.
+        """
+        is_current = await self.evaluator.catch_up()
+        return await asyncio.to_thread(
+            self._body, times, service, environment, is_current=is_current
+        )
+
+    async def incident(self, incident_id: str) -> schemas.Incident | None:
+        """Return an incident, or None if the id is invalid or the incident has expired."""
+        found = await self._find(incident_id)
+        return found and incident_json(*found, self._now_s())
+
+    async def changes(self, incident_id: str) -> ConcurrentChanges | None:
+        """Return the logs and metrics that changed with an incident, or None like `incident`."""
+        if (found := await self._find(incident_id)) is None:
+            return None
+        now_s, (incident, _) = self._now_s(), found
+        body = incident_json(*found, now_s)
+        first_s = incident.start_s - period_ns(body) / NS_PER_S
+        others = [
+            incident_json(other, chart, now_s)
+            for other, chart in self.evaluator.results.incidents
+            if other.start_s < incident.start_s
+            and (other.end_s >= first_s or other.status(now_s) is Status.ONGOING)
+            and other.main.environment == incident.main.environment
+        ]
+        periods = periods_of(body, others, self.evaluator.clock.wall_ns())
+        return await self.evaluator.surveys.get(
+            body, periods, places_of(incident.main.origins)
+        )
+
+    async def accept(self, incident_id: str) -> schemas.Incident | None:
+        """End an open incident by making its behaviour normal. Return it like `incident`.
+
+        Raises:
+            InvalidQueryError: The incident has ended, or the stack is read-only.
+            StoreUnavailableError: The decision cannot be stored.
+        """
+        if (found := await self._find(incident_id)) is None:
+            return None
+        if not found[0].is_open:
+            raise InvalidQueryError(f"incident {incident_id} has already ended")
+        await self.evaluator.accept(found[0])
+        return await self.incident(incident_id)
+
+    async def unusual_stops(self) -> dict[str, float]:
+        """Return the last request of each environment that stopped after hours without a pause.
+
+        Developers stop programs and close laptops, so a shorter history proves nothing.
+        """
+        # While the stack was down, exporters may have kept their spans.
+        if self.evaluator.started_s > (now_s := self._now_s()) - NO_DATA_S:
+            return {}
+        return await asyncio.to_thread(self._stops, now_s, _is_always_busy)
+
+    def _stops(
+        self, end_s: float, is_unusual: Callable[[Sequence[int]], bool]
+    ) -> dict[str, float]:
+        presence = self.evaluator.presence
+        return {
+            name: last_s
+            for name, last_s in presence.environments(end_s - DAY_S, end_s).items()
+            if last_s < end_s - NO_DATA_S
+            and name.lower() not in LOCAL_ENVIRONMENTS
+            and is_unusual(presence.active_minutes(name, last_s))
+        }
+
+    async def _find(self, incident_id: str) -> tuple[Incident, Chart] | None:
+        """Find an incident by the time and the resource in an id.
+
+        Later spans may move the start of an incident or revise its cause, which changes its
+        id. An earlier id then still leads to it, as do those of release 0.3.0.
+        """
+        if not (match := _ID.fullmatch(incident_id)):
+            return None
+        await self.evaluator.catch_up()
+        at_s, candidates = int(match[1], 16), []
+        for incident, chart in self.evaluator.results.incidents:
+            if incident.id == incident_id:
+                return incident, chart
+            alarm_s = incident.episodes[0].alarm_s
+            if (
+                incident.start_s - AFTERMATH_S
+                <= at_s
+                <= max(incident.end_s, alarm_s) + AFTERMATH_S
+            ):
+                digests = [
+                    digest(incident.main.environment, n) for n in _names(incident)
+                ]
+                if match[2] in digests:
+                    rank = match[2] not in digests[:2], abs(alarm_s - at_s)
+                    candidates.append((rank, incident, chart))
+        return min(candidates, key=lambda each: each[0])[1:] if candidates else None
+
+    def _now_s(self) -> float:
+        return self.evaluator.clock.wall_ns() / NS_PER_S
+
+    def _body(
+        self,
+        times: tuple[int, int],
+        service: str,
+        environment: str,
+        *,
+        is_current: bool,
+    ) -> schemas.Incidents:
+        (first_s, end_s), now_s = (each / NS_PER_S for each in times), self._now_s()
+        results, problem = self.evaluator.results, self.evaluator.health.problem
+        found = [
+            (incident, chart)
+            for incident, chart in reversed(results.incidents)
+            if incident.start_s < end_s
+            and (incident.end_s >= first_s or incident.status(now_s) is Status.ONGOING)
+            and environment in ("", incident.main.environment)
+            and (
+                not service
+                or any(_is_named(name, service) for name in _names(incident))
+            )
+        ]
+        found.sort(key=lambda each: each[0].status(now_s) is not Status.ONGOING)
+        presence = self.evaluator.presence
+        try:
+            services, deployments = presence.survey(first_s, end_s)
+            minutes = len(presence.minutes(first_s, end_s))
+            last_s = presence.last_request_s(environment or None, 0, min(end_s, now_s))
+            # An earlier range may simply reach beyond the end of a recording.
+            is_present = end_s > now_s - MAX_IDLE_S
+            stops = (
+                self._stops(min(end_s, now_s), _was_busy)
+                if is_present and not environment
+                else {}
+            )
+        except ZeroStateError as error:
+            stops = {}
+            services, deployments, minutes, last_s, problem = [], [], 0, 0, str(error)
+        services = [
+            each
+            for each in services
+            if environment in ("", each.environment) and _is_named(each.name, service)
+        ]
+        blind = {
+            each.track.series.service
+            for each in results.blind_spots
+            if each.start_s < end_s
+            and each.closed_s > min(end_s, now_s)
+            and environment in ("", each.track.series.environment)
+            and _is_named(each.track.series.service, service)
+        }
+        if end_s > now_s - MAX_IDLE_S and 0 < last_s < min(end_s, now_s) - NO_DATA_S:
+            stops = {"": last_s}
+        state, notice = _verdict(
+            services, {name: now_s - at_s for name, at_s in stops.items()}
+        )
+        has_enough = bool(found) or state == "current"
+        if problem:
+            state, notice = "failed", f"Incidents cannot be evaluated: {problem}."
+        elif not is_current:
+            state = "lagging"
+            notice = "The evaluation has not caught up with the spans, so incidents may be missing."
+        elif len(found) > MAX_INCIDENTS:
+            notice = f"Only {MAX_INCIDENTS} of {len(found):,} incidents are listed; narrow the time range."
+        elif found and state == "too_little_data":
+            state, notice = "current", ""
+        if state == "current" and not notice:
+            notice = _blind_spots(
+                blind, results.early_spans if end_s > now_s - MAX_IDLE_S else 0
+            )
+        return {
+            "incidents": [
+                incident_json(*each, now_s) for each in found[:MAX_INCIDENTS]
+            ],
+            "deployments": [
+                each
+                for each in deployments
+                if times[0] <= int(each["timeUnixNano"]) < times[1]
+                and environment in ("", each["environment"])
+                and _is_named(each["service"], service)
+            ],
+            "enoughData": has_enough and (bool(found) or state == "current"),
+            "sparseServices": sorted(
+                {each.name for each in services if not each.is_judged}
+            ),
+            "analysedMinutes": minutes,
+            "screenedMinutes": 0,
+            "complete": is_current and not problem and len(found) <= MAX_INCIDENTS,
+            "notice": notice,
+            "state": state,
+            "lastRequestUnixNano": nanos(last_s) if last_s else None,
+        }
+
+
+def _was_busy(minutes: Sequence[int], count: int = _BUSY_MINUTES) -> bool:
+    """Return whether the last of the minutes with requests had no gap like the present one."""
+    return len(minutes) >= count and max(np.diff(minutes[-count:])) * 60 <= NO_DATA_S
+
+
+def _is_always_busy(minutes: Sequence[int]) -> bool:
+    return (
+        _was_busy(minutes, _STEADY_MINUTES)
+        and max(np.diff(minutes)) <= _MAX_PAUSE_MINUTES
+    )
+
+
+def _verdict(
+    services: Sequence[Service], idle_s: Mapping[str, float]
+) -> tuple[str, str]:
+    """Return whether the data of a range allows a judgement, and the reason if it does not."""
+    if idle_s:
+        length = format_length(min(idle_s.values()))
+        names = ", ".join(sorted(filter(None, idle_s)))
+        where = f" in {names}" if names else ""
+        return (
+            "no_data",
+            f"No requests have been recorded{where} for {length}, so the present state is unknown.",
+        )
+    if any(each.is_judged for each in services):
+        return "current", ""
+    prefix = "There is too little data to detect incidents"
+    if services:
+        need = (
+            f"a service needs {MIN_REQUESTS} requests over at least {MIN_HISTORY_S} s"
+        )
+        return "too_little_data", f"{prefix}: {need}."
+    return "too_little_data", f"{prefix}: the time range has no requests."
+
+
+def _blind_spots(services: Collection[str], early_spans: int) -> str:
+    if services:
+        return (
+            f"No spans arrive from {', '.join(sorted(services))}, although calls to it succeed."
+            " Only its callers can show an incident in it."
+        )
+    if early_spans:
+        return (
+            f"{early_spans:,} spans are dated in the future, and are not evaluated until then."
+            " Check the clocks of their hosts."
+        )
+    return ""
+
+
+def _is_named(name: str, service: str) -> bool:
+    """Compare a display name with a filter; either may include a namespace."""
+    is_qualified = name.endswith(f"/{service}") and "://" not in name
+    return service in ("", name) or is_qualified or service.endswith(f"/{name}")
+
+
+def _names(incident: Incident) -> list[str]:
+    """Return the resource and the causes of an incident, and then all that suffer from it."""
+    return [
+        incident.main.resource,
+        *(each.name for each in incident.causes),
+        *(name for each in incident.episodes for name, _ in each.path),
+        *(each.service for each in incident.operations),
+    ]

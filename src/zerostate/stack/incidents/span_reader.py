@@ -1,0 +1,115 @@
+"""The charges of the requests that start in given minutes."""
+
+import asyncio
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, final
+
+import numpy as np
+
+from zerostate._base.caches import LruCache
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.capabilities.span_samples import SpanSamples
+from zerostate.trace_analysis.changes.charges import Charges, Signal, charges_of
+from zerostate.trace_analysis.changes.spans import Spans
+from zerostate.trace_analysis.changes.summaries import with_shared_operations
+from zerostate.units import NS_PER_S
+
+MARGIN_S: Final = 10
+"""Spans this close to a request can belong to it, despite clock skew or a late start."""
+
+MAX_REQUEST_S: Final = 300
+"""A longer request has no own time, and its calls count as requests themselves."""
+
+_MAX_BATCH_SPANS: Final = 120_000
+_MAX_BATCH_MINUTES: Final = 720
+
+_CACHE_BYTES: Final = 48 * 10**6
+_CACHED_MINUTES: Final = 25
+"""An open incident is explained again in every round, from this many recent minutes."""
+
+_NAME_BYTES: Final = 400
+
+
+def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
+    """Group minutes, newest first, such that no batch has other spans between its minutes."""
+    batch: list[int] = []
+    spans = 0
+    for minute in sorted(minutes, reverse=True):
+        count = counts.get(minute, 0)
+        if batch and (
+            spans + count > _MAX_BATCH_SPANS
+            or batch[0] - minute >= _MAX_BATCH_MINUTES
+            or any(each in counts for each in range(minute + 1, batch[-1]))
+        ):
+            yield batch[::-1]
+            batch, spans = [], 0
+        batch.append(minute)
+        spans += count
+    if batch:
+        yield batch[::-1]
+
+
+@final
+class SpanReader:
+    """The charges of a minute do not depend on the other minutes of its batch."""
+
+    def __init__(self, samples: SpanSamples) -> None:
+        self._samples = samples
+        self._cache = LruCache[int, Charges](_CACHE_BYTES)
+
+    async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Charges:
+        """Return the charges of one of the `batches` from the store."""
+        first_s, end_s = batch[0] * 60, (batch[-1] + 1) * 60
+        spans = await self._spans(first_s, end_s)
+        starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
+        is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
+        reach_s = float((starts_s + times_s)[is_own].max(initial=0))
+        later = range(batch[-1] + 1, int(reach_s + MARGIN_S) // 60 + 1)
+        if reach_s > end_s + MARGIN_S and any(each in counts for each in later):
+            spans = await self._spans(first_s, reach_s)
+        for minute in batch:
+            self._cache.discard(minute)
+        return await asyncio.to_thread(_charges, spans, first_s, end_s)
+
+    async def window(
+        self, first_s: int, end_s: int, counts: Mapping[int, int], now_s: float
+    ) -> list[Charges]:
+        """Return the charges of a range of entire minutes, which must be summarised."""
+        minutes = [each for each in range(first_s // 60, end_s // 60) if each in counts]
+        cached = {minute: self._cache.get(minute) for minute in minutes}
+        parts = [each for each in cached.values() if each is not None]
+        missing = [minute for minute, each in cached.items() if each is None]
+        for batch in batches(missing, counts):
+            parts.append(await self.read(batch, counts))
+            if batch[-1] > now_s / 60 - _CACHED_MINUTES:
+                await asyncio.to_thread(self._remember, batch, parts[-1])
+        return parts
+
+    def _remember(self, batch: Sequence[int], charges: Charges) -> None:
+        minutes = charges.rows["request_start_s"] // 60
+        names = len(charges.series) + len(charges.labels) + len(charges.origins)
+        for minute in batch:
+            part = replace(charges, rows=charges.rows.compress(minutes == minute))
+            self._cache.put(minute, part, part.rows.nbytes + _NAME_BYTES * names)
+
+    async def _spans(self, first_s: float, end_s: float) -> Spans:
+        # A request that ends within the margin may have a child one margin later.
+        first_s, end_s = (
+            max(0, first_s - MARGIN_S),
+            -(-end_s // MARGIN_S) * MARGIN_S + 2 * MARGIN_S,
+        )
+        return await self._samples.of_period(
+            int(first_s) * NS_PER_S, int(end_s) * NS_PER_S - 1
+        )
+
+
+def _charges(spans: Spans, first_s: int, end_s: int) -> Charges:
+    with CPU_LIMITER:
+        charges = charges_of(spans.detached(MARGIN_S, MAX_REQUEST_S))
+        rows = charges.rows
+        is_long = rows["request_time_s"] > MAX_REQUEST_S
+        rows["time_s"][is_long & charges.has_signal(Signal.OWN)] = np.nan
+        starts_s = rows["request_start_s"]
+        own = rows.compress((starts_s >= first_s) & (starts_s < end_s))
+        return with_shared_operations(replace(charges, rows=own))

@@ -1,0 +1,61 @@
+"""The evidence by which `blame` and `shared_causes` chose a version, a place or a cache."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.changes.blame import PLACES, Mechanism, field_of
+from zerostate.trace_analysis.changes.contrast import Confinement
+from zerostate.trace_analysis.changes.reasons.case import Case, literal
+from zerostate.trace_analysis.changes.records import Query, Reason
+from zerostate.trace_analysis.changes.sentences import shorten
+from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS
+
+
+def blamed_value(case: Case) -> Iterator[Reason]:
+    _, server, mechanism, value, proof = case.blame
+    if mechanism is Mechanism.CACHE_MISSES and proof:
+        yield Reason(
+            mechanism,
+            f"Lookups in {server} miss, and their requests query {case.main.series.resource}",
+            f"{proof.hits:,} of {proof.size:,} {case.main.series.operation} requests,"
+            f" instead of {proof.other_hits:,} of {proof.others:,}",
+            case.query(),
+        )
+    elif mechanism is Mechanism.NAME_RESOLUTION:
+        failed = [each for each in case.symptoms if each.rows["failed"].any()]
+        addresses = {each.series.server for each in failed}
+        pattern = literal(f".*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
+        yield Reason(
+            mechanism,
+            f"Name resolution failed for {len(addresses)} addresses",
+            f"{sum(len(each.rows) for each in failed):,} calls from"
+            f" {shorten(', '.join(sorted({each.series.service for each in failed})))}",
+            Query("traces", f"{{ statusMessage =~ {pattern} }}"),
+        )
+    elif value and (mechanism is Mechanism.DEPLOYMENT or mechanism in PLACES):
+        name = "version" if mechanism is Mechanism.DEPLOYMENT else str(mechanism)
+        tests = (f"resource.{key} = {literal(value)}" for key in ORIGIN_KEYS[name])
+        yield Reason(
+            name,
+            f"The affected requests were served by {name} {value}",
+            case.counts(proof or _of_all(case, name), is_sample=False),
+            case.query(f"({' || '.join(tests)})"),
+            is_stated=True,
+        )
+
+
+def _of_all(case: Case, field: str) -> Confinement:
+    """Count the requests of all symptoms, which span several services."""
+    timeline, value = case.timeline, case.blame.value
+    hits = size = other_hits = others = 0
+    for each in case.symptoms:
+        rows = timeline.during(each.code, *each.rows["start_s"][[0, -1]])
+        sides = (field_of(timeline, field, rows[side]) for side in ("origin", "callee"))
+        is_there = np.logical_or(*(side == value for side in sides))
+        is_affected = np.isin(rows["span"], each.rows["span"])
+        hits += int(is_there[is_affected].sum())
+        other_hits += int(is_there[~is_affected].sum())
+        size, others = size + int(is_affected.sum()), others + int((~is_affected).sum())
+    return Confinement(hits, size, other_hits, others, 0, is_new=False)

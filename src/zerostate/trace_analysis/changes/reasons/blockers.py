@@ -1,0 +1,74 @@
+"""The long call behind which the other calls to a dependency waited, such as a migration."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.mechanisms import rows_of
+from zerostate.trace_analysis.changes.reasons.case import Case, of_service
+from zerostate.trace_analysis.changes.records import Query, Reason
+from zerostate.trace_analysis.changes.sentences import seconds, shorten
+from zerostate.trace_analysis.changes.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    ONSET_S,
+)
+from zerostate.trace_analysis.changes.tracks import Effect
+
+_RELEASE_S: Final = 0.5
+"""The waiting calls end within this time of the one that held them up."""
+
+
+def blocking_call(case: Case) -> Iterator[Reason]:
+    series, timeline = case.main.series, case.timeline
+    if (series.signal, case.main.effect) != (Signal.CALL, Effect.SLOW):
+        return
+    start_s = case.periods.during_s[0]
+    waiting = np.concatenate(
+        [each.rows for each in case.symptoms if each.series.signal is Signal.CALL]
+    )
+    ends_s = waiting["start_s"] + waiting["time_s"]
+    calls = rows_of(
+        timeline,
+        series,
+        start_s - ONSET_S,
+        start_s,
+        server=series.server,
+        signal=Signal.CALL,
+    )
+    # A statement that others wait for is not one that is routinely made.
+    earlier = rows_of(
+        timeline,
+        series,
+        case.periods.before_s[0],
+        start_s - ONSET_S,
+        server=series.server,
+    )
+    usual = {
+        timeline.labels[code].text for code in np.unique(earlier["label"]).tolist()
+    }
+    for call in calls[calls["calls"] == 1]:
+        text = timeline.labels[call["label"]].text
+        is_released = np.abs(ends_s - call["start_s"] - call["time_s"]) <= _RELEASE_S
+        is_other = np.array([each.text != text for each in timeline.labels])[
+            waiting["label"]
+        ]
+        count = int((is_released & is_other).sum())
+        if (
+            earlier.size
+            and text not in usual
+            and count >= max(MIN_AFFECTED, CERTAIN_SHARE * len(waiting))
+        ):
+            origin, time_s = timeline.origins[call["origin"]], float(call["time_s"])
+            yield Reason(
+                "blocker",
+                f"Calls waited behind {shorten(text)} from {origin.service}",
+                f"it ran for {seconds(time_s)}, and {count:,} of {len(waiting):,} slow calls ended with it",
+                Query(
+                    "traces",
+                    f"{{ {of_service(origin)} && duration >= {int(time_s * 990)}ms }}",
+                ),
+            )
+            return

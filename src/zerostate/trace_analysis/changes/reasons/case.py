@@ -1,0 +1,203 @@
+"""What the sources of evidence examine: affected and healthy requests, and their telemetry."""
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.blame import Blame
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.contrast import Confinement
+from zerostate.trace_analysis.changes.reasons.samples import (
+    Sample,
+    load_sample,
+    sample_of,
+)
+from zerostate.trace_analysis.changes.records import Query
+from zerostate.trace_analysis.changes.saturation import Meters, Periods
+from zerostate.trace_analysis.changes.spans import Array, Origin
+from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, QUIET_S, STEP_S
+from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+
+_MAX_ORIGINS: Final = 50
+
+
+class SpanDetail(NamedTuple):
+    """A span with its attributes. `key` and `parent` are results of `span_keys`."""
+
+    key: int
+    parent: int
+    origin: Origin
+    failed: bool
+    attributes: Mapping[str, object]
+    resource: Mapping[str, object]
+    events: Sequence[tuple[str, Mapping[str, object]]]
+
+
+class LogChange(NamedTuple):
+    """The records of a service that have one template.
+
+    Attributes:
+        example: The message of the first record of the fault, or else of an earlier one.
+        times_s: The times of the records of the fault, from shortly before its start.
+        traces: The last 64 bits of the trace id of each record of the fault, or 0.
+        rates: The records per second, during the fault and before.
+        usual: The number of earlier records.
+        exception: The type, the message and the stack trace of the example, if it has any.
+        is_event: Whether they are Kubernetes events.
+    """
+
+    service: str
+    template: str
+    example: str
+    is_warning: bool
+    times_s: Sequence[float]
+    traces: Sequence[int]
+    rates: tuple[float, float]
+    usual: int
+    evidence: float
+    exception: tuple[str, ...] = ()
+    is_event: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class Case:
+    """The symptoms of one resource. `spans` and `logs` are read for its `traces` and `origins`.
+
+    Attributes:
+        blame: The symptom that stands for the others, with its cause.
+        spans: The spans of each trace, by the last 64 bits of its id.
+    """
+
+    timeline: Timeline
+    blame: Blame
+    symptoms: Sequence[Symptom]
+    periods: Periods
+    meters: Meters
+    spans: Mapping[int, Sequence[SpanDetail]] = field(default_factory=dict)
+    logs: Sequence[LogChange] = ()
+
+    @property
+    def main(self) -> Symptom:
+        return self.blame.symptom
+
+    @property
+    def is_failure(self) -> bool:
+        return self.main.effect in FAILURES
+
+    @cached_property
+    def sample(self) -> Sample:
+        alike = [
+            each
+            for each in self.symptoms
+            if (each.effect in FAILURES) is self.is_failure
+            and each.effect is not Effect.SILENT
+        ]
+        return sample_of(self.timeline, alike)
+
+    @cached_property
+    def load(self) -> Sample:
+        """The requests to the resource during the fault and before, if their rate has risen."""
+        return load_sample(self.timeline, self.main, self.periods)
+
+    @cached_property
+    def served_by(self) -> Array:
+        """For each affected request, the origin of the blamed service's side, or else -1."""
+        server, parts = self.blame.server, [np.empty(0, int)]
+        for each in self.symptoms:
+            is_callee = each.series.service != server == each.series.server
+            is_callee &= each.series.signal in (Signal.TRANSIT, Signal.QUEUE)
+            parts.append(each.rows["callee" if is_callee else "origin"])
+        codes = np.concatenate(parts)
+        if codes.max(initial=-1) < 0:
+            # Calls without a response do not show which process they were sent to.
+            start_s, end_s = self.periods.during_s
+            rows = self.timeline.served({server}, start_s - AFTERMATH_S, end_s)
+            is_during = (rows["start_s"] > start_s + STEP_S) & (
+                rows["start_s"] < end_s - QUIET_S
+            )
+            has_stopped = ~np.isin(rows["origin"], rows["origin"][is_during])
+            return np.asarray(rows["origin"][has_stopped | ~has_stopped.any()])
+        return codes
+
+    @cached_property
+    def origins(self) -> list[Origin]:
+        """The processes whose logs may explain the fault, the most affected first."""
+        codes = np.append(
+            self.served_by, self.main.rows["origin"] if self.is_failure else []
+        )
+        counts = np.bincount(codes[codes >= 0].astype(int))
+        order = np.argsort(-counts, kind="stable")[: np.count_nonzero(counts)]
+        found = [self.timeline.origins[code] for code in order.tolist()]
+        return sorted(found, key=lambda each: each.service != self.blame.server)[
+            :_MAX_ORIGINS
+        ]
+
+    def with_telemetry(
+        self, spans: Mapping[int, Sequence[SpanDetail]], logs: Sequence[LogChange]
+    ) -> "Case":
+        return replace(self, spans=spans, logs=logs)
+
+    def traces(self) -> list[bytes]:
+        """Return the ids of the traces to read, the most important first."""
+        rows = np.concatenate([self.sample.rows, self.load.rows])
+        rows = rows[np.argsort(rows["trace_low"], kind="stable")]
+        pairs = zip(
+            rows["trace_high"].tolist(), rows["trace_low"].tolist(), strict=True
+        )
+        return list(
+            dict.fromkeys(high.to_bytes(8) + low.to_bytes(8) for high, low in pairs)
+        )
+
+    def spans_of(self, rows: Array) -> Iterator[Sequence[SpanDetail]]:
+        """Yield the trace of each row, which is empty if it was not read."""
+        return (self.spans.get(low, ()) for low in rows["trace_low"].tolist())
+
+    def counts(self, found: Confinement, *, is_sample: bool = True) -> str:
+        """Return figures such as ``76 of 76 slow requests, and 0 of 57 others``."""
+        state = "failed" if self.is_failure else "slow"
+        requests = self.sample.requests
+        is_other = ~requests.is_affected & (
+            requests.is_earlier == found.is_against_past
+        )
+        sampled, others = (
+            "sampled " if is_sample and (requests.weights[each] > 1).any() else ""
+            for each in (requests.is_affected, is_other)
+        )
+        others += "earlier ones" if found.is_against_past else "others"
+        return (
+            f"{found.hits:,} of {found.size:,} {sampled}{state} requests,"
+            f" and {found.other_hits:,} of {found.others:,} {others}"
+        )
+
+    def query(self, *conditions: str) -> Query:
+        """Return the search for the affected traces that have a span with the conditions."""
+        rows = self.main.rows
+        own = [of_service(self.timeline.origins[rows["origin"][0]])]
+        if self.main.effect is Effect.FAILING:
+            own.append("status = error")
+        elif self.main.series.signal is not Signal.QUEUE and not self.is_failure:
+            own.append(f"duration >= {int(rows['request_time_s'].min() * 1e6)}us")
+        filters = [own, conditions] if conditions else [own]
+        return Query("traces", " && ".join(f"{{ {' && '.join(e)} }}" for e in filters))
+
+
+def literal(value: object) -> str:
+    """Return a string, a number or a boolean in TraceQL."""
+    return json.dumps(value, ensure_ascii=False)
+
+
+def of_service(origin: Origin) -> str:
+    conditions = [f"resource.service.name = {literal(origin.name)}"]
+    if origin.environment:
+        name = literal(origin.environment)
+        conditions.append(
+            f"(resource.deployment.environment.name = {name}"
+            f" || resource.deployment.environment = {name})"
+        )
+    return " && ".join(conditions)

@@ -1,0 +1,143 @@
+"""The log messages that came with a fault, and an operator's action just before it."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.changes.blame import Mechanism
+from zerostate.trace_analysis.changes.reasons.case import Case, LogChange
+from zerostate.trace_analysis.changes.reasons.exceptions import (
+    ROOT_EXCEPTION,
+    exception_text,
+)
+from zerostate.trace_analysis.changes.records import Change, Query, Reason
+from zerostate.trace_analysis.changes.sentences import label_of, shorten
+from zerostate.trace_analysis.changes.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    MIN_PERIOD_EVIDENCE,
+    ONSET_S,
+)
+from zerostate.trace_analysis.error_fingerprint import normalise_message
+
+_MIN_RATE_RATIO: Final = 10
+_MIN_TRACED_SHARE: Final = 0.8
+_MAX_CHARS: Final = 110
+_MAX_WORDS: Final = 6
+_WORD: Final = re.compile(r"[^\W\d]{3,}")
+
+_STATUS: Final = re.compile(r"(?:HTTP |gRPC status )?\*?")
+"""Matches the template of an error that is only a status code."""
+
+_CLOCK_SKEW_S: Final = 2
+
+
+def search_words(template: str) -> list[str]:
+    return _WORD.findall(template)[:_MAX_WORDS]
+
+
+def _query(change: LogChange) -> Query:
+    service = "" if change.is_event else change.service
+    return Query("logs", " ".join(search_words(change.template)), service)
+
+
+def operator_action(case: Case) -> Iterator[Reason]:
+    """Yield a reload or the like that was not logged before, and with which the fault began."""
+    start_s = case.periods.during_s[0]
+    # A new process also loads its configuration.
+    if case.blame.mechanism is Mechanism.DEPLOYMENT:
+        return
+    for each in case.logs:
+        lead_s = start_s - min(each.times_s, default=0)
+        if (
+            -_CLOCK_SKEW_S <= lead_s <= ONSET_S
+            and not (each.usual or any(each.traces))
+            and re.search(conventions.OPERATOR_ACTIONS, each.example)
+        ):
+            yield Reason(
+                "action",
+                f'{each.service} logged "{shorten(each.example, _MAX_CHARS)}"',
+                f"{max(lead_s, 1):.0f} s before the start, and not earlier",
+                _query(each),
+            )
+            return
+
+
+def logged_exception(
+    change: Change, exceptions: Sequence[Sequence[str]]
+) -> Iterator[Reason]:
+    """Yield the root exception of the first records of a change of `Signal.LOG`."""
+    series, period_s = change.track.series, (change.start_s, change.progress.last_s + 1)
+    texts = [exception_text(each) for each in exceptions if any(each)]
+    for template, count in Counter(map(normalise_message, texts)).most_common(1):
+        if template and count >= CERTAIN_SHARE * len(exceptions):
+            text = next(each for each in texts if normalise_message(each) == template)
+            yield Reason(
+                "exception",
+                ROOT_EXCEPTION + text,
+                f"{count:,} of the first {len(exceptions):,} records",
+                Query(
+                    "logs",
+                    " ".join(search_words(series.operation)),
+                    series.service,
+                    period_s,
+                ),
+            )
+
+
+def new_message(case: Case) -> Iterator[Reason]:
+    """Yield the new record that the affected requests write, or else a new warning."""
+    affected = np.concatenate([each.rows["trace_low"] for each in case.symptoms])
+    error = normalise_message(label_of(case.timeline.labels, case.main.rows).error)
+    has_message = not _STATUS.fullmatch(error)
+    found = []
+    for each in case.logs:
+        traces = np.array([trace for trace in each.traces if trace], np.uint64)
+        hits = int(np.isin(traces, affected).sum())
+        is_new = each.rates[0] >= _MIN_RATE_RATIO * each.rates[1]
+        if each.is_event:
+            is_related = each.is_warning and not each.usual
+        elif len(traces):
+            # Other requests do not write it, and it is no rarity among the affected ones.
+            covered = np.count_nonzero(case.main.rows["start_s"] <= max(each.times_s))
+            is_related = hits >= max(
+                _MIN_TRACED_SHARE * len(traces), CERTAIN_SHARE * covered
+            )
+        else:
+            is_related = each.is_warning
+        is_proven = each.is_event or (
+            len(each.traces) >= MIN_AFFECTED and each.evidence >= MIN_PERIOD_EVIDENCE
+        )
+        # A record of the failure itself adds nothing to its exception, nor does a caller's.
+        is_callers = each.service != case.blame.server and not each.is_event
+        is_echo = case.is_failure and (
+            any(each.exception)
+            or (has_message and (is_callers or error in each.template))
+        )
+        if each.traces and is_new and is_related and is_proven and not is_echo:
+            found.append((each, hits))
+    if found:
+        best, hits = max(
+            found,
+            key=lambda e: (
+                e[0].is_event,
+                e[0].service == case.blame.server,
+                e[0].is_warning,
+                e[0].evidence,
+            ),
+        )
+        count, source = (
+            len(best.traces),
+            "Kubernetes reported" if best.is_event else f"{best.service} logged",
+        )
+        where = f", {hits:,} of them in affected traces" if hits else ""
+        yield Reason(
+            "log",
+            f'{source} "{shorten(best.example, _MAX_CHARS)}"',
+            f"{count:,} record{'' if count == 1 else 's'}{where}, and {best.usual:,} before",
+            _query(best),
+        )

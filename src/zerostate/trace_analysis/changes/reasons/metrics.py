@@ -1,0 +1,95 @@
+"""The resources that were saturated where the affected requests were served."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.blame import Mechanism, saturations
+from zerostate.trace_analysis.changes.reasons.case import Case
+from zerostate.trace_analysis.changes.records import Query, Reason
+from zerostate.trace_analysis.changes.saturation import STALLING, Saturation
+from zerostate.trace_analysis.changes.sentences import seconds
+from zerostate.trace_analysis.changes.spans import Origin
+from zerostate.trace_analysis.changes.statistics import median
+from zerostate.trace_analysis.changes.thresholds import NOTICEABLE_S
+from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+from zerostate.trace_analysis.metric_conventions import Resource, Unit
+
+_TEXTS: Final = {
+    Resource.THROTTLING: "The CPU limit throttled {}",
+    Resource.GARBAGE_COLLECTION: "Garbage collection stalled {}",
+    Resource.RESTARTS: "The container of {} restarted",
+    Resource.DISK: "A disk of {} was saturated",
+    Resource.POOL: "The connection pool of {} was exhausted",
+    Resource.CPU: "{} was bound by its CPU",
+    Resource.EVENT_LOOP: "The event loop of {} was blocked",
+    Resource.HOST_CPU: "The CPU of {} was saturated",
+    Resource.MEMORY: "The memory of {} filled up",
+    Resource.THREADS: "Threads piled up in {}",
+}
+
+
+def saturated_resources(case: Case) -> Iterator[Reason]:
+    server, timeline = case.blame.server, case.timeline
+    if server in timeline.services:
+        is_own = np.array([*(e.service == server for e in timeline.origins), False])
+        origins = case.served_by[is_own[case.served_by]]
+        found = saturations(timeline, case.meters, origins, case.periods)
+    elif case.blame.mechanism is Mechanism.ZONE:
+        return
+    else:
+        # The callers of a slow dependency saturate too, so only its own host counts.
+        host = Origin.of("", {})._replace(host=host_of(server))
+        found = case.meters.saturations({host: 1}, (), case.periods)
+    # A lack of CPU time makes requests slow, and fails them only through timeouts.
+    has_delay = any(
+        each.effect is Effect.HANGING
+        or (
+            each.effect in FAILURES
+            and median(each.rows["request_time_s"]) >= 10 * NOTICEABLE_S
+        )
+        or each.effect in (Effect.SLOW, Effect.MORE_CALLS)
+        for each in case.symptoms
+    )
+    resources = {each.meter.resource for each in found}
+    for each in found:
+        resource = each.meter.resource
+        # Collections and a blocked event loop also use up the CPU, and the host's with it.
+        is_implied = resource in STALLING and not resources.isdisjoint(
+            STALLING[: STALLING.index(resource)]
+        )
+        if (has_delay or resource not in STALLING) and not is_implied:
+            yield _reason(
+                each, f"host {each.owner.host}" if each.meter.is_of_host else server
+            )
+
+
+def host_of(server: str) -> str:
+    """Return the host name in the address of a dependency."""
+    return server.rpartition("://")[2].partition("/")[0].partition(":")[0]
+
+
+def _reason(saturation: Saturation, subject: str) -> Reason:
+    meter, name, owner, before, during = saturation
+    evidence = f"{meter.label} {_format(during, meter.unit)}"
+    if meter.unit is Unit.INCREASE:
+        evidence = f"{name} rose by {during:.0f}"
+    elif before is not None:
+        evidence += f", instead of {_format(before, meter.unit)}"
+    return Reason(
+        meter.resource,
+        _TEXTS[meter.resource].format(subject),
+        evidence,
+        Query("metrics", name, owner.name),
+    )
+
+
+def _format(value: float, unit: Unit) -> str:
+    if unit is Unit.SHARE:
+        return f"{100 * value:.{0 if value >= 0.02 else 1}f} %"  # noqa: PLR2004  # two digits
+    if unit is Unit.BYTES:
+        return f"{value / 1e6:,.0f} MB"
+    if unit is Unit.CORES:
+        return f"{value:.2g} cores"
+    return seconds(value) if unit is Unit.SECONDS else f"{value:,.0f}"

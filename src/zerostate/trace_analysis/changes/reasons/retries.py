@@ -1,0 +1,53 @@
+"""A retry storm: callers that repeat their failed calls multiply the load on a resource."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.mechanisms import rows_of
+from zerostate.trace_analysis.changes.reasons.case import Case, of_service
+from zerostate.trace_analysis.changes.records import Query, Reason
+from zerostate.trace_analysis.changes.sentences import shorten
+from zerostate.trace_analysis.changes.thresholds import MIN_BASELINE
+from zerostate.trace_analysis.changes.tracks import Effect
+
+_MIN_RATIO: Final = 2
+
+
+def retry_storm(case: Case) -> Iterator[Reason]:
+    # Retries of calls that are refused at once put no load on their callee.
+    if not any(each.effect is Effect.SLOW for each in case.symptoms):
+        return
+    timeline = case.timeline
+    now, before = (
+        rows_of(
+            timeline,
+            case.main.series,
+            *each,
+            server=case.blame.server,
+            signal=Signal.TRANSIT,
+        )
+        for each in case.periods
+    )
+    retried = now[now["has_failed_span"] & (now["calls"] > 1)]
+    if min(len(retried), len(before)) < MIN_BASELINE:
+        return
+    calls, usual = now["calls"].mean(), before["calls"].mean()
+    # The added calls must be those of the requests that had failed ones.
+    added = (retried["calls"] - usual).sum() / len(now)
+    if min(calls, usual + added) >= _MIN_RATIO * usual:
+        origins = [
+            timeline.origins[code] for code in np.unique(retried["origin"]).tolist()
+        ]
+        callers = ", ".join(sorted({each.service for each in origins}))
+        yield Reason(
+            "retries",
+            f"Retries by {shorten(callers)} multiplied the load on {case.blame.server}",
+            f"{calls:.1f} calls per request instead of {usual:.1f}",
+            Query(
+                "traces",
+                f"{{ {of_service(origins[0])} && kind = client && status = error }}",
+            ),
+        )

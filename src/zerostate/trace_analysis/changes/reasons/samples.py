@@ -1,0 +1,122 @@
+"""The choice of the requests whose spans are read as evidence."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.contrast import EARLIEST, Requests
+from zerostate.trace_analysis.changes.saturation import Periods
+from zerostate.trace_analysis.changes.spans import Array, by_start
+from zerostate.trace_analysis.changes.statistics import rate_evidence
+from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.thresholds import (
+    BASELINE_S,
+    MIN_BASELINE,
+    MIN_EVIDENCE,
+)
+from zerostate.trace_analysis.changes.timeline import Timeline
+
+_MAX_REQUESTS: Final = 80
+"""Of the affected requests, and of the concurrent others. Half as many are earlier ones."""
+
+_MIN_LOAD_RATIO: Final = 1.5
+
+
+class Sample(NamedTuple):
+    """Rows of `CHARGE` by start, one for each trace."""
+
+    rows: Array
+    requests: Requests
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether some affected requests are missing."""
+        return bool((self.requests.weights[self.requests.is_affected] > 1).any())
+
+    @property
+    def affected(self) -> Array:
+        return np.asarray(self.rows[self.requests.is_affected])
+
+    @property
+    def healthy(self) -> Array:
+        return np.asarray(self.rows[~self.requests.is_affected])
+
+    @property
+    def earlier(self) -> Array:
+        return np.asarray(self.rows[self.requests.is_earlier])
+
+
+def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
+    """Sample the affected requests, and healthy ones of the same operations."""
+    none = timeline.rows[:0]
+    affected = by_start(np.concatenate([none, *(each.rows for each in symptoms)]))
+    concurrent, earlier = [none], [none]
+    for each in symptoms:
+        rows = timeline.during(each.code, *each.rows["start_s"][[0, -1]])
+        concurrent.append(rows[~(rows["request_failed"] | rows["request_rejected"])])
+        earlier.append(each.baseline)
+    healthy = [np.concatenate(each) for each in (concurrent, earlier)]
+    healthy = [e[~np.isin(e["trace_low"], affected["trace_low"])] for e in healthy]
+    return _sample(affected, *healthy)
+
+
+def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
+    """Sample all requests to a symptom's resource. It is empty unless their rate has risen."""
+    series = main.series
+    is_served = series.signal in (Signal.OWN, Signal.REQUEST, Signal.TRANSIT)
+    signal = Signal.OWN if is_served else series.signal
+    start_s, end_s = periods.during_s[0], main.last_s
+    parts = [
+        timeline.during(code, start_s - BASELINE_S, end_s)
+        for code, each in enumerate(timeline.series)
+        if (each.server, each.signal) == (series.server, signal)
+    ]
+    rows = by_start(np.concatenate([timeline.rows[:0], *parts]))
+    now, before = rows[rows["start_s"] >= start_s], rows[rows["start_s"] < start_s]
+    if min(len(now), len(before)) >= MIN_BASELINE:
+        lengths_s = end_s - start_s + 1, start_s - before["start_s"][0] + 1
+        rate, usual = np.divide(
+            [now["weight"].sum(), before["weight"].sum()], lengths_s
+        )
+        is_certain = rate_evidence((len(now), len(before)), lengths_s) >= MIN_EVIDENCE
+        if is_certain and rate >= _MIN_LOAD_RATIO * usual:
+            return _sample(now, rows[:0], before)
+    return _sample(rows[:0], rows[:0], rows[:0])
+
+
+def _sample(affected: Array, concurrent: Array, earlier: Array) -> Sample:
+    affected, concurrent, earlier = map(_one_per_trace, (affected, concurrent, earlier))
+    # The requests nearest to the start show whether a value arrived with it.
+    parts = [
+        (affected[:EARLIEST], EARLIEST),
+        (affected[EARLIEST:], _MAX_REQUESTS - EARLIEST),
+        (concurrent, _MAX_REQUESTS),
+        (earlier[-EARLIEST:], EARLIEST),
+        (earlier[:-EARLIEST], _MAX_REQUESTS // 2 - EARLIEST),
+    ]
+    # Ranking by trace id is random, and independent of the order in which spans arrived.
+    chosen = [
+        rows[np.argsort(rows["trace_low"], kind="stable")[:count]]
+        for rows, count in parts
+    ]
+    sizes = list(map(len, chosen))
+    weights = [
+        len(rows) / max(size, 1) for (rows, _), size in zip(parts, sizes, strict=True)
+    ]
+    rows = np.concatenate(chosen)
+    order = np.argsort(rows["start_s"], kind="stable")
+    requests = Requests(
+        np.repeat([True, True, False, False, False], sizes)[order],
+        np.repeat([False, False, False, True, True], sizes)[order],
+        np.repeat(weights, sizes)[order],
+        rows["series"][order],
+    )
+    return Sample(rows[order], requests)
+
+
+def _one_per_trace(rows: Array) -> Array:
+    """Keep the first row of each trace, because its others are no further evidence."""
+    rows = by_start(rows)
+    return np.asarray(rows[np.sort(np.unique(rows["trace_low"], return_index=True)[1])])

@@ -1,0 +1,57 @@
+"""The sources of evidence, in the order in which their reasons are reported."""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from zerostate.trace_analysis.changes.reasons.attributes import shared_value
+from zerostate.trace_analysis.changes.reasons.blamed import blamed_value
+from zerostate.trace_analysis.changes.reasons.blockers import blocking_call
+from zerostate.trace_analysis.changes.reasons.case import Case
+from zerostate.trace_analysis.changes.reasons.exceptions import root_exception
+from zerostate.trace_analysis.changes.reasons.lines import slower_line
+from zerostate.trace_analysis.changes.reasons.logs import new_message, operator_action
+from zerostate.trace_analysis.changes.reasons.metrics import saturated_resources
+from zerostate.trace_analysis.changes.reasons.redeliveries import poison_message
+from zerostate.trace_analysis.changes.reasons.restarts import crash_loop
+from zerostate.trace_analysis.changes.reasons.retries import retry_storm
+from zerostate.trace_analysis.changes.reasons.surges import surge
+from zerostate.trace_analysis.changes.records import Reason
+from zerostate.trace_analysis.changes.thresholds import BASELINE_S, ONSET_S
+
+MAX_REASONS: Final = 6
+
+SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
+    poison_message,
+    blamed_value,
+    shared_value,
+    surge,
+    blocking_call,
+    operator_action,
+    retry_storm,
+    saturated_resources,
+    crash_loop,
+    slower_line,
+    root_exception,
+    new_message,
+)
+"""A trigger comes before the state that it leads to, and that before its messages."""
+
+
+def reasons_of(case: Case) -> list[Reason]:
+    found: dict[str, Reason] = {}
+    for source in SOURCES:
+        for reason in source(case):
+            found.setdefault(reason.kind, _with_period(case, reason))
+    # The attributes that a message's deliveries share only identify it.
+    if "message" in found:
+        found.pop("attribute", None)
+    return list(found.values())[:MAX_REASONS]
+
+
+def _with_period(case: Case, reason: Reason) -> Reason:
+    """Give a query the time of the fault. A chart also needs that before it."""
+    start_s, end_s = case.periods.during_s
+    lead_s = BASELINE_S if reason.query.signal == "metrics" else ONSET_S
+    return reason._replace(
+        query=reason.query._replace(period_s=(start_s - lead_s, end_s + 1))
+    )

@@ -1,0 +1,57 @@
+"""The value, such as a tenant or a user agent, whose requests account for a rise in load."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.reasons.attributes import candidates
+from zerostate.trace_analysis.changes.reasons.case import Case
+from zerostate.trace_analysis.changes.records import Query, Reason
+from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.statistics import evidence
+
+_MIN_EVIDENCE: Final = 12.0
+_MIN_EXPLAINED_SHARE: Final = 0.7
+"""The share of the added requests that must have the value."""
+
+_MAX_USUAL_SHARE: Final = 0.3
+
+
+def surge(case: Case) -> Iterator[Reason]:
+    rows, requests = case.load
+    is_now, is_before = requests.is_affected, requests.is_earlier
+    if not is_now.any():
+        return
+    start_s, weights = case.periods.during_s[0], requests.weights * rows["weight"]
+    lengths_s = np.maximum(
+        [rows["start_s"][-1] - start_s, start_s - rows["start_s"][0]], 1
+    )
+
+    def rates(mask: Array) -> list[float]:
+        totals = [weights[mask & is_now].sum(), weights[mask & is_before].sum()]
+        return list(np.divide(totals, lengths_s))
+
+    total, usual_total = rates(is_now | is_before)
+    found = []
+    for each in candidates(case, case.load):
+        now, before = each.has_value[is_now], each.has_value[is_before & each.has_key]
+        if (
+            (each.key.scope, each.operator) != ("span", "=")
+            or not len(before)
+            or before.mean() > _MAX_USUAL_SHARE
+        ):
+            continue
+        rate, usual = rates(each.has_value)
+        score = float(evidence(now.sum(), len(now), before.sum(), len(before)))
+        is_cause = rate - usual >= _MIN_EXPLAINED_SHARE * (total - usual_total)
+        if is_cause and now.mean() > before.mean() and score >= _MIN_EVIDENCE:
+            found.append((score, each, rate, usual))
+    if found:
+        _, best, rate, usual = max(found, key=lambda each: each[0])
+        yield Reason(
+            "surge",
+            f"Requests with {best.text} surged",
+            f"about {rate:.2g} per second instead of {usual:.2g}, of {total:.2g} in all",
+            Query("traces", f"{{ {' && '.join(best.conditions())} }}"),
+        )

@@ -1,0 +1,134 @@
+"""The parts of secondary changes that no incident accounts for."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.records import Change, Status
+from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
+    QUIET_S,
+)
+from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+
+
+class _Cover(NamedTuple):
+    """A period in which an incident affected an operation; any operation if that is None."""
+
+    start_s: float
+    end_s: float
+    operation: str | None
+    has_failures: bool
+    has_long_requests: bool
+
+    def accounts_for(self, change: Change) -> bool:
+        series, effect, _ = change.track
+        # Requests that begin to hang later, during a mild slowdown, are another fault.
+        is_same_onset = change.start_s <= self.start_s + 2 * AFTERMATH_S
+        is_as_severe = {
+            Effect.FAILING: self.has_failures,
+            Effect.HANGING: self.has_failures
+            or self.has_long_requests
+            or is_same_onset,
+        }
+        return (
+            (
+                self.operation is None
+                or series.operation in ("", self.operation)
+                or effect is Effect.LOGGING
+            )
+            and is_as_severe.get(effect, True)
+            and self.start_s <= change.progress.end_s + QUIET_S
+            and self.end_s >= change.start_s - QUIET_S
+        )
+
+
+def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
+    """Yield the services that an incident names, with what it accounts for in each."""
+    main = incident.main
+    is_silent = main.effect is Effect.SILENT
+    end_s = np.inf if incident.is_open and is_silent else incident.end_s
+    longest_s = max(
+        [main.time_s, *(each.progress.recent_s for each in incident.changes)]
+    )
+    cover = _Cover(
+        incident.start_s,
+        end_s,
+        "",
+        has_failures=False,
+        has_long_requests=is_silent or longest_s >= thresholds.LONG_WAIT_S,
+    )
+    for cause in incident.causes:
+        yield cause.name, cover
+    for each in incident.operations:
+        # The first minutes of a long incident need not show every operation that it affects.
+        operation = None if incident.outlasts_spans else each.operation
+        yield (
+            each.service,
+            cover._replace(operation=operation, has_failures=each.failed > 0),
+        )
+    if not incident.operations and not all(
+        each.is_secondary for each in incident.changes
+    ):
+        # Without spans, only its track shows who suffered.
+        yield (
+            main.track.series.service,
+            cover._replace(
+                operation=main.track.series.operation,
+                has_failures=main.effect in FAILURES,
+            ),
+        )
+
+
+def unexplained(
+    changes: Iterable[Change], incidents: Sequence[Incident]
+) -> Iterator[Change]:
+    """Yield the parts of secondary changes that none of the incidents accounts for."""
+    covers = defaultdict(list)
+    for incident in incidents:
+        for service, cover in _covers(incident):
+            covers[incident.main.environment, service.rpartition("/")[2]].append(cover)
+    for change in changes:
+        series = change.track.series
+        own = covers[series.environment, series.server.rpartition("/")[2]]
+        periods_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
+        yield from _remainders(change, sorted(periods_s))
+
+
+def _remainders(
+    change: Change, covers: Sequence[tuple[float, float]]
+) -> Iterator[Change]:
+    if not covers:
+        yield change
+        return
+    # The ends of a change are uncertain, by more if it is small or its requests are rare.
+    odds = change.odds[1]
+    slack_s = max(
+        AFTERMATH_S, 3 * change.step_s, -change.recovery * change.usual_gap_s / odds
+    )
+    first_s, last_s = change.start_s, change.progress.last_s
+    for start_s, end_s in [*covers, (np.inf, np.inf)]:
+        until_s = min(start_s - QUIET_S, last_s)
+        is_known = change.alarm_s + change.step_s < until_s or first_s > change.start_s
+        if is_known and until_s - first_s > slack_s:
+            yield _part(change, first_s, until_s)
+        first_s = max(first_s, end_s + QUIET_S)
+
+
+def _part(change: Change, first_s: float, last_s: float) -> Change:
+    """Return a change that is cut to a period, with an interpolated weight."""
+    times_s = [change.start_s, *(each.last_s for each in change.checkpoints)]
+    weights = [0, *(each.weight for each in change.checkpoints)]
+    earlier, total = np.interp([first_s, last_s], times_s, weights).tolist()
+    progress = change.progress._replace(weight=total - earlier)
+    if last_s < progress.last_s:
+        progress = progress._replace(
+            last_s=last_s, end_s=last_s, status=Status.RECOVERED
+        )
+    alarm_s = max(change.alarm_s, first_s // change.step_s * change.step_s)
+    return replace(change, start_s=first_s, alarm_s=alarm_s, checkpoints=(progress,))

@@ -1,0 +1,76 @@
+"""The revision of episodes by their reasons."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.blame import Mechanism
+from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
+from zerostate.trace_analysis.changes.reasons.exceptions import ROOT_EXCEPTION
+from zerostate.trace_analysis.changes.records import Reason
+from zerostate.trace_analysis.changes.thresholds import (
+    ONSET_S,
+)
+
+
+def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
+    """Add the reasons, and rank a service first that one of them shows to be at fault."""
+    named = [
+        Cause(e.cause, "service", f"{e.text} ({e.evidence})")
+        for e in reasons
+        if e.cause
+    ]
+    others = [e for e in episode.causes if all(e.name != new.name for new in named)]
+    episode = replace(episode, causes=[*named, *others][:MAX_CAUSES])
+    # The status message of a failure is often that of its exception, without the type.
+    step, separator, status = episode.circumstance.rpartition(" failed with ")
+    marked = list(reasons)
+    for at, each in enumerate(reasons):
+        text = each.text.removeprefix(ROOT_EXCEPTION)
+        if each.kind == "exception" and separator and status.removesuffix("…") in text:
+            marked[at] = each._replace(is_stated=True)
+            episode = replace(episode, circumstance=step + separator + text)
+    return replace(episode, reasons=tuple(marked))
+
+
+def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
+    """Make an episode part of the concurrent deployment that its reasons blame."""
+    result = [each for each in episodes if each.mechanism is Mechanism.DEPLOYMENT]
+    releases = len(result)
+    for episode in (e for e in episodes if e.mechanism is not Mechanism.DEPLOYMENT):
+        blamed = {each.cause for each in episode.reasons}
+        for at, release in enumerate(result[:releases]):
+            if (
+                release.resource in blamed
+                and abs(release.start_s - episode.start_s) <= ONSET_S
+            ):
+                names = {each.name for each in release.causes}
+                causes = release.causes + [
+                    e for e in episode.causes if e.name not in names
+                ]
+                failures, others = np.add(release.abnormal, episode.abnormal).tolist()
+                result[at] = replace(
+                    release,
+                    causes=causes[:MAX_CAUSES],
+                    changes=sorted({*release.changes, *episode.changes}),
+                    operations=(
+                        *release.operations,
+                        *_other_operations(episode, release),
+                    ),
+                    end_s=max(release.end_s, episode.end_s),
+                    abnormal=(failures, others),
+                    requests=max(release.requests, episode.requests),
+                    failed_requests=max(
+                        release.failed_requests, episode.failed_requests
+                    ),
+                )
+                break
+        else:
+            result.append(episode)
+    return result
+
+
+def _other_operations(episode: Episode, other: Episode) -> list[Impact]:
+    known = {each[:2] for each in other.operations}
+    return [each for each in episode.operations if each[:2] not in known]

@@ -1,0 +1,218 @@
+"""The resources that were saturated in the processes, pods and hosts that served requests."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.spans import Array, Origin
+from zerostate.trace_analysis.conventions import UNKNOWN_SERVICE, first_text
+from zerostate.trace_analysis.metric_conventions import METERS, Meter, Resource, Unit
+
+STALLING: Final = (
+    Resource.THROTTLING,
+    Resource.GARBAGE_COLLECTION,
+    Resource.CPU,
+    Resource.EVENT_LOOP,
+    Resource.HOST_CPU,
+)
+"""A process that lacks one of these also reads the responses to its calls late."""
+
+_SUSTAINED_QUANTILE: Final = 0.75
+"""A gradual fault reaches its limit only late, and one point may be a spike."""
+
+_MIN_SERVED_SHARE: Final = 0.5
+_EXPORT_INTERVAL_S: Final = 60
+
+
+class Reading(NamedTuple):
+    """A time series: levels, or the rates per second of the intervals that end at its times."""
+
+    name: str
+    owner: Origin
+    attributes: Mapping[str, str]
+    times_s: Array
+    values: Array
+
+
+class Periods(NamedTuple):
+    """The start and the end of a fault, and of the healthy time with which it is compared."""
+
+    during_s: tuple[float, float]
+    before_s: tuple[float, float]
+
+
+class Saturation(NamedTuple):
+    """The value of a meter in one owner. `before` is None if it had no earlier data."""
+
+    meter: Meter
+    name: str
+    owner: Origin
+    before: float | None
+    during: float
+
+
+def describes(owner: Origin, origin: Origin) -> bool:
+    """Return whether a resource's metrics or logs are those of a process that recorded spans."""
+    if owner.name == UNKNOWN_SERVICE != origin.name:
+        # The Collector's receivers name only a pod or a container.
+        return bool(owner.instance and owner.instance == origin.instance) or bool(
+            owner.process and owner.process == origin.process
+        )
+    return (
+        (owner.name, owner.namespace) == (origin.name, origin.namespace)
+        and owner.environment in ("", origin.environment)
+        and (
+            owner.instance == origin.instance or "" in (owner.instance, origin.instance)
+        )
+    )
+
+
+@final
+class Meters:
+    """The values of `METERS` over time, by the resource that reported them."""
+
+    def __init__(self, readings: Iterable[Reading] = ()) -> None:
+        by_name = defaultdict[str, dict[Origin, list[Reading]]](dict)
+        for each in readings:
+            by_name[each.name].setdefault(each.owner, []).append(each)
+        self._curves: dict[Meter, list[Reading]] = {}
+        for meter in METERS:
+            self._curves[meter] = [
+                curve
+                for name in meter.names
+                for owner, own in by_name[name].items()
+                for totals in [
+                    [r for n in meter.totals for r in by_name[n].get(owner, ())]
+                ]
+                for curve in _curves(meter, own, totals)
+            ]
+
+    def saturations(
+        self,
+        affected: Mapping[Origin, int],
+        healthy: Sequence[Origin],
+        periods: Periods,
+    ) -> list[Saturation]:
+        """Return the resources that were saturated where most affected requests were served.
+
+        Args:
+            affected: The number of affected requests of each process.
+            healthy: The processes of the same service that served only other requests.
+            periods: The times to compare.
+        """
+        found: dict[Resource, Saturation] = {}
+        for meter, curves in self._curves.items():
+            if meter.resource in found or not curves:
+                continue
+            own = {each: _saturation(meter, curves, each, periods) for each in affected}
+            served = sum(count for each, count in affected.items() if own[each])
+            if not served or served < _MIN_SERVED_SHARE * sum(affected.values()):
+                continue
+            # A host's saturation need not show in each of its processes.
+            others = [_saturation(meter, curves, each, periods) for each in healthy]
+            is_common = (
+                2 * sum(map(bool, others)) > len(others) and not meter.is_of_host
+            )
+            if not is_common:
+                saturated = filter(None, own.values())
+                found[meter.resource] = max(
+                    saturated, key=lambda e: (e.during, e.owner)
+                )
+        return list(found.values())
+
+
+def _curves(
+    meter: Meter, readings: Sequence[Reading], totals: Sequence[Reading]
+) -> Iterator[Reading]:
+    """Combine the series of one metric and owner."""
+    keys, pattern = meter.only
+
+    def is_counted(reading: Reading) -> bool:
+        value = first_text(reading.attributes, *keys)
+        return not value or re.fullmatch(pattern, value) is not None
+
+    groups = defaultdict(list)
+    for each in readings:
+        identity = [item for item in each.attributes.items() if item[0] not in keys]
+        groups[frozenset(identity if meter.is_maximum else ())].append(each)
+    for group in groups.values():
+        times_s = max((each.times_s for each in group), key=len)
+        values = _sum(filter(is_counted, group), times_s)
+        has_parts = not all(map(is_counted, group))
+        if meter.is_part and has_parts:
+            values = values / np.maximum(_sum(group, times_s), 1e-9)
+        elif meter.is_part and values.max() > len(group):
+            continue  # An amount without its remainder is no share.
+        elif meter.is_part:
+            values = values / len(group)
+        if meter.totals:
+            capacity = _sum(filter(is_counted, totals), times_s)
+            times_s, values = (
+                times_s[capacity > 0],
+                values[capacity > 0] / capacity[capacity > 0],
+            )
+        yield group[0]._replace(times_s=times_s, values=values)
+
+
+def _sum(readings: Iterable[Reading], times_s: Array) -> Array:
+    """Add series at the times of one of them. A series may be omitted while it is 0."""
+    total = np.zeros(len(times_s))
+    for each in readings:
+        at = np.searchsorted(each.times_s, times_s - 1).clip(max=len(each.times_s) - 1)
+        total += np.where(np.abs(each.times_s[at] - times_s) <= 1, each.values[at], 0)
+    return total
+
+
+def _values(curve: Reading, period_s: tuple[float, float]) -> Array:
+    is_inside = (curve.times_s > period_s[0]) & (curve.times_s <= period_s[1])
+    return np.asarray(curve.values[is_inside])
+
+
+def _saturation(
+    meter: Meter, curves: Sequence[Reading], origin: Origin, periods: Periods
+) -> Saturation | None:
+    if meter.is_of_host:
+        own = [each for each in curves if each.owner.host == origin.host != ""]
+    else:
+        own = [each for each in curves if describes(each.owner, origin)]
+    start_s, end_s = periods.during_s
+    found = []
+    for curve in own:
+        # A short fault may lie between two exports.
+        late_s = start_s, max(end_s, start_s + _EXPORT_INTERVAL_S)
+        during, before = _values(curve, late_s), _values(curve, periods.before_s)
+        if not len(during):
+            continue
+        if meter.unit is Unit.INCREASE:
+            count = float(during.max() - (before[-1] if len(before) else during[0]))
+            if count >= meter.limit:
+                found.append(Saturation(meter, curve.name, curve.owner, 0, count))
+            continue
+        if not len(before):
+            before = _predecessors(curve, curves, periods)
+        value = float(np.quantile(during, _SUSTAINED_QUANTILE, method="higher"))
+        usual = float(np.median(before)) if len(before) else None
+        if usual is None:
+            # Only a share has a limit that means something by itself.
+            has_grown = meter.unit is Unit.SHARE and not meter.is_of_host
+        else:
+            is_below = meter.unit is not Unit.SHARE or usual < meter.limit
+            has_grown = is_below and value >= meter.min_ratio * usual
+        if has_grown and value >= meter.limit:
+            found.append(Saturation(meter, curve.name, curve.owner, usual, value))
+    return max(found, key=lambda each: each.during, default=None)
+
+
+def _predecessors(curve: Reading, curves: Sequence[Reading], periods: Periods) -> Array:
+    """Return the earlier values of the other instances, for one that is new."""
+    is_service = curve.owner.name != UNKNOWN_SERVICE
+    parts = [
+        _values(each, periods.before_s)
+        for each in curves
+        if is_service
+        and (each.name, each.owner.service) == (curve.name, curve.owner.service)
+    ]
+    return np.concatenate([np.empty(0), *parts])

@@ -1,0 +1,115 @@
+"""The thresholds that decide whether telemetry has changed, each with its reason."""
+
+from typing import Final
+
+DAY_S: Final = 86_400
+
+STEP_S: Final = 10
+RESOLUTIONS_S: Final = (STEP_S, 60, 600, 3_600)
+"""The step lengths at which the same test runs. Coarse steps find small and slow changes."""
+
+WINDOW_STEPS: Final = (1, 2, 3, 4, 5, 6, 8, 12)
+"""The tested windows. They count only steps with observations, up to `MAX_WINDOW_STEPS`."""
+
+MAX_WINDOW_STEPS: Final = 40
+BASELINE_STEPS: Final = 90
+LOOKBACK_STEPS: Final = MAX_WINDOW_STEPS + BASELINE_STEPS
+"""An alarm depends on no earlier step than this, except on the same time of earlier days."""
+
+MIN_BASELINE_STEPS: Final = 5
+"""A process that has just started is still warming up, so its first seconds prove nothing."""
+
+MIN_BASELINE: Final = 10
+MIN_AFFECTED: Final = 3
+"""The fewest observations in a baseline, and the fewest abnormal ones in a window."""
+
+MIN_EVIDENCE: Final = 17.0
+"""The log-likelihood ratio that opens a change; chance reaches it once in 10**8 tests."""
+
+MIN_PERIOD_EVIDENCE: Final = 6.0
+"""One test of a given period needs less evidence than a search of all periods."""
+
+MIN_SHARE: Final = 0.05
+"""The share of abnormal observations must rise by this much, and to `MIN_RISK_RATIO` times."""
+
+MIN_RISK_RATIO: Final = 3
+CERTAIN_SHARE: Final = 0.5
+"""A rise of this much needs no ratio, which a high baseline could not reach."""
+
+MIN_LASTING_FAILURE_SHARE: Final = 0.005
+"""Over minutes, this share of failures uses the budget of a 99.9 % objective five times."""
+
+MIN_LASTING_SLOW_SHARES: Final = {60: 0.15, 600: 0.5, 3_600: 0.5}
+LASTING_SLOWDOWN_RATIO: Final = 3
+"""Latency and its tail follow the daily load, so coarse steps need a larger change."""
+
+MIN_REJECTED_SHARE: Final = 0.1
+"""Clients cause most rejections themselves, so a few more of them mean nothing."""
+
+MIN_SECONDS: Final = 5
+"""Abnormal requests must touch this many seconds, because one pause delays many at once."""
+
+MIN_LASTING_STEPS: Final = 3
+"""Coarse steps are for lasting changes, and must not report a burst that fine ones ignore."""
+
+MIN_REQUEST_SLOWDOWN: Final = 1.25
+"""A slow step matters only if it makes its requests this much slower."""
+
+NOTICEABLE_S: Final = 0.1
+MIN_LOST_RATIO: Final = 0.05
+"""A delay that no user notices matters if it adds up to this many seconds per second."""
+
+MIN_CALL_DELAY_S: Final = 0.005
+"""A busy scheduler adds less than this to each call of a loop."""
+
+LONG_WAIT_S: Final = 5.0
+"""If usual requests last this long, they may be long polls or streams."""
+
+HEAVY_TAIL_RATIO: Final = 3
+"""Durations of seconds whose 90th percentile is this far above the median depend on their
+input, and consecutive ones are alike. They need this many times the evidence."""
+
+QUIET_S: Final = 30
+RECOVERY_EVIDENCE: Final = 3.0
+PARTIAL_RECOVERY_EVIDENCE: Final = 5.0
+"""A change ends after `QUIET_S` and this much evidence of health. A fault that affects a
+small share of the requests has long pauses by chance, so it needs more."""
+
+ADOPTION_S: Final = DAY_S
+"""A slowdown that lasts this long becomes the baseline. Failures and silences never do."""
+
+MAX_IDLE_S: Final = 300
+"""An open change without observations for this long has no data."""
+
+MIN_SILENCE_S: Final = 30
+MIN_MISSED_SECONDS: Final = 20
+"""A gap must lack this many seconds with a request; requests come in bursts."""
+
+MIN_GAP_RATIO: Final = 3
+"""A gap must be this much longer than any in its baseline."""
+
+MIN_PRESENCE_S: Final = 60
+MIN_SERVICE_PRESENCE_S: Final = 300
+"""The traffic before a silence. If only metrics or logs continue, it must have lasted
+longer, because a developer's load test also ends while the program keeps running."""
+
+MISSED_PERIODS: Final = 2.5
+"""A periodic job has stopped when it has missed two runs."""
+
+EXPORT_DELAY_S: Final = 7
+"""SDKs export every 5 s by default."""
+
+ONSET_S: Final = 20
+"""Symptoms of one cause start within this time of each other."""
+
+AFTERMATH_S: Final = 60
+"""Queues and retries make a symptom outlast its cause by up to this time."""
+
+RECURRENCE_S: Final = 300
+"""The same fault within this time is another episode of one incident."""
+
+BASELINE_S: Final = 300
+"""Explanations compare an incident with this time before it."""
+
+EXPLAINED_S: Final = 600
+"""The spans of this time before and after the start of a change explain it."""

@@ -1,0 +1,269 @@
+"""The metrics that show a resource to be saturated, and how to read each.
+
+The names are those of the semantic conventions, of the ones that they replaced, and of the
+Collector's receivers. Most other metrics that move in an incident are its effects.
+"""
+
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+
+class Resource(StrEnum):
+    """In the order in which they are reported: a cause before what it leads to."""
+
+    THROTTLING = "cpu_throttling"
+    GARBAGE_COLLECTION = "garbage_collection"
+    RESTARTS = "restarts"
+    DISK = "disk"
+    POOL = "connection_pool"
+    CPU = "cpu"
+    EVENT_LOOP = "event_loop"
+    HOST_CPU = "host_cpu"
+    MEMORY = "memory"
+    THREADS = "threads"
+
+
+class Unit(StrEnum):
+    SHARE = "share"
+    CORES = "cores"
+    SECONDS = "seconds"
+    BYTES = "bytes"
+    COUNT = "count"
+    INCREASE = "increase"
+    """The growth of a count since the start of the incident."""
+
+
+class Meter(NamedTuple):
+    """A measure of saturation. Counters and the sums of histograms are read as rates.
+
+    Attributes:
+        limit: The value from which the resource is saturated.
+        min_ratio: The factor by which the value must also have grown.
+        only: If a series has any of these attribute values' keys, the pattern of its value.
+        is_part: Whether the value is the share of the `only` series in all series.
+        totals: The metrics of the capacity by which the value is divided.
+        is_maximum: Whether each series is a resource of its own, instead of a summand.
+    """
+
+    resource: Resource
+    label: str
+    names: tuple[str, ...]
+    unit: Unit
+    limit: float
+    min_ratio: float = 1.5
+    only: tuple[tuple[str, ...], str] = ((), "")
+    is_part: bool = False
+    totals: tuple[str, ...] = ()
+    is_maximum: bool = False
+
+    @property
+    def is_of_host(self) -> bool:
+        return self.names[0].startswith("system.")
+
+
+SECONDS_PER_UNIT: Final = {"ms": 1e-3, "us": 1e-6, "ns": 1e-9, "nanoseconds": 1e-9}
+
+_CPU_STATES: Final = ("state", "cpu.mode", "system.cpu.state")
+_BUSY: Final = _CPU_STATES, "(?!idle|wait|iowait|guest).*"
+_POOL_STATES: Final = ("state", "db.client.connection.state")
+
+METERS: Final = (
+    Meter(
+        Resource.THROTTLING,
+        "throttled time",
+        (
+            "container.cpu.throttling_data.throttled_time",
+            "container_cpu_cfs_throttled_seconds_total",
+        ),
+        Unit.SHARE,
+        0.1,
+        3,
+    ),
+    Meter(
+        Resource.GARBAGE_COLLECTION,
+        "time in collections",
+        (
+            *("jvm.gc.duration", "process.runtime.jvm.gc.duration"),
+            *("v8js.gc.duration", "dotnet.gc.pause.time"),
+            "process.runtime.dotnet.gc.duration",
+            "process.runtime.go.gc.pause_total_ns",
+        ),
+        Unit.SHARE,
+        0.2,
+        3,
+        # These collections run beside the application.
+        only=(("jvm.gc.name", "gc"), "(?!.*Cycles).*"),
+    ),
+    Meter(
+        Resource.RESTARTS,
+        "restarts",
+        (
+            *("k8s.container.restarts", "k8s.container.restart.count"),
+            "container.restarts",
+        ),
+        Unit.INCREASE,
+        1,
+    ),
+    Meter(
+        Resource.DISK,
+        "used space",
+        ("system.filesystem.utilization",),
+        Unit.SHARE,
+        0.98,
+        1,
+        is_maximum=True,
+    ),
+    Meter(
+        Resource.DISK,
+        "used space",
+        ("system.filesystem.usage",),
+        Unit.SHARE,
+        0.98,
+        1,
+        only=(("state", "system.filesystem.state"), "used|reserved"),
+        is_part=True,
+        is_maximum=True,
+    ),
+    Meter(
+        Resource.DISK,
+        "busy time",
+        ("system.disk.io_time",),
+        Unit.SHARE,
+        0.9,
+        is_maximum=True,
+    ),
+    Meter(
+        Resource.POOL,
+        "connections in use",
+        ("db.client.connection.count", "db.client.connections.usage"),
+        Unit.SHARE,
+        0.99,
+        only=(_POOL_STATES, "used"),
+        totals=("db.client.connection.max", "db.client.connections.max"),
+    ),
+    Meter(
+        Resource.POOL,
+        "waiting requests",
+        (
+            "db.client.connection.pending_requests",
+            "db.client.connections.pending_requests",
+        ),
+        Unit.COUNT,
+        2,
+        3,
+    ),
+    Meter(
+        Resource.CPU,
+        "utilisation",
+        (
+            *("process.cpu.utilization", "jvm.cpu.recent_utilization"),
+            *("k8s.container.cpu_limit_utilization", "k8s.pod.cpu_limit_utilization"),
+            "k8s.container.cpu.limit.utilization",
+        ),
+        Unit.SHARE,
+        0.8,
+        only=_BUSY,
+    ),
+    # Many runtimes can use only one core, however many the machine has.
+    Meter(
+        Resource.CPU,
+        "usage",
+        (
+            *("process.cpu.time", "jvm.cpu.time", "dotnet.process.cpu.time"),
+            *("k8s.pod.cpu.usage", "k8s.pod.cpu.time", "container.cpu.usage.total"),
+        ),
+        Unit.CORES,
+        0.8,
+        3,
+        only=_BUSY,
+    ),
+    Meter(
+        Resource.EVENT_LOOP,
+        "utilisation",
+        ("nodejs.eventloop.utilization",),
+        Unit.SHARE,
+        0.8,
+    ),
+    Meter(
+        Resource.EVENT_LOOP,
+        "delay",
+        ("nodejs.eventloop.delay.p99",),
+        Unit.SECONDS,
+        0.1,
+        3,
+    ),
+    Meter(
+        Resource.HOST_CPU,
+        "utilisation",
+        ("system.cpu.utilization", "system.cpu.time"),
+        Unit.SHARE,
+        0.9,
+        1.3,
+        only=_BUSY,
+        is_part=True,
+    ),
+    Meter(
+        Resource.MEMORY,
+        "share of the limit",
+        (
+            "k8s.container.memory_limit_utilization",
+            "k8s.pod.memory_limit_utilization",
+            "k8s.container.memory.limit.utilization",
+        ),
+        Unit.SHARE,
+        0.95,
+        1.1,
+    ),
+    Meter(
+        Resource.MEMORY,
+        "heap after collections",
+        ("jvm.memory.used_after_last_gc",),
+        Unit.SHARE,
+        0.6,
+        only=(("jvm.memory.type",), "heap"),
+        totals=("jvm.memory.limit",),
+    ),
+    Meter(
+        Resource.MEMORY,
+        "usage",
+        (
+            *("process.memory.usage", "dotnet.process.memory.working_set"),
+            *("k8s.pod.memory.working_set", "go.memory.used", "v8js.memory.heap.used"),
+        ),
+        Unit.BYTES,
+        200e6,
+        3,
+    ),
+    Meter(
+        Resource.THREADS,
+        "blocked threads",
+        ("jvm.thread.count",),
+        Unit.COUNT,
+        2,
+        3,
+        only=(("jvm.thread.state",), "blocked"),
+    ),
+    Meter(
+        Resource.THREADS,
+        "count",
+        (
+            *("process.thread.count", "process.threads", "jvm.thread.count"),
+            *("go.goroutine.count", "process.runtime.go.goroutines"),
+        ),
+        Unit.COUNT,
+        30,
+        2,
+    ),
+    Meter(
+        Resource.THREADS,
+        "queued work items",
+        ("dotnet.thread_pool.queue.length",),
+        Unit.COUNT,
+        10,
+        3,
+    ),
+)
+
+METER_NAMES: Final = frozenset(
+    name for each in METERS for name in (*each.names, *each.totals)
+)

@@ -1,0 +1,147 @@
+"""An incident evaluator on a real store, driven by a fake clock."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from math import inf
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from kit.stack.shared_duckdb import open_sharing_duckdb
+from kit.stack.spans import T0_NS
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.store import StoreBounds
+from zerostate.stack.triage.store import TriageStore
+
+
+class Clock:
+    """A clock whose `now_s` counts from `T0_NS`."""
+
+    def __init__(self, now_s=0):
+        self.now_s = now_s
+
+    def wall_ns(self):
+        return T0_NS + round(self.now_s * 10**9)
+
+    monotonic_ns = wall_ns
+
+
+def listing_of(store, clock, directory=None, retention=None, triage=None):
+    """Return the incidents of an embedded store. Without a directory, they stay in memory."""
+    sources = Sources(
+        samples=store.reader.samples,
+        analysis=store.reader.analysis,
+        triage=triage or TriageStore(directory),
+        logs=store.logs,
+        metrics=store.metrics,
+        arrivals=lambda: (store.metrics.stored_points, store.logs.counters.spans),
+    )
+    return IncidentListing(Evaluator(sources, clock, Database(directory), retention))
+
+
+class Watched:
+    """A store and its evaluator. Times are in seconds from `T0_NS`."""
+
+    def __init__(self, store, directory, retention):
+        self.store, self.directory, self.clock = store, directory, Clock()
+        self._retention = retention
+        self.listing = listing_of(store, self.clock, directory, retention)
+
+    def restart(self):
+        """Replace the evaluator with one that has only the stored state."""
+        self.listing.evaluator.close()
+        self.listing = listing_of(
+            self.store, self.clock, self.directory, self._retention
+        )
+
+    async def body(self, now_s=None, first_s=-(10**6), last_s=10**7, **filters):
+        """Move the clock, evaluate, and return the response for a range."""
+        self.clock.now_s = self.clock.now_s if now_s is None else now_s
+        evaluator = self.listing.evaluator
+        assert await evaluator.catch_up(inf), evaluator.health.problem
+        times = (T0_NS + round(each * 10**9) for each in (first_s, last_s))
+        return await self.listing.incidents(tuple(times), **filters)
+
+    async def incidents(self, now_s=None, **options):
+        """Return the incidents by start."""
+        return by_start(await self.body(now_s, **options))
+
+
+@asynccontextmanager
+async def watched(*batches, retention=None):
+    """Yield a `Watched` in a temporary directory that holds the batches."""
+    with TemporaryDirectory() as directory:
+        store = open_sharing_duckdb(Path(directory), StoreBounds())
+        stack = Watched(store, Path(directory), retention)
+        try:
+            for each in batches:
+                await store.write(each)
+            yield stack
+        finally:
+            stack.listing.evaluator.close()
+            await store.aclose()
+
+
+def body_of(*batches, now_s, logs=(), metrics=()):
+    """Return the response for imported batches and export requests of logs and metrics."""
+
+    async def run():
+        async with watched(*batches) as stack:
+            for each in logs:
+                await stack.store.logs.write_protobuf(each)
+            for each in metrics:
+                await stack.store.metrics.write_protobuf(each)
+            return await stack.body(now_s)
+
+    return asyncio.run(run())
+
+
+def incidents_of(*batches, now_s):
+    """Return the incidents of imported batches, by start."""
+    return by_start(body_of(*batches, now_s=now_s))
+
+
+def by_start(body):
+    return sorted(body["incidents"], key=lambda each: int(each["startTimeUnixNano"]))
+
+
+def seconds(time_ns):
+    """Convert a time of the API to the nearest second from `T0_NS`, or return None."""
+    return time_ns and round((int(time_ns) - T0_NS) / 10**9)
+
+
+def causes(incident):
+    return [each["name"] for each in incident["causes"]]
+
+
+def mechanism(incident):
+    return incident["mechanism"] and incident["mechanism"]["kind"]
+
+
+class Brief(NamedTuple):
+    """The main facts of an incident. `end_s` is None while it is ongoing."""
+
+    cause: str
+    status: str
+    start_s: int
+    end_s: int | None
+    affected: int
+    failed: int
+
+
+def brief(incident):
+    return Brief(
+        causes(incident)[0],
+        incident["status"],
+        seconds(incident["startTimeUnixNano"]),
+        seconds(incident["endTimeUnixNano"]),
+        incident["affectedRequests"],
+        incident["failedRequests"],
+    )
+
+
+def briefs(incidents):
+    return [brief(each) for each in incidents]

@@ -1,0 +1,86 @@
+"""The text of ``zerostate incidents`` and of the MCP tool."""
+
+import pytest
+
+from zerostate.cli.responses import check_response
+from zerostate.cli.stack.incidents import incident_lines
+from zerostate.stack.diagnosis.incident_schemas import Incidents
+
+_RELEASED = {
+    "incidents": [],
+    "deployments": [],
+    "enoughData": True,
+    "sparseServices": [],
+    "analysedMinutes": 5,
+    "screenedMinutes": 0,
+    "complete": True,
+    "notice": "",
+}
+"""A response with the fields of release 0.3.0."""
+
+_INCIDENT = {
+    "id": "0" * 16,
+    "summary": "api logs a new error",
+    "environment": "",
+    "startTimeUnixNano": "0",
+    "endTimeUnixNano": None,
+    "causes": [{"name": "api"}],
+    "mechanism": None,
+    "operations": [],
+    "example": {"traceId": "", "spanId": ""},
+    "healthyExample": None,
+}
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({}, ["no incidents"]),
+        ({"complete": False, "notice": "Why."}, ["Why."]),
+        ({"enoughData": False, "notice": "Why."}, ["Why."]),
+        ({"state": "current"}, ["no incidents"]),
+        ({"state": "current", "notice": "Blind."}, ["Blind.", "no incidents"]),
+        ({"state": "unheard_of"}, ["Incidents may be missing."]),
+        *(
+            ({"state": state, "notice": "Why."}, ["Why."])
+            for state in ("too_little_data", "no_data", "lagging", "failed")
+        ),
+    ],
+)
+def test_no_incidents_is_claimed_only_if_the_stack_can_judge(fields, expected):
+    response = check_response(Incidents, _RELEASED | fields, "incidents")
+
+    assert list(incident_lines(response)) == expected
+
+
+def test_notice_precedes_an_incident_with_episodes_and_no_example():
+    episodes = [{"startTimeUnixNano": str(day * 86_400 * 10**9)} for day in range(7)]
+    fields = {
+        "state": "lagging",
+        "notice": "Why.",
+        "incidents": [_INCIDENT | {"episodes": episodes}],
+    }
+
+    lines = list(incident_lines(_RELEASED | fields))
+
+    assert lines[:2] == ["Why.", _INCIDENT["summary"]]
+    assert lines[3].startswith("  7 episodes, from …, ")
+    assert lines[4:] == ["  causes, most likely first: api"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "ending"),
+    [
+        ({}, "1 → 2"),
+        ({"commits": "a..b"}, "1 → 2; commits a..b"),
+        ({"commits": "a..b", "commitsUrl": "https://h/c"}, "a..b https://h/c"),
+    ],
+)
+def test_deployment_has_its_commits_if_they_are_known(fields, ending):
+    deployment = {"service": "api", "environment": "", "timeUnixNano": "0"}
+    deployment |= {"version": "2", "previousVersion": "1", "rollback": False}
+    body = _RELEASED | {"deployments": [deployment | fields]}
+
+    *_, line = incident_lines(check_response(Incidents, body, "incidents"))
+
+    assert line.endswith(ending)

@@ -1,0 +1,144 @@
+"""Tests of when the background task evaluates, with a timer that the test controls."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from kit.stack.incidents import watched
+from kit.stack.recording import Recording
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.incidents import evaluator, span_reader, summariser
+from zerostate.stack.incidents.evaluator import INTERVAL_S
+
+
+class _Timer:
+    """The evaluator's monotonic clock. A sleep lasts until the test calls `wake`."""
+
+    def __init__(self):
+        self.now_s = 0
+        self.sleeps_s, self._wakes = asyncio.Queue(), asyncio.Queue()
+
+    async def sleep(self, length_s):
+        self.sleeps_s.put_nowait(length_s)
+        await self._wakes.get()
+
+    async def wake(self, now_s):
+        """End the current sleep at a time, and return the length of the next one."""
+        self.now_s = now_s
+        self._wakes.put_nowait(None)
+        return await self.sleeps_s.get()
+
+
+@pytest.fixture
+def timer(monkeypatch):
+    timer = _Timer()
+    # The store's tasks must keep the real function.
+    own = SimpleNamespace(**vars(asyncio) | {"sleep": timer.sleep})
+    monkeypatch.setattr(evaluator, "asyncio", own)
+    monkeypatch.setattr(evaluator, "monotonic", lambda: timer.now_s)
+    return timer
+
+
+def _outage():
+    spans = Recording().serve("web GET", range(0, 100, 2))
+    return spans.serve("web GET", range(100, 180, 2), error="KeyError")
+
+
+@asynccontextmanager
+async def _running(*batches):
+    """Yield a `Watched`, its evaluator, and the task that runs it."""
+    async with watched(*batches) as stack:
+        stack.clock.now_s = 200
+        task = asyncio.create_task(stack.listing.evaluator.run())
+        try:
+            yield stack, stack.listing.evaluator, task
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
+
+
+def test_incidents_are_found_at_intervals_without_a_reader(timer):
+    async def run():
+        async with _running() as (stack, running, _):
+            assert await timer.sleeps_s.get() == INTERVAL_S
+            await stack.store.write(_outage().batch())
+            assert (running.health.rounds, len(running.results.incidents)) == (1, 0)
+            assert await timer.wake(INTERVAL_S) == INTERVAL_S
+            assert (running.health.rounds, len(running.results.incidents)) == (2, 1)
+
+    asyncio.run(run())
+
+
+def test_read_postpones_the_next_round(timer):
+    async def run():
+        async with _running() as (_, running, _):
+            await timer.sleeps_s.get()
+            timer.now_s = 15
+            assert await running.catch_up()
+            assert await timer.wake(INTERVAL_S) == 15
+            assert running.health.rounds == 2
+
+    asyncio.run(run())
+
+
+def test_backlog_is_evaluated_without_a_pause(timer, monkeypatch):
+    read = span_reader.SpanReader.read
+
+    async def slow(reader, batch, counts):
+        elapsed_s.append(3_600)
+        return await read(reader, batch, counts)
+
+    elapsed_s = []
+    monkeypatch.setattr(span_reader.SpanReader, "read", slow)
+    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
+    monkeypatch.setattr(summariser, "monotonic", lambda: sum(elapsed_s))
+
+    async def run():
+        async with _running(_outage().batch()) as (_, running, _):
+            await timer.sleeps_s.get()
+            assert running.health.rounds >= 3
+            assert running.health.backlog_spans == 0
+            assert len(running.results.incidents) == 1
+
+    asyncio.run(run())
+
+
+def test_failed_round_is_repeated_after_the_interval(timer, monkeypatch):
+    async def fail(*_):
+        raise StoreUnavailableError("the disk is gone")
+
+    async def run():
+        with monkeypatch.context() as patch:
+            patch.setattr(span_reader.SpanReader, "read", fail)
+            async with _running(_outage().batch()) as (_, running, _):
+                assert await timer.sleeps_s.get() == INTERVAL_S
+                assert running.health.problem == "the disk is gone"
+                assert running.health.failures == 1
+                patch.undo()
+                await timer.wake(INTERVAL_S)
+                assert running.health.problem == ""
+                assert len(running.results.incidents) == 1
+
+    asyncio.run(run())
+
+
+def test_cancellation_stops_the_round_in_progress(monkeypatch):
+    rounds = asyncio.Queue()
+
+    async def held(*_):
+        rounds.put_nowait(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(span_reader.SpanReader, "read", held)
+
+    async def run():
+        async with _running(_outage().batch()) as (_, _, task):
+            current = await rounds.get()
+            task.cancel()
+            await asyncio.wait([task])
+            assert task.cancelled()
+            assert current.cancelling()
+
+    asyncio.run(run())

@@ -1,0 +1,148 @@
+"""Tests of requests that only their heartbeats show, because they do not end."""
+
+import asyncio
+from math import inf
+
+import pytest
+
+from kit.stack.incidents import briefs, watched
+from kit.stack.recording import Recording
+from kit.stack.spans import batch, of_service, span
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.hanging_requests import HangingRequests
+from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.running import RunningSpans
+from zerostate.stack.running.table import Entry
+from zerostate.stack.triage.store import TriageStore
+from zerostate.testing import FakeClock
+from zerostate.units import NS_PER_S
+
+
+def _report(running, start_s, elapsed_s, kind=SpanKind.SERVER, resource=()):
+    """Report a heartbeat of a span of ``web``, and return its key."""
+    reported = span(10**9 + start_s, 1, "GET", start_ms=start_s * 1000, kind=kind)
+    key = reported.trace_id, reported.span_id
+    payload = batch(of_service("web", reported, resource=resource)).payload
+    times_ns = elapsed_s * NS_PER_S, 10 * NS_PER_S, running.clock.wall_ns()
+    running.report(Entry(key, payload, "web", *times_ns))
+    return key
+
+
+def _counts(requests):
+    """Return the number of requests in each minute that has any, in order."""
+    summaries = sorted(requests.summaries().items())
+    return [int(each.cells["count"].sum()) for _, each in summaries]
+
+
+@pytest.mark.parametrize(
+    ("kind", "elapsed_s", "counts"),
+    [
+        (SpanKind.SERVER, 30, [1]),
+        (SpanKind.CONSUMER, 30, [1]),
+        (SpanKind.SERVER, 29, []),
+        (SpanKind.CLIENT, 30, []),
+        (SpanKind.INTERNAL, 30, []),
+    ],
+)
+def test_only_requests_and_messages_hang_and_only_after_30_seconds(
+    kind, elapsed_s, counts
+):
+    running = RunningSpans(FakeClock())
+    _report(running, 0, elapsed_s, kind)
+
+    assert _counts(HangingRequests(running)) == counts
+
+
+def test_requests_count_in_the_minute_of_their_start_until_they_end():
+    running = RunningSpans(FakeClock())
+    requests = HangingRequests(running)
+    first, second, _ = (_report(running, at, 200 - at) for at in (5, 55, 65))
+    assert _counts(requests) == [2, 1]
+
+    running.end(first)
+    _report(running, 70, 130)
+    assert _counts(requests) == [1, 2]
+
+    running.finish([second])
+    assert _counts(requests) == [2]
+
+
+def test_request_belongs_to_the_namespace_and_environment_of_its_service():
+    running = RunningSpans(FakeClock())
+    resource = ("service.namespace", "shop"), ("deployment.environment.name", "eu")
+    _report(running, 0, 60, resource=resource)
+
+    [summary] = HangingRequests(running).summaries().values()
+
+    assert [each[:2] for each in summary.series] == [("eu", "shop/web")]
+
+
+def _listing(stack, running):
+    samples, triage = stack.store.reader.samples, TriageStore(None)
+    sources = Sources(
+        samples=samples,
+        analysis=stack.store.reader.analysis,
+        triage=triage,
+        running=running,
+    )
+    return IncidentListing(Evaluator(sources, stack.clock))
+
+
+async def _listed(listing):
+    assert await listing.evaluator.catch_up(inf)
+    return (await listing.incidents((0, 2**62)))["incidents"]
+
+
+def _served(*hanging_s):
+    times_s = [at for at in range(900) if at not in hanging_s]
+    return Recording().serve("web GET", times_s).batch()
+
+
+def test_heartbeats_open_an_incident_in_minutes_that_were_already_evaluated():
+    hanging_s = range(600, 870, 2)
+
+    async def run():
+        async with watched(_served(*hanging_s)) as stack:
+            stack.clock.now_s = 910
+            running = RunningSpans(stack.clock)
+            listing = _listing(stack, running)
+            assert await _listed(listing) == []
+            keys = [_report(running, at, 910 - at) for at in hanging_s]
+            [incident] = await _listed(listing)
+            assert briefs([incident]) == [("web", "ongoing", 600, None, 135, 135)]
+            assert incident["summary"].endswith("; 135 requests did not end.")
+            running.finish(keys)
+            assert await _listed(listing) == []
+
+    asyncio.run(run())
+
+
+def test_long_requests_beside_the_usual_successes_are_no_incident():
+    async def run():
+        async with watched(_served()) as stack:
+            stack.clock.now_s = 910
+            running = RunningSpans(stack.clock)
+            for at in range(600, 870, 2):
+                _report(running, at, 910 - at)
+            assert await _listed(_listing(stack, running)) == []
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("time_s", "count"), [(0.4, 2), (8, 1)])
+def test_only_a_severe_slowdown_accounts_for_requests_that_hang_later(time_s, count):
+    spans, hanging_s = Recording(), range(1_200, 1_800, 2)
+    for at in (each for each in range(1_840) if each not in hanging_s):
+        spans.query("web GET", at, time_s if at >= 600 else 0.01)
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            stack.clock.now_s = 1_850
+            running = RunningSpans(stack.clock)
+            for at in hanging_s:
+                _report(running, at, 1_850 - at)
+            return await _listed(_listing(stack, running))
+
+    assert len(asyncio.run(run())) == count
