@@ -8,10 +8,12 @@ from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, lite
 from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.sentences import seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.trace_analysis.profiles import (
     PROFILE_EVENT,
+    UNSAMPLED_S,
     Profile,
     decode_profile,
     grown_line,
@@ -32,29 +34,28 @@ def slower_line(case: Case) -> Iterator[Reason]:
         for rows in (case.sample.affected, case.sample.healthy)
     )
     line = grown_line(now, before)
-    if (
-        line
-        and sum(each is not None for each in now) >= MIN_AFFECTED
-        and line.now_s - line.before_s >= CERTAIN_SHARE * main.added_s
-    ):
+    if line is None or sum(each is not None for each in now) < MIN_AFFECTED:
+        return
+    # An unchanged line seems to grow if it used to run before sampling began.
+    unsampled_s = min(median(main.baseline["time_s"]), UNSAMPLED_S)
+    least_s = max(CERTAIN_SHARE * main.added_s, unsampled_s)
+    # A line that grew by more than all of the service's own work waits for a call.
+    most_s = float(main.rows["time_s"].max())
+    if least_s < line.now_s - line.before_s <= most_s:
         frame = line.frame
         source = f": {shorten(frame.source, _MAX_SOURCE_CHARS)}" if frame.source else ""
         yield Reason(
             "line",
             f"The added time is spent at {shorten(frame.location)}{source}",
-            f"about {seconds(line.now_s)} per request instead of {seconds(line.before_s)}",
+            f"stack samples show {seconds(line.now_s)} per request"
+            f" instead of {seconds(line.before_s)}",
             case.query(f"event:name = {literal(PROFILE_EVENT)}"),
         )
 
 
 def _profiles(case: Case, rows: Array) -> list[Profile | None]:
     return [
-        Profile.merge(
-            decode_profile(attributes)
-            for span in _inside(spans, request)
-            for name, attributes in span.events
-            if name == PROFILE_EVENT
-        )
+        _profile(spans, request)
         for request, spans in zip(
             rows["request"].tolist(), case.spans_of(rows), strict=True
         )
@@ -62,10 +63,8 @@ def _profiles(case: Case, rows: Array) -> list[Profile | None]:
     ]
 
 
-def _inside(spans: Sequence[SpanDetail], request: int) -> list[SpanDetail]:
-    """Return the spans of a request in its own process, given those of its trace by start."""
-    found = {each.key: each for each in spans if each.key == request}
-    for span in spans:
-        if span.parent in found and span.origin == found[span.parent].origin:
-            found[span.key] = span
-    return list(found.values())
+def _profile(spans: Sequence[SpanDetail], request: int) -> Profile | None:
+    """Return the samples of a request, which include those of its descendants."""
+    events = (event for span in spans if span.key == request for event in span.events)
+    profiles = (values for name, values in events if name == PROFILE_EVENT)
+    return decode_profile(next(profiles, {}))
