@@ -49,6 +49,9 @@ _EDGES: Final = (Signal.TRANSIT, Signal.RECEIPT)
 
 _SCHEDULE_SLACK_S: Final = 900
 
+_MAX_BATCH_S: Final = 3 * 3_600
+"""Jobs that have run without a pause for longer than this are a service, not a batch."""
+
 
 def silence_track(series: Series, operation: str = "") -> Track:
     environment, service = series[:2]
@@ -157,7 +160,7 @@ class Silences:
                 continue
             alarm_s = (last_s + gap.wait_s) // step_s * step_s
             is_due = since_s <= alarm_s and last_s + gap.wait_s < nexts_s[at]
-            if is_due and (witness := self._witness(track, gap)):
+            if is_due and (witness := self._witness(track, gap, earlier)):
                 progress = Progress(alarm_s + step_s, last_s, last_s, last_s)
                 yield Change(
                     track=track,
@@ -169,10 +172,16 @@ class Silences:
                     witness=witness,
                 )
 
-    def _witness(self, track: Track, gap: Gap) -> Witness | None:
+    def _witness(
+        self, track: Track, gap: Gap, earlier: Sequence[Change]
+    ) -> Witness | None:
         """Return what makes a gap an outage, or None if it is explained otherwise."""
         environment, service, operation, *_ = track.series
-        if self._is_renamed(track, gap) or self._is_scheduled(track, gap):
+        if (
+            self._is_renamed(track, gap)
+            or self._is_scheduled(track, gap)
+            or self._is_batch(track, gap, earlier)
+        ):
             return None
         starts_s = self._cells["start_s"]
         is_before = (starts_s >= gap.first_s) & (starts_s <= gap.last_s)
@@ -276,6 +285,27 @@ class Silences:
         starts_s = self._of(others)["start_s"]
         is_earlier = (starts_s >= oldest_s) & (starts_s < gap.first_s - gap.wait_s)
         return bool(is_earlier.any())
+
+    def _is_batch(self, track: Track, gap: Gap, earlier: Sequence[Change]) -> bool:
+        """Return whether a service's jobs began after a pause, and have now finished."""
+        cells = self._of(self._members[track])
+        is_last = (cells["start_s"] > gap.last_s - RECENT_S) & (
+            cells["start_s"] <= gap.last_s
+        )
+        if track.series.operation or not has_flag(cells[is_last], Flag.IS_JOB).all():
+            return False
+        first_s = gap.last_s - _MAX_BATCH_S
+        summary = self._history.summary(60, first_s, gap.last_s)
+        past = Silences(summary, 60, self._history, ())
+        own = past._of(past._members.get(track, ()))
+        # The pause may also precede the first job, while other services were running.
+        since_s = max(first_s, past._cells["start_s"].min(initial=gap.last_s))
+        own = own[(own["start_s"] >= since_s) & (own["start_s"] <= gap.last_s)]
+        lasts_s = np.maximum.accumulate(np.append(since_s, last_starts_s(own)))[:-1]
+        return any(
+            not any(e.start_s - 60 <= at_s < e.progress.end_s for e in earlier)
+            for at_s in lasts_s[own["start_s"] - lasts_s >= gap.wait_s].tolist()
+        )
 
     def _continues(self, codes: Iterable[int], gap: Gap) -> bool:
         """Return whether series keep half of their rate of successes during a gap."""

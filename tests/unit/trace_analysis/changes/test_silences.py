@@ -251,6 +251,31 @@ def test_job_that_a_new_one_replaces_was_renamed():
     assert spans.incidents(900) == []
 
 
+@pytest.mark.parametrize(
+    ("times_s", "kind", "count"),
+    [
+        (range(1_800, 3_000, 5), SpanKind.INTERNAL, 0),
+        ([*range(0, 1_800, 200), *range(1_800, 3_000, 5)], SpanKind.INTERNAL, 0),
+        (range(0, 3_000, 5), SpanKind.INTERNAL, 1),
+        (range(1_800, 3_000, 5), SpanKind.SERVER, 1),
+    ],
+    ids=["batch", "batch after rare jobs", "continuous jobs", "requests"],
+)
+def test_batch_of_jobs_that_finishes_is_no_incident(times_s, kind, count):
+    spans = Recording().serve("web export", times_s, kind=kind)
+
+    assert len(_with_shop(spans, range(0, 3_300, 5)).incidents(3_300)) == count
+
+
+def test_earlier_outage_does_not_make_continuous_jobs_a_batch():
+    times_s = [*range(0, 1_200, 5), *range(1_800, 3_000, 5)]
+    spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
+
+    found = _with_shop(spans, range(0, 3_300, 5)).incidents(3_300)
+
+    assert [brief(each).start_s for each in found] == [1_195, 2_995]
+
+
 def test_service_that_fails_is_no_witness():
     spans = _with_shop(_web(), range(0, 600, 5))
     _with_shop(spans, range(600, 900, 5), error="KeyError")
