@@ -84,3 +84,23 @@ def test_deployment_has_its_commits_if_they_are_known(fields, ending):
     *_, line = incident_lines(check_response(Incidents, body, "incidents"))
 
     assert line.endswith(ending)
+
+
+def _reason(signal, service, text):
+    query = {"signal": signal, "service": service, "text": text}
+    query |= {"startTimeUnixNano": "0", "endTimeUnixNano": str(60 * 10**9)}
+    return {"text": "It is\x1b full", "evidence": "9 of 9", "query": query}
+
+
+def test_each_reason_has_its_evidence_and_its_complete_query():
+    traceql = f'{{ name = "{"a" * 2_000}" }}'
+    reasons = [_reason("traces", "", traceql), _reason("logs", "api", "disk\nfull")]
+    body = _RELEASED | {"incidents": [_INCIDENT | {"reasons": reasons}]}
+
+    period = "from 1970-01-01 00:00:00 UTC to 1970-01-01 00:01:00 UTC"
+    assert list(incident_lines(body))[3:] == [
+        r"  reason: It is\x1b full (9 of 9).",
+        f"    traces {period}: {traceql}",
+        r"  reason: It is\x1b full (9 of 9).",
+        rf"    logs of api {period}: disk\nfull",
+    ]

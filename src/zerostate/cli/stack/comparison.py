@@ -9,6 +9,7 @@ from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
+from zerostate.cli.stack.incidents import reason_lines
 from zerostate.cli.text import columns, display_name, format_count, number
 from zerostate.errors import ConfigError
 from zerostate.stack.diagnosis.schemas import (
@@ -127,12 +128,14 @@ def table(response: Comparison, headers: tuple[str, str]) -> Iterator[str]:
 
 
 def _cause_lines(response: Comparison) -> Iterator[str]:
-    """Name the cause if neither the summary nor an attribute explains the selection."""
+    """Yield the first cause, unless a summary or attribute explains it, and its reasons."""
     is_explained = response.get("summary") or not all(
         item["restatesSelection"] for item in response["attributes"]
     )
-    for cause in [] if is_explained else response.get("causes", [])[:1]:
-        yield one_line(f"The likely cause is {cause['name']}: {cause['evidence']}.")
+    for cause in response.get("causes", [])[:1]:
+        if not is_explained:
+            yield one_line(f"The likely cause is {cause['name']}: {cause['evidence']}.")
+        yield from reason_lines(cause.get("reasons", []))
 
 
 def _headline(attribute: AttributeDifference) -> str:

@@ -4,13 +4,15 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from zerostate._base.control_characters import escape
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import format_time
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.diagnosis.incident_schemas import Incident, Incidents
+from zerostate.stack.diagnosis.incident_schemas import Incident, Incidents, Reason
+from zerostate.stack.diagnosis.reason_text import describe_query, describe_reason
 
 _MAX_OPERATIONS: Final = 3
 _MAX_EPISODES: Final = 5
@@ -63,6 +65,7 @@ def incident_lines(response: Incidents) -> Iterator[str]:
     for incident in response["incidents"]:
         yield one_line(incident["summary"])
         yield from (f"  {one_line(line)}" for line in _details(incident))
+        yield from (f"  {line}" for line in reason_lines(incident.get("reasons", [])))
     if is_current and not response["incidents"]:
         yield "no incidents"
     for each in response["deployments"]:
@@ -76,6 +79,13 @@ def incident_lines(response: Incidents) -> Iterator[str]:
     if response["enoughData"] and response["sparseServices"]:
         names = ", ".join(response["sparseServices"])
         yield one_line(f"Too few requests to detect changes in: {names}")
+
+
+def reason_lines(reasons: Sequence[Reason]) -> Iterator[str]:
+    for reason in reasons:
+        yield one_line(f"reason: {describe_reason(reason)}")
+        # A truncated query could not be run.
+        yield escape(f"  {describe_query(reason['query'], format_time)}")
 
 
 def _details(incident: Incident) -> Iterator[str]:

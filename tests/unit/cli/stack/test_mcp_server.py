@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 import kit.stack.spans as kit
 from kit.stack.cli_client import stack_client
 from kit.stack.spans import batch, of_service, span, trace_id
+from kit.stack.traffic import during, traffic
 from zerostate.cli.stack.mcp_responses import MAX_RESPONSE_CHARS, join_truncated
 from zerostate.cli.stack.mcp_server import TraceTools
 from zerostate.errors import InvalidQueryError
@@ -233,3 +235,21 @@ def test_invalid_arguments_are_rejected():
     ):
         with pytest.raises(InvalidQueryError):
             _call_tool(tool, **arguments)
+
+
+def test_list_incidents_has_a_reason_whose_query_find_traces_runs():
+    first_s = _a_minute_ago_ms() // 1000 - 600
+    fault = during(first_s + 100, first_s + 140, version="bad-2", own=400)
+    spans = traffic(fault, first_s=first_s, length_s=first_s + 200, rate=1)
+
+    async def run():
+        async with stack_client(spans) as client:
+            tools = TraceTools(partial(nullcontext, client))
+            text = await tools.list_incidents()
+            reason, query = text.partition("\n  reason: ")[2].splitlines()[:2]
+            return reason, await tools.find_traces(query.partition(" UTC: ")[2])
+
+    reason, found = asyncio.run(run())
+
+    assert "bad-2 (40 of 40 slow requests, and 0 of " in reason
+    assert "GET /books" in found

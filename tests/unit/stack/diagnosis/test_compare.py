@@ -67,11 +67,14 @@ def test_cause_ranks_first_and_redundant_attributes_last():
     assert {item["attribute"] for item in rest} == {"status", "span.error.type"}
     assert all(item["restatesSelection"] for item in rest)
 
-    headline, counts, head, row, *_, same = table(result, _HEADERS)
+    headline, counts, reason, query, head, row, *_, same = table(result, _HEADERS)
     assert headline == (
         "100.0% of the selected spans have span.host = c, compared with 0.0% of the others."
     )
     assert counts == "20 spans, compared with 40 others"
+    assert reason.startswith("reason: The affected requests have host = c (20 of 20 ")
+    assert query.startswith("  traces from ")
+    assert query.endswith(result["causes"][0]["reasons"][0]["query"]["text"])
     assert head.split() == ["EXPLAINS", "ATTRIBUTE", "VALUE", *_HEADERS]
     assert row.split()[1:] == ["span.host", "c", "100.0%", "0.0%"]
     assert same.startswith("Redundant attributes: ")

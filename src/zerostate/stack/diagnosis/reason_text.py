@@ -1,0 +1,18 @@
+"""Reasons as plain text, for the CLI, MCP and notifications."""
+
+from collections.abc import Callable
+
+from zerostate.stack.diagnosis.incident_schemas import Reason, ReasonQuery
+
+
+def describe_reason(reason: Reason) -> str:
+    """Return a reason and its evidence, worded as in the summary of an incident."""
+    return f"{reason['text']} ({reason['evidence']})."
+
+
+def describe_query(query: ReasonQuery, format_time: Callable[[int], str]) -> str:
+    """Return the signal, service and period of a query, followed by its text."""
+    service = query["service"] and f" of {query['service']}"
+    start = format_time(int(query["startTimeUnixNano"]))
+    end = format_time(int(query["endTimeUnixNano"]))
+    return f"{query['signal']}{service} from {start} to {end}: {query['text']}"
