@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Final, final
 
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.alerts.annotations import erased, reason_annotations
 from zerostate.stack.alerts.evaluation import (
     NAME_LABEL,
     Alerts,
@@ -70,8 +71,6 @@ _UNCONFIRMED_NS: Final = DAY_S * NS_PER_S
 """An outage whose data has stopped is reported as ended only after this time."""
 
 _OLD_SILENCE_NS: Final = 3_600 * NS_PER_S
-
-_ERASED: Final = "The details were erased by a deletion."
 
 
 @final
@@ -240,7 +239,7 @@ class News:
             if key.startswith(_NO_DATA):
                 after[key] = tracked
                 continue
-            alert = replace(tracked, annotations=_erased(tracked.annotations))
+            alert = replace(tracked, annotations=erased(tracked.annotations))
             if alert.state is State.FIRING:
                 if key in current and _names(current[key]) >= _text_of(alert.labels):
                     text = self._alert(key, current[key], now_ns).annotations
@@ -319,6 +318,7 @@ class News:
             "environment": incident["environment"],
         }
         text = self._annotations(incident["summary"], f"/incidents/{key}")
+        text |= reason_annotations(incident.get("reasons", []))
         return _pending(labels, text, now_ns, now_ns)
 
     def _error(self, kind: str, group: ErrorGroup, at_ns: int, now_ns: int) -> Alert:
@@ -385,7 +385,7 @@ def without_text(notification: Notification, *, keep_labels: bool) -> Notificati
     """Return a notification with its link, but without text from telemetry."""
     labels = notification.labels if keep_labels else _identity(notification.labels)
     return replace(
-        notification, labels=labels, annotations=_erased(notification.annotations)
+        notification, labels=labels, annotations=erased(notification.annotations)
     )
 
 
@@ -426,10 +426,6 @@ def _close(
     )
     queue.append(resolved_notification(alert, max(alert.fired_ns, end_ns or now_ns)))
     return alert
-
-
-def _erased(annotations: Mapping[str, str]) -> dict[str, str]:
-    return {**annotations, "summary": _ERASED}
 
 
 def _identity(labels: Mapping[str, str]) -> dict[str, str]:

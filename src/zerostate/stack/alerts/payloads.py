@@ -47,16 +47,17 @@ def slack_payload(
     """Build a message in which only the links are markup."""
     alerts_url = f"{page_url}/alerts"
     items = [
-        (_slack_text(each), link_of(each, alerts_url))
+        (_slack_text(each), _slack_reasons(each), link_of(each, alerts_url))
         for each in notifications[:MAX_SLACK_ITEMS]
     ]
     if more := len(notifications) - len(items):
-        items.append((f"… and {more:,} more", alerts_url))
+        items.append((f"… and {more:,} more", "", alerts_url))
     blocks: list[object] = []
-    for text, url in items:
-        plain = {"type": "plain_text", "text": text, "emoji": False}
+    for text, reasons, url in items:
+        for section in filter(None, (text, reasons)):
+            plain = {"type": "plain_text", "text": section, "emoji": False}
+            blocks.append({"type": "section", "text": plain})
         link = {"type": "mrkdwn", "text": f"<{_escape(url)}|Open in ZeroState>"}
-        blocks.append({"type": "section", "text": plain})
         blocks.append({"type": "context", "elements": [link]})
     return {"text": items[0][0], "mrkdwn": False, "blocks": blocks}
 
@@ -73,6 +74,18 @@ def _slack_text(notification: Notification) -> str:
         pairs = ", ".join(f"{key}={value}" for key, value in labels.items())
         title = f"{notification.status.capitalize()}: {name}"
         text = "\n".join(filter(None, (title, text, pairs)))
+    return _slack_section(text)
+
+
+def _slack_reasons(notification: Notification) -> str:
+    """Return the reasons of an incident that its summary does not state with their evidence."""
+    annotations = notification.annotations if is_news(notification) else {}
+    reasons = annotations.get("reasons", "").splitlines()
+    omitted = (each for each in reasons if each not in annotations["summary"])
+    return _slack_section("\n".join(omitted))
+
+
+def _slack_section(text: str) -> str:
     if len(text) > _MAX_SLACK_CHARACTERS:
         text = f"{text[:_MAX_SLACK_CHARACTERS]}…"
     return _escape(text)
