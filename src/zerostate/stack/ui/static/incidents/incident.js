@@ -20,6 +20,7 @@ import { getOutline } from "../trace/api.js";
 import { buildTrace } from "../trace/model.js";
 import { getIncidents } from "./list.js";
 import { STATUSES, attributesText, axisOf, bandsOf, changeText, deploymentMarks, episodesOf, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
+import { reasonList } from "./reasons.js";
 import { waterfall } from "./waterfall.js";
 
 /** @param {Page} page */
@@ -41,7 +42,7 @@ export async function show(page) {
   /** @type {ConcurrentChanges | null} */
   let loaded = null;
   changes.then((value) => (loaded = value)).catch(() => {});
-  const parts = () => [headline(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident))];
+  const parts = () => [headline(incident), reasonCard(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident))];
   const shown = parts();
   const reload = async () => {
     if (incident.status !== "ongoing") return null;
@@ -111,6 +112,15 @@ function headline(incident) {
     h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : severityOf(incident)}` }, label), ` ${periodText(incident)}`, environment && `, in ${displayName(environment)}`, `. ${explanation}`),
     episodes.length > 1 && h("div", { class: "incident-episodes" }, `${number(episodes.length)} episodes:`, h("ol", {}, ...episodes.map((each) => h("li", {}, episodeLink(each))))),
   );
+}
+
+/**
+ * Render the reasons. Without any, the element is hidden, so that a live update can replace it.
+ *
+ * @param {Incident} incident
+ */
+function reasonCard({ reasons = [] }) {
+  return h("div", { class: "incident-reasons", hidden: !reasons.length }, card("Reasons", null, reasonList(reasons)));
 }
 
 /**

@@ -1,9 +1,10 @@
 // @ts-check
 // Incidents as the API returns them, and their presentation as text. Pure.
 
-/** @import { ConcurrentChanges, Deployment, ErrorGroup, ExampleSpan, Incident, LogChange, MetricChange } from "../../responses.js" */
+/** @import { ConcurrentChanges, Deployment, ErrorGroup, ExampleSpan, Incident, LogChange, MetricChange, ReasonQuery } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { dateMinute, duration, number, rate } from "../base/format.js";
+import { buildUrl, rangeParams } from "../base/timerange.js";
 import { formatter } from "../metrics/units.js";
 import { formatRatio } from "../services/format.js";
 
@@ -142,6 +143,19 @@ export function changeText(change) {
 export const attributesText = ({ attributes }) => Object.entries(attributes).map(([key, value]) => `${key}=${value}`).join(", ");
 
 /**
+ * Return the link to the view that runs the query of a reason over its period.
+ *
+ * @param {ReasonQuery} query
+ */
+export function queryLink(query) {
+  const { signal, text, service } = query;
+  const range = rangeParams({ ...periodOf(query), lookback: "" });
+  if (signal === "logs") return { label: "View logs", url: buildUrl("/logs", { service, words: text, ...range }) };
+  if (signal === "metrics") return { label: "View metric", url: buildUrl("/service-metrics", { service, name: text, ...range }) };
+  return { label: "View traces", url: buildUrl("/search", { traceql: text, ...range }) };
+}
+
+/**
  * Write an incident as Markdown. Text from telemetry is escaped, so that it cannot become markup.
  *
  * @param {Incident} incident
@@ -157,9 +171,14 @@ export function markdownOf(incident, changes, base) {
   const { causes, mechanism, path, operations, environment, estimated } = incident;
   const count = (/** @type {number} */ value) => `${estimated ? "about " : ""}${number(value)}`;
   const episodes = episodesOf(incident);
+  const reasons = (incident.reasons ?? []).map((reason) => {
+    const { label, url } = queryLink(reason.query);
+    return `${text(reason.text)} (${text(reason.evidence)}). [${label}](${base}${url})`;
+  });
   return `${[
     `### ${text(incident.summary)}`,
     `${STATUSES[incident.status][0]}. ${periodText(incident)}${environment ? `, in ${text(environment)}` : ""}. [Incident page](${base}/incidents/${incident.id})`,
+    ...list("Reasons", reasons),
     ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), `Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`].map(text)),
     ...list("Episodes", episodes.length > 1 ? episodes.map(periodText) : []),
     ...list("Affected operations", operations.map((each) => text(`${each.service} ${each.operation}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),

@@ -5,6 +5,7 @@
 /** @import { ComparisonSpec } from "./comparisons.js" */
 import { h, untrustedText } from "../base/dom.js";
 import { number, plural, rate } from "../base/format.js";
+import { reasonList } from "../incidents/reasons.js";
 import { headline, plainName } from "./comparisons.js";
 import { formatMicros, formatRatio } from "./format.js";
 import { equals, spansWith, tracesUrl } from "./queries.js";
@@ -20,7 +21,7 @@ const MIN_SPANS = 3;
  * @param {Comparison} comparison
  * @param {string[]} scope
  */
-export function differences(spec, { selection, baseline, attributes, operations, summary, estimated }, scope) {
+export function differences(spec, { selection, baseline, attributes, operations, summary, estimated, causes }, scope) {
   const significant = attributes.filter(({ restatesSelection }) => !restatesSelection);
   const redundant = attributes.filter(({ restatesSelection }) => restatesSelection);
   /** @type {(more: string[]) => string} */
@@ -32,16 +33,19 @@ export function differences(spec, { selection, baseline, attributes, operations,
     ` vs. ${plural(baseline.spans, "baseline span")}`,
     estimated ? ". Figures are estimated from sampled spans." : "",
   );
+  const found = causes?.[0]?.reasons ?? [];
+  const reasons = found.length > 0 && reasonList(found);
   const changed = operations?.length
     ? h(
         "div",
         {},
         h("p", { class: "why-first" }, summary ? untrustedText(summary) : "No operation changed significantly in latency or errors."),
+        reasons,
         changes(spec, operations),
       )
     : summary
-      ? h("p", { class: "why-first" }, untrustedText(summary))
-      : null;
+      ? h("div", {}, h("p", { class: "why-first" }, untrustedText(summary)), reasons)
+      : reasons;
   if (!significant.length) {
     const isFew = Math.min(selection.spans, baseline.spans) < MIN_SPANS;
     return h("div", {}, changed, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts);

@@ -1,0 +1,53 @@
+"""A browser test of the reasons of an incident and of a comparison."""
+
+import re
+
+import pytest
+from playwright.sync_api import Page, Route, expect
+
+from kit.page.access import accessible, fits
+from kit.processes.stack import StackProcess
+from kit.stack.incident_traffic import export, incidents_at
+from kit.stack.traffic import during
+
+pytestmark = [pytest.mark.browser, pytest.mark.e2e, pytest.mark.slow]
+
+_TENANT = '<b>a&b "c"</b>'
+
+
+def test_reason_is_shown_as_text_and_links_to_the_affected_traces(
+    phone: Page, tmp_path
+) -> None:
+    usual = during(0, 600, resource=(("tenant", "other"),))
+    # One request in three, so that both instances are affected.
+    faults = (
+        during(at_s, at_s + 1, own=900, resource=(("tenant", _TENANT),))
+        for at_s in range(400, 520, 3)
+    )
+    with StackProcess(tmp_path) as stack:
+        url = stack.ready["ui"]
+        export(stack.ready["otlp_http"], usual, *faults)
+        [incident] = incidents_at(url)
+
+        def with_reasons(route: Route) -> None:
+            comparison = route.fetch().json()
+            comparison["causes"][0]["reasons"] = incident["reasons"]
+            route.fulfill(json=comparison)
+
+        # The comparison finds the same cause in this traffic, but no reason.
+        phone.route(re.compile(r"/api/zs/compare\?"), with_reasons)
+        for path in (
+            f"/incidents/{incident['id']}",
+            "/service?name=api&lookback=6h&compare=slow",
+        ):
+            phone.goto(url + path)
+            reason = phone.get_by_test_id("reason")
+            expect(reason).to_contain_text(f"tenant = {_TENANT}")
+            expect(reason).to_contain_text("slow requests, and 0 of")
+            expect(phone.locator("[aria-busy]")).to_have_count(0)
+            fits(phone)
+            accessible(phone)
+
+            reason.get_by_role("link", name="View traces").click()
+
+            expect(phone.locator(".results-head")).to_contain_text("40 traces")
