@@ -3,6 +3,7 @@
 import asyncio
 import time
 from contextlib import nullcontext
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 import kit.stack.spans as kit
 from kit.stack.cli_client import stack_client
 from kit.stack.spans import batch, of_service, span, trace_id
-from kit.stack.traffic import during, traffic
+from kit.stack.traffic import during, edited, traffic
 from zerostate.cli.stack.mcp_responses import MAX_RESPONSE_CHARS, join_truncated
 from zerostate.cli.stack.mcp_server import TraceTools
 from zerostate.errors import InvalidQueryError
@@ -202,11 +203,13 @@ def test_compare_spans_finds_distinguishing_attribute():
             ),
         )
     )
-    first, _, _, *rows = _call_tool(
+    first, _, reason, query, _, *rows = _call_tool(
         "compare_spans", many, selection="{ duration > 500ms }"
     )
 
     assert first.startswith("100.0% of the selected spans have span.coupon = true")
+    assert reason.startswith("reason: The affected requests have coupon = ")
+    assert query.startswith("  traces from ")
     assert rows[0].split()[1:] == ["span.coupon", "true", "100.0%", "0.0%"]
 
 
@@ -238,18 +241,23 @@ def test_invalid_arguments_are_rejected():
 
 
 def test_list_incidents_has_a_reason_whose_query_find_traces_runs():
-    first_s = _a_minute_ago_ms() // 1000 - 600
-    fault = during(first_s + 100, first_s + 140, version="bad-2", own=400)
-    spans = traffic(fault, first_s=first_s, length_s=first_s + 200, rate=1)
+    shift_ns = (_a_minute_ago_ms() // 60_000 - 20) * 60_000 * kit.MS_NS
+    spans = edited(
+        traffic(during(100, 140, version="bad-2", own=400), length_s=200, rate=1),
+        lambda _, each: replace(
+            each, start_ns=each.start_ns + shift_ns, end_ns=each.end_ns + shift_ns
+        ),
+    )
 
     async def run():
         async with stack_client(spans) as client:
             tools = TraceTools(partial(nullcontext, client))
             text = await tools.list_incidents()
             reason, query = text.partition("\n  reason: ")[2].splitlines()[:2]
-            return reason, await tools.find_traces(query.partition(" UTC: ")[2])
+            traceql = query.partition(" UTC: ")[2]
+            return reason, await tools.find_traces(traceql, limit=100)
 
     reason, found = asyncio.run(run())
 
     assert "bad-2 (40 of 40 slow requests, and 0 of " in reason
-    assert "GET /books" in found
+    assert found.count(" web ") == 40
