@@ -1,7 +1,9 @@
 """An incident evaluator on a real store, driven by a fake clock."""
 
 import asyncio
-from contextlib import asynccontextmanager
+import sqlite3
+import zlib
+from contextlib import asynccontextmanager, closing
 from math import inf
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -9,11 +11,12 @@ from typing import NamedTuple
 
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS
-from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.store import StoreBounds
+from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.triage.store import TriageStore
 
 
@@ -83,6 +86,23 @@ async def watched(*batches, retention=None):
         finally:
             stack.listing.evaluator.close()
             await store.aclose()
+
+
+async def erase(stack, traces=(), logs=()):
+    """Remove telemetry. Unless the evaluator is told, it takes that for expiry."""
+    deletion = Deletion(KeySet(traces), KeySet(logs))
+    await stack.store.eraser.locate(deletion)
+    await stack.store.eraser.erase(deletion)
+
+
+def stored(stack):
+    """Return the decompressed contents of the database."""
+    with closing(sqlite3.connect(stack.directory / INCIDENTS_FILE)) as connection:
+        rows = connection.execute(
+            "select content from facts union all select content from summaries"
+        ).fetchall()
+        names = connection.execute("select name from presence").fetchall()
+    return b"".join(zlib.decompress(each) for (each,) in rows) + repr(names).encode()
 
 
 def body_of(*batches, now_s, logs=(), metrics=()):

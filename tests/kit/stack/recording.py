@@ -35,6 +35,7 @@ class Recording:
         facts=(),
         error=None,
         resource=(),
+        events=(),
         weight=1,
         is_exported=True,
     ):
@@ -47,6 +48,7 @@ class Recording:
             start_ns=T0_NS + round(at_s * 10**9),
             end_ns=T0_NS + round((at_s + time_s) * 10**9),
             attributes=tuple(dict(facts).items()),
+            events=tuple(events),
             trace_state=_TRACE_STATES[weight],
         )
         if error is not None:

@@ -2,13 +2,12 @@
 
 import asyncio
 import sqlite3
-import zlib
 from contextlib import closing
 from math import inf
 
 import pytest
 
-from kit.stack.incidents import brief, briefs, watched
+from kit.stack.incidents import brief, briefs, erase, stored, watched
 from kit.stack.recording import Recording, records
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.incidents import archive
@@ -17,7 +16,6 @@ from zerostate.stack.incidents.evaluator import Evaluator, Retention
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.store import LogQuery
-from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.triage.store import TriageStore
 
 _OUTAGE = ("mysql", "recovered", 100, 138, 20, 20)
@@ -35,23 +33,6 @@ def _outage(name="web GET", error="refused"):
     return _queries(
         lambda at: {"error": error} if 100 <= at < 140 else {}, range(0, 200, 2), name
     )
-
-
-async def _erase(stack, traces=(), logs=()):
-    """Remove telemetry. Unless the evaluator is told, it takes that for expiry."""
-    deletion = Deletion(KeySet(traces), KeySet(logs))
-    await stack.store.eraser.locate(deletion)
-    await stack.store.eraser.erase(deletion)
-
-
-def _stored(stack):
-    """Return the decompressed contents of the database."""
-    with closing(sqlite3.connect(stack.directory / INCIDENTS_FILE)) as connection:
-        rows = connection.execute(
-            "select content from facts union all select content from summaries"
-        ).fetchall()
-        names = connection.execute("select name from presence").fetchall()
-    return b"".join(zlib.decompress(each) for (each,) in rows) + repr(names).encode()
 
 
 @pytest.mark.parametrize("fault", [{"time_s": 0.4}, {"error": "refused"}])
@@ -152,14 +133,14 @@ def test_incident_outlives_its_spans_for_the_longer_retention(retention, kept_s)
         async with watched(spans.batch(), retention=retention) as stack:
             [incident] = await stack.incidents(400)
             assert not stack.listing.evaluator.has_expired_history()
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             assert await stack.incidents(600) == [incident]
             assert stack.listing.evaluator.has_expired_history()
             stack.restart()
             assert await stack.incidents(kept_s) == [incident]
             assert await stack.incidents(kept_s + 400) == []
             assert await stack.listing.incident(incident["id"]) is None
-            assert b"secret" not in _stored(stack)
+            assert b"secret" not in stored(stack)
 
     asyncio.run(run())
 
@@ -170,7 +151,7 @@ def test_summaries_expire_after_the_retention_of_spans():
     async def run():
         async with watched(spans.batch(), retention=Retention(1_000, 5_000)) as stack:
             await stack.body(400)
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             assert (await stack.body(900))["analysedMinutes"] == 4
             later = await stack.body(1_400)
             assert (later["analysedMinutes"], later["lastRequestUnixNano"]) == (0, None)
@@ -197,7 +178,7 @@ def test_open_incident_outlasts_both_retention_periods():
             for now_s in range(1_500, 4_501, 1_500):
                 await stack.store.write(spans.batch(now_s - 1_500, now_s))
                 await stack.body(now_s)
-                await _erase(stack, [traces[at] for at in range(0, now_s - 1_020, 20)])
+                await erase(stack, [traces[at] for at in range(0, now_s - 1_020, 20)])
                 [incident] = await stack.incidents(now_s + 100)
             assert brief(incident) == ("mysql", "ongoing", 300, None, 210, 210)
             assert " failed with refused; " in incident["summary"]
@@ -214,7 +195,7 @@ def test_baseline_outlives_its_spans():
     async def run():
         async with watched(spans.batch(end_s=900)) as stack:
             await stack.body(1_000)
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             await stack.body(2_000)
             stack.restart()
             await stack.store.write(spans.batch(900))
@@ -238,11 +219,11 @@ def test_deleted_traces_leave_their_incident(deleted_s, expected):
     async def run():
         async with watched(spans.batch()) as stack:
             assert briefs(await stack.incidents(1_000)) == [_OUTAGE]
-            assert b"alice" in _stored(stack)
-            await _erase(stack, [traces[at] for at in deleted_s])
+            assert b"alice" in stored(stack)
+            await erase(stack, [traces[at] for at in deleted_s])
             await stack.listing.evaluator.erase_deleted()
             assert (stack.directory / f"{INCIDENTS_FILE}-wal").stat().st_size == 0
-            assert (b"alice" in _stored(stack)) == bool(expected)
+            assert (b"alice" in stored(stack)) == bool(expected)
             assert briefs(await stack.incidents()) == expected
 
     asyncio.run(run())
@@ -254,9 +235,9 @@ def test_deleted_service_leaves_no_name_in_the_database():
     async def run():
         async with watched(spans.batch()) as stack:
             await stack.body(8_000)
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             await stack.listing.evaluator.erase_deleted()
-            assert b"alice" not in _stored(stack)
+            assert b"alice" not in stored(stack)
 
     asyncio.run(run())
 
@@ -268,7 +249,7 @@ def test_deletion_in_progress_is_not_taken_for_expiry():
         async with watched(spans.batch()) as stack:
             await stack.body(1_000)
             stack.listing.evaluator.is_deleting = lambda: True
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             await stack.body(2_000)
             await stack.listing.evaluator.erase_deleted()
             assert await stack.incidents() == []
@@ -284,10 +265,10 @@ def test_deleted_log_records_leave_no_incident():
             await stack.store.logs.write_protobuf(logs)
             assert len(await stack.incidents(1_000)) == 1
             matches = await stack.store.eraser.find_logs(LogQuery(), 100)
-            await _erase(stack, logs=matches.counts)
+            await erase(stack, logs=matches.counts)
             await stack.listing.evaluator.erase_deleted()
             assert await stack.incidents() == []
-            assert b"alice" not in _stored(stack)
+            assert b"alice" not in stored(stack)
 
     asyncio.run(run())
 
@@ -330,7 +311,7 @@ def test_database_of_a_newer_version_is_reported_and_kept():
             with closing(sqlite3.connect(stack.directory / INCIDENTS_FILE)) as newer:
                 newer.execute("pragma user_version = 99")
             assert (await stack.listing.incidents((0, 2**62)))["state"] == "failed"
-            assert b"refused" in _stored(stack)
+            assert b"refused" in stored(stack)
 
     asyncio.run(run())
 
@@ -342,7 +323,7 @@ def test_incidents_without_spans_survive_damage_that_shows_later(monkeypatch):
     async def run():
         async with watched(spans.batch()) as stack:
             [incident] = await stack.incidents(400)
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             await stack.body(500)
             _damage(stack.directory / INCIDENTS_FILE, "summaries")
             await stack.store.write(Recording().serve("web GET", [590]).batch())
@@ -379,7 +360,7 @@ def test_shared_store_loses_recent_spans_by_deletion_and_old_ones_by_expiry(
             listing = _other_listing(stack, Database(None), Retention(keep_s, 5_000))
             stack.clock.now_s = 400
             assert await _listed(listing) == [_OUTAGE]
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             stack.clock.now_s = 600
             assert await _listed(listing) == expected
 
@@ -393,7 +374,7 @@ def test_read_only_evaluator_leaves_the_database_unchanged():
         async with watched(spans.batch(end_s=130)) as stack:
             await stack.body(130)
             stack.listing.evaluator.close()
-            stored = _stored(stack)
+            contents = stored(stack)
             await stack.store.write(spans.batch(130))
             stack.clock.now_s = 200
             listing = _other_listing(
@@ -401,7 +382,7 @@ def test_read_only_evaluator_leaves_the_database_unchanged():
             )
             assert await _listed(listing) == [_OUTAGE]
             listing.evaluator.close()
-            assert _stored(stack) == stored
+            assert stored(stack) == contents
 
     asyncio.run(run())
 
@@ -412,7 +393,7 @@ def test_replay_keeps_an_incident_whose_spans_have_expired():
     async def run():
         async with watched(spans.batch()) as stack:
             [incident] = await stack.incidents(400)
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             await stack.body(500)
             await stack.store.write(Recording().serve("shop GET", [-100]).batch())
             assert await stack.incidents(510) == [incident]
@@ -428,12 +409,12 @@ def test_deletion_reaches_a_minute_that_gained_as_many_spans():
     async def run():
         async with watched(spans.batch(end_s=130)) as stack:
             await stack.body(130)
-            assert b"alice" in _stored(stack)
+            assert b"alice" in stored(stack)
             await stack.store.write(spans.batch(130))
-            await _erase(stack, [secret.trace_id])
+            await erase(stack, [secret.trace_id])
             stack.clock.now_s = 140
             await stack.listing.evaluator.erase_deleted()
-            return _stored(stack)
+            return stored(stack)
 
     assert b"alice" not in asyncio.run(run())
 
@@ -449,12 +430,12 @@ def test_round_during_a_deletion_does_not_take_it_for_expiry():
         async with watched(spans.batch(end_s=170)) as stack:
             await stack.body(170)
             stack.listing.evaluator.is_deleting = lambda: True
-            await _erase(stack, [traces[at] for at in range(135, 165)])
+            await erase(stack, [traces[at] for at in range(135, 165)])
             await stack.store.write(spans.batch(170, 175))
             await stack.body(300)
             await stack.body(400)
             await stack.listing.evaluator.erase_deleted()
-            return _stored(stack)
+            return stored(stack)
 
     assert b"alice" not in asyncio.run(run())
 
@@ -468,11 +449,11 @@ def test_deletion_drops_the_summaries_of_evicted_spans_but_not_their_incidents()
             await stack.store.logs.write_protobuf(records("failed", range(100, 140)))
             await stack.body(9_100)
             logs = await stack.store.eraser.find_logs(LogQuery(), 1_000)
-            await _erase(stack, [*traces.values(), secret.trace_id], logs.counts)
+            await erase(stack, [*traces.values(), secret.trace_id], logs.counts)
             await stack.body(9_900)
-            await _erase(stack, [other.trace_id])
+            await erase(stack, [other.trace_id])
             await stack.listing.evaluator.erase_deleted()
-            assert b"alice" not in _stored(stack)
+            assert b"alice" not in stored(stack)
             return await stack.incidents(10_000)
 
     [incident] = asyncio.run(run())
@@ -488,7 +469,7 @@ def test_late_span_does_not_replace_the_summary_of_an_evicted_minute():
     async def run():
         async with watched(spans.batch(end_s=200), retention=Retention(10**5)) as stack:
             await stack.body(300)
-            await _erase(stack, traces.values())
+            await erase(stack, traces.values())
             await stack.body(700)
             await stack.store.write(spans.batch(200))
             return await stack.incidents(800)
