@@ -11,7 +11,8 @@ from zerostate.trace_analysis.conventions import first_text
 _MAX_STRUCTURED_CHARS: Final = 20_000
 _MAX_MESSAGE_CHARS: Final = 300
 
-_PAIR: Final = re.compile(r'\s*([\w.@-]+)=("(?:[^"\\]|\\.)*"|\S*)')
+_PAIR: Final = re.compile(r'\s*([\w.@-]+)=(?:"((?:[^"\\]|\\.)*)"?|(\S*))')
+"""A field of logfmt. A line that was truncated lacks the last quote."""
 
 
 class Message(NamedTuple):
@@ -29,7 +30,9 @@ def message_of(body: str) -> Message:
     texts = {key: value for key, value in fields.items() if isinstance(value, str)}
     if text and (error := first_text(texts, *conventions.LOG_ERROR_FIELDS)):
         text = f"{text}: {error}"
-    line = (text or body).strip().partition("\n")[0][:_MAX_MESSAGE_CHARS]
+    line = (text.strip() or body).partition("\n")[0][:_MAX_MESSAGE_CHARS].rstrip()
+    # JSON can encode unpaired surrogates, which UTF-8 cannot.
+    line = line.encode(errors="replace").decode()
     return Message(line, first_text(texts, *conventions.LOG_LEVEL_FIELDS))
 
 
@@ -38,10 +41,10 @@ def _fields(body: str) -> dict[str, object]:
         with suppress(ValueError, RecursionError):
             return dict(json.loads(body))
     fields: dict[str, object] = {}
-    at = 0
-    while pair := _PAIR.match(body, at):
-        key, value = pair.groups()
-        is_quoted = value.startswith('"')
-        fields[key] = value[1:-1].replace('\\"', '"') if is_quoted else value
+    line, at = body.partition("\n")[0].rstrip(), 0
+    while pair := _PAIR.match(line, at):
+        key, quoted, plain = pair.groups()
+        fields[key] = plain if quoted is None else quoted.replace('\\"', '"')
         at = pair.end()
-    return fields
+    # Prose may also begin with an assignment.
+    return fields if at == len(line) else {}
