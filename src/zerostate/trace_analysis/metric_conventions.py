@@ -39,7 +39,8 @@ class Meter(NamedTuple):
     Attributes:
         limit: The value from which the resource is saturated.
         min_ratio: The factor by which the value must also have grown.
-        only: If a series has any of these attribute values' keys, the pattern of its value.
+        only: The keys of an attribute, and the pattern of its value in the series that count.
+            The value is empty in a series without the attribute.
         is_part: Whether the value is the share of the `only` series in all series.
         totals: The metrics of the capacity by which the value is divided.
         is_maximum: Whether each series is a resource of its own, instead of a summand.
@@ -138,8 +139,9 @@ METERS: Final = (
         ("db.client.connection.count", "db.client.connections.usage"),
         Unit.SHARE,
         0.99,
-        only=(_POOL_STATES, "used"),
+        only=(_POOL_STATES, "used|"),
         totals=("db.client.connection.max", "db.client.connections.max"),
+        is_maximum=True,
     ),
     Meter(
         Resource.POOL,
@@ -159,17 +161,26 @@ METERS: Final = (
             *("process.cpu.utilization", "jvm.cpu.recent_utilization"),
             *("k8s.container.cpu_limit_utilization", "k8s.pod.cpu_limit_utilization"),
             "k8s.container.cpu.limit.utilization",
+            "process.runtime.jvm.cpu.utilization",
         ),
         Unit.SHARE,
         0.8,
         only=_BUSY,
     ),
-    # Many runtimes can use only one core, however many the machine has.
+    Meter(
+        Resource.CPU,
+        "utilisation",
+        ("jvm.cpu.time", "dotnet.process.cpu.time"),
+        Unit.SHARE,
+        0.8,
+        totals=("jvm.cpu.count", "dotnet.process.cpu.count"),
+    ),
+    # Many other runtimes can use only one core, however many the machine has.
     Meter(
         Resource.CPU,
         "usage",
         (
-            *("process.cpu.time", "jvm.cpu.time", "dotnet.process.cpu.time"),
+            *("process.cpu.time", "process.runtime.cpython.cpu_time"),
             *("k8s.pod.cpu.usage", "k8s.pod.cpu.time", "container.cpu.usage.total"),
         ),
         Unit.CORES,
@@ -229,6 +240,7 @@ METERS: Final = (
         (
             *("process.memory.usage", "dotnet.process.memory.working_set"),
             *("k8s.pod.memory.working_set", "go.memory.used", "v8js.memory.heap.used"),
+            *("container.memory.working_set", "container.memory.usage.total"),
         ),
         Unit.BYTES,
         200e6,
@@ -262,6 +274,10 @@ METERS: Final = (
         10,
         3,
     ),
+)
+
+INCREASES: Final = frozenset(
+    name for each in METERS if each.unit is Unit.INCREASE for name in each.names
 )
 
 METER_NAMES: Final = frozenset(

@@ -10,6 +10,8 @@ from contextlib import suppress
 from typing import Final, final
 from urllib.parse import urlencode
 
+import numpy as np
+
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.diagnosis import incident_schemas as schemas
 from zerostate.stack.diagnosis.log_changes import Periods, Scope, log_changes, places_of
@@ -18,19 +20,28 @@ from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery, LogReader, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.metrics.curves import Curve
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange, SpanDetail
+from zerostate.trace_analysis.changes.reasons.logs import is_new_action
 from zerostate.trace_analysis.changes.reasons.sources import reasons_of
 from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.saturation import Meters, Reading
 from zerostate.trace_analysis.changes.spans import Origin, keys_of
 from zerostate.trace_analysis.changes.thresholds import ONSET_S
 from zerostate.trace_analysis.conventions import UNKNOWN_SERVICE
-from zerostate.trace_analysis.metric_conventions import METER_NAMES, SECONDS_PER_UNIT
+from zerostate.trace_analysis.metric_conventions import (
+    INCREASES,
+    METER_NAMES,
+    SECONDS_PER_UNIT,
+)
 from zerostate.units import NS_PER_S
 
 MAX_SERVICES: Final = 3
 """The services whose logs are compared."""
+
+_MAX_RECOUNTS: Final = 3
+"""The actions of a busy service for which the whole baseline is searched."""
 
 _MAX_METERED_S: Final = 6 * 3_600
 """Comparisons that span more time do not read metrics."""
@@ -95,17 +106,8 @@ class EvidenceReader:
         for name, names in sorted(owners.items()):
             # A metric with too many series gives no evidence.
             with suppress(InvalidQueryError):
-                for series, times, values in await self.metrics.curves(
-                    sorted(names), name, *times_ns
-                ):
-                    service = series.resource.get("service.name") or UNKNOWN_SERVICE
-                    owner = Origin.of(service, series.resource)
-                    scaled = values * SECONDS_PER_UNIT.get(series.unit, 1)
-                    readings.append(
-                        Reading(
-                            name, owner, series.attributes, times / NS_PER_S, scaled
-                        )
-                    )
+                curves = await self.metrics.curves(sorted(names), name, *times_ns)
+                readings += [_reading(name, each) for each in curves]
         return await asyncio.to_thread(Meters, readings)
 
     async def reasons(self, case: Case) -> list[Reason]:
@@ -126,6 +128,10 @@ class EvidenceReader:
         (start_s, end_s), (first_s, last_s) = case.periods
         # A cause is logged before the first request suffers from it.
         lead_s = ONSET_S if last_s == start_s else 0
+        # The time before any telemetry would make every message look new.
+        earliest_s = float(case.timeline.rows["start_s"].min())
+        if earliest_s < last_s - lead_s:
+            first_s = max(first_s, earliest_s)
         periods = Periods(
             _nanos(first_s, last_s - lead_s), _nanos(start_s - lead_s, end_s + 1)
         )
@@ -138,10 +144,40 @@ class EvidenceReader:
         if places := places_of(case.origins):
             scopes.append(Scope.of_places(places))
         return [
-            e
-            for scope in scopes
-            for e in (await log_changes(self.logs, scope, periods))[0]
+            e for scope in scopes for e in await _recounted(self.logs, scope, periods)
         ]
+
+
+async def _recounted(
+    logs: LogReader, scope: Scope, periods: Periods
+) -> list[LogChange]:
+    """Compare the records, and search for the actions that other records may have hidden."""
+    changes, _ = await log_changes(logs, scope, periods)
+    found = {each.template: each for each in changes}
+    doubtful = [each for each in changes if each.is_partial[1] and is_new_action(each)]
+    for action in doubtful[:_MAX_RECOUNTS]:
+        exact, _ = await log_changes(logs, scope.with_words(action.words), periods)
+        found |= {
+            each.template: each for each in exact if each.template == action.template
+        }
+    return list(found.values())
+
+
+def _reading(name: str, curve: Curve) -> Reading:
+    series, times_s, values = curve.series, curve.times_ns / NS_PER_S, curve.values
+    service = series.resource.get("service.name") or UNKNOWN_SERVICE
+    if series.kind == "counter" and name in INCREASES:
+        values = np.cumsum(values * np.diff(times_s, prepend=times_s[0])).round()
+    # Older Go SDKs state the unit only in the name.
+    scale = SECONDS_PER_UNIT.get(series.unit or name.rpartition("_")[2], 1)
+    return Reading(
+        name,
+        Origin.of(service, series.resource),
+        series.attributes,
+        times_s,
+        values * scale,
+        series.resource.get("k8s.container.name", ""),
+    )
 
 
 def reason_json(reason: Reason) -> schemas.Reason:
@@ -196,6 +232,7 @@ def _details(traces: Iterable[Trace]) -> dict[int, list[SpanDetail]]:
                 SpanDetail(
                     key,
                     parent,
+                    row.span.name,
                     origin,
                     failed,
                     dict(row.span.attributes),

@@ -14,6 +14,7 @@ from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.reasons.case import LogChange
+from zerostate.trace_analysis.changes.reasons.logs import search_words
 from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.changes.statistics import rate_evidence
 from zerostate.trace_analysis.error_fingerprint import normalise_message
@@ -56,6 +57,9 @@ class Scope(NamedTuple):
     name: str
     query: LogQuery
     accepts: Callable[[StoredLog], bool]
+
+    def with_words(self, words: Sequence[str]) -> "Scope":
+        return self._replace(query=replace(self.query, words=tuple(words)))
 
     @classmethod
     def of_service(cls, name: str, environment: str) -> "Scope":
@@ -134,6 +138,7 @@ def _compare(
                 service=scope.name,
                 template=template,
                 example=message.text,
+                words=search_words(template, _body_of(log)),
                 is_warning=is_warning_text(message.level),
                 times_s=[each.time_ns / NS_PER_S for each in records],
                 traces=[int.from_bytes(each.trace_id[-8:]) for each in records],
@@ -147,6 +152,7 @@ def _compare(
                 is_event=bool(
                     conventions.first_text(attributes, *conventions.EVENT_REASON)
                 ),
+                is_partial=(later.after is not None, earlier.after is not None),
             )
         )
     return changes
@@ -160,7 +166,11 @@ def exception_of(log: StoredLog) -> tuple[str, ...]:
 
 
 def message_in(log: StoredLog) -> Message:
-    return message_of(attribute_text(log.record.body or log.record.event_name))
+    return message_of(_body_of(log))
+
+
+def _body_of(log: StoredLog) -> str:
+    return attribute_text(log.record.body or log.record.event_name)
 
 
 def _by_template(

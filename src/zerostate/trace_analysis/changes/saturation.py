@@ -24,17 +24,22 @@ _SUSTAINED_QUANTILE: Final = 0.75
 """A gradual fault reaches its limit only late, and one point may be a spike."""
 
 _MIN_SERVED_SHARE: Final = 0.5
-_EXPORT_INTERVAL_S: Final = 60
+EXPORT_INTERVAL_S: Final = 60
 
 
 class Reading(NamedTuple):
-    """A time series: levels, or the rates per second of the intervals that end at its times."""
+    """A time series: levels, or the rates per second of the intervals that end at its times.
+
+    Attributes:
+        container: The name of a container in the owner's pod, if the series describes one.
+    """
 
     name: str
     owner: Origin
     attributes: Mapping[str, str]
     times_s: Array
     values: Array
+    container: str = ""
 
 
 class Periods(NamedTuple):
@@ -56,18 +61,20 @@ class Saturation(NamedTuple):
 
 def describes(owner: Origin, origin: Origin) -> bool:
     """Return whether a resource's metrics or logs are those of a process that recorded spans."""
+    if "" != owner.environment != origin.environment != "":
+        return False
+    is_on_host = owner.host == origin.host or "" in (owner.host, origin.host)
     if owner.name == UNKNOWN_SERVICE != origin.name:
-        # The Collector's receivers name only a pod or a container.
-        return bool(owner.instance and owner.instance == origin.instance) or bool(
-            owner.process and owner.process == origin.process
+        # The Collector's receivers name only a pod, a container or a pid, which hosts reuse.
+        is_process = "" != owner.process == origin.process
+        return "" != owner.instance == origin.instance or (
+            is_process and (is_on_host or not owner.process.isdigit())
         )
-    return (
-        (owner.name, owner.namespace) == (origin.name, origin.namespace)
-        and owner.environment in ("", origin.environment)
-        and (
-            owner.instance == origin.instance or "" in (owner.instance, origin.instance)
-        )
-    )
+    if (owner.name, owner.namespace) != (origin.name, origin.namespace):
+        return False
+    if owner.instance and origin.instance:
+        return owner.instance == origin.instance
+    return is_on_host or bool(owner.instance or origin.instance)
 
 
 @final
@@ -75,9 +82,11 @@ class Meters:
     """The values of `METERS` over time, by the resource that reported them."""
 
     def __init__(self, readings: Iterable[Reading] = ()) -> None:
-        by_name = defaultdict[str, dict[Origin, list[Reading]]](dict)
+        by_name = defaultdict[str, dict[tuple[Origin, str], list[Reading]]](dict)
         for each in readings:
-            by_name[each.name].setdefault(each.owner, []).append(each)
+            # A container keeps its name when it restarts, but not its id.
+            owner = each.owner._replace(process="") if each.container else each.owner
+            by_name[each.name].setdefault((owner, each.container), []).append(each)
         self._curves: dict[Meter, list[Reading]] = {}
         for meter in METERS:
             self._curves[meter] = [
@@ -131,15 +140,15 @@ def _curves(
     keys, pattern = meter.only
 
     def is_counted(reading: Reading) -> bool:
-        value = first_text(reading.attributes, *keys)
-        return not value or re.fullmatch(pattern, value) is not None
+        return re.fullmatch(pattern, first_text(reading.attributes, *keys)) is not None
 
     groups = defaultdict(list)
     for each in readings:
         identity = [item for item in each.attributes.items() if item[0] not in keys]
         groups[frozenset(identity if meter.is_maximum else ())].append(each)
-    for group in groups.values():
-        times_s = max((each.times_s for each in group), key=len)
+    for shared, group in groups.items():
+        times_s = np.concatenate([each.times_s for each in group])
+        times_s = times_s[np.unique(times_s.round(), return_index=True)[1]]
         values = _sum(filter(is_counted, group), times_s)
         has_parts = not all(map(is_counted, group))
         if meter.is_part and has_parts:
@@ -149,7 +158,8 @@ def _curves(
         elif meter.is_part:
             values = values / len(group)
         if meter.totals:
-            capacity = _sum(filter(is_counted, totals), times_s)
+            own = (e for e in totals if shared <= e.attributes.items())
+            capacity = _sum(filter(is_counted, own), times_s)
             times_s, values = (
                 times_s[capacity > 0],
                 values[capacity > 0] / capacity[capacity > 0],
@@ -158,7 +168,7 @@ def _curves(
 
 
 def _sum(readings: Iterable[Reading], times_s: Array) -> Array:
-    """Add series at the times of one of them. A series may be omitted while it is 0."""
+    """Add series at the times of their exports. A series may be omitted while it is 0."""
     total = np.zeros(len(times_s))
     for each in readings:
         at = np.searchsorted(each.times_s, times_s - 1).clip(max=len(each.times_s) - 1)
@@ -181,8 +191,9 @@ def _saturation(
     start_s, end_s = periods.during_s
     found = []
     for curve in own:
-        # A short fault may lie between two exports.
-        late_s = start_s, max(end_s, start_s + _EXPORT_INTERVAL_S)
+        # A short fault may lie between two exports, so the next one counts too.
+        next_s = curve.times_s[curve.times_s >= end_s].min(initial=np.inf)
+        late_s = start_s, max(end_s, min(next_s, start_s + EXPORT_INTERVAL_S))
         during, before = _values(curve, late_s), _values(curve, periods.before_s)
         if not len(during):
             continue

@@ -19,6 +19,7 @@ from zerostate.trace_analysis.changes.blame import (
 )
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
+from zerostate.trace_analysis.changes.reasons.metrics import host_of
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import evidence
@@ -70,7 +71,7 @@ def _overlap(one: Symptom, other: Symptom) -> bool:
 def _name_resolution(
     timeline: Timeline, blames: Sequence[Blame], _meters: Meters
 ) -> Iterator[Blame]:
-    """Calls to several addresses fail because their names cannot be resolved."""
+    """Calls to several hosts fail because their names cannot be resolved."""
     is_unresolved = np.array(
         [
             re.search(conventions.NAME_RESOLUTION_ERRORS, each.error) is not None
@@ -84,7 +85,8 @@ def _name_resolution(
         and 2 * is_unresolved[each.symptom.rows["label"]].sum() > len(each.symptom.rows)
     ]
     for symptom in found:
-        if len({each.series.server for each in found if _overlap(each, symptom)}) > 1:
+        hosts = {host_of(e.series.server) for e in found if _overlap(e, symptom)}
+        if len(hosts) > 1:
             yield Blame(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
 
 
@@ -113,9 +115,12 @@ def _places(
     explained: set[int] = set()
     for (mechanism, value), own in sorted(by_place.items(), key=lambda e: -len(e[1])):
         left = [each for each in own if id(each[0]) not in explained]
+        verdicts: dict[tuple[int, ...], bool] = {}
         for symptom, _ in left:
             peers = [each for each in left if _overlap(each[0], symptom)]
-            if _is_shared_place(timeline, meters, mechanism, peers):
+            if (key := tuple(map(id, peers))) not in verdicts:
+                verdicts[key] = _is_shared_place(timeline, meters, mechanism, peers)
+            if verdicts[key]:
                 explained.add(id(symptom))
                 yield Blame(symptom, value, mechanism, value)
 
@@ -127,14 +132,15 @@ def _is_shared_place(
     symptoms: Sequence[tuple[Symptom, str]],
 ) -> bool:
     """Return whether a place is proven by the same services elsewhere, or by its metrics."""
-    services = {timeline.origins[each.rows[side][0]].service for each, side in symptoms}
-    if len(services) == 1:
+    # The callee of a call without a response is -1.
+    services = [timeline.origins[e.rows[side].max()].service for e, side in symptoms]
+    if len(set(services)) == 1:
         return False
     proven = set()
-    for symptom, side in symptoms:
+    for (symptom, side), service in zip(symptoms, services, strict=True):
         _, proof = confined(timeline, symptom, side, mechanism.value)
         if proof and not proof.is_against_past:
-            proven.add(timeline.origins[symptom.rows[side][0]].service)
+            proven.add(service)
         if len(proven) > 1:
             return True
     # If everything runs on one host, naming it hides which service is at fault.

@@ -2,8 +2,8 @@
 
 import math
 import re
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -24,7 +24,14 @@ from zerostate.trace_analysis.changes.reasons.case import (
 from zerostate.trace_analysis.changes.reasons.samples import Sample
 from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.sentences import shorten
-from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Array, Origin
+from zerostate.trace_analysis.changes.spans import (
+    ID_IN_NAME,
+    MAX_TEXT_CHARS,
+    ORIGIN_KEYS,
+    Array,
+    Origin,
+)
+from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED
 
 _MAX_VALUE_CHARS: Final = 100
 _MIN_SIZE_RATIO: Final = 2
@@ -43,6 +50,11 @@ _CALL_KEYS: Final = frozenset(
 )
 """They say which calls a request made, and a failure changes that."""
 
+_SECRET: Final = re.compile(
+    r"(?i)(?:password|secret|token|authorization|cookie|(?:api|access)[._-]?key)$"
+)
+"""Matches the attributes whose values must not reach summaries and notifications."""
+
 
 class Key(NamedTuple):
     """An attribute of a service's ``span`` or ``resource``, or a ``flag``."""
@@ -52,20 +64,35 @@ class Key(NamedTuple):
     name: str
 
 
-class Column(NamedTuple):
-    """The values of a key in each request, and one of the processes that recorded it."""
+class Entry(NamedTuple):
+    """A value in a row of a sample. `step` is the name of its span, if it is a span's."""
 
-    values: Sequence[set[object]]
+    row: int
+    step: str
+    value: object
+
+
+class Column(NamedTuple):
+    """The values of a key, and one of the processes that recorded it."""
+
+    entries: set[Entry]
     origin: Origin
 
 
 class Candidate(NamedTuple):
+    """A condition, with masks of a sample.
+
+    Attributes:
+        has_step: Whether a request has the key on a span like those that have the value.
+    """
+
     key: Key
     operator: str
     value: object
     origin: Origin
     has_value: Array
     has_key: Array
+    has_step: Array
 
     @property
     def text(self) -> str:
@@ -77,7 +104,9 @@ class Candidate(NamedTuple):
         _, scope, name = self.key
         test = f"{self.operator.replace('≥', '>=')} {literal(self.value)}"
         if scope != "flag":
-            return [of_service(self.origin), f"{scope}.{literal(name)} {test}"]
+            # Unlike a string, a name has no escapes for control characters.
+            escaped = re.sub(r'["\\]', r"\\\g<0>", name)
+            return [of_service(self.origin), f'{scope}."{escaped}" {test}']
         results = " || ".join(f"event.{key} {test}" for key in conventions.FLAG_RESULT)
         flag = f"event.{conventions.FLAG_KEY} = {literal(name)}"
         return [of_service(self.origin), flag, f"({results})"]
@@ -86,7 +115,7 @@ class Candidate(NamedTuple):
 def shared_value(case: Case) -> Iterator[Reason]:
     """Yield the value that best separates the affected requests from the others."""
     sample, tested = case.sample, list(candidates(case, case.sample))
-    is_read = np.array([bool(each) for each in case.spans_of(sample.rows)], bool)
+    is_read = case.is_read(sample)
     requests = Requests(*(each[is_read] for each in sample.requests))
     # The more values are tried, the likelier it is that one fits by chance.
     min_evidence = MIN_CONFINEMENT_EVIDENCE + math.log(len(tested) or 1)
@@ -95,7 +124,7 @@ def shared_value(case: Case) -> Iterator[Reason]:
         for each in tested
         if (
             proof := confinement(
-                requests, each.has_value[is_read], each.has_key[is_read], min_evidence
+                requests, each.has_value[is_read], each.has_step[is_read], min_evidence
             )
         )
         and not _is_incidental(case, each, proof)
@@ -152,36 +181,48 @@ def _rank(case: Case, candidate: Candidate) -> tuple[int, bool]:
 
 
 def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
-    """Yield the commonest value of each key among the affected requests, and large sizes."""
+    """Yield the value of each key that is most typical of the affected requests, and large sizes."""
     is_affected = sample.requests.is_affected
-    for key, (values, origin) in sorted(_columns(case, sample).items()):
-        counts = defaultdict[object, int](int)
-        for at in np.flatnonzero(is_affected).tolist():
-            for value in values[at]:
-                counts[value] += 1
-        if not counts or len(set().union(*values)) == 1:
+
+    def mask(entries: Collection[Entry]) -> Array:
+        return np.bincount([e.row for e in entries], minlength=len(is_affected)) > 0
+
+    for key, (entries, origin) in sorted(_columns(case, sample).items()):
+        if len(entries) < MIN_AFFECTED or len({each.value for each in entries}) == 1:
             continue
-        has_key = np.array([bool(each) for each in values])
-        if (large := _large(values, is_affected, has_key)) is not None:
-            yield Candidate(key, "≥", large[0], origin, large[1], has_key)
-        else:
-            value = max(counts, key=lambda each: (counts[each], str(each)))
-            has_value = np.array([value in each for each in values])
-            yield Candidate(key, "=", value, origin, has_value, has_key)
+        has_key = mask(entries)
+        if not has_key[is_affected].any():
+            continue
+        value = _typical(entries, is_affected, has_key)
+        own = [each for each in entries if each.value == value]
+        # The spans of an error handler have other values than those of any healthy request.
+        steps = {each.step for each in own}
+        has_step = mask([each for each in entries if each.step in steps])
+        yield Candidate(key, "=", value, origin, mask(own), has_key, has_step)
+        if (large := _large(entries, is_affected, has_key)) is not None:
+            yield Candidate(key, "≥", large[0], origin, large[1], has_key, has_key)
+
+
+def _typical(entries: Collection[Entry], is_affected: Array, has_key: Array) -> object:
+    """Return the value whose share of the affected requests most exceeds that of the others."""
+    pairs = {(each.row, each.value) for each in entries}
+    now = Counter(value for row, value in pairs if is_affected[row])
+    others = Counter(value for row, value in pairs if not is_affected[row])
+    ratio = (has_key & is_affected).sum() / max((has_key & ~is_affected).sum(), 1)
+    return max(now, key=lambda e: (now[e] - others[e] * ratio, now[e], str(e)))
 
 
 def _large(
-    values: Sequence[set[object]], is_affected: Array, has_key: Array
+    entries: Collection[Entry], is_affected: Array, has_key: Array
 ) -> tuple[float, Array] | None:
     """Return the size that best separates affected requests, if theirs are far larger."""
-    numbers = (
-        [v for v in own if isinstance(v, int | float) and not isinstance(v, bool)]
-        for own in values
-    )
-    sizes: Array = np.array([max(each, default=np.nan) for each in numbers], np.float64)
+    sizes: Array = np.full(len(has_key), np.nan)
+    for row, _, value in entries:
+        if isinstance(value, int | float) and not isinstance(value, bool):
+            sizes[row] = np.fmax(sizes[row], value)
     now, others = sizes[is_affected & has_key], sizes[~is_affected & has_key]
     is_numeric = len(others) and np.isfinite(sizes[has_key]).all()
-    limits = np.unique(now)
+    limits, ranks = np.unique(now, return_inverse=True)
     if (
         not is_numeric
         or len(limits) == 1
@@ -189,7 +230,6 @@ def _large(
     ):
         return None
     # A counter, such as a sequence number, is larger in any later requests.
-    ranks = np.argsort(np.argsort(now, kind="stable"))
     if np.corrcoef(ranks, np.arange(len(now)))[0, 1] > _MAX_TREND:
         return None
     gains = [np.mean(now >= each) - np.mean(others >= each) for each in limits]
@@ -205,13 +245,13 @@ def _columns(case: Case, sample: Sample) -> dict[Key, Column]:
             service = case.timeline.display_names.get(
                 span.origin.service, span.origin.service
             )
+            step = re.sub(ID_IN_NAME, "", span.name[:MAX_TEXT_CHARS])
             for scope, name, value in _values(
                 span, has_resource=span.origin not in seen
             ):
                 key = Key(service, scope, name)
-                if key not in columns:
-                    columns[key] = Column([set() for _ in sample.rows], span.origin)
-                columns[key].values[at].add(value)
+                column = columns.setdefault(key, Column(set(), span.origin))
+                column.entries.add(Entry(at, step if scope == "span" else "", value))
             seen.add(span.origin)
     return columns
 
@@ -230,7 +270,9 @@ def _values(
     }
     for scope, attributes in scopes.items():
         for name, recorded in attributes.items():
-            is_wanted = conventions.is_descriptive(name) and name not in _CALL_KEYS
+            is_wanted = conventions.is_descriptive(name) and not (
+                name in _CALL_KEYS or _SECRET.search(name)
+            )
             if is_wanted and (value := plain_value(recorded)) is not None:
                 yield scope, name, value
 

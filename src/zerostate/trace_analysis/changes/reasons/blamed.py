@@ -24,22 +24,25 @@ def blamed_value(case: Case) -> Iterator[Reason]:
             case.query(),
         )
     elif mechanism is Mechanism.NAME_RESOLUTION:
-        failed = [each for each in case.symptoms if each.rows["failed"].any()]
+        failed = [each for each in case.distinct if each.rows["failed"].any()]
         addresses = {each.series.server for each in failed}
-        pattern = literal(f".*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
+        pattern = literal(f"(?s).*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
         yield Reason(
             mechanism,
             f"Name resolution failed for {len(addresses)} addresses",
             f"{sum(len(each.rows) for each in failed):,} calls from"
             f" {shorten(', '.join(sorted({each.series.service for each in failed})))}",
-            Query("traces", f"{{ statusMessage =~ {pattern} }}"),
+            Query(
+                "traces",
+                f"{{ statusMessage =~ {pattern} || span.error.type =~ {pattern} }}",
+            ),
         )
     elif value and (mechanism is Mechanism.DEPLOYMENT or mechanism in PLACES):
         name = "version" if mechanism is Mechanism.DEPLOYMENT else str(mechanism)
         tests = (f"resource.{key} = {literal(value)}" for key in ORIGIN_KEYS[name])
         yield Reason(
             name,
-            f"The affected requests were served by {name} {value}",
+            f"The affected requests were served by {name} {shorten(value)}",
             case.counts(proof or _of_all(case, name), is_sample=False),
             case.query(f"({' || '.join(tests)})"),
             is_stated=True,
@@ -50,7 +53,7 @@ def _of_all(case: Case, field: str) -> Confinement:
     """Count the requests of all symptoms, which span several services."""
     timeline, value = case.timeline, case.blame.value
     hits = size = other_hits = others = 0
-    for each in case.symptoms:
+    for each in case.distinct:
         rows = timeline.during(each.code, *each.rows["start_s"][[0, -1]])
         sides = (field_of(timeline, field, rows[side]) for side in ("origin", "callee"))
         is_there = np.logical_or(*(side == value for side in sides))

@@ -27,9 +27,10 @@ def blocking_call(case: Case) -> Iterator[Reason]:
         return
     start_s = case.periods.during_s[0]
     waiting = np.concatenate(
-        [each.rows for each in case.symptoms if each.series.signal is Signal.CALL]
+        [each.rows for each in case.distinct if each.series.signal is Signal.CALL]
     )
     ends_s = waiting["start_s"] + waiting["time_s"]
+    min_count = max(MIN_AFFECTED, CERTAIN_SHARE * len(waiting))
     calls = rows_of(
         timeline,
         series,
@@ -49,18 +50,19 @@ def blocking_call(case: Case) -> Iterator[Reason]:
     usual = {
         timeline.labels[code].text for code in np.unique(earlier["label"]).tolist()
     }
-    for call in calls[calls["calls"] == 1]:
+    calls, sorted_s = calls[calls["calls"] == 1], np.sort(ends_s)
+    firsts, lasts = (
+        np.searchsorted(sorted_s, calls["start_s"] + calls["time_s"] + offset_s)
+        for offset_s in (-_RELEASE_S, _RELEASE_S)
+    )
+    for call in calls[lasts - firsts >= min_count]:
         text = timeline.labels[call["label"]].text
+        if not earlier.size or text in usual:
+            continue
         is_released = np.abs(ends_s - call["start_s"] - call["time_s"]) <= _RELEASE_S
-        is_other = np.array([each.text != text for each in timeline.labels])[
-            waiting["label"]
-        ]
-        count = int((is_released & is_other).sum())
-        if (
-            earlier.size
-            and text not in usual
-            and count >= max(MIN_AFFECTED, CERTAIN_SHARE * len(waiting))
-        ):
+        is_other = np.array([each.text != text for each in timeline.labels])
+        count = int((is_released & is_other[waiting["label"]]).sum())
+        if count >= min_count:
             origin, time_s = timeline.origins[call["origin"]], float(call["time_s"])
             yield Reason(
                 "blocker",

@@ -1,7 +1,7 @@
 """What the sources of evidence examine: affected and healthy requests, and their telemetry."""
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -25,6 +25,10 @@ from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
 
 _MAX_ORIGINS: Final = 50
+_MAX_ALTERNATIVES: Final = 10
+"""More conditions would make the URL of a query too long."""
+
+_UNTIMED: Final = (*FAILURES, Effect.SILENT)
 
 
 class SpanDetail(NamedTuple):
@@ -32,6 +36,7 @@ class SpanDetail(NamedTuple):
 
     key: int
     parent: int
+    name: str
     origin: Origin
     failed: bool
     attributes: Mapping[str, object]
@@ -44,17 +49,21 @@ class LogChange(NamedTuple):
 
     Attributes:
         example: The message of the first record of the fault, or else of an earlier one.
+        words: Search terms that match the records.
         times_s: The times of the records of the fault, from shortly before its start.
         traces: The last 64 bits of the trace id of each record of the fault, or 0.
         rates: The records per second, during the fault and before.
         usual: The number of earlier records.
         exception: The type, the message and the stack trace of the example, if it has any.
         is_event: Whether they are Kubernetes events.
+        is_partial: Whether there were too many records to read all of the fault's, and all
+            earlier ones.
     """
 
     service: str
     template: str
     example: str
+    words: Sequence[str]
     is_warning: bool
     times_s: Sequence[float]
     traces: Sequence[int]
@@ -63,6 +72,7 @@ class LogChange(NamedTuple):
     evidence: float
     exception: tuple[str, ...] = ()
     is_event: bool = False
+    is_partial: tuple[bool, bool] = (False, False)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -91,14 +101,24 @@ class Case:
         return self.main.effect in FAILURES
 
     @cached_property
-    def sample(self) -> Sample:
-        alike = [
+    def distinct(self) -> list[Symptom]:
+        """The symptoms without repetitions, which arise if a series and its pool both change."""
+        by_size = sorted(self.symptoms, key=lambda each: len(each.rows))
+        return list({(each.code, each.effect): each for each in by_size}.values())
+
+    @cached_property
+    def alike(self) -> list[Symptom]:
+        """The symptoms that are failures if the main one is, or else slowdowns."""
+        return [
             each
             for each in self.symptoms
             if (each.effect in FAILURES) is self.is_failure
             and each.effect is not Effect.SILENT
         ]
-        return sample_of(self.timeline, alike)
+
+    @cached_property
+    def sample(self) -> Sample:
+        return sample_of(self.timeline, self.alike)
 
     @cached_property
     def load(self) -> Sample:
@@ -118,9 +138,9 @@ class Case:
             # Calls without a response do not show which process they were sent to.
             start_s, end_s = self.periods.during_s
             rows = self.timeline.served({server}, start_s - AFTERMATH_S, end_s)
-            is_during = (rows["start_s"] > start_s + STEP_S) & (
-                rows["start_s"] < end_s - QUIET_S
-            )
+            lead_s, lag_s = np.minimum((STEP_S, QUIET_S), (end_s - start_s) / 3)
+            times_s = rows["start_s"]
+            is_during = (times_s > start_s + lead_s) & (times_s < end_s - lag_s)
             has_stopped = ~np.isin(rows["origin"], rows["origin"][is_during])
             return np.asarray(rows["origin"][has_stopped | ~has_stopped.any()])
         return codes
@@ -158,6 +178,14 @@ class Case:
         """Yield the trace of each row, which is empty if it was not read."""
         return (self.spans.get(low, ()) for low in rows["trace_low"].tolist())
 
+    def is_read(self, sample: Sample) -> Array:
+        return np.array([bool(each) for each in self.spans_of(sample.rows)], bool)
+
+    def sampled(self, is_counted: Array) -> str:
+        """Return ``sampled `` unless all such requests of the `sample` were read."""
+        is_partial = (self.sample.requests.weights > 1) | ~self.is_read(self.sample)
+        return "sampled " if is_partial[is_counted].any() else ""
+
     def counts(self, found: Confinement, *, is_sample: bool = True) -> str:
         """Return figures such as ``76 of 76 slow requests, and 0 of 57 others``."""
         state = "failed" if self.is_failure else "slow"
@@ -166,7 +194,7 @@ class Case:
             requests.is_earlier == found.is_against_past
         )
         sampled, others = (
-            "sampled " if is_sample and (requests.weights[each] > 1).any() else ""
+            self.sampled(each) if is_sample else ""
             for each in (requests.is_affected, is_other)
         )
         others += "earlier ones" if found.is_against_past else "others"
@@ -177,14 +205,23 @@ class Case:
 
     def query(self, *conditions: str) -> Query:
         """Return the search for the affected traces that have a span with the conditions."""
-        rows = self.main.rows
-        own = [of_service(self.timeline.origins[rows["origin"][0]])]
-        if self.main.effect is Effect.FAILING:
-            own.append("status = error")
-        elif self.main.series.signal is not Signal.QUEUE and not self.is_failure:
-            own.append(f"duration >= {int(rows['request_time_s'].min() * 1e6)}us")
-        filters = [own, conditions] if conditions else [own]
-        return Query("traces", " && ".join(f"{{ {' && '.join(e)} }}" for e in filters))
+        own = any_of(map(self._condition, [self.main, *self.alike]))
+        filters = [own, " && ".join(conditions)] if conditions else [own]
+        return Query("traces", " && ".join(f"{{ {each} }}" for each in filters))
+
+    def _condition(self, symptom: Symptom) -> str:
+        service = of_service(self.timeline.origins[symptom.rows["origin"][0]])
+        if symptom.effect is Effect.FAILING:
+            return f"{service} && status = error"
+        if symptom.series.signal is Signal.QUEUE or symptom.effect in _UNTIMED:
+            return service
+        times_s = (
+            each.rows["request_time_s"].min()
+            for each in (symptom, *self.alike)
+            if each.series.service == symptom.series.service
+        )
+        # Times have only 7 digits, and may have been rounded up.
+        return f"{service} && duration >= {int(float(min(times_s)) * 999.999)}ms"
 
 
 def literal(value: object) -> str:
@@ -192,8 +229,15 @@ def literal(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
+def any_of(conditions: Iterable[str]) -> str:
+    distinct = list(dict.fromkeys(conditions))[:_MAX_ALTERNATIVES]
+    return f"({' || '.join(distinct)})" if len(distinct) > 1 else distinct[0]
+
+
 def of_service(origin: Origin) -> str:
     conditions = [f"resource.service.name = {literal(origin.name)}"]
+    if origin.namespace:
+        conditions.append(f"resource.service.namespace = {literal(origin.namespace)}")
     if origin.environment:
         name = literal(origin.environment)
         conditions.append(

@@ -45,7 +45,7 @@ def root_exception(case: Case) -> Iterator[Reason]:
         # An exception that healthy requests handle as often is not why these failed.
         is_rare = usual * read <= count * len(others) / 2
         if text and is_rare and count >= max(MIN_AFFECTED, CERTAIN_SHARE * read):
-            sampled = "sampled " if case.sample.is_partial else ""
+            sampled = case.sampled(case.sample.requests.is_affected)
             key = conventions.EXCEPTION[0]
             yield Reason(
                 "exception",

@@ -36,13 +36,24 @@ _STATUS: Final = re.compile(r"(?:HTTP |gRPC status )?\*?")
 _CLOCK_SKEW_S: Final = 2
 
 
-def search_words(template: str) -> list[str]:
-    return _WORD.findall(template)[:_MAX_WORDS]
+def search_words(template: str, body: str = "") -> list[str]:
+    """Return the words of a template, except for those that the `body` of a record escapes."""
+    words = _WORD.findall(template)
+    return [each for each in words if not body or each in body][:_MAX_WORDS]
 
 
-def _query(change: LogChange) -> Query:
-    service = "" if change.is_event else change.service
-    return Query("logs", " ".join(search_words(change.template)), service)
+def _query(case: Case, change: LogChange) -> Query:
+    # Logs are searched by plain name.
+    names = {each.service: each.name for each in case.origins}
+    service = "" if change.is_event else names.get(change.service, change.service)
+    return Query("logs", " ".join(change.words), service)
+
+
+def is_new_action(change: LogChange) -> bool:
+    """Return whether records report a reload or the like, and none that was read is earlier."""
+    return not (change.usual or any(change.traces)) and bool(
+        re.search(conventions.OPERATOR_ACTIONS, change.example)
+    )
 
 
 def operator_action(case: Case) -> Iterator[Reason]:
@@ -53,16 +64,14 @@ def operator_action(case: Case) -> Iterator[Reason]:
         return
     for each in case.logs:
         lead_s = start_s - min(each.times_s, default=0)
-        if (
-            -_CLOCK_SKEW_S <= lead_s <= ONSET_S
-            and not (each.usual or any(each.traces))
-            and re.search(conventions.OPERATOR_ACTIONS, each.example)
-        ):
+        is_first = is_new_action(each) and not each.is_partial[1]
+        if is_first and -_CLOCK_SKEW_S <= lead_s <= ONSET_S:
+            when = f"{lead_s:.0f} s before" if lead_s >= 1 else "at"
             yield Reason(
                 "action",
                 f'{each.service} logged "{shorten(each.example, _MAX_CHARS)}"',
-                f"{max(lead_s, 1):.0f} s before the start, and not earlier",
-                _query(each),
+                f"{when} the start, and not earlier",
+                _query(case, each),
             )
             return
 
@@ -134,10 +143,13 @@ def new_message(case: Case) -> Iterator[Reason]:
             len(best.traces),
             "Kubernetes reported" if best.is_event else f"{best.service} logged",
         )
+        now = "at least " if best.is_partial[0] else ""
+        before = "shortly before" if best.is_partial[1] else "before"
         where = f", {hits:,} of them in affected traces" if hits else ""
         yield Reason(
             "log",
             f'{source} "{shorten(best.example, _MAX_CHARS)}"',
-            f"{count:,} record{'' if count == 1 else 's'}{where}, and {best.usual:,} before",
-            _query(best),
+            f"{now}{count:,} record{'' if count == 1 else 's'}{where},"
+            f" and {best.usual:,} {before}",
+            _query(case, best),
         )

@@ -9,8 +9,8 @@ from zerostate.trace_analysis.changes.blame import Mechanism, saturations
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.saturation import STALLING, Saturation
-from zerostate.trace_analysis.changes.sentences import seconds
-from zerostate.trace_analysis.changes.spans import Origin
+from zerostate.trace_analysis.changes.sentences import seconds, shorten
+from zerostate.trace_analysis.changes.spans import Array, Origin
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.thresholds import NOTICEABLE_S
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
@@ -32,10 +32,12 @@ _TEXTS: Final = {
 
 def saturated_resources(case: Case) -> Iterator[Reason]:
     server, timeline = case.blame.server, case.timeline
+    subject = server
     if server in timeline.services:
         is_own = np.array([*(e.service == server for e in timeline.origins), False])
         origins = case.served_by[is_own[case.served_by]]
         found = saturations(timeline, case.meters, origins, case.periods)
+        subject += _only_instance(case, origins)
     elif case.blame.mechanism is Mechanism.ZONE:
         return
     else:
@@ -61,8 +63,20 @@ def saturated_resources(case: Case) -> Iterator[Reason]:
         )
         if (has_delay or resource not in STALLING) and not is_implied:
             yield _reason(
-                each, f"host {each.owner.host}" if each.meter.is_of_host else server
+                each, f"host {each.owner.host}" if each.meter.is_of_host else subject
             )
+
+
+def _only_instance(case: Case, origins: Array) -> str:
+    """Name the instance of the origins if it is one of several, and not yet named."""
+    served = case.timeline.served({case.blame.server}, *case.periods.during_s)
+    own, serving = (
+        {case.timeline.origins[code].instance for code in np.unique(each).tolist()}
+        for each in (origins, served["origin"])
+    )
+    if case.blame.value or len(own) != 1 or "" in own or serving <= own:
+        return ""
+    return f" instance {shorten(min(own))}"
 
 
 def host_of(server: str) -> str:

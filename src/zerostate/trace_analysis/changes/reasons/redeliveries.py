@@ -6,7 +6,7 @@ from typing import Final
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.reasons.attributes import plain_value
-from zerostate.trace_analysis.changes.reasons.case import Case, literal
+from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
 from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE
@@ -25,14 +25,15 @@ def poison_message(case: Case) -> Iterator[Reason]:
     spans = [
         s for own in case.spans_of(case.sample.affected) for s in own if s.key in failed
     ]
-    messages = Counter(
-        tuple(
-            (key, plain_value(each.attributes[key]))
-            for key in _KEYS
-            if key in each.attributes
-        )
-        for each in spans
-    )
+    messages = Counter(map(_identity, spans))
+    # Some producers give all messages the same id.
+    healthy = case.sample.healthy
+    processed = {
+        _identity(span)
+        for own, row in zip(case.spans_of(healthy), healthy, strict=True)
+        for span in own
+        if span.key == row["request"]
+    }
     for identity, count in messages.most_common(1):
         fields = dict(identity)
         partition, offset, name = (
@@ -43,9 +44,9 @@ def poison_message(case: Case) -> Iterator[Reason]:
                 conventions.MESSAGE_ID,
             )
         )
-        if (offset or name) and count >= max(
-            _MIN_DELIVERIES, CERTAIN_SHARE * len(spans)
-        ):
+        is_repeated = count >= max(_MIN_DELIVERIES, CERTAIN_SHARE * len(spans))
+        if (offset or name) and is_repeated and identity not in processed:
+            sampled = case.sampled(case.sample.requests.is_affected)
             text = f"One message, {shorten(name)}, fails on every delivery"
             if partition and offset:
                 text = f"One message blocks partition {shorten(partition)} at offset {shorten(offset)}"
@@ -56,8 +57,13 @@ def poison_message(case: Case) -> Iterator[Reason]:
             yield Reason(
                 "message",
                 text,
-                f"{count:,} of {len(spans):,} failed deliveries",
+                f"{count:,} of {len(spans):,} {sampled}failed deliveries",
                 case.query(
                     *(f"span.{key} = {literal(value)}" for key, value in identity)
                 ),
             )
+
+
+def _identity(span: SpanDetail) -> tuple[tuple[str, object], ...]:
+    values = ((key, plain_value(span.attributes.get(key))) for key in _KEYS)
+    return tuple((key, value) for key, value in values if value is not None)

@@ -1,5 +1,6 @@
 """A crash loop: processes of one version that keep replacing each other after a gap."""
 
+from collections import defaultdict, deque
 from collections.abc import Iterator
 from typing import Final
 
@@ -8,7 +9,7 @@ import numpy as np
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.reasons.case import Case, of_service
 from zerostate.trace_analysis.changes.records import Query, Reason
-from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S
+from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, MIN_AFFECTED
 
 _MIN_RESTARTS: Final = 2
 """One restart is how any outage ends."""
@@ -28,21 +29,23 @@ def crash_loop(case: Case) -> Iterator[Reason]:
     )
     unanswered = [
         each.rows["start_s"][each.rows["failed"] & (each.rows["callee"] < 0)]
-        for each in case.symptoms
+        for each in case.distinct
         if each.series.signal is Signal.TRANSIT
     ]
-    unanswered_s = np.concatenate([np.empty(0), *unanswered])
+    unanswered_s = np.sort(np.concatenate([np.empty(0), *unanswered]))
     # A process that was itself a replacement must have died: a rolling restart replaces each once.
     generations: dict[int, int] = {}
-    replaced: set[int] = set()
+    running = deque(sorted(range(len(lives)), key=lambda each: lives[each][1]))
+    ended = defaultdict[str, list[int]](list)
     for new, (first_s, _, origin) in enumerate(lives):
-        for old in reversed(range(new)):
-            _, last_s, earlier = lives[old]
-            is_down = ((unanswered_s > last_s) & (unanswered_s < first_s)).any()
-            if is_down and earlier.version == origin.version and old not in replaced:
+        while lives[running[0]][1] < first_s:
+            old = running.popleft()
+            ended[lives[old][2].version].append(old)
+        if ended[origin.version]:
+            old = ended[origin.version].pop()
+            first, last = np.searchsorted(unanswered_s, (lives[old][1], first_s))
+            if last - first >= MIN_AFFECTED:
                 generations[new] = generations.get(old, 0) + 1
-                replaced.add(old)
-                break
     if max(generations.values(), default=0) >= _MIN_RESTARTS:
         yield Reason(
             "restarts",

@@ -7,7 +7,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.mechanisms import rows_of
-from zerostate.trace_analysis.changes.reasons.case import Case, of_service
+from zerostate.trace_analysis.changes.reasons.case import Case, any_of, of_service
 from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.thresholds import MIN_BASELINE
@@ -34,9 +34,9 @@ def retry_storm(case: Case) -> Iterator[Reason]:
     retried = now[now["has_failed_span"] & (now["calls"] > 1)]
     if min(len(retried), len(before)) < MIN_BASELINE:
         return
-    calls, usual = now["calls"].mean(), before["calls"].mean()
+    calls, usual = (np.average(e["calls"], weights=e["weight"]) for e in (now, before))
     # The added calls must be those of the requests that had failed ones.
-    added = (retried["calls"] - usual).sum() / len(now)
+    added = ((retried["calls"] - usual) * retried["weight"]).sum() / now["weight"].sum()
     if min(calls, usual + added) >= _MIN_RATIO * usual:
         origins = [
             timeline.origins[code] for code in np.unique(retried["origin"]).tolist()
@@ -48,6 +48,6 @@ def retry_storm(case: Case) -> Iterator[Reason]:
             f"{calls:.1f} calls per request instead of {usual:.1f}",
             Query(
                 "traces",
-                f"{{ {of_service(origins[0])} && kind = client && status = error }}",
+                f"{{ {any_of(map(of_service, origins))} && kind = client && status = error }}",
             ),
         )

@@ -31,21 +31,12 @@ class Sample(NamedTuple):
     requests: Requests
 
     @property
-    def is_partial(self) -> bool:
-        """Whether some affected requests are missing."""
-        return bool((self.requests.weights[self.requests.is_affected] > 1).any())
-
-    @property
     def affected(self) -> Array:
         return np.asarray(self.rows[self.requests.is_affected])
 
     @property
     def healthy(self) -> Array:
         return np.asarray(self.rows[~self.requests.is_affected])
-
-    @property
-    def earlier(self) -> Array:
-        return np.asarray(self.rows[self.requests.is_earlier])
 
 
 def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
@@ -63,7 +54,10 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
 
 
 def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
-    """Sample all requests to a symptom's resource. It is empty unless their rate has risen."""
+    """Sample all requests to a symptom's resource, weighted in requests per second.
+
+    The sample is empty unless their rate has risen.
+    """
     series = main.series
     is_served = series.signal in (Signal.OWN, Signal.REQUEST, Signal.TRANSIT)
     signal = Signal.OWN if is_served else series.signal
@@ -82,7 +76,10 @@ def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
         )
         is_certain = rate_evidence((len(now), len(before)), lengths_s) >= MIN_EVIDENCE
         if is_certain and rate >= _MIN_LOAD_RATIO * usual:
-            return _sample(now, rows[:0], before)
+            rows, requests = _sample(now, rows[:0], before)
+            weights = requests.weights * rows["weight"]
+            weights /= np.where(requests.is_affected, *lengths_s)
+            return Sample(rows, requests._replace(weights=weights))
     return _sample(rows[:0], rows[:0], rows[:0])
 
 

@@ -16,6 +16,7 @@ from zerostate.trace_analysis.changes.reasons.restarts import crash_loop
 from zerostate.trace_analysis.changes.reasons.retries import retry_storm
 from zerostate.trace_analysis.changes.reasons.surges import surge
 from zerostate.trace_analysis.changes.records import Reason
+from zerostate.trace_analysis.changes.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, ONSET_S
 
 MAX_REASONS: Final = 6
@@ -49,9 +50,9 @@ def reasons_of(case: Case) -> list[Reason]:
 
 
 def _with_period(case: Case, reason: Reason) -> Reason:
-    """Give a query the time of the fault. A chart also needs that before it."""
+    """Give a query the time of the fault. A chart also needs that around it."""
     start_s, end_s = case.periods.during_s
-    lead_s = BASELINE_S if reason.query.signal == "metrics" else ONSET_S
-    return reason._replace(
-        query=reason.query._replace(period_s=(start_s - lead_s, end_s + 1))
-    )
+    period_s = start_s - ONSET_S, end_s + 1
+    if reason.query.signal == "metrics":
+        period_s = start_s - BASELINE_S, end_s + EXPORT_INTERVAL_S
+    return reason._replace(query=reason.query._replace(period_s=period_s))

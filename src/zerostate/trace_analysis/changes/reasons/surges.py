@@ -19,18 +19,17 @@ _MAX_USUAL_SHARE: Final = 0.3
 
 
 def surge(case: Case) -> Iterator[Reason]:
-    rows, requests = case.load
-    is_now, is_before = requests.is_affected, requests.is_earlier
-    if not is_now.any():
+    requests, is_read = case.load.requests, case.is_read(case.load)
+    is_now, is_before = requests.is_affected & is_read, requests.is_earlier & is_read
+    if not (is_now.any() and is_before.any()):
         return
-    start_s, weights = case.periods.during_s[0], requests.weights * rows["weight"]
-    lengths_s = np.maximum(
-        [rows["start_s"][-1] - start_s, start_s - rows["start_s"][0]], 1
-    )
 
     def rates(mask: Array) -> list[float]:
-        totals = [weights[mask & is_now].sum(), weights[mask & is_before].sum()]
-        return list(np.divide(totals, lengths_s))
+        weights = requests.weights
+        return [
+            weights[each].sum() * np.average(mask, weights=weights * (each & is_read))
+            for each in (requests.is_affected, requests.is_earlier)
+        ]
 
     total, usual_total = rates(is_now | is_before)
     found = []
@@ -52,6 +51,11 @@ def surge(case: Case) -> Iterator[Reason]:
         yield Reason(
             "surge",
             f"Requests with {best.text} surged",
-            f"about {rate:.2g} per second instead of {usual:.2g}, of {total:.2g} in all",
+            f"about {_rounded(rate)} per second instead of {_rounded(usual)},"
+            f" of {_rounded(total)} in all",
             Query("traces", f"{{ {' && '.join(best.conditions())} }}"),
         )
+
+
+def _rounded(rate: float) -> str:
+    return f"{float(f'{rate:.2g}'):,g}"

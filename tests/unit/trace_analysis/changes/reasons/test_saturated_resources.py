@@ -1,0 +1,285 @@
+"""Tests of the metrics that show saturation, in the forms in which they are exported."""
+
+from math import inf
+
+import pytest
+
+from kit.stack.incidents import mechanism
+from kit.stack.reasons import (
+    FAULT,
+    TIMES,
+    call,
+    examine,
+    failing,
+    metric,
+    requests,
+    slow,
+    slowdown,
+)
+from kit.stack.recording import MYSQL, Recording
+
+_POD = {"k8s.pod.name": "web-1"}
+_HOST = {"host.name": "a"}
+_CONTAINER = {"container.id": "c1"}
+_PID = {"process.pid": "7"}
+_WEB = {"service.name": "web"}
+_CALL = {"http.request.method": "GET", "url.full": "http://web/"}
+_COUNTER = {"kind": "counter"}
+_ODD = [at for at in FAULT if at % 2]
+
+
+def _parts(name, key, values, **options):
+    """Return the series of a metric, given the usual and the raised value of each."""
+    facts = options.pop("facts", {})
+    return [
+        metric(name, *each, facts=facts | {key: state}, **options)
+        for state, each in values.items()
+    ]
+
+
+def _pool(name, usual, during):
+    facts = {"pool.name": name}
+    states = {"used": (usual, during), "idle": (10 - usual, 10 - during)}
+    return [
+        *_parts("db.client.connections.usage", "state", states, facts=facts),
+        metric("db.client.connections.max", 10, facts=facts),
+    ]
+
+
+def _in_pod(container, **more):
+    return _POD | {"k8s.container.name": container} | more
+
+
+def _reasons(*metrics):
+    return examine(slowdown(_POD | _HOST | _CONTAINER), metrics=metrics).reasons
+
+
+_SATURATED = {
+    "The CPU limit throttled web (throttled time 40 %, instead of 1.0 %)": [
+        metric(
+            "container.cpu.throttling_data.throttled_time",
+            *(1e7, 4e8),
+            unit="ns",
+            resource=_CONTAINER,
+            **_COUNTER,
+        )
+    ],
+    "Garbage collection stalled web (time in collections 60 %, instead of 3 %)": [
+        metric("jvm.gc.duration", 0.03, 0.6, kind="histogram", unit="s"),
+        # Collections explain the CPU usage.
+        metric("jvm.cpu.recent_utilization", 0.2, 0.9),
+    ],
+    "Garbage collection stalled web (time in collections 30 %, instead of 0.1 %)": [
+        metric("process.runtime.go.gc.pause_total_ns", 1e6, 3e8, **_COUNTER)
+    ],
+    "The container of web restarted (container.restarts rose by 4)": [
+        metric("container.restarts", 0, 0.1, resource=_CONTAINER, **_COUNTER)
+    ],
+    # The cluster receiver reports the id of the current container.
+    "The container of web restarted (k8s.container.restarts rose by 1)": [
+        metric(
+            "k8s.container.restarts",
+            count,
+            resource=_in_pod("app", **{"container.id": f"c{count}"}),
+            times_s=times_s,
+        )
+        for count, times_s in ((3, range(5, 110, 10)), (4, range(115, 200, 10)))
+    ],
+    "A disk of host a was saturated (used space 100 %, instead of 90 %)": _parts(
+        "system.filesystem.usage",
+        "state",
+        {"used": (85, 95), "reserved": (5, 5), "free": (10, 0)},
+        resource=_HOST,
+    ),
+    "The connection pool of web was exhausted"
+    " (connections in use 100 %, instead of 30 %)": [
+        *_pool("main", 3, 10),
+        *_pool("reports", 1, 1),
+    ],
+    "web was bound by its CPU (usage 0.98 cores, instead of 0.12 cores)": _parts(
+        "process.cpu.time",
+        "type",
+        {"user": (0.1, 0.9), "system": (0.02, 0.08)},
+        unit="s",
+        **_COUNTER,
+    ),
+    "web was bound by its CPU (utilisation 95 %, instead of 10 %)": [
+        metric("jvm.cpu.time", 0.2, 1.9, unit="s", **_COUNTER),
+        metric("jvm.cpu.count", 2),
+    ],
+    "The event loop of web was blocked (delay 700 ms, instead of 20 ms)": [
+        metric("nodejs.eventloop.delay.p99", 0.02, 0.7, unit="s")
+    ],
+    "The CPU of host a was saturated (utilisation 95 %, instead of 25 %)": _parts(
+        "system.cpu.time",
+        "state",
+        {"user": (1, 3.8), "idle": (2.5, 0.1), "wait": (0.5, 0.1)},
+        resource=_HOST,
+        **_COUNTER,
+    ),
+    "The memory of web filled up (usage 900 MB, instead of 100 MB)": [
+        metric("k8s.pod.memory.working_set", 1e8, 9e8, unit="By", resource=_POD)
+    ],
+    "Threads piled up in web (blocked threads 8, instead of 0)": _parts(
+        "jvm.thread.count", "jvm.thread.state", {"blocked": (0, 8), "waiting": (9, 9)}
+    ),
+    "Threads piled up in web (count 200, instead of 20)": [
+        metric("jvm.thread.count", 20, 200)
+    ],
+}
+
+_UNSATURATED = [
+    # Below the limit, always high, a spike, and only after the fault.
+    metric("process.cpu.utilization", 0.1, 0.6),
+    metric("jvm.cpu.recent_utilization", 0.85, 0.95),
+    metric("nodejs.eventloop.utilization", 0.1, 1, fault_s=[111], times_s=TIMES[1::5]),
+    metric("nodejs.eventloop.delay.p99", 0.01, 1, fault_s=range(141, 200)),
+    metric("k8s.container.restarts", 3, resource=_in_pod("app")),
+    # Without a known meaning or a usable value.
+    metric("orders.pending", 1, 900),
+    metric("process.memory.usage", 1e8, inf),
+    # Of another service, pod or host.
+    metric("process.cpu.utilization", 0.1, 1, resource={"service.name": "mail"}),
+    metric("k8s.pod.cpu.usage", 0.1, 1, resource={"k8s.pod.name": "mail-1"}),
+    metric("system.cpu.utilization", 0.1, 1, resource={"host.name": "b"}),
+    # Concurrent collections, and short pauses without a unit.
+    metric(
+        "jvm.gc.duration",
+        *(0.03, 0.6),
+        kind="histogram",
+        facts={"jvm.gc.name": "ZGC Major Cycles"},
+    ),
+    metric("process.runtime.go.gc.pause_total_ns", 1e5, 9e5, **_COUNTER),
+    # Two of many cores, and two containers at half their limits.
+    metric("jvm.cpu.time", 0.2, 1.9, **_COUNTER),
+    metric("jvm.cpu.count", 16),
+    *(
+        metric("k8s.container.cpu_limit_utilization", 0.1, 0.5, resource=_in_pod(name))
+        for name in ("app", "proxy")
+    ),
+]
+
+
+@pytest.mark.parametrize("text", _SATURATED)
+def test_saturated_resource_is_a_reason(text):
+    assert list(_reasons(*_SATURATED[text]).values()) == [text]
+
+
+def test_metrics_that_show_no_saturation_are_no_reason():
+    assert _reasons(*_UNSATURATED) == {}
+
+
+@pytest.mark.parametrize(
+    ("resource", "times_s"), [(_WEB, range(5, 200, 10)), (_POD, range(-25, 200, 60))]
+)
+def test_query_returns_the_metric(resource, times_s):
+    options = {"resource": resource, "times_s": times_s, "fault_s": range(100, 160)}
+    cpu = metric("k8s.pod.cpu_limit_utilization", 0.1, 0.9, **options)
+
+    assert examine(slowdown(_POD), metrics=[cpu]).peak("cpu") == 0.9
+
+
+@pytest.mark.parametrize(("host", "count"), [("a", 1), ("b", 0)])
+@pytest.mark.parametrize("owner", [_PID, _WEB])
+def test_process_without_an_instance_is_identified_with_its_host(owner, host, count):
+    resource = owner | {"host.name": host}
+    cpu = metric("process.cpu.utilization", 0.1, 0.9, resource=resource)
+
+    assert len(examine(slowdown(_PID | _HOST), metrics=[cpu]).reasons) == count
+
+
+def test_pod_of_the_same_name_in_another_environment_is_no_reason():
+    key = "deployment.environment.name"
+    cpu = metric("k8s.pod.cpu.usage", 0.1, 1, resource=_POD | {key: "staging"})
+
+    assert examine(slowdown(_POD | {key: "production"}), metrics=[cpu]).reasons == {}
+
+
+@pytest.mark.parametrize(
+    ("busy", "is_reason"), [("b", True), ("a", False), ("ab", False)]
+)
+def test_saturation_must_distinguish_the_affected_instance(busy, is_reason):
+    spans = requests(
+        lambda at: {"resource": {"k8s.pod.name": "ab"[at % 2]}} | slow(at in _ODD)
+    )
+    metrics = [
+        metric(
+            "process.cpu.utilization",
+            *(0.1, 0.9 if pod in busy else 0.1),
+            resource=_WEB | {"k8s.pod.name": pod},
+        )
+        for pod in "ab"
+    ]
+
+    assert ("cpu" in examine(spans, metrics=metrics).reasons) is is_reason
+
+
+@pytest.mark.parametrize(("usual", "count"), [(0.1, 1), (0.85, 0)])
+def test_new_instance_is_compared_with_its_predecessor(usual, count):
+    spans = requests(
+        lambda at: {"resource": {"k8s.pod.name": "ab"[at >= 100]}} | slow(at in FAULT)
+    )
+    metrics = [
+        metric(
+            "process.cpu.utilization",
+            value,
+            resource=_WEB | {"k8s.pod.name": pod},
+            times_s=range(first_s, first_s + 100, 10),
+        )
+        for pod, value, first_s in (("a", usual, 5), ("b", 0.9, 105))
+    ]
+
+    assert len(examine(spans, metrics=metrics).reasons) == count
+
+
+def test_saturated_instance_that_stopped_responding_is_named():
+    spans = Recording()
+    for at in TIMES:
+        is_hung = at in _ODD
+        fields = {"time_s": 5, "error": "timeout"} if is_hung else {"time_s": 0.02}
+        top = spans.add("app GET", at, **fields)
+        client = call(spans, top, "app GET", facts=_CALL, **fields)
+        if not is_hung:
+            resource = {"k8s.pod.name": f"web-{at % 2}"}
+            spans.add("web GET", at + 0.002, parent=client, resource=resource)
+    threads = metric("process.thread.count", 20, 200, resource=_WEB | _POD)
+
+    assert examine(spans, metrics=[threads]).reasons == {
+        "threads": "Threads piled up in web instance web-1 (count 200, instead of 20)"
+    }
+
+
+def test_busy_cpu_is_no_reason_for_immediate_failures():
+    spans = requests(lambda at: failing(at in FAULT))
+
+    found = examine(spans, metrics=[metric("process.cpu.utilization", 0.1, 0.9)])
+
+    assert found.reasons == {}
+
+
+def _slow_queries():
+    spans = Recording()
+    for at in TIMES:
+        facts = MYSQL | {"server.address": "db"}
+        spans.query("web GET", at, facts=facts, **slow(at in FAULT))
+    return spans
+
+
+def test_slow_database_is_explained_by_its_host_and_not_by_its_callers():
+    metrics = [
+        metric("system.disk.io_time", 0.1, 1, resource={"host.name": "db"}, **_COUNTER),
+        *_pool("main", 2, 10),
+    ]
+
+    assert examine(_slow_queries(), metrics=metrics).reasons == {
+        "disk": "A disk of host db was saturated (busy time 100 %, instead of 10 %)"
+    }
+
+
+def test_stalled_caller_is_blamed_for_its_slow_queries():
+    delay = metric("nodejs.eventloop.delay.p99", 0.02, 0.7)
+
+    found = examine(_slow_queries(), metrics=[delay])
+
+    assert (found.cause, mechanism(found.incident)) == ("web", "saturation")
+    assert list(found.reasons) == ["event_loop"]
