@@ -84,13 +84,16 @@ class Investigator:
             or Meters()
         )
         pairs = await asyncio.to_thread(_explain, timeline, inquiry, found, meters)
-        largest = sorted((e.requests for e, _ in pairs), reverse=True)[:_MAX_CASES]
+        largest = np.argsort([-e.requests for e, _ in pairs], kind="stable")[
+            :_MAX_CASES
+        ]
         episodes = []
-        for episode, case in pairs:
+        for at, (episode, case) in enumerate(pairs):
             reasons: Sequence[Reason] | None = None
             origins = await asyncio.to_thread(getattr, case, "origins") if case else ()
-            if case and episode.requests >= largest[-1]:
+            if case and at in largest:
                 key = (
+                    episode.environment,
                     episode.resource,
                     episode.effect,
                     episode.mechanism,
