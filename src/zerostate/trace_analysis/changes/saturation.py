@@ -59,6 +59,11 @@ class Saturation(NamedTuple):
     during: float
 
 
+def host_of(server: str) -> str:
+    """Return the host name in the address of a dependency."""
+    return server.rpartition("://")[2].partition("/")[0].partition(":")[0]
+
+
 def describes(owner: Origin, origin: Origin) -> bool:
     """Return whether a resource's metrics or logs are those of a process that recorded spans."""
     if "" != owner.environment != origin.environment != "":

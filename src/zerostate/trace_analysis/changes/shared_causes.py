@@ -19,8 +19,7 @@ from zerostate.trace_analysis.changes.blame import (
 )
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
-from zerostate.trace_analysis.changes.reasons.metrics import host_of
-from zerostate.trace_analysis.changes.saturation import Meters
+from zerostate.trace_analysis.changes.saturation import Meters, host_of
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import evidence
 from zerostate.trace_analysis.changes.symptoms import Symptom

@@ -8,7 +8,7 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import Mechanism, saturations
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.records import Query, Reason
-from zerostate.trace_analysis.changes.saturation import STALLING, Saturation
+from zerostate.trace_analysis.changes.saturation import STALLING, Saturation, host_of
 from zerostate.trace_analysis.changes.sentences import seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array, Origin
 from zerostate.trace_analysis.changes.statistics import median
@@ -77,11 +77,6 @@ def _only_instance(case: Case, origins: Array) -> str:
     if case.blame.value or len(own) != 1 or "" in own or serving <= own:
         return ""
     return f" instance {shorten(min(own))}"
-
-
-def host_of(server: str) -> str:
-    """Return the host name in the address of a dependency."""
-    return server.rpartition("://")[2].partition("/")[0].partition(":")[0]
 
 
 def _reason(saturation: Saturation, subject: str) -> Reason:
