@@ -111,10 +111,10 @@ def test_flag_is_named_instead_of_other_flags_and_equivalent_attributes():
     assert found.traces("flag") == _ODD
 
 
-@pytest.mark.parametrize("large", [(900, 500, 1300, 700), (500, 500, 500, 900)])
+@pytest.mark.parametrize("large", [(900, 500, 1300, 700), (500, 500, 500, 500, 900)])
 def test_size_is_named_as_a_threshold(large):
     def fields(at):
-        size = large[at // 2 % 4] if at % 2 else 1 + at % 7
+        size = large[at // 2 % len(large)] if at % 2 else 1 + at % 7
         return {"facts": {"cart.items": size}} | slow(at in _ODD)
 
     found = examine(requests(fields))
