@@ -57,6 +57,8 @@ def main(build_dir: Path, capture_dir: Path, recording_dir: Path) -> None:
     paths = {
         str(build_dir): "/opt/shop",
         str(SOURCE_DIR): "/srv/shop",
+        str(SOURCE_DIR.parents[1] / "src"): "/opt/zerostate/src",
+        str(SOURCE_DIR.parents[1] / ".venv"): "/opt/zerostate/venv",
         f"{sys.base_prefix}/": "/usr/",
         f"{Path.home()}/": "/home/shop/",
     }

@@ -56,18 +56,24 @@ class Event(NamedTuple):
 
 
 def plan(seed: int, fault_count: int) -> list[Event]:
-    """Return faults that alternate with benign events.
+    return with_benign_events(FAULTS, seed, fault_count)
+
+
+def with_benign_events(
+    faults: dict[str, tuple[str, ...]], seed: int, fault_count: int
+) -> list[Event]:
+    """Return a choice of `faults` that alternate with benign events.
 
     Consecutive seeds continue through the kinds of fault, so a few cover them all.
     """
-    choice, kinds = random.Random(seed), list(FAULTS)
+    choice, kinds = random.Random(seed), list(faults)
     first = seed * fault_count
     chosen = [kinds[index % len(kinds)] for index in range(first, first + fault_count)]
     choice.shuffle(chosen)
     events = []
     for fault in chosen:
         for kind in (choice.choice(list(BENIGN_EVENTS)), fault):
-            target = choice.choice((FAULTS | BENIGN_EVENTS)[kind])
+            target = choice.choice((faults | BENIGN_EVENTS)[kind])
             times_s = choice.uniform(*FAULT_DURATION_S), choice.uniform(*QUIET_S)
             events.append(Event(kind, target, choice.random(), *times_s))
     return events
@@ -86,7 +92,7 @@ class Injector:
         getattr(self, event.kind)(event)
 
     def table_lock(self, event: Event) -> None:
-        hold_s = _scale(event, 2, 8)
+        hold_s = scale(event, 2, 8)
         lock = f"BEGIN; LOCK TABLE {event.target}; SELECT pg_sleep({hold_s}); COMMIT"
         text = f"A migration repeatedly locks {event.target} for {hold_s} s."
         with self._label(event, text, "postgres"):
@@ -94,12 +100,12 @@ class Injector:
 
     def contended_lock(self, event: Event) -> None:
         # Either service's lock is then 45 to 90 % utilised.
-        hold_ms = _scale(event, *{"orders": (225, 450)}.get(event.target, (320, 640)))
+        hold_ms = scale(event, *{"orders": (225, 450)}.get(event.target, (320, 640)))
         text = f"Requests to {event.target} hold one mutex for {hold_ms} ms."
         self._set(event, text, event.target, lock_ms=hold_ms)
 
     def exhausted_pool(self, event: Event) -> None:
-        hold_s = _scale(event, 4, 15)
+        hold_s = scale(event, 4, 15)
 
         def export() -> None:
             names = self._cluster.active["orders"] * POOL_SIZE
@@ -113,12 +119,12 @@ class Injector:
             _repeat(event, export)
 
     def blocked_event_loop(self, event: Event) -> None:
-        block_ms = _scale(event, 150, 400)
+        block_ms = scale(event, 150, 400)
         text = f"Each product request blocks {event.target}'s event loop for {block_ms} ms."
         self._set(event, text, event.target, block_ms=block_ms)
 
     def slow_dependency(self, event: Event) -> None:
-        cluster, delay_ms = self._cluster, _scale(event, 200, 1500)
+        cluster, delay_ms = self._cluster, scale(event, 200, 1500)
         if event.target == "bank":
             text = f"The bank takes {delay_ms} ms longer."
             self._set(event, text, "bank", delay_ms=delay_ms)
@@ -141,7 +147,7 @@ class Injector:
                 cluster.psql("-c", "DROP FUNCTION audit CASCADE")
 
     def failures(self, event: Event) -> None:
-        percent = _scale(event, 25, 90)
+        percent = scale(event, 25, 90)
         text = f"{percent} % of the requests to {event.target} fail."
         self._set(event, text, event.target, error_percent=percent)
 
@@ -153,7 +159,7 @@ class Injector:
     dead_dependency = killed_process
 
     def paused_process(self, event: Event) -> None:
-        name, pause_s = self._cluster.active[event.target][-1], _scale(event, 12, 35)
+        name, pause_s = self._cluster.active[event.target][-1], scale(event, 12, 35)
         text = f"{name} is paused for {pause_s} s."
         with self._label(event, text, event.target) as label:
             self._pause(name, pause_s)
@@ -161,7 +167,7 @@ class Injector:
 
     def slow_instance(self, event: Event) -> None:
         # A CPU quota throttles a container in the same way.
-        name, pause_ms = self._cluster.active["orders"][0], _scale(event, 300, 1200)
+        name, pause_ms = self._cluster.active["orders"][0], scale(event, 300, 1200)
         text = f"{name} is throttled: it runs for 50 ms, then waits for {pause_ms} ms."
         with self._label(event, text, "orders"):
             _repeat(event, lambda: self._pause(name, pause_ms / 1000), pause_s=0.05)
@@ -169,9 +175,9 @@ class Injector:
     def bad_deployment(self, event: Event) -> None:
         cluster, service = self._cluster, event.target
         if round(event.strength * 1000) % 2:  # Independent of the strength's magnitude.
-            setting = {"delay_ms": _scale(event, 150, 900)}
+            setting = {"delay_ms": scale(event, 150, 900)}
         else:
-            setting = {"error_percent": _scale(event, 25, 90)}
+            setting = {"error_percent": scale(event, 25, 90)}
         version, old = self._next_version(service), cluster.active[service]
         new = cluster.add_instances(service, version)
         cluster.configure(new, **setting)
@@ -184,24 +190,24 @@ class Injector:
 
     def more_calls(self, event: Event) -> None:
         if event.target == "postgres":
-            count = _scale(event, 30, 100)
+            count = scale(event, 30, 100)
             text = f"orders makes {count} more queries per product."
             self._set(event, text, "orders", extra_queries=count)
         else:
-            count = _scale(event, 3, 8)
+            count = scale(event, 3, 8)
             text = f"orders calls payments {count} more times per checkout."
             self._set(event, text, "orders", extra_charges=count)
 
     def backlog(self, event: Event) -> None:
         cluster = self._cluster
         if event.target == "burst":
-            count = round(_scale(event, 20, 45) / MAILER_TASK_S)
+            count = round(scale(event, 20, 45) / MAILER_TASK_S)
             with self._label(event, f"{count} tasks are enqueued at once.", "mailer"):
                 path = f"/receipts?count={count}"
                 self._traffic.send(cluster.active["orders"][0], "POST", path).result()
                 self._drain_queue()
         else:
-            delay_ms = _scale(event, 1000, 3000)
+            delay_ms = scale(event, 1000, 3000)
             with self._label(event, f"Each task takes {delay_ms} ms longer.", "mailer"):
                 cluster.configure(cluster.active["mailer"], delay_ms=delay_ms)
                 time.sleep(event.duration_s)
@@ -216,7 +222,7 @@ class Injector:
             self._drain_queue()
 
     def overload(self, event: Event) -> None:
-        rate_per_s = _scale(event, 55, 70) / 10
+        rate_per_s = scale(event, 55, 70) / 10
         text = f"{rate_per_s} invoices per second are requested; orders can render 5."
         with self._label(event, text, "orders"):
             self._traffic.rates_per_s["invoice"] = rate_per_s
@@ -233,7 +239,7 @@ class Injector:
         self._replace(event, f"{event.target} is restarted without downtime.")
 
     def traffic_change(self, event: Event) -> None:
-        factor = _scale(event, 30, 300) / 100
+        factor = scale(event, 30, 300) / 100
         routes = list(RATES_PER_S) if event.target == "all" else [event.target]
         rates_per_s = self._traffic.rates_per_s
         with self._label(
@@ -306,7 +312,7 @@ class Injector:
         )
 
 
-def _scale(event: Event, weakest: int, strongest: int) -> int:
+def scale(event: Event, weakest: int, strongest: int) -> int:
     """Return the value for the event's strength, on a logarithmic scale."""
     return round(weakest * math.pow(strongest / weakest, event.strength))
 

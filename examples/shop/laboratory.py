@@ -14,10 +14,13 @@ from capture import capture, convert
 from cluster import Cluster
 from faults import QUIET_S, Event, Injector, plan
 from install import SOURCE_DIR, ShopError, check_prerequisites, install
+from reason_cluster import ReasonCluster, find_zerostate
+from reason_faults import REASON_FAULTS, ReasonInjector, plan_reasons
 from scenario import FLUSH_S, Outcome
 from traffic import Traffic
 
 WARM_UP_S = 90
+DEFAULT_FAULT_COUNT = 10
 
 
 def play(
@@ -25,7 +28,8 @@ def play(
 ) -> tuple[dict, list[Outcome]]:
     cluster.start()
     traffic = Traffic(cluster, seed)
-    injector = Injector(cluster, traffic)
+    injector_type = ReasonInjector if isinstance(cluster, ReasonCluster) else Injector
+    injector = injector_type(cluster, traffic)
     try:
         time.sleep(WARM_UP_S)
         for event in events:
@@ -48,7 +52,27 @@ def play(
     return injector.labels, outcomes
 
 
-def record(build_dir: Path, output_dir: Path, seed: int, events: list[Event]) -> None:
+def write_arrivals(capture_dir: Path, output_dir: Path) -> dict[str, list[str]]:
+    """Write the arrival time of each export request, and return the labels' file lists."""
+    arrivals_s, metric_arrivals_s = [], []
+    for file in sorted(capture_dir.iterdir()):
+        times_s = metric_arrivals_s if file.suffix == ".metrics" else arrivals_s
+        times_s.append(file.stat().st_mtime)
+    (output_dir / "arrivals.json").write_text(json.dumps(arrivals_s))
+    files = {"traces": ["shop.jsonl.gz"]}
+    if metric_arrivals_s:
+        (output_dir / "metric_arrivals.json").write_text(json.dumps(metric_arrivals_s))
+        files["metrics"] = ["metrics.jsonl.gz"]
+    return files
+
+
+def record(
+    build_dir: Path,
+    output_dir: Path,
+    seed: int,
+    events: list[Event],
+    cluster_type: type[Cluster] = Cluster,
+) -> None:
     output_dir.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="zerostate-shop-") as directory:
         data_dir = Path(directory)
@@ -56,16 +80,15 @@ def record(build_dir: Path, output_dir: Path, seed: int, events: list[Event]) ->
         with (
             capture(capture_dir) as endpoint,
             closing(
-                Cluster(build_dir, data_dir, endpoint, output_dir / "logs")
+                cluster_type(build_dir, data_dir, endpoint, output_dir / "logs")
             ) as shop,
         ):
             labels, outcomes = play(shop, seed, events)
         convert(build_dir, capture_dir, output_dir)
-        arrivals = [file.stat().st_mtime for file in sorted(capture_dir.iterdir())]
+        files = write_arrivals(capture_dir, output_dir)
     with (output_dir / "requests.csv").open("w", newline="") as file:
         csv.writer(file, lineterminator="\n").writerows([Outcome._fields, *outcomes])
-    (output_dir / "arrivals.json").write_text(json.dumps(arrivals))
-    labels = {"seed": seed, "traces": ["shop.jsonl.gz"], **labels}
+    labels = {"seed": seed, **files, **labels}
     (output_dir / "labels.json").write_text(json.dumps(labels, indent=1))
     print(f"Wrote {output_dir}")
 
@@ -74,7 +97,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("output_dir", type=Path, help="directory for the recording")
     parser.add_argument("--seed", type=int, required=True)
-    parser.add_argument("--faults", type=int, default=10, help="default: %(default)s")
+    parser.add_argument(
+        "--faults",
+        type=int,
+        help=f"default: {DEFAULT_FAULT_COUNT}, or {len(REASON_FAULTS)} with --reasons",
+    )
+    parser.add_argument(
+        "--reasons",
+        action="store_true",
+        help="inject the faults that have a reason, and record metrics too",
+    )
     parser.add_argument(
         "--build-dir",
         type=Path,
@@ -83,14 +115,21 @@ def main() -> None:
     )
     arguments = parser.parse_args()
     build_dir, seed = arguments.build_dir.resolve(), arguments.seed
+    fault_count = arguments.faults
+    if fault_count is None:
+        fault_count = len(REASON_FAULTS) if arguments.reasons else DEFAULT_FAULT_COUNT
     # Stop the child processes on these signals too.
     for signal_number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, signal.default_int_handler)
     try:
         check_prerequisites()
+        if arguments.reasons:
+            find_zerostate()
+            events, cluster_type = plan_reasons(seed, fault_count), ReasonCluster
+        else:
+            events, cluster_type = plan(seed, fault_count), Cluster
         install(build_dir)
-        events = plan(seed, arguments.faults)
-        record(build_dir, arguments.output_dir.resolve(), seed, events)
+        record(build_dir, arguments.output_dir.resolve(), seed, events, cluster_type)
     except ShopError as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:

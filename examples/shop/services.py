@@ -114,7 +114,7 @@ class Shop:
         with self._log(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 command,
-                cwd=self._data_dir,
+                cwd=self._working_dir(name, version),
                 env=self._environment_of(name, version),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -171,10 +171,9 @@ class Shop:
             self.check()
             time.sleep(0.2)
 
-    def psql(self, *arguments: str | Path) -> None:
-        run(
-            "psql", "-X", "-vON_ERROR_STOP=1", *arguments, self._dsn, cwd=self._data_dir
-        )
+    def psql(self, *arguments: str | Path, script: str = "") -> None:
+        command = ("psql", "-X", "-vON_ERROR_STOP=1", *arguments, self._dsn)
+        run(*command, cwd=self._data_dir, input=script)
 
     def _create_database(self) -> None:
         if owner := _postgres_owner():
@@ -184,6 +183,9 @@ class Shop:
         self.launch("postgres")
         self.wait_for_postgres()
         self.psql("-f", SOURCE_DIR / "orders/schema.sql")
+
+    def _working_dir(self, name: str, version: str) -> Path:  # noqa: ARG002 - for subclasses
+        return self._data_dir
 
     def _environment_of(self, name: str, version: str) -> dict[str, str]:
         return self._environment | {

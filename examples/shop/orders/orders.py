@@ -12,10 +12,13 @@ from typing import Annotated
 
 import redis
 import requests
-from fastapi import Depends, FastAPI, Header, HTTPException
+from catalog import related_products
+from fastapi import Depends, FastAPI, Header, HTTPException, Request
+from flags import is_enabled
 from mailer import send_receipt
+from psycopg2.extensions import connection as Connection  # noqa: N812 - a class
 from psycopg2.extensions import cursor as Cursor  # noqa: N812 - a class
-from psycopg2.pool import ThreadedConnectionPool
+from psycopg2.pool import PoolError, ThreadedConnectionPool
 from settings import setting, setting_s
 
 PAYMENTS_URL = os.environ["PAYMENTS_URL"]
@@ -23,7 +26,9 @@ PAYMENTS_TIMEOUT_S = 60
 CACHE_TTL_S = 20
 REPORT_DURATION_S = 150
 INVOICE_DURATION_S = 0.4
+RANKED_PRODUCT_COUNT = 60
 POOL_SIZE = int(setting("pool_size", "40"))
+IS_PERSONALIZED = setting("personalization") == "1"
 REGRESSION_S = 0.18 if os.environ["VERSION"] == "1.5.0" else 0
 
 Customer = Annotated[str, Header(alias="x-customer")]
@@ -48,23 +53,50 @@ def apply_faults() -> None:
         raise LookupError("no price list for this region")
 
 
+def find_discount(request: Request, customer: Customer) -> None:
+    [(request.state.discount_percent,)] = query(
+        "SELECT max(percent) FROM discounts WHERE customer = %s AND %s ~ path_pattern",
+        customer,
+        request.url.path,
+    )
+
+
 app = FastAPI(dependencies=[Depends(apply_faults)])
+if IS_PERSONALIZED:
+    app.router.dependencies.append(Depends(find_discount))
 cache = redis.Redis.from_url(os.environ["REDIS_URL"])
 pool = ThreadedConnectionPool(4, POOL_SIZE, os.environ["POSTGRES_DSN"])
 # psycopg2's pool raises when it is empty; most pools wait.
 pool_slots = threading.Semaphore(POOL_SIZE)
 
 
+def acquire_connection() -> Connection:
+    timeout_s = setting_s("pool_timeout_ms") or None
+    if not pool_slots.acquire(timeout=timeout_s):
+        raise PoolError(f"no connection became available within {timeout_s} s")
+    try:
+        return pool.getconn()
+    except BaseException:
+        pool_slots.release()
+        raise
+
+
+def release_connection(connection: Connection) -> None:
+    try:
+        pool.putconn(connection)
+    finally:
+        pool_slots.release()
+
+
 @contextmanager
 def pooled_cursor() -> Iterator[Cursor]:
-    with pool_slots:
-        connection = pool.getconn()
-        try:
-            connection.autocommit = True
-            with connection.cursor() as cursor:
-                yield cursor
-        finally:
-            pool.putconn(connection)
+    connection = acquire_connection()
+    try:
+        connection.autocommit = True
+        with connection.cursor() as cursor:
+            yield cursor
+    finally:
+        release_connection(connection)
 
 
 def query(statement: str, *parameters: object) -> list[tuple]:
@@ -85,19 +117,46 @@ def call_payments(path: str, customer: str, **parameters: str) -> None:
     response.raise_for_status()
 
 
+def is_available(product_id: int) -> bool:
+    connection = acquire_connection()
+    connection.autocommit = True
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT qty FROM stock WHERE product_id = %s", (product_id,))
+    if product_id <= int(setting("sold_out_products")):
+        return False  # Injected fault: the connection is not released.
+    release_connection(connection)
+    return True
+
+
+def stock_of(product_id: int) -> list[tuple]:
+    return query("SELECT qty FROM stock WHERE product_id = %s", product_id)
+
+
+def personalize(product_id: int) -> dict:
+    related_ids = related_products(product_id)[:RANKED_PRODUCT_COUNT]
+    if is_enabled("stock-ranking"):
+        related_ids.sort(key=stock_of)  # Injected fault: one query per product.
+    return {
+        "available": is_available(product_id),
+        "related": related_ids,
+        "gift_hint": is_enabled("gift-hint"),
+    }
+
+
 @app.get("/products/{pid}", dependencies=[Depends(block_event_loop)])
 def get_product(pid: int) -> dict:
     time.sleep(REGRESSION_S)  # Planted problem: regression.
     for related_id in range(int(setting("extra_queries"))):
-        query("SELECT qty FROM stock WHERE product_id = %s", related_id)
+        stock_of(related_id)
+    details = personalize(pid) if IS_PERSONALIZED else {}
     key = f"product:{pid}"
     if name := cache.get(key):
-        return {"name": name.decode()}
+        return {"name": name.decode(), **details}
     rows = query("SELECT name FROM products WHERE id = %s", pid)
     if not rows:
         raise HTTPException(HTTPStatus.NOT_FOUND)
     cache.set(key, rows[0][0], ex=CACHE_TTL_S)
-    return {"name": rows[0][0]}
+    return {"name": rows[0][0], **details}
 
 
 @app.get("/orders")

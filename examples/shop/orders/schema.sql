@@ -1,6 +1,8 @@
 CREATE TABLE products (id integer PRIMARY KEY, name text NOT NULL);
 CREATE TABLE orders (id serial PRIMARY KEY, customer text NOT NULL);
 CREATE TABLE order_items (order_id integer REFERENCES orders, sku text, qty integer);
+CREATE TABLE discounts (customer text, path_pattern text, percent integer);
+CREATE INDEX ON discounts (customer);
 -- Takes as long as a round trip to a database on another host.
 CREATE VIEW stock AS SELECT id AS product_id, 9 AS qty FROM pg_sleep(0.002), generate_series(0, 999) AS id;
 

@@ -8,8 +8,13 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.logging.Level;
 import java.util.logging.Logger;
 
@@ -21,6 +26,11 @@ public final class Payments {
   private static final Map<String, Integer> TAX_PERCENT = Map.of("book", 7, "mug", 19, "shirt", 19);
   private static final long REFUND_DURATION_MS = 40_000;
   private static final Object LEDGER = new Object();
+  private static final Object ACCOUNTS = new Object();
+  private static final long RECONCILIATION_STEP_MS = 200;
+  private static final AtomicBoolean IS_RECONCILING = new AtomicBoolean();
+  private static final int AUDIT_ENTRY_BYTES = 1000;
+  private static final Queue<List<byte[]>> AUDIT_TRAIL = new ConcurrentLinkedQueue<>();
 
   public static void main(String[] args) throws IOException {
     int port = Integer.parseInt(System.getenv("PORT"));
@@ -37,9 +47,11 @@ public final class Payments {
     try {
       int tax = taxPercent(exchange.getRequestURI().getQuery().replaceFirst("^sku=", ""));
       applyFaults();
+      audit();
+      startReconciliation();
       callBank("/authorize", customer);
       LOG.info("charged " + customer + " with " + tax + "% tax");
-    } catch (RuntimeException e) {
+    } catch (RuntimeException | OutOfMemoryError e) {
       LOG.log(Level.SEVERE, "charge failed", e);
       respond(exchange, 500);
       throw e;
@@ -51,13 +63,49 @@ public final class Payments {
     try {
       Thread.sleep(setting("delay_ms"));
       synchronized (LEDGER) {
-        Thread.sleep(setting("lock_ms"));
+        synchronized (ACCOUNTS) {
+          Thread.sleep(setting("lock_ms"));
+        }
       }
     } catch (InterruptedException e) {
       throw new IOException(e);
     }
     if (Math.random() * 100 < setting("error_percent")) {
       throw new IllegalStateException("no exchange rate");
+    }
+  }
+
+  /** Injected fault: heap leak. Nothing removes entries from the audit trail. */
+  private static void audit() throws IOException {
+    List<byte[]> entries = new ArrayList<>();
+    for (int remaining = setting("audit_kb"); remaining > 0; remaining--) {
+      entries.add(new byte[AUDIT_ENTRY_BYTES]);
+    }
+    if (!entries.isEmpty()) {
+      AUDIT_TRAIL.add(entries);
+    }
+  }
+
+  private static void startReconciliation() throws IOException {
+    if (setting("reconcile") == 1 && !IS_RECONCILING.getAndSet(true)) {
+      new Thread(Payments::reconcile, "reconciliation").start();
+    }
+  }
+
+  /** Injected fault: deadlock. A charge takes the same locks in the opposite order. */
+  private static void reconcile() {
+    try {
+      while (true) {
+        synchronized (ACCOUNTS) {
+          Thread.sleep(RECONCILIATION_STEP_MS);
+          synchronized (LEDGER) {
+            LOG.fine("accounts match the ledger");
+          }
+        }
+        Thread.sleep(RECONCILIATION_STEP_MS);
+      }
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
     }
   }
 
