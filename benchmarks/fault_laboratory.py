@@ -8,6 +8,9 @@ Right: in the final list, a report that starts and ends with the fault ranks its
 first. Extra: any other report in the final list. Withdrawn: a report that names no fault's cause
 and is missing from the final list, although a user would have seen it.
 
+If a fault's label has a pattern for its reason, the reason is named if the pattern matches the
+summary of that fault's report, whichever cause the report ranks first.
+
 The delay is the time from the arrival of the first span that started during the fault,
 affected or not, to the first query that names the cause. A paused process blocks its
 callers' spans too, so for that fault it is counted from the first arrival after the pause.
@@ -30,6 +33,7 @@ SLACK_S = 20
 """A report may start this early, and start or end three times as late."""
 TARGET_DELAY_S = 30
 
+_ARRIVAL_FILES = {"traces": "arrivals.json", "metrics": "metric_arrivals.json"}
 _SPAN_START = re.compile(rb'"startTimeUnixNano":"(\d+)"')
 
 
@@ -39,6 +43,9 @@ class Score:
     right: int = 0
     extra: int = 0
     withdrawn: int = 0
+    with_reason: int = 0
+    """The faults whose label has a reason."""
+    reasons_named: int = 0
     delays_s: list[float] = field(default_factory=list)
     """Of the faults that are right."""
 
@@ -52,6 +59,27 @@ def names(report: Report, fault: dict) -> bool:
     return bool(re.search(fault["cause"], report.cause, re.IGNORECASE))
 
 
+def names_reason(report: Report, fault: dict) -> bool:
+    return bool(re.search(fault["reason"], report.summary, re.IGNORECASE))
+
+
+def read_requests(directory: Path, labels: dict) -> list[tuple[float, bytes]]:
+    """Return the arrival time and the body of each export request, oldest first."""
+    requests = []
+    for key, arrivals_name in _ARRIVAL_FILES.items():
+        if key in labels:
+            arrivals_s = json.loads((directory / arrivals_name).read_text())
+            content = gzip.decompress((directory / labels[key][0]).read_bytes())
+            requests += zip(arrivals_s, content.splitlines(), strict=True)
+    return sorted(requests)
+
+
+def signal_of(body: bytes) -> str:
+    if body.startswith(b'{"resourceLogs"'):
+        return "logs"
+    return "metrics" if body.startswith(b'{"resourceMetrics"') else "traces"
+
+
 def replay(requests: list[tuple[float, bytes]], poll_s: float):
     """Return the time and the result of each query; the last one covers everything."""
     first_s = requests[0][0] - 60
@@ -61,8 +89,7 @@ def replay(requests: list[tuple[float, bytes]], poll_s: float):
             while due_s < arrival_s:
                 polls.append((due_s, reports(stack, first_s, due_s)))
                 due_s += poll_s
-            signal = "logs" if body.startswith(b'{"resourceLogs"') else "traces"
-            export(stack, signal, body, "json")
+            export(stack, signal_of(body), body, "json")
         last_s = requests[-1][0]
         return [*polls, (last_s, reports(stack, first_s, last_s))]
 
@@ -73,6 +100,7 @@ def first_evidence_s(requests: list[tuple[float, bytes]], fault: dict) -> float:
         arrival_s
         for arrival_s, body in requests
         if arrival_s >= after_s
+        and signal_of(body) == "traces"  # Metric points have a start time too.
         and any(int(ns) >= fault["start"] * 1e9 for ns in _SPAN_START.findall(body))
     )
 
@@ -95,13 +123,28 @@ def withdrawn_reports(polls: list[tuple[float, list[Report]]], faults) -> list[R
 
 def score_recording(directory: Path, poll_s: float, score: Score) -> None:
     labels = json.loads((directory / "labels.json").read_text())
-    arrivals_s = json.loads((directory / "arrivals.json").read_text())
-    lines = gzip.decompress((directory / labels["traces"][0]).read_bytes()).splitlines()
-    requests = sorted(zip(arrivals_s, lines, strict=True))
-    polls = replay(requests, poll_s)
+    requests = read_requests(directory, labels)
+    faults, benign = labels["incidents"], labels["benign"]
+    print(f"{directory}: {len(faults)} faults, {len(benign)} benign events")
+    score_polls(labels, requests, replay(requests, poll_s), score)
+
+
+def score_reason(report: Report | None, fault: dict, score: Score) -> None:
+    is_named = report is not None and names_reason(report, fault)
+    score.with_reason += 1
+    score.reasons_named += is_named
+    verdict = "reason named" if is_named else "reason not named"
+    print(f"  {verdict:<17} expected: {fault['reason']}")
+
+
+def score_polls(
+    labels: dict,
+    requests: list[tuple[float, bytes]],
+    polls: list[tuple[float, list[Report]]],
+    score: Score,
+) -> None:
     last_s, final = polls[-1]
     unmatched, faults = list(final), labels["incidents"]
-    print(f"{directory}: {len(faults)} faults, {len(labels['benign'])} benign events")
     for fault in faults:
         candidates = [
             report
@@ -127,6 +170,8 @@ def score_recording(directory: Path, poll_s: float, score: Score) -> None:
         print(f"  {verdict:<17} {fault['start']:.0f}  {fault['description']}")
         if best is not None:
             print(f"  {'':<17} {best.start_s:.0f}  {best.summary}")
+        if "reason" in fault:
+            score_reason(best, fault, score)
 
     withdrawn = withdrawn_reports(polls, faults)
     for title, others in (("extra", unmatched), ("withdrawn", withdrawn)):
@@ -149,6 +194,8 @@ def main() -> None:
     for directory in arguments.recordings:
         score_recording(directory, math.inf if arguments.final_only else POLL_S, score)
     print(f"{score.right} of {score.faults} faults right, {score.extra} extra reports")
+    if score.with_reason:
+        print(f"{score.reasons_named} of {score.with_reason} reasons named")
     if score.delays_s and not arguments.final_only:
         timely = sum(delay_s <= TARGET_DELAY_S for delay_s in score.delays_s)
         print(

@@ -1,0 +1,155 @@
+"""The fault laboratory's plans, Git releases and recordings, and the benchmark's scores."""
+
+import gzip
+import importlib
+import os
+import re
+import runpy
+from pathlib import Path
+
+import pytest
+
+_ROOT = Path(__file__).parents[3]
+_START_S = 1000
+
+
+@pytest.fixture
+def load(monkeypatch):
+    monkeypatch.syspath_prepend(_ROOT / "examples/shop")
+    monkeypatch.syspath_prepend(_ROOT / "benchmarks")
+    return importlib.import_module
+
+
+def _write_lines(path, *lines):
+    path.write_bytes(gzip.compress(b"\n".join(lines)))
+
+
+def test_plan_of_a_seed_is_stable(load):
+    events = load("faults").plan(1001, 2)
+
+    assert [(event.kind, event.target) for event in events] == [
+        ("harmless_deployment", "orders"),
+        ("more_calls", "payments"),
+        ("harmless_deployment", "orders"),
+        ("exhausted_pool", "orders"),
+    ]
+
+
+def test_plan_reasons_has_each_fault_once_after_a_benign_event(load):
+    reason_faults = load("reason_faults")
+
+    kinds = [event.kind for event in reason_faults.plan_reasons(7, 6)]
+
+    assert sorted(kinds[1::2]) == sorted(reason_faults.REASON_FAULTS)
+    assert set(kinds[::2]) <= set(load("faults").BENIGN_EVENTS)
+    assert all(hasattr(reason_faults.ReasonInjector, kind) for kind in kinds)
+
+
+@pytest.mark.parametrize(
+    ("kind", "with_reason", "without_reason"),
+    [
+        ("heap_leak", "Garbage collection stalled payments.", "payments was slow."),
+        ("deadlock", "40 threads of payments were blocked.", "Requests hung."),
+        ("connection_leak", "The connection pool was exhausted.", "ConnectionError"),
+        ("slow_commit", "catalog.py:14 became slower.", "orders 1a2b3c4 was slow."),
+    ],
+)
+def test_reason_pattern_rejects_a_summary_of_symptoms(
+    load, kind, with_reason, without_reason
+):
+    pattern = load("reason_faults").REASON_PATTERNS[kind]
+
+    assert re.search(pattern, with_reason, re.IGNORECASE)
+    assert not re.search(pattern, without_reason, re.IGNORECASE)
+
+
+def test_slow_commit_is_a_new_revision_with_the_same_results(load, tmp_path):
+    reason_faults = load("reason_faults")
+    repository = load("repository").Repository(tmp_path)
+
+    revision = repository.change(
+        "2", "catalog.py", reason_faults.FAST_CODE, reason_faults.SLOW_CODE
+    )
+
+    fast, slow = (repository.checkout(version) / "catalog.py" for version in "12")
+    assert re.fullmatch("[0-9a-f]{40}", revision)
+    assert reason_faults.SLOW_CODE in slow.read_text()
+    assert reason_faults.SLOW_CODE not in fast.read_text()
+    for path in (fast, slow):
+        assert runpy.run_path(path)["without_duplicates"]([3, 1, 3, 2]) == [3, 1, 2]
+
+
+def test_repository_rejects_a_change_of_missing_code(load, tmp_path):
+    repository = load("repository").Repository(tmp_path)
+
+    with pytest.raises(load("install").ShopError, match="'no such code'"):
+        repository.change("2", "catalog.py", "no such code", "")
+
+
+def test_recording_with_metrics_is_read_in_order_of_arrival(load, tmp_path):
+    capture_dir = tmp_path / "capture"
+    capture_dir.mkdir()
+    for arrival_s, signal in enumerate(("traces", "metrics", "logs"), 1):
+        file = capture_dir / f"{arrival_s:06}.{signal}"
+        file.touch()
+        os.utime(file, (arrival_s, arrival_s))
+    _write_lines(tmp_path / "shop.jsonl.gz", b"spans", b"logs")
+    _write_lines(tmp_path / "metrics.jsonl.gz", b"metrics")
+
+    labels = load("laboratory").write_arrivals(capture_dir, tmp_path)
+
+    requests = load("fault_laboratory").read_requests(tmp_path, labels)
+    assert requests == [(1, b"spans"), (2, b"metrics"), (3, b"logs")]
+
+
+def test_recording_without_metrics_is_read(load, tmp_path):
+    _write_lines(tmp_path / "shop.jsonl.gz", b"spans")
+    (tmp_path / "arrivals.json").write_text("[1]")
+
+    labels = {"traces": ["shop.jsonl.gz"]}
+
+    assert load("fault_laboratory").read_requests(tmp_path, labels) == [(1, b"spans")]
+
+
+@pytest.mark.parametrize(
+    ("body", "signal"),
+    [
+        (b'{"resourceSpans":[]}', "traces"),
+        (b'{"resourceLogs":[]}', "logs"),
+        (b'{"resourceMetrics":[]}', "metrics"),
+    ],
+)
+def test_signal_of_request_is_recognised(load, body, signal):
+    assert load("fault_laboratory").signal_of(body) == signal
+
+
+@pytest.mark.parametrize(
+    ("reason", "start_s", "cause", "summary", "expected"),
+    [
+        ("hooli", _START_S, "orders", "Only Hooli was slow.", (1, 1, 1)),
+        ("hooli", _START_S, "orders", "orders was slow.", (1, 1, 0)),
+        ("hooli", _START_S, "bank", "Only hooli was slow.", (0, 1, 1)),
+        ("hooli", _START_S + 500, "orders", "Only hooli was slow.", (0, 1, 0)),
+        (None, _START_S, "orders", "orders was slow.", (1, 0, 0)),
+    ],
+    ids=["named", "not named", "wrong cause", "another time", "no reason in label"],
+)
+def test_score_counts_reason_independently_of_cause(
+    load, *, reason, start_s, cause, summary, expected
+):
+    benchmark = load("fault_laboratory")
+    fault = {
+        "start": _START_S,
+        "end": _START_S + 40,
+        "cause": "orders",
+        "description": "",
+    }
+    if reason:
+        fault["reason"] = reason
+    report = benchmark.Report("1", start_s, start_s + 40, cause, summary)
+    requests = [(_START_S + 5, b'"startTimeUnixNano":"%d"' % (_START_S * 10**9))]
+    labels, score = {"incidents": [fault], "benign": []}, benchmark.Score()
+
+    benchmark.score_polls(labels, requests, [(2000, [report])], score)
+
+    assert (score.right, score.with_reason, score.reasons_named) == expected
