@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from operator import le
 from typing import Final, NamedTuple, final
 
 import numpy as np
@@ -150,12 +151,19 @@ class Explainer:
         self._investigator.forget()
 
     async def forget_logs(self) -> None:
-        """Drop the reasons that quote log records from a window that has lost any."""
+        """Drop the reasons that may quote deleted log records.
+
+        A window may have gained as many records as it lost, so an unchanged count is
+        trusted only if the spans that could restore the reasons have expired.
+        """
         kept = dict(self._explained)
         for key, each in self._explained.items():
-            if (await self._sources.evidence.volume(*each.window_s))[0] < each.volume[
-                0
-            ]:
+            reasons = (reason for e in each.episodes for reason in e.reasons)
+            if not any(reason.query.signal == "logs" for reason in reasons):
+                continue
+            records, _ = await self._sources.evidence.volume(*each.window_s)
+            has_spans = self._archive.version(*each.window_s) >= each.version
+            if has_spans or records != each.volume[0]:
                 episodes = [
                     replace(
                         e,
@@ -196,7 +204,7 @@ class Explainer:
                 continue
             is_same = old is not None and is_settled and old[:4] == new[:4]
             volume = await self._volume(new, old if is_same else None, now_s)
-            if old is not None and is_same and volume <= old.volume:
+            if old is not None and is_same and all(map(le, volume, old.volume)):
                 result[key] = old
             elif int(cluster[0].start_s // 60) in self._archive.minutes:
                 new = new._replace(volume=volume)

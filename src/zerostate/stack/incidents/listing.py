@@ -239,13 +239,15 @@ class IncidentListing:
 
 def _was_busy(minutes: Sequence[int], count: int = _BUSY_MINUTES) -> bool:
     """Return whether the last of the minutes with requests had no gap like the present one."""
-    return len(minutes) >= count and max(np.diff(minutes[-count:])) * 60 <= NO_DATA_S
+    return (
+        len(minutes) >= count and int(np.diff(minutes[-count:]).max()) * 60 <= NO_DATA_S
+    )
 
 
 def _is_always_busy(minutes: Sequence[int]) -> bool:
     return (
         _was_busy(minutes, _STEADY_MINUTES)
-        and max(np.diff(minutes)) <= _MAX_PAUSE_MINUTES
+        and int(np.diff(minutes).max()) <= _MAX_PAUSE_MINUTES
     )
 
 
