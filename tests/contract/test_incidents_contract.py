@@ -39,7 +39,7 @@ async def _diagnose(reader):
     )
     finder = IncidentListing(Evaluator(sources, Clock(10_000)))
     assert await finder.evaluator.catch_up(inf), finder.evaluator.health.problem
-    causes = await find_causes(reader, None, (spans(60, 100), spans(0, 60)), {})
+    causes = await find_causes(reader, (None, None), (spans(60, 100), spans(0, 60)), {})
     return await finder.incidents((T0_NS, T0_NS + 400 * 10**9)), causes
 
 

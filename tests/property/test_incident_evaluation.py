@@ -5,6 +5,7 @@ import random
 from collections import defaultdict
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -67,6 +68,7 @@ async def _run(exports, end_s, *, is_live=False, restarts=()):
 
 
 # An example evaluates half an hour of traffic four times.
+@pytest.mark.timeout(600)
 @settings(max_examples=max(3, settings().max_examples // 10), deadline=None)
 @given(_faults, st.integers(0, 2**16), st.booleans())
 def test_live_imported_shuffled_and_restarted_runs_agree(faults, seed, is_linked):

@@ -191,7 +191,8 @@ def test_reported_incident_is_resolved_without_being_reported_again(
                 traffic.send_deployment(stack.ready["otlp_http"], start_s, service)
             alerts = wait_for_alert(webhook, "firing", "bakery")
             assert {each["labels"]["service"] for each in alerts} == {"bakery"}
-        with released.incident_stack(stopped_s + IDLE_S, "--alerts", rules):
+        # Failures whose data stops are reported as ended only after a day.
+        with released.incident_stack(stopped_s + DAY_S + IDLE_S, "--alerts", rules):
             alerts = wait_for_alert(webhook, "resolved", firing["labels"]["service"])
 
     (resolved,) = (each for each in alerts if each["labels"]["service"] != "bakery")
