@@ -11,6 +11,7 @@ from http import HTTPStatus
 from servers import Server
 
 TIMEOUT_S = 300
+LAG_BACKOFF_S = 1
 
 
 @dataclass(frozen=True)
@@ -41,11 +42,23 @@ def export(stack: Server, signal: str, body: bytes, encoding: str = "x-protobuf"
             return
 
 
+def evaluated_incidents(url: str) -> list[dict]:
+    """Query until the evaluation has caught up, because a replay can outrun it."""
+    deadline_s = time.monotonic() + TIMEOUT_S
+    while True:
+        with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
+            result = json.load(response)
+        if result.get("state") != "lagging":
+            return result["incidents"]
+        if time.monotonic() >= deadline_s:
+            raise SystemExit(f"The evaluation still lags after {TIMEOUT_S} s: {url}")
+        time.sleep(LAG_BACKOFF_S)
+
+
 def reports(stack: Server, start_s: float, end_s: float) -> list[Report]:
     """Return the incidents of a time range, oldest first."""
     url = f"{stack.query_url}/api/zs/incidents?start={int(start_s)}&end={int(end_s)}"
-    with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
-        incidents = json.load(response)["incidents"]
+    incidents = evaluated_incidents(url)
     found = (
         Report(
             incident["id"],

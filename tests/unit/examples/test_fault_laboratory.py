@@ -2,6 +2,8 @@
 
 import gzip
 import importlib
+import io
+import json
 import os
 import re
 import runpy
@@ -153,3 +155,29 @@ def test_score_counts_reason_independently_of_cause(
     benchmark.score_polls(labels, requests, [(2000, [report])], score)
 
     assert (score.right, score.with_reason, score.reasons_named) == expected
+
+
+def _respond_with(monkeypatch, *results):
+    responses = (io.StringIO(json.dumps(result)) for result in results)
+    monkeypatch.setattr("urllib.request.urlopen", lambda *_, **__: next(responses))
+
+
+def test_evaluated_incidents_skips_lagging_responses(load, monkeypatch):
+    api = load("incident_api")
+    monkeypatch.setattr(api, "LAG_BACKOFF_S", 0)
+    _respond_with(
+        monkeypatch,
+        {"state": "lagging", "incidents": []},
+        {"state": "current", "incidents": [{"id": "1"}]},
+    )
+
+    assert api.evaluated_incidents("unused") == [{"id": "1"}]
+
+
+def test_evaluated_incidents_fails_if_lag_outlasts_timeout(load, monkeypatch):
+    api = load("incident_api")
+    monkeypatch.setattr(api, "TIMEOUT_S", 0)
+    _respond_with(monkeypatch, {"state": "lagging", "incidents": []})
+
+    with pytest.raises(SystemExit, match="still lags"):
+        api.evaluated_incidents("unused")
