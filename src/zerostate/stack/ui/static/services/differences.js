@@ -45,10 +45,10 @@ export function differences(spec, { selection, baseline, attributes, operations,
       )
     : summary
       ? h("div", {}, h("p", { class: "why-first" }, untrustedText(summary)), reasons)
-      : reasons;
+      : null;
   if (!significant.length) {
     const isFew = Math.min(selection.spans, baseline.spans) < MIN_SPANS;
-    return h("div", {}, changed, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts);
+    return h("div", {}, changed ?? reasons, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts);
   }
   const first = significant[0].values[0];
   const [before, after] = headline(first, spec);
@@ -58,6 +58,7 @@ export function differences(spec, { selection, baseline, attributes, operations,
     {},
     changed,
     h("p", { class: changed ? "" : "why-first" }, before, name, after),
+    !changed && reasons,
     counts,
     h(
       "div",
