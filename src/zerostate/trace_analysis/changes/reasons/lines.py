@@ -47,8 +47,7 @@ def slower_line(case: Case) -> Iterator[Reason]:
         yield Reason(
             "line",
             f"The added time is spent at {shorten(frame.location)}{source}",
-            f"stack samples show {seconds(line.now_s)} per request"
-            f" instead of {seconds(line.before_s)}",
+            f"about {seconds(line.now_s)} per request instead of {seconds(line.before_s)}",
             case.query(f"event:name = {literal(PROFILE_EVENT)}"),
         )
 
