@@ -23,6 +23,8 @@ PEER_KEYS: Final = {
 In a libp2p network, a peer id takes the place of the network address.
 """
 
+HTTP_HOST: Final = ("http.host",)
+
 RELAY: Final = ("relay.peer.id",)
 """The ``service.instance.id`` of an intermediary that forwards a call without recording it."""
 

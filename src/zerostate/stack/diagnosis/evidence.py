@@ -23,7 +23,7 @@ from zerostate.stack.diagnosis.log_changes import (
     places_of,
 )
 from zerostate.stack.diagnosis.trace_sample import sample_traces
-from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery, LogReader, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis
@@ -280,6 +280,7 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
                     resource,
                     events,
                     flags.get((row.span.trace_id, row.span.span_id), ()),
+                    is_call=row.span.kind == SpanKind.CLIENT,
                 )
             )
         found[int.from_bytes(rows[0].span.trace_id[-8:])] = spans

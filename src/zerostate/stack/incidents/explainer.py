@@ -63,11 +63,7 @@ class _Charted(NamedTuple):
 
 @final
 class Explainer:
-    """Spans are read only while the start of a change is new. Later, its summaries suffice.
-
-    Attributes:
-        backlog: The spans that remain to be read for the explanations of the past.
-    """
+    """Spans are read only while the start of a change is new. Later, its summaries suffice."""
 
     def __init__(
         self, database: Database, sources: Sources, summariser: Summariser
@@ -82,10 +78,15 @@ class Explainer:
         self._awaits_signals = False
         self._deadline_s = math.inf
         self._deferred: set[int] = set()
-        self.backlog = 0
         self._explained = database.facts("episodes", _Explained)
         self._charts = database.facts("charts", _Charted)
         self.witnessed_s = database.facts("witnesses", float)
+
+    @property
+    def backlog(self) -> int:
+        """The spans that remain to be read for the explanations of the past."""
+        counts = self._summariser.counts
+        return sum(counts.get(each, 1) for each in self._deferred)
 
     @property
     def is_settled(self) -> bool:
@@ -146,9 +147,7 @@ class Explainer:
                 explained |= await self._explain(groups, now_s)
                 incidents = assembled()
         incidents = [with_bypass(each, changes) for each in incidents]
-        counts = self._summariser.counts
-        self.backlog = sum(counts.get(each, 1) for each in self._deferred)
-        if self.backlog:
+        if self._deferred:
             # Until the past is explained, it is unknown which of its explanations are obsolete.
             explained = self._explained | explained
         charts = await asyncio.to_thread(self._store, explained, incidents)

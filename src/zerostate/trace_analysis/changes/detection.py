@@ -107,16 +107,18 @@ class _Detector:
     def _cells(self, track: Track) -> Array:
         """Return the observations of a track, except in the steps of finer changes."""
         cells, step_s = self._observer.of(track), self._period.step_s
-        for code in self._observer.members.get(track, ()):
-            for change in self._finer.get(code, ()):
-                steps_s = cells["start_s"] // step_s * step_s
-                is_covered = (steps_s + step_s > change.start_s) & (
-                    steps_s < change.closed_s
-                )
-                if track.effect is not Effect.LOGGING:
-                    is_covered &= cells["series"] == code
-                cells = cells[~is_covered]
-        return cells
+        members = self._observer.members.get(track, ())
+        if not (codes := [code for code in members if code in self._finer]):
+            return cells
+        steps_s = cells["start_s"] // step_s * step_s
+        is_covered = np.zeros(len(cells), bool)
+        for code in codes:
+            is_own = (cells["series"] == code) | (track.effect is Effect.LOGGING)
+            for change in self._finer[code]:
+                first = np.searchsorted(steps_s, change.start_s - step_s, "right")
+                end = np.searchsorted(steps_s, change.closed_s)
+                is_covered[first:end] |= is_own[first:end]
+        return cells.compress(~is_covered)
 
     def _test(self, track: Track, since_s: float) -> Test:
         step_s = self._period.step_s

@@ -7,13 +7,13 @@ from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.harmless import is_harmless
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.shared_causes import with_shared_causes
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
-    MIN_AFFECTED,
     MIN_GAP_RATIO,
     ONSET_S,
     QUIET_S,
@@ -70,29 +70,11 @@ def groups_of(
             blame(timeline, each, _concurrent(each, found), meters) for each in found
         ]
         blames = with_shared_causes(timeline, blames, meters)
-        groups = _nest(timeline, environment, _merge(blames))
-        tops += [each for each in groups if not _is_stray(timeline, each, found)]
+        for group in _nest(timeline, environment, _merge(blames)):
+            own = [e for member in group.with_explained() for e in member.symptoms]
+            if not is_harmless(timeline, own, found):
+                tops.append(group)
     return sorted(tops, key=lambda group: (group.start_s, group.server))
-
-
-def _is_stray(timeline: Timeline, group: Group, found: Sequence[Symptom]) -> bool:
-    """Return whether a group has only a few requests, and no more of its changes will follow."""
-
-    def is_minor(symptom: Symptom) -> bool:
-        change = symptom.change
-        is_brief_slowdown = (
-            change is not None
-            and symptom.effect is Effect.SLOW
-            and not change.is_open
-            and change.progress.last_s <= timeline.end_s
-            and symptom.rows["weight"].sum() < MIN_AFFECTED
-        )
-        return is_brief_slowdown or any(
-            each.change is change and len(each.rows) >= MIN_AFFECTED for each in found
-        )
-
-    own = [each for member in group.with_explained() for each in member.symptoms]
-    return sum(len(e.rows) for e in own) < MIN_AFFECTED and all(map(is_minor, own))
 
 
 def _concurrent(symptom: Symptom, found: Sequence[Symptom]) -> list[Symptom]:

@@ -20,12 +20,15 @@ from zerostate.trace_analysis.changes.blame import (
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.saturation import Meters, host_of
+from zerostate.trace_analysis.changes.scales import TIME
 from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import evidence
+from zerostate.trace_analysis.changes.statistics import evidence, median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
+    CERTAIN_SHARE,
+    MIN_BASELINE,
     MIN_EVIDENCE,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
@@ -114,10 +117,50 @@ def _places(
         for symptom, _ in left:
             peers = [each for each in left if _overlap(each[0], symptom)]
             if (key := tuple(map(id, peers))) not in verdicts:
+                peers += _neighbours(timeline, mechanism, value, peers)
                 verdicts[key] = _is_shared_place(timeline, meters, mechanism, peers)
             if verdicts[key]:
                 explained.add(id(symptom))
                 yield Blame(symptom, value, mechanism, value)
+
+
+def _neighbours(
+    timeline: Timeline,
+    mechanism: Mechanism,
+    value: str,
+    symptoms: Sequence[tuple[Symptom, str]],
+) -> list[tuple[Symptom, str]]:
+    """Return the slowdowns of other services in a place that were too slight for an alarm."""
+    slow = [each for each, _ in symptoms if each.effect is Effect.SLOW]
+    services = {_service_of(timeline, *each) for each in symptoms}
+    if not slow or len(services) > 1:
+        return []
+    during_s, before_s = periods_of(slow)
+    found = []
+    for code, series in enumerate(timeline.series):
+        is_neighbour = (
+            series.signal is Signal.OWN
+            and series.environment == slow[0].series.environment
+            and series.service not in services
+        )
+        if not is_neighbour:
+            continue
+        usual, now = (timeline.during(code, *each) for each in (before_s, during_s))
+        is_slow = now["time_s"] >= TIME.limit(median(usual["time_s"]))
+        is_there = field_of(timeline, mechanism.value, now["origin"]) == value
+        if (
+            min(len(usual), np.count_nonzero(is_slow & is_there)) >= MIN_BASELINE
+            and is_slow[is_there].mean() >= CERTAIN_SHARE
+            and is_there[is_slow].mean() >= _MIN_PLACE_SHARE
+        ):
+            symptom = Symptom(code, series, Effect.SLOW, now[is_slow], usual)
+            found.append((symptom, "origin"))
+    return found
+
+
+def _service_of(timeline: Timeline, symptom: Symptom, side: str) -> str:
+    # The callee of a call without a response is -1.
+    return timeline.origins[symptom.rows[side].max()].service
 
 
 def _residents(
@@ -151,8 +194,7 @@ def _is_shared_place(
     symptoms: Sequence[tuple[Symptom, str]],
 ) -> bool:
     """Return whether a place is proven by the same services elsewhere, or by its metrics."""
-    # The callee of a call without a response is -1.
-    services = [timeline.origins[e.rows[side].max()].service for e, side in symptoms]
+    services = [_service_of(timeline, *each) for each in symptoms]
     if len(set(services)) == 1:
         return False
     proven = set()

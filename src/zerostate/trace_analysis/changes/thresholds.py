@@ -62,6 +62,10 @@ MIN_LOST_RATIO: Final = 0.05
 MIN_CALL_DELAY_S: Final = 0.005
 """A busy scheduler adds less than this to each call of a loop."""
 
+WARM_UP_S: Final = 60
+MAX_WARM_UP_DELAY_S: Final = 1.0
+"""A new process fills its caches and compiles its code. Users notice a longer delay even so."""
+
 LONG_WAIT_S: Final = 5.0
 """If usual requests last this long, they may be long polls or streams."""
 

@@ -51,6 +51,13 @@ _CALL_KEYS: Final = frozenset(
 )
 """They say which calls a request made, and a failure changes that."""
 
+_CALLEE_KEYS: Final = frozenset(
+    key
+    for keys in (*conventions.PEER_KEYS.values(), conventions.HTTP_HOST)
+    for key in keys
+)
+"""On a call, they restate its resource. On a request, a host name may be a tenant's."""
+
 _CONFIDENTIAL_WORDS: Final = (
     r"passw(?:or)?d|pwd|secret|token(?![a-z])|authorization|cookie|credential|signature"
     r"|(?:api|access|private|signing|session)[._-]?key|connection[._-]?string"
@@ -176,8 +183,9 @@ def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool
         is_added = proof.is_against_past and bool(case.blame.value)
         return is_result(case, key) or is_added
     # The blame already names a version or a place, from all requests instead of a sample.
-    is_stated = bool(case.blame.value) and (
-        key.service == case.blame.server or str(candidate.value) == case.blame.value
+    value, server = case.blame.value, case.blame.server
+    is_stated = bool(value) and (
+        server in (key.service, value) or str(candidate.value) == value
     )
     return is_stated or (proof.is_against_past and not _is_version(key))
 
@@ -305,7 +313,9 @@ def _values(
     for scope, attributes in scopes.items():
         for name, recorded in attributes.items():
             is_wanted = conventions.is_descriptive(name) and not (
-                name in _CALL_KEYS or _SECRET.search(name)
+                name in _CALL_KEYS
+                or (span.is_call and name in _CALLEE_KEYS)
+                or _SECRET.search(name)
             )
             value = plain_value(recorded) if is_wanted else None
             if value is not None and not _SECRET_VALUE.search(str(value)):

@@ -106,6 +106,24 @@ def test_host_without_replicas_is_blamed_if_saturated_and_not_the_only_one(
     assert {each.cause for each in found} == ({"a"} if is_blamed else {"api", "web"})
 
 
+@pytest.mark.parametrize(
+    ("slow_hosts", "cause"), [("b", "b"), ("ab", "web"), ("", "web")]
+)
+def test_neighbour_that_is_too_slight_for_an_alarm_proves_a_host(slow_hosts, cause):
+    spans = Recording()
+    for at in TIMES:
+        host = "ab"[at % 2]
+        resource = {"host.name": host, "k8s.pod.name": f"web-{host}"}
+        spans.add("web GET", at, resource=resource, **slow(at in _ODD))
+        time_s = 0.04 if at in FAULT and host in slow_hosts else 0.01
+        spans.add("api GET", at, time_s, resource={"host.name": host})
+
+    found = examine(spans)
+
+    assert found.cause == cause
+    assert "attribute" not in found.reasons
+
+
 def test_host_of_one_service_is_not_shared_because_a_call_was_unanswered():
     spans = Recording()
     for caller in ("app", "web"):

@@ -20,6 +20,7 @@ from kit.stack.reasons import (
 )
 from kit.stack.recording import Recording
 from zerostate.stack.diagnosis import evidence
+from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.changes.saturation import host_of
 
 _ODD = [at for at in FAULT if at % 2]
@@ -50,6 +51,18 @@ def test_secret_or_timing_is_not_named(key, value):
 @pytest.mark.parametrize("key", ["app.flag.cart", "app.runtime", "browser.name"])
 def test_key_that_contains_the_word_for_an_outcome_is_named(key):
     assert f"{key} = a" in _reasons(key, "a", failing)["attribute"]
+
+
+@pytest.mark.parametrize("key", ["server.address", "server.port", "http.host"])
+@pytest.mark.parametrize("kind", [SpanKind.CLIENT, SpanKind.SERVER])
+def test_address_is_named_only_if_it_is_that_of_a_request(key, kind):
+    spans = Recording()
+    for at in TIMES:
+        top = spans.add("web GET", at, **slow(at in _ODD))
+        facts = {key: "a" if at % 2 else "b"}
+        spans.add("web step", at, 0.001, parent=top, kind=kind, facts=facts)
+
+    assert ("attribute" in examine(spans).reasons) is (kind is SpanKind.SERVER)
 
 
 def test_outcome_of_failures_is_no_surge():

@@ -1,0 +1,77 @@
+"""Tests of slowdowns that are no incident because new processes warm up."""
+
+import math
+
+import pytest
+
+from kit.stack.incidents import causes
+from kit.stack.recording import Recording
+
+_BIRTHS_S = (100, 145, 190)
+
+
+def _fading(age_s):
+    return 0.5 * math.exp(-age_s / 8)
+
+
+def _rollout(delay_s, *, error_s=0, births_s=_BIRTHS_S, end_s=400):
+    """Replace the three instances of a service. `delay_s` maps an age to a delay."""
+    spans = Recording()
+    for number in range(-1_800, 6 * end_s):
+        at_s, slot = number / 6, number % 3
+        age_s = at_s - births_s[slot]
+        is_new = age_s >= 0
+        resource = {
+            "service.instance.id": f"{slot}-{is_new}",
+            "service.version": "2" if is_new else "1",
+        }
+        time_s = 0.02 + (delay_s(age_s) if is_new else 0)
+        error = "not ready" if 0 <= age_s < error_s else None
+        spans.add("web GET", at_s, time_s, resource=resource, error=error)
+    return spans
+
+
+@pytest.mark.parametrize("now_s", [125, 170, 400])
+def test_instances_that_warm_up_are_no_incident(now_s):
+    assert _rollout(_fading).incidents(now_s) == []
+
+
+@pytest.mark.parametrize(
+    "spans",
+    [
+        _rollout(lambda age_s: 0.15 + _fading(age_s)),
+        _rollout(lambda age_s: max(0, 6 - age_s / 5)),
+        _rollout(lambda age_s: 0.5 * (age_s < 40)),
+        _rollout(_fading, error_s=10),
+    ],
+    ids=["stays slow", "seconds of delay", "ends abruptly", "fails at first"],
+)
+def test_new_instances_with_another_fault_are_an_incident(spans):
+    assert [causes(each)[0] for each in spans.incidents(400)][:1] == ["web"]
+
+
+def test_new_instance_that_does_not_become_faster_is_reported_at_once():
+    [incident] = _rollout(lambda _: 0.5).incidents(125)
+
+    assert incident["summary"].startswith("web 2 has been slow")
+
+
+def test_fading_slowdown_of_an_old_instance_is_an_incident():
+    spans = Recording()
+    for number in range(-600, 600):
+        at_s = number / 2
+        spans.add("web GET", at_s, 0.02 + (_fading(at_s - 100) if at_s >= 100 else 0))
+
+    assert len(spans.incidents(300)) == 1
+
+
+def test_change_that_outlasts_the_spans_of_a_warm_up_is_an_incident():
+    spans = Recording()
+    for number in range(-600, 3_000):
+        at_s = number / 2
+        instance = max(0, at_s // 30)
+        delay_s = 0.5 if at_s > 800 else _fading(at_s % 30) * (instance > 0)
+        resource = {"service.instance.id": str(instance)}
+        spans.add("web GET", at_s, 0.02 + delay_s, resource=resource)
+
+    assert [each["status"] for each in spans.incidents(1_500)] == ["ongoing"]
