@@ -149,7 +149,7 @@ def _neighbours(
         is_slow = now["time_s"] >= TIME.limit(median(usual["time_s"]))
         is_there = field_of(timeline, mechanism.value, now["origin"]) == value
         if (
-            min(len(usual), np.count_nonzero(is_slow & is_there)) >= MIN_BASELINE
+            min(len(usual), len(now[is_slow & is_there])) >= MIN_BASELINE
             and is_slow[is_there].mean() >= CERTAIN_SHARE
             and is_there[is_slow].mean() >= _MIN_PLACE_SHARE
         ):
@@ -160,7 +160,7 @@ def _neighbours(
 
 def _service_of(timeline: Timeline, symptom: Symptom, side: str) -> str:
     # The callee of a call without a response is -1.
-    return timeline.origins[symptom.rows[side].max()].service
+    return timeline.origins[int(symptom.rows[side].max())].service
 
 
 def _residents(
