@@ -199,9 +199,10 @@ def _explains(  # noqa: PLR0911  # a list of rules
         each.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
         for each in group.symptoms
     )
-    # The calls of a service may become slow only once their callee has become worse.
+    # The calls of a service may become slow, or time out, only once their callee is worse.
     is_with_its_calls = any(
-        (each.series.service, each.effect) == (group.server, Effect.SLOW)
+        each.series.service == group.server
+        and (each.effect is Effect.SLOW or each.added_s >= _MIN_STALL_S)
         and abs(group.start_s - each.start_s) <= _LEAD_S
         for each in cause.symptoms
     )
