@@ -8,11 +8,15 @@ from typing import Final, Protocol, TypeAlias, final
 from zerostate.trace_analysis.changes.detection import Period, advance
 from zerostate.trace_analysis.changes.records import CHECKPOINT_STEPS, Change, History
 from zerostate.trace_analysis.changes.thresholds import (
+    DAY_S,
     EXPORT_DELAY_S,
     LOOKBACK_STEPS,
+    MAX_BATCH_S,
     RESOLUTIONS_S,
+    SCHEDULES_S,
     STEP_S,
 )
+from zerostate.trace_analysis.changes.tracks import Effect
 
 Interval: TypeAlias = tuple[float, float]
 
@@ -65,6 +69,7 @@ class Replay:
     def run(self, changes: Iterable[Change], position: Position) -> list[Change]:
         """Return the changes up to now, and advance `position`."""
         earlier, result = list(changes), list[Change]()
+        position.invalidate(_excusable(earlier, position.stale.get(STEP_S, ())))
         for step_s in RESOLUTIONS_S:
             old = own = [each for each in earlier if each.step_s == step_s]
             # Only the finest steps are evaluated before they are complete.
@@ -129,6 +134,26 @@ class Replay:
                     later = [each for each in old if each.closed_s > end_s - lookback_s]
                     return [*(e for e in new if e not in recent), *later, *fixed], end_s
         return [*new, *fixed], math.inf
+
+
+def _excusable(changes: Sequence[Change], stale: Sequence[Interval]) -> list[Interval]:
+    """Return the alarms that stale periods long before them may show to be routine.
+
+    A backlog is summarised newest first, so a nightly job precedes its earlier runs.
+    """
+    shifts_s = 0, 2 * DAY_S, *SCHEDULES_S
+    return [
+        (each.alarm_s, each.alarm_s + each.step_s)
+        for each in changes
+        if each.track.effect is not Effect.FAILING
+        and any(
+            first_s <= min(each.alarm_s, each.alarm_s - shift_s + MAX_BATCH_S)
+            and end_s >= each.start_s - shift_s - MAX_BATCH_S
+            for first_s, end_s in stale
+            for shift_s in shifts_s
+            if shift_s or each.track.effect is Effect.SILENT
+        )
+    ]
 
 
 def _stale_until_s(stale: Sequence[Interval], at_s: float, lookback_s: int) -> float:

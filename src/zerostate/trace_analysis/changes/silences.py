@@ -40,7 +40,7 @@ from zerostate.trace_analysis.changes.summaries import (
     has_flag,
     last_starts_s,
 )
-from zerostate.trace_analysis.changes.thresholds import DAY_S, STEP_S
+from zerostate.trace_analysis.changes.thresholds import STEP_S
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
 _PROBE: Final = re.compile(conventions.PROBE_NAMES)
@@ -48,9 +48,6 @@ _PROBE: Final = re.compile(conventions.PROBE_NAMES)
 _EDGES: Final = (Signal.TRANSIT, Signal.RECEIPT)
 
 _SCHEDULE_SLACK_S: Final = 900
-
-_MAX_BATCH_S: Final = 3 * 3_600
-"""Jobs that have run without a pause for longer than this are a service, not a batch."""
 
 
 def silence_track(series: Series, operation: str = "") -> Track:
@@ -298,12 +295,17 @@ class Silences:
         )
         if track.series.operation or not has_flag(cells[is_last], Flag.IS_JOB).all():
             return False
-        first_s = gap.last_s - _MAX_BATCH_S
+        first_s = gap.last_s - thresholds.MAX_BATCH_S
         summary = self._history.summary(60, first_s, gap.last_s)
         past = Silences(summary, 60, self._history, ())
         own = past._of(past._members.get(track, ()))
         # The pause may also precede the first job, while other services were running.
         since_s = max(first_s, past._cells["start_s"].min(initial=gap.last_s))
+        if gap.last_s - since_s < thresholds.MIN_SERVICE_PRESENCE_S:
+            return True  # The data may begin with a batch.
+        # Older silences are known only if the same period happens to include them.
+        oldest_s = gap.last_s + gap.wait_s - thresholds.LOOKBACK_STEPS * STEP_S
+        earlier = [each for each in earlier if each.closed_s > oldest_s]
         own = own[(own["start_s"] >= since_s) & (own["start_s"] <= gap.last_s)]
         lasts_s = np.maximum.accumulate(np.append(since_s, last_starts_s(own)))[:-1]
         return any(
@@ -360,7 +362,7 @@ class Silences:
     def _is_scheduled(self, track: Track, gap: Gap) -> bool:
         """Return whether a long pause began at this time a day or a week earlier."""
         length_s = max(gap.wait_s, 4 * _SCHEDULE_SLACK_S)
-        for shift_s in (DAY_S, 7 * DAY_S):
+        for shift_s in thresholds.SCHEDULES_S:
             if shift_s <= length_s:
                 continue
             at_s, step_s = gap.last_s - shift_s, max(self._step_s, 60)

@@ -100,6 +100,12 @@ longer, because a developer's load test also ends while the program keeps runnin
 MISSED_PERIODS: Final = 2.5
 """A periodic job has stopped when it has missed two runs."""
 
+MAX_BATCH_S: Final = 3 * 3_600
+"""Jobs that have run without a pause for longer than this are a service, not a batch."""
+
+SCHEDULES_S: Final = DAY_S, 7 * DAY_S
+"""A pause that also began this much earlier is part of a schedule."""
+
 EXPORT_DELAY_S: Final = 7
 """SDKs export every 5 s by default."""
 

@@ -46,3 +46,21 @@ def test_change_that_late_spans_reveal_replaces_a_coarser_one_hours_later():
     assert [each.start_s for each in briefs(early)] == [19_000]
     assert briefs(late) == [("web", "ongoing", 600, None, 1_840, 0)]
     assert late == spans.incidents(20_001)
+
+
+def test_earlier_days_that_arrive_later_make_a_nightly_slowdown_usual():
+    day_s, spans = 86_400, Recording()
+    for day in range(3):
+        for at in range(0, 500, 5):
+            spans.add("web GET", day * day_s + at, 0.4 if 300 <= at < 400 else 0.01)
+
+    async def run():
+        async with watched(spans.batch(2 * day_s)) as stack:
+            alone = await stack.incidents(5 * day_s)
+            await stack.store.write(spans.batch(end_s=2 * day_s))
+            return alone, await stack.incidents()
+
+    alone, complete = asyncio.run(run())
+
+    assert [each.start_s // day_s for each in briefs(alone)] == [2]
+    assert [each.start_s // day_s for each in briefs(complete)] == [0, 1]

@@ -277,6 +277,19 @@ def test_repeated_batches_are_no_incident():
     assert _with_shop(spans, range(0, 3_300, 5)).incidents(3_300) == []
 
 
+@pytest.mark.parametrize(("length_s", "count"), [(120, 0), (600, 2)])
+def test_batch_at_the_start_of_the_data_does_not_make_all_later_ones_outages(
+    length_s, count
+):
+    firsts_s = range(0, 15_000, 3_600)
+    times_s = [at for first in firsts_s for at in range(first, first + length_s, 3)]
+    spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
+
+    found = _with_shop(spans, range(0, 16_000, 5)).incidents(16_000)
+
+    assert sum(len(each["episodes"]) for each in found) == count
+
+
 def test_earlier_outage_does_not_make_continuous_jobs_a_batch():
     times_s = [*range(0, 1_200, 5), *range(1_800, 3_000, 5)]
     spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
