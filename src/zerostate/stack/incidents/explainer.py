@@ -229,7 +229,9 @@ class Explainer:
                 self._deferred.update(range(first_s // 60, end_s // 60))
                 result |= {key: old} if old else {}
             elif int(cluster[0].start_s // 60) in self._archive.minutes:
-                if is_settled:
+                # Evidence that keeps timing out would otherwise use up every slice.
+                is_retry = old is not None and not old.is_settled and old[:3] == new[:3]
+                if is_settled and not is_retry:
                     self._deadline_s = min(self._deadline_s, monotonic() + SLICE_S)
                 new = new._replace(volume=volume)
                 episodes, is_complete = await self._episodes(cluster, new, now_s)

@@ -9,6 +9,7 @@ import pytest
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording, gauge
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.incidents import evaluator, explainer, span_reader, summariser
 from zerostate.stack.incidents.evaluator import INTERVAL_S
 
@@ -193,3 +194,28 @@ def test_cancellation_stops_the_round_in_progress(monkeypatch):
             assert current.cancelling()
 
     asyncio.run(run())
+
+
+def test_evidence_that_keeps_timing_out_does_not_hold_up_older_incidents(monkeypatch):
+    reads = []
+    spans = Recording()
+    for at in range(0, 3_600, 2):
+        spans.add("web GET", at, error="KeyError" if at >= 300 else None)
+        spans.add("shop GET", at, error="KeyError" if 2_400 <= at < 2_460 else None)
+
+    async def time_out(*_):
+        reads.append(None)
+        raise StoreUnavailableError("timed out")
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            stack.clock.now_s = 3_600
+            running = stack.listing.evaluator
+            for _ in range(3):
+                await running._current_round()
+            return len(running.results.incidents), running.health.backlog_spans
+
+    monkeypatch.setattr(EvidenceReader, "reasons", time_out)
+    monkeypatch.setattr(explainer, "monotonic", lambda: 3_600 * len(reads))
+
+    assert asyncio.run(run()) == (2, 0)
