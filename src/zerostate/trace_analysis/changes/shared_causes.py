@@ -146,6 +146,8 @@ def _neighbours(
         if not is_neighbour:
             continue
         usual, now = (timeline.during(code, *each) for each in (before_s, during_s))
+        # One host may always have been slower than the others.
+        usual = usual[field_of(timeline, mechanism.value, usual["origin"]) == value]
         is_slow = now["time_s"] >= TIME.limit(median(usual["time_s"]))
         is_there = field_of(timeline, mechanism.value, now["origin"]) == value
         if (
@@ -173,7 +175,14 @@ def _residents(
             by_place[each.mechanism, each.value].append(each.symptom)
     for (mechanism, value), proven in by_place.items():
         total = sum(len(each.rows) for each in proven)
-        for symptom in (each.symptom for each in blames if each.value != each.server):
+        first_s = min(each.start_s for each in proven)
+        for blame in (each for each in blames if each.value != each.server):
+            symptom = blame.symptom
+            # A release is at fault if its predecessor was fast there meanwhile.
+            earlier = timeline.during(symptom.code, first_s, symptom.start_s)["origin"]
+            spared = (field_of(timeline, str(mechanism), earlier) == value).sum()
+            if blame.mechanism is Mechanism.DEPLOYMENT and spared > MIN_BASELINE:
+                continue
             rows, is_during = symptom.rows, np.zeros(len(symptom.rows), bool)
             starts_s = rows["start_s"]
             for other in proven:

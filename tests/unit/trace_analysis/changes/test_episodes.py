@@ -82,8 +82,12 @@ def test_logged_errors_after_an_incident_need_as_many_records_as_any(weight, cou
     assert len(list(unexplained([logs], [incident]))) == count
 
 
-@pytest.mark.parametrize(("host", "expected"), [("a", ["a"]), ("b", ["a", "jobs"])])
-def test_slow_host_explains_a_small_slowdown_on_it(host, expected):
+@pytest.mark.parametrize(
+    ("hosts", "expected"),
+    [("ba", ["a"]), ("bb", ["a", "jobs"]), ("aa", ["a", "jobs"])],
+    ids=["moves there", "elsewhere", "old version was fast there"],
+)
+def test_slow_host_explains_a_small_slowdown_on_it(hosts, expected):
     spans = Recording()
     for at in range(600):
         for service in ("web", "shop"):
@@ -91,7 +95,8 @@ def test_slow_host_explains_a_small_slowdown_on_it(host, expected):
             time_s = 0.8 if 200 <= at < 500 and at % 2 == 0 else 0.01
             spans.add(f"{service} GET", at, time_s, resource=resource)
     for at in range(0, 600, 5):
-        resource = {"host.name": host, "service.version": "2" if at >= 300 else "1"}
+        is_new = at >= 300
+        resource = {"host.name": hosts[is_new], "service.version": "12"[is_new]}
         spans.add("jobs GET", at, 0.8 if 300 <= at < 420 else 0.01, resource=resource)
 
     assert [causes(each)[0] for each in spans.incidents(600)] == expected

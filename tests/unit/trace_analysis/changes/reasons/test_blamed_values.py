@@ -233,3 +233,16 @@ def test_release_that_fails_itself_and_its_callee_is_one_incident():
 
     assert [each["name"] for each in found.incident["causes"]] == ["web", "api"]
     assert mechanism(found.incident) == "deployment"
+
+
+def test_neighbour_that_was_always_slower_on_a_host_does_not_prove_it():
+    spans = Recording()
+    for at in TIMES:
+        for host in "abc":
+            resource = {"host.name": host, "k8s.pod.name": f"web-{host}"}
+            fault = slow(host == "b" and at in FAULT)
+            spans.add("web GET", at, resource=resource, **fault)
+            time_s = 0.04 if host == "b" else 0.01
+            spans.add("api GET", at, time_s, resource={"host.name": host})
+
+    assert examine(spans).cause == "web"
