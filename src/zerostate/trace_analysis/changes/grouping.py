@@ -70,9 +70,10 @@ def groups_of(
             blame(timeline, each, _concurrent(each, found), meters) for each in found
         ]
         blames = with_shared_causes(timeline, blames, meters)
-        for group in _nest(timeline, environment, _merge(blames)):
-            own = [e for member in group.with_explained() for e in member.symptoms]
-            if not is_harmless(timeline, own, found):
+        groups = _nest(timeline, environment, _merge(blames))
+        parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
+        for group, own in zip(groups, parts, strict=True):
+            if not is_harmless(timeline, own, parts):
                 tops.append(group)
     return sorted(tops, key=lambda group: (group.start_s, group.server))
 

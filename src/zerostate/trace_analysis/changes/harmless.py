@@ -20,36 +20,44 @@ from zerostate.trace_analysis.changes.tracks import Effect
 _MIN_YOUNG_SHARE: Final = 0.7
 """The other slow requests are the usual stalls."""
 
+_MIN_MILD_SHARE: Final = 0.9
+"""The very first requests of a process may take longer."""
+
 _MIN_FADING_RATIO: Final = 1.5
 """A fault ends abruptly if at all, whereas the delay of a warm-up keeps falling."""
 
 
 def is_harmless(
-    timeline: Timeline, own: Sequence[Symptom], found: Sequence[Symptom]
+    timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> bool:
-    """Return whether the symptoms of one cause are no incident, given all that were found."""
-    return _are_strays(timeline, own, found) or _is_warm_up(timeline, own)
+    """Return whether the symptoms of one cause are no incident, given those of every cause."""
+    return _are_strays(timeline, own, groups) or _is_warm_up(timeline, own)
+
+
+def _are_few(symptoms: Sequence[Symptom]) -> bool:
+    return sum(len(each.rows) for each in symptoms) < MIN_AFFECTED
 
 
 def _are_strays(
-    timeline: Timeline, own: Sequence[Symptom], found: Sequence[Symptom]
+    timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> bool:
     """Return whether there are only a few requests, and no more of their changes will follow."""
 
     def is_minor(symptom: Symptom) -> bool:
         change = symptom.change
+        parts = [(e, group) for group in groups for e in group if e.change is change]
+        # If requests are rare, each one of a slowdown may be a group of its own.
+        scattered = sum(e.rows["weight"].sum() for e, group in parts if _are_few(group))
         is_brief_slowdown = (
             change is not None
             and symptom.effect is Effect.SLOW
             and not change.is_open
             and change.progress.last_s <= timeline.end_s
-            and symptom.rows["weight"].sum() < MIN_AFFECTED
+            and scattered < MIN_AFFECTED
         )
-        return is_brief_slowdown or any(
-            each.change is change and len(each.rows) >= MIN_AFFECTED for each in found
-        )
+        return is_brief_slowdown or any(len(e.rows) >= MIN_AFFECTED for e, _ in parts)
 
-    return sum(len(e.rows) for e in own) < MIN_AFFECTED and all(map(is_minor, own))
+    return _are_few(own) and all(map(is_minor, own))
 
 
 def _is_warm_up(timeline: Timeline, own: Sequence[Symptom]) -> bool:
@@ -60,14 +68,23 @@ def _is_warm_up(timeline: Timeline, own: Sequence[Symptom]) -> bool:
         is_mild = each.effect is Effect.SLOW and each.added_s < MAX_WARM_UP_DELAY_S
         if not (is_seen and is_mild):
             return False
-    ages_s = _ages_s(np.concatenate([each.rows for each in own]), _births_s(timeline))
+    births_s = _births_s(timeline)
+    parts = [_ages_s(each.rows, births_s) for each in own]
+    # The warm-up of a busy operation must not outnumber the fault of a rare one.
+    for is_young in (each <= WARM_UP_S for each in parts):
+        if (~is_young).sum() >= MIN_BASELINE and is_young.mean() < _MIN_YOUNG_SHARE:
+            return False
+    ages_s = np.concatenate(parts)
     count = np.count_nonzero(ages_s <= WARM_UP_S)
     if count < max(MIN_AFFECTED, _MIN_YOUNG_SHARE * len(ages_s)):
         return False
     added_s = np.concatenate([each.rows["time_s"] - each.usual_s for each in own])
     by_age = np.argsort(ages_s, kind="stable")[:count]
     younger_s, older_s = map(median, np.array_split(added_s[by_age], 2))
-    return younger_s >= _MIN_FADING_RATIO * older_s
+    long_count = np.count_nonzero(added_s >= MAX_WARM_UP_DELAY_S)
+    return younger_s >= _MIN_FADING_RATIO * older_s and bool(
+        long_count < max(MIN_AFFECTED, (1 - _MIN_MILD_SHARE) * len(added_s))
+    )
 
 
 def _births_s(timeline: Timeline) -> Array:

@@ -1,4 +1,4 @@
-"""Tests of slowdowns that are no incident because new processes warm up."""
+"""Tests of slowdowns that are no incident: warm-ups and stray requests."""
 
 import math
 
@@ -75,3 +75,46 @@ def test_change_that_outlasts_the_spans_of_a_warm_up_is_an_incident():
         spans.add("web GET", at_s, 0.02 + delay_s, resource=resource)
 
     assert [each["status"] for each in spans.incidents(1_500)] == ["ongoing"]
+
+
+def _restart(spans, name, times_s, delay_s):
+    """Replace the only instance at 100 s. `delay_s` maps its age to a delay."""
+    for at_s in times_s:
+        resource = {"service.instance.id": str(at_s >= 100)}
+        time_s = 0.02 + (delay_s(at_s - 100) if at_s >= 100 else 0)
+        spans.add(name, at_s, time_s, resource=resource)
+    return spans
+
+
+def test_delay_of_seconds_is_no_warm_up_because_its_tail_is_mild():
+    spans = _restart(
+        Recording(), "web GET", range(300), lambda age_s: 9 * math.exp(-age_s / 10)
+    )
+
+    assert len(spans.incidents(300)) == 1
+
+
+def test_slow_first_request_is_part_of_a_warm_up():
+    spans = _restart(
+        Recording(), "web GET", range(300), lambda age_s: _fading(age_s) if age_s else 3
+    )
+
+    assert spans.incidents(300) == []
+
+
+def test_warm_up_of_a_busy_operation_does_not_hide_a_rare_one_that_stays_slow():
+    spans = _restart(Recording(), "web GET", [n / 20 for n in range(6_000)], _fading)
+    _restart(spans, "web POST /pay", range(0, 300, 2), lambda _: 0.9)
+
+    assert [each["status"] for each in spans.incidents(300)] == ["ongoing"]
+
+
+def test_slow_requests_of_many_rare_operations_are_no_strays():
+    spans = Recording()
+    for number in range(300):
+        time_s = 3 if 200 <= number < 208 else 0.01
+        spans.query(f"web GET /{'abcdefgh'[number % 8]}", 40 * number, time_s)
+
+    [incident] = spans.incidents(12_000)
+
+    assert (causes(incident), incident["affectedRequests"]) == (["mysql"], 8)
