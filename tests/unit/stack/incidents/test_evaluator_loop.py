@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -219,3 +220,22 @@ def test_evidence_that_keeps_timing_out_does_not_hold_up_older_incidents(monkeyp
     monkeypatch.setattr(explainer, "monotonic", lambda: 3_600 * len(reads))
 
     assert asyncio.run(run()) == (2, 0)
+
+
+def test_incident_stays_listed_while_its_new_explanation_waits(monkeypatch):
+    spans, faults_s = Recording(), (600, 2_400)
+    for at in range(0, 3_600, 2):
+        spans.add("web GET", at, error="KeyError" if 600 <= at % 1_800 < 660 else None)
+    on_time = spans.batch()
+    spans.serve("web GET", [at - 99 for at in faults_s])
+
+    async def run():
+        async with watched(on_time) as stack:
+            await stack.body(3_600)
+            await stack.store.write(spans.batch())
+            monkeypatch.setattr(explainer, "monotonic", count(step=3_600).__next__)
+            running = stack.listing.evaluator
+            await running._current_round()
+            return len(running.results.incidents), running.health.backlog_spans > 0
+
+    assert asyncio.run(run()) == (len(faults_s), True)

@@ -2,16 +2,19 @@
 
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from kit.stack.incidents import causes, mechanism, seconds
 from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.episodes import _onset_s
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.outlines import outline
 from zerostate.trace_analysis.changes.records import Change, Progress, Query, Reason
 from zerostate.trace_analysis.changes.remainders import unexplained
+from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
 
@@ -61,7 +64,10 @@ def test_one_slow_request_beside_a_fault_is_no_incident():
 
 
 @pytest.mark.parametrize(("weight", "count"), [(5, 0), (50, 1)])
-def test_logged_errors_after_an_incident_need_as_many_records_as_any(weight, count):
+@pytest.mark.parametrize(
+    "kind", [(Signal.LOG, Effect.LOGGING), (Signal.REQUEST, Effect.SLOW)]
+)
+def test_rest_after_an_incident_needs_ten_records_or_requests(kind, weight, count):
     def change(signal, effect, *checkpoints):
         return Change(
             track=Track(Series("", "web", "GET", signal, "web", "web"), effect),
@@ -76,25 +82,30 @@ def test_logged_errors_after_an_incident_need_as_many_records_as_any(weight, cou
     fault = Progress(100, 100, 100, 100, weight=100)
     failures = change(Signal.OWN, Effect.FAILING, fault)
     later = Progress(400, 400, 400, 400, weight=100 + weight)
-    logs = change(Signal.LOG, Effect.LOGGING, fault, later)
+    secondary = change(*kind, fault, later)
     incident = Incident([outline(failures)], [failures])
 
-    assert len(list(unexplained([logs], [incident]))) == count
+    assert len(list(unexplained([secondary], [incident]))) == count
 
 
 @pytest.mark.parametrize(
-    ("hosts", "expected"),
-    [("ba", ["a"]), ("bb", ["a", "jobs"]), ("aa", ["a", "jobs"])],
-    ids=["moves there", "elsewhere", "old version was fast there"],
+    ("hosts", "gap_s", "expected"),
+    [
+        ("ba", 5, ["a"]),
+        ("bb", 5, ["a", "jobs"]),
+        ("aa", 5, ["a", "jobs"]),
+        ("ba", 1, ["a", "jobs"]),
+    ],
+    ids=["moves there", "elsewhere", "old version was fast there", "not small"],
 )
-def test_slow_host_explains_a_small_slowdown_on_it(hosts, expected):
+def test_slow_host_explains_a_small_slowdown_on_it(hosts, gap_s, expected):
     spans = Recording()
     for at in range(600):
         for service in ("web", "shop"):
             resource = {"host.name": "ab"[at % 2]}
             time_s = 0.8 if 200 <= at < 500 and at % 2 == 0 else 0.01
             spans.add(f"{service} GET", at, time_s, resource=resource)
-    for at in range(0, 600, 5):
+    for at in range(0, 600, gap_s):
         is_new = at >= 300
         resource = {"host.name": hosts[is_new], "service.version": "12"[is_new]}
         spans.add("jobs GET", at, 0.8 if 300 <= at < 420 else 0.01, resource=resource)
@@ -112,3 +123,13 @@ def test_usual_stall_of_a_rare_operation_is_not_the_onset():
     [incident] = spans.incidents(600)
 
     assert seconds(incident["startTimeUnixNano"]) == 400
+
+
+@pytest.mark.parametrize(
+    ("effect", "onset_s"), [(Effect.SLOW, 400), (Effect.FAILING, 340)]
+)
+def test_early_request_is_the_onset_only_if_it_failed(effect, onset_s):
+    series = Series("", "web", "GET", Signal.OWN, "web", "web")
+    rows = np.array([340, *range(400, 500)], [("start_s", "f8")])
+
+    assert _onset_s([Symptom(0, series, effect, rows, rows[:0])]) == onset_s

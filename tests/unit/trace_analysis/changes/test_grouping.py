@@ -425,3 +425,17 @@ def test_rare_operation_does_not_keep_a_recovered_incident_open():
     found = briefs(spans.incidents(1_440))
 
     assert found == [("mysql", "recovered", 900, 1_375, 104, 104)]
+
+
+@pytest.mark.parametrize(
+    ("calls_s", "expected"), [(140, ["mysql"]), (100, ["mysql", "web"])]
+)
+def test_dependency_explains_a_caller_that_slows_down_with_its_calls(calls_s, expected):
+    spans = Recording()
+    for at in range(0, 260, 2):
+        spans.query("shop GET", at, _slow(100 <= at < 200))
+        call_s = 2 * _slow(calls_s <= at < 200)
+        top = spans.add("web GET", at, call_s + _slow(140 <= at < 200))
+        spans.add("web call", at, call_s, parent=top, kind=SpanKind.CLIENT, facts=MYSQL)
+
+    assert [causes(each)[0] for each in spans.incidents(260)] == expected

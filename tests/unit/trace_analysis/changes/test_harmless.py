@@ -1,11 +1,19 @@
 """Tests of slowdowns that are no incident: warm-ups and stray requests."""
 
 import math
+from types import SimpleNamespace
 
+import numpy as np
 import pytest
 
 from kit.stack.incidents import causes
-from kit.stack.recording import Recording
+from kit.stack.recording import Recording, http
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.harmless import is_harmless
+from zerostate.trace_analysis.changes.records import Change, Progress, Status
+from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.tracks import Effect, Track
 
 _BIRTHS_S = (100, 145, 190)
 
@@ -118,3 +126,49 @@ def test_slow_requests_of_many_rare_operations_are_no_strays():
     [incident] = spans.incidents(12_000)
 
     assert (causes(incident), incident["affectedRequests"]) == (["mysql"], 8)
+
+
+def test_old_instance_does_not_warm_up_after_a_pause():
+    spans = Recording().serve("web GET", range(200))
+    for at_s in range(1_000, 1_200):
+        spans.add("web GET", at_s, 0.01 + _fading(at_s - 1_000))
+
+    assert len(spans.incidents(1_200)) == 1
+
+
+def test_calls_that_wait_for_a_new_callee_are_part_of_its_warm_up():
+    spans = Recording()
+    for at_s in range(300):
+        wait_s = 0.002 + (_fading(at_s - 100) if at_s >= 100 else 0)
+        top = spans.add("web GET", at_s, wait_s + 0.012)
+        fields = {"parent": top, "kind": SpanKind.CLIENT, "facts": http(200)}
+        call = spans.add("web GET", at_s, wait_s + 0.01, **fields)
+        resource = {"service.instance.id": str(at_s >= 100)}
+        spans.add("api GET", at_s + wait_s, parent=call, resource=resource)
+
+    assert spans.incidents(300) == []
+
+
+@pytest.mark.parametrize(
+    ("status", "weight", "expected"),
+    [
+        (Status.RECOVERED, 1, True),
+        (Status.ONGOING, 1, False),
+        (Status.RECOVERED, 8, False),
+    ],
+    ids=["ended", "ongoing", "sampled"],
+)
+def test_one_slow_request_is_a_stray_once_its_change_ends(status, weight, expected):
+    series = Series("", "web", "GET", Signal.OWN, "web", "web")
+    change = Change(
+        track=Track(series, Effect.SLOW),
+        step_s=10,
+        start_s=0,
+        alarm_s=10,
+        checkpoints=(Progress(100, 50, 50, 100, status=status),),
+        usual_gap_s=1,
+    )
+    rows = np.array([(weight, 5)], [("weight", "f4"), ("time_s", "f8")])
+    own = [Symptom(0, series, Effect.SLOW, rows, rows[:0], change)]
+
+    assert is_harmless(SimpleNamespace(end_s=100), own, [own]) is expected

@@ -246,3 +246,16 @@ def test_neighbour_that_was_always_slower_on_a_host_does_not_prove_it():
             spans.add("api GET", at, time_s, resource={"host.name": host})
 
     assert examine(spans).cause == "web"
+
+
+def test_neighbour_that_is_seldom_slow_on_a_host_does_not_prove_it():
+    spans = Recording()
+    for at in TIMES:
+        for host in "ab":
+            resource = {"host.name": host, "k8s.pod.name": f"web-{host}"}
+            is_there = host == "b" and at in FAULT
+            spans.add("web GET", at, resource=resource, **slow(is_there))
+            time_s = 0.04 if is_there and at % 3 == 0 else 0.01
+            spans.add("api GET", at, time_s, resource={"host.name": host})
+
+    assert examine(spans).cause == "web"
