@@ -137,7 +137,8 @@ class Explainer:
         incidents = assembled()
         for signals in _STAGES:
             own = [each for each in changes if each.track.series.signal in signals]
-            if parts := list(unexplained(own, incidents) if own else ()):
+            remainders = unexplained(own, incidents, self._archive)
+            if own and (parts := await asyncio.to_thread(list, remainders)):
                 found += parts
                 groups = (
                     clusters(parts)

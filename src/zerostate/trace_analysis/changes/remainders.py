@@ -1,5 +1,6 @@
 """What secondary changes add to incidents: their recovery, and the parts that none accounts for."""
 
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -10,12 +11,12 @@ import numpy as np
 from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.records import Change, Status
+from zerostate.trace_analysis.changes.records import Change, History, Status
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     QUIET_S,
 )
-from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Observer
 
 _MIN_WEIGHTS: Final = {
     Effect.SLOW: thresholds.MIN_BASELINE,
@@ -118,7 +119,7 @@ def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
 
 
 def unexplained(
-    changes: Iterable[Change], incidents: Sequence[Incident]
+    changes: Iterable[Change], incidents: Sequence[Incident], history: History
 ) -> Iterator[Change]:
     """Yield the parts of secondary changes that none of the incidents accounts for."""
     covers = defaultdict(list)
@@ -129,11 +130,11 @@ def unexplained(
         series = change.track.series
         own = covers[series.environment, series.server.rpartition("/")[2]]
         periods_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
-        yield from _remainders(change, sorted(periods_s))
+        yield from _remainders(change, sorted(periods_s), history)
 
 
 def _remainders(
-    change: Change, covers: Sequence[tuple[float, float]]
+    change: Change, covers: Sequence[tuple[float, float]], history: History
 ) -> Iterator[Change]:
     if not covers:
         yield change
@@ -149,17 +150,31 @@ def _remainders(
         is_known = change.alarm_s + change.step_s < until_s or first_s > change.start_s
         if is_known and until_s - first_s > slack_s:
             # The usual few stalls or logged errors can prolong a change beyond its fault.
-            part = _part(change, first_s, until_s)
+            part = _part(change, first_s, until_s, history)
             if part.progress.weight >= _MIN_WEIGHTS.get(change.track.effect, 0):
                 yield part
         first_s = max(first_s, end_s + QUIET_S)
 
 
-def _part(change: Change, first_s: float, last_s: float) -> Change:
-    """Return a change that is cut to a period, with an interpolated weight."""
-    times_s = [change.start_s, *(each.last_s for each in change.checkpoints)]
+def _weight_by(change: Change, at_s: float, history: History) -> float:
+    """Return the weight of the abnormal observations of a change up to a time."""
+    times_s = [change.start_s - 1, *(each.last_s for each in change.checkpoints)]
     weights = [0, *(each.weight for each in change.checkpoints)]
-    earlier, total = np.interp([first_s, last_s], times_s, weights).tolist()
+    at = bisect_right(times_s, at_s) - 1
+    if at_s <= change.start_s or at == len(times_s) - 1:
+        return 0 if at_s <= change.start_s else weights[at]
+    summary = history.summary(change.step_s, times_s[at], at_s)
+    cells = Observer(summary, change.track.effect).of(change.track)
+    if not len(cells):  # The summaries have expired.
+        return float(np.interp(at_s, times_s, weights))
+    is_counted = (cells["start_s"] > times_s[at]) & (cells["start_s"] <= at_s)
+    is_counted &= cells["level"] >= change.level
+    return min(weights[at] + float(cells["weight"][is_counted].sum()), weights[at + 1])
+
+
+def _part(change: Change, first_s: float, last_s: float, history: History) -> Change:
+    """Return a change that is cut to a period."""
+    earlier, total = (_weight_by(change, each, history) for each in (first_s, last_s))
     progress = change.progress._replace(weight=total - earlier)
     if last_s < progress.last_s:
         progress = progress._replace(

@@ -1,6 +1,7 @@
 """Tests of which episodes are one incident, and of what it takes from each."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -14,6 +15,7 @@ from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.outlines import outline
 from zerostate.trace_analysis.changes.records import Change, Progress, Query, Reason
 from zerostate.trace_analysis.changes.remainders import unexplained
+from zerostate.trace_analysis.changes.summaries import Summary
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
@@ -85,7 +87,9 @@ def test_rest_after_an_incident_needs_ten_records_or_requests(kind, weight, coun
     secondary = change(*kind, fault, later)
     incident = Incident([outline(failures)], [failures])
 
-    assert len(list(unexplained([secondary], [incident]))) == count
+    expired = SimpleNamespace(summary=lambda *_: Summary())
+
+    assert len(list(unexplained([secondary], [incident], expired))) == count
 
 
 @pytest.mark.parametrize(

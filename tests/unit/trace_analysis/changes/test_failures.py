@@ -338,6 +338,20 @@ def test_errors_that_are_logged_every_night_are_usual_from_the_third():
     assert [each.start_s for each in briefs(found)] == [300, _DAY_S + 300]
 
 
+@pytest.mark.parametrize(("interval_s", "counts"), [(20, []), (8, [14])])
+def test_records_after_an_outage_are_counted_without_those_during_it(
+    interval_s, counts
+):
+    spans = _queries(range(0, 700, 2), lambda at: 100 <= at < 300)
+    times_s = [*range(100, 300, 2), *range(300, 441, interval_s)]
+
+    found = spans.incidents(700, logs=[records(_TEXT, times_s)])
+
+    assert [each["summary"].rpartition("; ")[2] for each in found[1:]] == [
+        f"{count} records were logged." for count in counts
+    ]
+
+
 def test_few_rejections_do_not_prove_that_successes_fell():
     spans = Recording()
     for at in range(0, 400, 2):
