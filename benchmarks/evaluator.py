@@ -74,7 +74,7 @@ def listing(server: Server, since: str = "7d") -> dict:
 
 def await_evaluation(server: Server) -> None:
     while listing(server).get("state") == "lagging":
-        pass
+        time.sleep(POLL_S)
 
 
 def restart(checkouts: list[Path | None]) -> None:

@@ -358,9 +358,11 @@ class Evaluator:
     def _detect(self, state: _State, now_s: float) -> bool:
         summariser, accepted = state.summariser, self._accepted()
         was_stale = any(summariser.position.stale.values())
+        minutes = summariser.archive.minutes if summariser.backlog else ()
+        newest_s = 60 * max(minutes, default=-math.inf)
         with CPU_LIMITER:
             replay = Replay(summariser.archive, accepted, now_s, self._check_open)
-            found = replay.run(state.changes.values(), summariser.position)
+            found = replay.run(state.changes.values(), summariser.position, newest_s)
         return self._save(state, found, is_forced=was_stale)
 
     def _save(

@@ -66,8 +66,14 @@ class Replay:
         self._now_s: Final = now_s
         self._check: Final = check
 
-    def run(self, changes: Iterable[Change], position: Position) -> list[Change]:
-        """Return the changes up to now, and advance `position`."""
+    def run(
+        self, changes: Iterable[Change], position: Position, newest_s: float = -math.inf
+    ) -> list[Change]:
+        """Return the changes up to now, and advance `position`.
+
+        During a backlog, `newest_s` is the end of the summaries. A replay may have to run
+        until then, so a stale period waits until it is as long as the time after it.
+        """
         earlier, result = list(changes), list[Change]()
         position.invalidate(_excusable(earlier, position.stale.get(STEP_S, ())))
         for step_s in RESOLUTIONS_S:
@@ -77,9 +83,13 @@ class Replay:
             if step_s > STEP_S:
                 until_s = (until_s - EXPORT_DELAY_S) // step_s * step_s
             done_s = position.done_s.get(step_s, until_s)
-            stale = [
-                each for each in position.stale.pop(step_s, ()) if each[0] < done_s
-            ]
+            stale, waiting = list[Interval](), list[Interval]()
+            for first_s, end_s in position.stale.pop(step_s, ()):
+                if first_s < done_s:
+                    is_due = end_s - first_s >= newest_s - end_s
+                    (stale if is_due else waiting).append((first_s, end_s))
+            if waiting:
+                position.stale[step_s] = waiting
             stale.append((min(done_s, until_s), math.inf))
             while stale:
                 own, reached_s = self._replay(own, result, step_s, stale, until_s)

@@ -13,6 +13,7 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.incidents import evaluator, explainer, span_reader, summariser
 from zerostate.stack.incidents.evaluator import INTERVAL_S
+from zerostate.trace_analysis.changes import replay
 
 
 class _Timer:
@@ -105,6 +106,36 @@ def test_backlog_is_evaluated_without_a_pause(timer, monkeypatch):
             assert len(running.results.incidents) == 1
 
     asyncio.run(run())
+
+
+def test_backlog_is_not_replayed_once_for_each_slice(monkeypatch):
+    read, advance, slices, replayed_s = (
+        span_reader.SpanReader.read,
+        replay.advance,
+        [],
+        [],
+    )
+
+    async def slow(*arguments):
+        slices.append(3_600)
+        return await read(*arguments)
+
+    def counted(changes, period):
+        if period.step_s == 10:
+            replayed_s.append(period.until_s - period.since_s)
+        return advance(changes, period)
+
+    monkeypatch.setattr(span_reader.SpanReader, "read", slow)
+    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
+    monkeypatch.setattr(summariser, "monotonic", lambda: sum(slices))
+    monkeypatch.setattr(replay, "advance", counted)
+    spans = Recording().serve("web GET", range(0, 600, 5))
+    spans.serve("web GET", range(600, 3_600, 5), error="KeyError")
+
+    [incident] = spans.incidents(3_600)
+
+    assert (len(slices) >= 60, incident["failedRequests"]) == (True, 600)
+    assert sum(replayed_s) < 5 * 3_600
 
 
 def test_backlog_is_not_taken_for_a_silence(monkeypatch):
