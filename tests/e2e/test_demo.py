@@ -229,3 +229,17 @@ def test_demo_trace_is_complete_although_only_requester_exports(tmp_path):
         assert span.get("reported_by") == (
             None if is_own else peer_ids[span["service"]]
         )
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_demo_ends_on_the_incident_of_the_executor_that_it_kills(tmp_path):
+    with demo_program(tmp_path, "--json", "--incident") as running:
+        code, out = running.finish()
+
+    assert code == 0, "".join(running.progress)
+    report = json.loads(out)
+    assert report["incident"]["causes"][0]["name"] == "executor"
+    assert report["incident"]["summary"].endswith("as in a crash.")
+    assert report["urls"]["incident"].endswith(report["incident"]["id"])
+    assert running.processes_left() == []

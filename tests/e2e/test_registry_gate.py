@@ -174,6 +174,22 @@ async def job_scenario(world):
         )
 
 
+async def availability_scenario(world):
+    """Lose an executor that has run a task, and let it announce its shutdown."""
+    requester, executor = (
+        world.layers[name].peers for name in ("requester", "executor")
+    )
+    assert (await world.run(sha256_module())).error_code is None
+    await requester.disconnect(executor.peer_id)
+    recorder = world.recorders["requester"]
+    with trio.fail_after(10):
+        await until(
+            lambda: any(e.name == "task.executor.check" for e in recorder.spans)
+        )
+    await executor.connect(requester.addresses[0])
+    await executor.request(requester.peer_id, "task_bid", b"")
+
+
 async def doctor_scenario(world):
     with DoctorTracer(world.recorders["member"].provider).trace_test():
         """The span needs no content."""
@@ -183,6 +199,7 @@ async def run_scenarios(directory):
     """Return the spans of all scenarios."""
     spans = []
     for name, settings, scenarios in (
+        ("availability", {}, (availability_scenario,)),
         (
             "trusted",
             {"requester": {"heartbeat_interval_s": 1.0, "health_interval_s": 2.0}},

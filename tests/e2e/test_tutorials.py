@@ -86,7 +86,8 @@ def test_import_needs_either_files_or_the_example(words, tmp_path):
 def test_job_tutorial_runs_on_three_peers(stack, tmp_path):
     page = "network/tutorial.md"
     alice, bob = (b.text for b in blocks(ROOT / "docs" / page) if b.language == "json")
-    peers, job, show, verify = steps(page)
+    # The last step is the demo, which has its own test.
+    peers, job, show, verify, _ = steps(page)
     (tmp_path / "examples").symlink_to(ROOT / "examples")
 
     def start(settings, **changes):

@@ -170,6 +170,13 @@ def demo(
     settle: Annotated[
         bool, option("--settle", "Also settle the payment on chain.")
     ] = False,
+    incident: Annotated[
+        bool,
+        option(
+            "--incident",
+            "Run a steady job, kill an executor, and show the incident that names it.",
+        ),
+    ] = False,
     once: Annotated[bool, option("--once", "Exit after printing the result.")] = False,
     shared_stack: Annotated[
         bool,
@@ -194,6 +201,7 @@ def demo(
         data_dir=data,
         peers=peers,
         settle=settle,
+        incident=incident,
         once=once,
         shared_stack=shared_stack,
         as_json=as_json,

@@ -49,6 +49,7 @@ class Report:
     task: Mapping[str, object] | None = None
     receipt: Mapping[str, object] | None = None
     payment: Mapping[str, object] | None = None
+    incident: Mapping[str, object] | None = None
     linked_traces: tuple[LinkedTrace, ...] = ()
     urls: Mapping[str, str | None] = dataclasses.field(default_factory=dict)
     failure: Failure | None = None
@@ -71,6 +72,8 @@ class Report:
             ],
             "urls": dict(self.urls),
         }
+        if self.incident is not None:
+            report["incident"] = self.incident
         if self.failure is not None:
             report["error"] = self.failure.as_json()
         return report
@@ -91,7 +94,10 @@ class Report:
         yield from captured_output_lines(self.task or {})
         yield from _linked(self.linked_traces)
         yield from _peers(self.processes)
-        url = self.urls.get("trace") or self.urls.get("ui")
+        if self.incident is not None:
+            yield from _section("Incident")
+            yield f"  {one_line(str(self.incident['summary']))}", True
+        url = self.urls.get("incident") or self.urls.get("trace") or self.urls.get("ui")
         footer = f"View it at {url}" if url else ""
         if self.footer is not None:
             footer = self.footer
@@ -101,21 +107,29 @@ class Report:
 
 
 def view_instructions(
-    trace: Trace | None, kept_in: Path | None, *, is_default: bool
+    trace: Trace | None,
+    kept_in: Path | None,
+    *,
+    is_default: bool,
+    incident: Mapping[str, object] | None = None,
 ) -> str:
-    """Return instructions for viewing the trace after the demo exits, or "" without a trace.
+    """Return instructions for viewing the result after the demo exits, or "" without one.
 
     `kept_in` is the data directory, or None if it was temporary. `is_default` means that
     ``zerostate up`` uses it by default.
     """
-    if trace is None:
+    if incident is not None:
+        noun, path = "incident", f"incidents/{incident['id']}"
+    elif trace is not None:
+        noun, path = "trace", f"trace/{trace.trace_id}"
+    else:
         return ""
     if kept_in is None:
         return "The tracing stack has stopped, and its temporary traces were deleted."
     option = "" if is_default else f" --data {quote(str(kept_in))}"
     return (
-        f"The tracing stack has stopped. Run `zerostate up{option}` to view the trace at "
-        f"{DEFAULT_UI_URL}/trace/{trace.trace_id}"
+        f"The tracing stack has stopped. Run `zerostate up{option}` to view the {noun} at "
+        f"{DEFAULT_UI_URL}/{path}"
     )
 
 

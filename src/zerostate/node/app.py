@@ -41,6 +41,7 @@ from zerostate.node.storage.history import open_history
 from zerostate.node.storage.identity import load_or_create
 from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.admission import ExecutorTerms
+from zerostate.node.task.availability import ExecutorChecks, serve_availability
 from zerostate.node.task.bids import Price
 from zerostate.node.task.content_cache import ContentCache
 from zerostate.node.task.context import ExecutorContext, RequesterContext
@@ -249,8 +250,7 @@ async def open_layers(
         earnings: Earnings | None = None
         executing = None
         if EXECUTES in config.capabilities:
-            tracer = ExecutionTracer(provider)
-            execution = _execution_config(config)
+            tracer, execution = ExecutionTracer(provider), _execution_config(config)
             runner = await stack.enter_async_context(
                 open_runner(execution, identity, tracer=tracer, clock=clock)
             )
@@ -275,6 +275,9 @@ async def open_layers(
                     tracer=NodeTracer(provider),
                 )
             )
+            await stack.enter_async_context(
+                serve_availability(peers, results.require_free_space)
+            )
             background = await stack.enter_async_context(open_background())
             send_results = partial(
                 results.run, peers.connected, partial(deliver_late_result, peers)
@@ -282,8 +285,7 @@ async def open_layers(
             start_clean(background, upkeep.run, "sending results", send_results)
             counts.append(earnings.stats)
             channels.expects = earnings.of
-            executing = executor.executing
-            channels.expects_stream = executor.streams
+            executing, channels.expects_stream = executor.executing, executor.streams
         if WITNESSES in config.capabilities:
             Witness(peers, guilds, identity, clock)
         payments.start()
@@ -295,10 +297,11 @@ async def open_layers(
         task_payments = TaskPayments(
             channels, tracer=payment_tracer, deposit=Minor(config.channel_deposit)
         )
-        pending = PendingTaskStore(config.data_dir / PENDING_NAME)
         debts = Debts(task_payments, archive, peers, clock)
         counts.append(debts.stats)
         background = await stack.enter_async_context(open_background())
+        checks = ExecutorChecks(peers, history, NodeTracer(provider))
+        start_clean(background, upkeep.run, "checking executors", checks.run)
         parts = RequesterContext(
             peers=peers,
             guilds=guilds,
@@ -307,10 +310,11 @@ async def open_layers(
             debts=debts,
             history=history,
             archive=archive,
-            pending=pending,
+            pending=PendingTaskStore(config.data_dir / PENDING_NAME),
             clock=clock,
             tracer=NodeTracer(provider),
             background=background,
+            checks=checks,
         )
         requester = Requester(parts, _spot_checker(config, parts, provider, background))
         requester.offers_payment = lambda: (
@@ -324,7 +328,7 @@ async def open_layers(
             guilds=guilds,
             requester=requester,
             archive=archive,
-            pending=pending,
+            pending=parts.pending,
             payments=payments,
             debts=debts,
             earnings=earnings,

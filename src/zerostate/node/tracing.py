@@ -151,6 +151,19 @@ class NodeTracer(LayerTracer):
         with self.span(spans.TASK_QUEUE, attributes), _attached(outer):
             yield
 
+    def trace_check(self, peer_id: PeerId) -> AbstractContextManager[Span]:
+        """Trace a check of whether an executor, or its relay, is usable."""
+        return self.span(
+            spans.EXECUTOR_CHECK, {attr.PEER_ID: peer_id}, context=Context()
+        )
+
+    def record_leave(self, peer_id: PeerId) -> None:
+        """Record an executor's announcement of its shutdown."""
+        with self.span(
+            spans.EXECUTOR_LEAVE, {attr.PEER_ID: peer_id}, context=Context()
+        ):
+            pass
+
     def trace_input(self, request: pb.TaskRequest) -> AbstractContextManager[Span]:
         size_bytes = request.module_bytes + request.input_bytes
         return self.span(

@@ -18,6 +18,8 @@ __all__ = [
     "EXECUTION_MEASURE",
     "EXECUTION_RECEIPT",
     "EXECUTION_TASK",
+    "EXECUTOR_CHECK",
+    "EXECUTOR_LEAVE",
     "GUILD_CREATE",
     "GUILD_DISSOLVE",
     "GUILD_HEARTBEAT",
@@ -84,6 +86,16 @@ TASK_TRANSFER_OUTPUT: Final = SpanSpec(
     "task.transfer.output",
     "INTERNAL",
     "Deliver the output and the receipt to the requester",
+)
+EXECUTOR_CHECK: Final = SpanSpec(
+    "task.executor.check",
+    "INTERNAL",
+    "Check that an executor which the requester has used can still run tasks",
+)
+EXECUTOR_LEAVE: Final = SpanSpec(
+    "task.executor.leave",
+    "INTERNAL",
+    "Stop checking an executor that has announced its shutdown",
 )
 P2P_CONNECTION_ESTABLISH: Final = SpanSpec(
     "p2p.connection.establish", "INTERNAL", "Dial a peer and secure the connection"
@@ -240,6 +252,8 @@ REGISTERED: Final[tuple[SpanSpec, ...]] = (
     TASK_QUEUE,
     TASK_TRANSFER_INPUT,
     TASK_TRANSFER_OUTPUT,
+    EXECUTOR_CHECK,
+    EXECUTOR_LEAVE,
     P2P_CONNECTION_ESTABLISH,
     P2P_HEALTH_CHECK,
     P2P_DHT,

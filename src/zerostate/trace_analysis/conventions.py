@@ -28,6 +28,17 @@ HTTP_HOST: Final = ("http.host",)
 RELAY: Final = ("relay.peer.id",)
 """The ``service.instance.id`` of an intermediary that forwards a call without recording it."""
 
+# The task network. A test compares these names with its registry.
+NETWORK_SCOPE: Final = "zerostate."
+NETWORK_KEYS: Final = {
+    "peer": "peer.id",
+    "code": "error.type",
+    "program": "manifest.name",
+    "fuel": "wasm.fuel.used",
+    "close_reason": "connection.close_reason",
+}
+"""The fields of `PeerFacts`, in spans whose scope starts with `NETWORK_SCOPE`."""
+
 # Databases. Datadog and OpenCensus write ``sql.query``.
 DB_SYSTEM: Final = PEER_KEYS["system"]
 STATEMENT: Final = ("db.query.text", "db.statement", "sql.query")

@@ -19,8 +19,8 @@ _ERROR = 17
 class Recording:
     """The spans of a scenario. `resource` has the attributes that all services share."""
 
-    def __init__(self, resource=()):
-        self._resource = dict(resource)
+    def __init__(self, resource=(), scope="tests"):
+        self._resource, self._scope = dict(resource), scope
         self._groups = defaultdict(list)
         self._count = 0
 
@@ -94,7 +94,7 @@ class Recording:
         )
         return batch(
             *(
-                of_service(service, *spans, resource=resource)
+                of_service(service, *spans, resource=resource, scope=self._scope)
                 for (service, resource), spans in groups
                 if spans
             )

@@ -14,6 +14,7 @@ from typing import Final, final
 
 from zerostate._base.failures import Failure
 from zerostate.cli.demo.fork_server import ForkServer
+from zerostate.cli.demo.incident import show_incident
 from zerostate.cli.demo.inputs import prepare_task
 from zerostate.cli.demo.network import Network, connect_all, fork_servers, start_network
 from zerostate.cli.demo.plan import MAX_PEERS, MIN_PEERS, NetworkPlan, Programs
@@ -59,6 +60,9 @@ class DemoOptions:
     """Number of peers, not counting the stack and the chain."""
 
     settle: bool = False
+
+    incident: bool = False
+    """Whether to run a steady job and kill an executor, instead of running one task."""
 
     shared_stack: bool = False
     """Whether every peer exports to the stack, instead of only the requester."""
@@ -208,9 +212,11 @@ class _Demo:
             members=options.peers - 1,
         )
         network = self._network = await self._start()
-        await Scenario(network, self._report, self._progress).run(
-            submission, settles=options.settle
-        )
+        if options.incident:
+            await show_incident(network, submission, self._report, self._progress)
+        else:
+            scenario = Scenario(network, self._report, self._progress)
+            await scenario.run(submission, settles=options.settle)
         return network
 
     async def _start(self) -> Network:
@@ -222,6 +228,7 @@ class _Demo:
             is_data_dir_explicit=options.data_dir is not None,
             run_dir=self._run_dir,
             shared_stack=options.shared_stack,
+            all_execute=options.incident,
             verbose=options.verbose,
             programs=self._programs,
         )
@@ -280,6 +287,7 @@ class _Demo:
                 self._report.trace,
                 data_dir,
                 is_default=self._options.data_dir is None,
+                incident=self._report.incident,
             )
         print_lines(self._report.lines())
 
@@ -294,6 +302,8 @@ def _check(options: DemoOptions) -> None:
         raise ConfigError(
             f"--peers: must be between {MIN_PEERS} and {MAX_PEERS}, got {options.peers}"
         )
+    if options.incident and options.settle:
+        raise ConfigError("--settle: cannot be combined with --incident")
 
 
 async def _outcome(scenario: asyncio.Task[None], stop: StopRequest) -> Failure | None:

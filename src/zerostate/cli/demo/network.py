@@ -172,7 +172,7 @@ async def connect_all(network: Network) -> None:
 async def _start_all(
     plan: NetworkPlan, ports: DemoPorts, supervisor: Supervisor, progress: Progress
 ) -> Network:
-    peer_roles = roles(plan.peers)
+    peer_roles = roles(plan.peers, all_execute=plan.all_execute)
     peer_ids = {role: make_identity(plan.run_dir / role.service) for role in peer_roles}
     # Peers need not wait for the stack: they only contact it to export spans.
     extra_s = START_TIMEOUT_PER_PEER_S * (plan.peers - MIN_PEERS)

@@ -95,14 +95,21 @@ class NetworkPlan:
     shared_stack: bool = False
     """Whether every peer exports to the stack, instead of only the requester."""
 
+    all_execute: bool = False
+    """Whether the other members are executors too, instead of witnesses."""
+
     verbose: bool = False
 
     programs: Programs = Programs()
 
 
-def roles(peers: int) -> tuple[Role, ...]:
+def roles(peers: int, *, all_execute: bool = False) -> tuple[Role, ...]:
     members = (
-        Role("member", "member" if number == 1 else f"member-{number}", ("witness",))
+        Role("executor", f"executor-{number + 1}", ("wasm",), is_funded=True)
+        if all_execute
+        else Role(
+            "member", "member" if number == 1 else f"member-{number}", ("witness",)
+        )
         for number in range(1, peers - 1)
     )
     return (

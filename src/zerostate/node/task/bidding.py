@@ -229,6 +229,9 @@ class Auction:
 
     async def _on_bid(self, message: Message) -> bytes:
         body = _parse_bid(message)
+        if not body.task_id and self._parts.checks:
+            self._parts.checks.on_leave(message.author)
+            return pb.Ack().SerializeToString()
         if body.has_room:
             self._has_room(TaskId(body.task_id))
             return pb.Ack().SerializeToString()

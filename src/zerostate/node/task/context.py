@@ -15,6 +15,7 @@ from zerostate.node.storage.earnings import Earnings
 from zerostate.node.storage.history import ExecutorHistory
 from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.admission import ExecutorTerms
+from zerostate.node.task.availability import ExecutorChecks
 from zerostate.node.task.content_cache import ContentCache
 from zerostate.node.task.payment import Debts, TaskPayments
 from zerostate.node.task.results import ResultOutbox
@@ -39,6 +40,8 @@ class RequesterContext:
 
     background: trio.Nursery | None = None
     """Runs the guild that jobs share. Without it, each of their tasks forms a guild."""
+
+    checks: ExecutorChecks | None = None
 
     @property
     def continues(self) -> Callable[[Message], bool]:

@@ -330,8 +330,12 @@ class Requester:
             executors_left -= not accepted.assignment.returned.is_set()
             assignment = accepted.assignment
             assignment.may_retry = executors_left > 0 and attempts_left > 0
+            checks = self._parts.checks
             try:
-                with self._selector.at_work(accepted, task):
+                with (
+                    self._selector.at_work(accepted, task),
+                    checks.using(assignment.executor) if checks else nullcontext(),
+                ):
                     await self._run_by(accepted, task)
             except ZeroStateError as exc:
                 if not (assignment.needs_replacement and assignment.may_retry):

@@ -248,3 +248,27 @@ spans:
       - {ref: task.id, requirement_level: required}
       - {ref: task.transfer.size, requirement_level: required}
       - ref_group: zerostate.outcome
+  - type: task.executor.check
+    name: {note: task.executor.check}
+    kind: internal
+    brief: Check that an executor which the requester has used can still run tasks
+    note: >-
+      A trace of its own. The status message of a failed check is the reason. The relay of an
+      executor that fails its check is checked too.
+    stability: development
+    annotations: {constant: EXECUTOR_CHECK}
+    entity_associations: [zerostate.peer]
+    attributes:
+      - {ref: peer.id, brief: The executor or its relay., requirement_level: required}
+      - ref_group: zerostate.outcome
+  - type: task.executor.leave
+    name: {note: task.executor.leave}
+    kind: internal
+    brief: Stop checking an executor that has announced its shutdown
+    note: A trace of its own, recorded by the requester.
+    stability: development
+    annotations: {constant: EXECUTOR_LEAVE}
+    entity_associations: [zerostate.peer]
+    attributes:
+      - {ref: peer.id, brief: The executor., requirement_level: required}
+      - ref_group: zerostate.outcome

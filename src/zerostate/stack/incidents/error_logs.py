@@ -13,13 +13,13 @@ from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery, LogReader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.logs import StoredLog
-from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.changes.arrays import encode
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.episodes import Episode, Example
 from zerostate.trace_analysis.changes.outlines import outline
 from zerostate.trace_analysis.changes.reasons.logs import logged_exception
 from zerostate.trace_analysis.changes.records import Change
+from zerostate.trace_analysis.changes.spans import Origin
 from zerostate.trace_analysis.changes.summaries import CELL, Summary, merge_cells
 from zerostate.trace_analysis.changes.thresholds import STEP_S
 from zerostate.trace_analysis.error_fingerprint import normalise_message
@@ -116,9 +116,8 @@ async def log_episode(logs: LogReader | None, change: Change) -> Episode:
 
 
 def _series(log: StoredLog) -> Series:
-    service = Service.of(log.origin.resource)
-    name = service.qualified_name if service.namespace else service.name
-    text = message_in(log).text
+    origin = Origin.of(log.origin.service_name, dict(log.origin.resource.attributes))
+    name, text = origin.service, message_in(log).text
     return Series(
-        service.environment, name, normalise_message(text), Signal.LOG, name, name
+        origin.environment, name, normalise_message(text), Signal.LOG, name, name
     )

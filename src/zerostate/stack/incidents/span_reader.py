@@ -10,7 +10,8 @@ import numpy as np
 from zerostate._base.caches import LruCache
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
-from zerostate.trace_analysis.changes.charges import Charges, Signal, charges_of
+from zerostate.trace_analysis.changes.charges import Charges, Signal
+from zerostate.trace_analysis.changes.network.tasks import charges_with_tasks
 from zerostate.trace_analysis.changes.spans import Spans
 from zerostate.trace_analysis.changes.summaries import with_shared_operations
 from zerostate.units import NS_PER_S
@@ -106,7 +107,7 @@ class SpanReader:
 
 def _charges(spans: Spans, first_s: int, end_s: int) -> Charges:
     with CPU_LIMITER:
-        charges = charges_of(spans.detached(MARGIN_S, MAX_REQUEST_S))
+        charges = charges_with_tasks(spans.detached(MARGIN_S, MAX_REQUEST_S))
         rows = charges.rows
         is_long = rows["request_time_s"] > MAX_REQUEST_S
         rows["time_s"][is_long & charges.has_signal(Signal.OWN)] = np.nan

@@ -17,16 +17,21 @@ from zerostate.trace_analysis.changes.contrast import (
     Requests,
     confinement,
 )
+from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import (
     STALLING,
     Meters,
     Periods,
     Saturation,
 )
-from zerostate.trace_analysis.changes.scales import CALLS, TIME
+from zerostate.trace_analysis.changes.scales import TIME
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median, quantile
-from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.symptoms import (
+    Symptom,
+    are_retries,
+    makes_more_calls,
+)
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     CERTAIN_SHARE,
@@ -90,10 +95,12 @@ def blame(  # noqa: C901, PLR0911  # a list of rules
 ) -> Blame:
     """Attribute a symptom, given those of its environment that start at about the same time."""
     series, rows, baseline = symptom.series, symptom.rows, symptom.baseline
+    if _is_relay_slow(timeline, symptom, others):
+        return Blame(symptom, series.relay)
+    if faults.is_of_network(timeline, symptom):
+        return Blame(symptom, faults.responsible(timeline, symptom))
     if series.signal is Signal.QUEUE or symptom.effect is Effect.SILENT:
         return Blame(symptom, series.server)
-    if _is_relay_slow(symptom, others):
-        return Blame(symptom, series.relay)
     if _lacks_descriptors(timeline, symptom):
         return Blame(symptom, series.service)
     is_outgoing = series.signal not in (Signal.OWN, Signal.REQUEST)
@@ -148,36 +155,21 @@ def _lacks_descriptors(timeline: Timeline, symptom: Symptom) -> bool:
     return is_unanswered and fails_with(timeline, symptom, pattern)
 
 
-def _is_relay_slow(symptom: Symptom, others: Sequence[Symptom]) -> bool:
+def _is_relay_slow(
+    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
+) -> bool:
     """Return whether relayed calls are slow in transit, while nothing else at either end is."""
     series = symptom.series
     ends = {series.service, series.server}
-    return (
-        bool(series.relay)
-        and (series.signal, symptom.effect) == (Signal.TRANSIT, Effect.SLOW)
-        and not any(
-            each.series.signal is Signal.TRANSIT
-            and each.series.relay != series.relay
-            and each.series.server in ends
-            for each in others
-        )
-    )
-
-
-def makes_more_calls(rows: Array, baseline: Array) -> bool:
-    """Return whether the number of calls per request rose by more than the time of each."""
-    calls, usual = median(rows["calls"]), max(1, median(baseline["calls"]))
-    slowdown = median(rows["time_s"]) / max(median(baseline["time_s"]), 1e-6)
-    is_new = not baseline["calls"].any()
-    return bool(calls >= CALLS.limit(usual)) and (
-        is_new or (calls / usual) ** 2 >= slowdown
-    )
-
-
-def are_retries(rows: Array, baseline: Array) -> bool:
-    """Return whether requests make more calls than usual, and now have failed ones."""
-    return median(rows["calls"]) > max(1, median(baseline["calls"])) and (
-        median(rows["has_error"] * 1) > median(baseline["has_error"] * 1)
+    if not series.relay or symptom.effect is not Effect.SLOW:
+        return False
+    if faults.is_of_network(timeline, symptom):
+        return faults.is_relay_slow(timeline, symptom, others)
+    return series.signal is Signal.TRANSIT and not any(
+        each.series.signal is Signal.TRANSIT
+        and each.series.relay != series.relay
+        and each.series.server in ends
+        for each in others
     )
 
 

@@ -8,6 +8,7 @@ from typing import Final
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.harmless import is_harmless
+from zerostate.trace_analysis.changes.network.faults import is_of_network, is_ordinary
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.shared_causes import with_shared_causes
 from zerostate.trace_analysis.changes.statistics import median
@@ -63,7 +64,8 @@ def groups_of(
     """Return the groups that no other one explains, by start."""
     by_environment = defaultdict(list)
     for symptom in sorted(symptoms, key=lambda s: (s.start_s, s.code, s.effect)):
-        by_environment[symptom.series.environment].append(symptom)
+        if not (is_of_network(timeline, symptom) and is_ordinary(timeline, symptom)):
+            by_environment[symptom.series.environment].append(symptom)
     tops = []
     for environment, found in by_environment.items():
         blames = [

@@ -13,6 +13,8 @@ from zerostate.trace_analysis.changes.blame import (
 )
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.grouping import Group, consumers
+from zerostate.trace_analysis.changes.network.descriptions import describe_fault
+from zerostate.trace_analysis.changes.network.faults import is_of_network
 from zerostate.trace_analysis.changes.sentences import describe, seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import median
@@ -95,6 +97,15 @@ def main_blame(group: Group) -> Blame:
 
 
 def explain(timeline: Timeline, group: Group) -> Explanation:
+    main, server, *_ = main_blame(group)
+    if is_of_network(timeline, main):
+        return Explanation(
+            main, *describe_fault(timeline, server, main, group.symptoms)
+        )
+    return _explain_service(timeline, group)
+
+
+def _explain_service(timeline: Timeline, group: Group) -> Explanation:
     main, server, mechanism, value, _ = main_blame(group)
     series = main.series
     resources = {each.series.resource for each in group.symptoms}

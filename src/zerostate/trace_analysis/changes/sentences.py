@@ -4,14 +4,14 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from zerostate.trace_analysis.changes.blame import (
-    are_retries,
-    makes_more_calls,
-)
 from zerostate.trace_analysis.changes.charges import Label, Series, Signal
 from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median
+from zerostate.trace_analysis.changes.symptoms import (
+    are_retries,
+    makes_more_calls,
+)
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.units import NS_PER_S, format_duration
 

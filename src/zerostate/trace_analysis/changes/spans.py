@@ -39,6 +39,8 @@ ORIGIN_KEYS: Final = {
     "revision": ("vcs.ref.head.revision", "vcs.repository.ref.revision"),
     "repository": ("vcs.repository.url.full",),
     "language": ("telemetry.sdk.language",),
+    "peer": ("peer.id",),
+    "reporter": ("zerostate.reported.by",),
 }
 """The resource attributes of each field of `Origin`, in order of precedence."""
 
@@ -71,7 +73,13 @@ class Kind(IntEnum):
 
 
 class Origin(NamedTuple):
-    """The process that recorded a span. `service` includes the namespace, if there is one."""
+    """The process that recorded a span.
+
+    Attributes:
+        service: The name, with its namespace if there is one. The peers of a network choose
+            their own names, so their id takes the place of the namespace.
+        reporter: The peer that returned its spans to a requester, which cannot verify them.
+    """
 
     service: str
     name: str
@@ -85,11 +93,13 @@ class Origin(NamedTuple):
     revision: str
     repository: str
     language: str = ""
+    peer: str = ""
+    reporter: str = ""
 
     @classmethod
     def of(cls, name: str, resource: Mapping[str, object]) -> Self:
         fields = {key: first_of(resource, each) for key, each in ORIGIN_KEYS.items()}
-        namespace = fields["namespace"]
+        namespace = fields["peer"] or fields["namespace"]
         return cls(
             qualified_name(name, namespace) if namespace else name, name, **fields
         )
@@ -99,6 +109,16 @@ def _first_line(message: str) -> str:
     """Shorten an error in the middle, because wrapped errors end with their cause."""
     line, half = message.partition("\n")[0], MAX_TEXT_CHARS // 2
     return line if len(line) <= MAX_TEXT_CHARS else f"{line[:half]}…{line[-half:]}"
+
+
+class PeerFacts(NamedTuple):
+    """The attributes of a span of the task network. Missing ones are empty."""
+
+    peer: str
+    code: str
+    program: str
+    fuel: str
+    close_reason: str
 
 
 class Shape(NamedTuple):
@@ -127,6 +147,7 @@ class Shape(NamedTuple):
     relay: str = ""
     rejection: str = ""
     is_model: bool = False
+    network: PeerFacts | None = None
 
     @classmethod
     def of(
@@ -145,6 +166,9 @@ class Shape(NamedTuple):
             error = "" if "\n" in error and status.text else error
             error = error or status.text or first_text(attributes, "error.type")
         shape = cls(name, kind, name, _first_line(error or ""), scope)
+        if scope.startswith(keys.NETWORK_SCOPE):
+            facts = (first_of(attributes, (key,)) for key in keys.NETWORK_KEYS.values())
+            shape = shape._replace(network=PeerFacts(*facts))
         is_stream = http_status(attributes) == keys.SWITCHING_PROTOCOLS or bool(
             re.search(keys.LONG_POLL_NAMES, name)
         )

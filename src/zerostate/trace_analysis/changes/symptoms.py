@@ -10,7 +10,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.records import Change
-from zerostate.trace_analysis.changes.scales import TIME
+from zerostate.trace_analysis.changes.scales import CALLS, TIME
 from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import evidence, median
 from zerostate.trace_analysis.changes.summaries import as_requests
@@ -300,6 +300,23 @@ def _repeats(symptom: Symptom, found: list[Symptom]) -> bool:
         and each.start_s <= symptom.end_s
         and symptom.start_s <= each.end_s
         for each in found
+    )
+
+
+def makes_more_calls(rows: Array, baseline: Array) -> bool:
+    """Return whether the number of calls per request rose by more than the time of each."""
+    calls, usual = median(rows["calls"]), max(1, median(baseline["calls"]))
+    slowdown = median(rows["time_s"]) / max(median(baseline["time_s"]), 1e-6)
+    is_new = not baseline["calls"].any()
+    return bool(calls >= CALLS.limit(usual)) and (
+        is_new or (calls / usual) ** 2 >= slowdown
+    )
+
+
+def are_retries(rows: Array, baseline: Array) -> bool:
+    """Return whether requests make more calls than usual, and now have failed ones."""
+    return median(rows["calls"]) > max(1, median(baseline["calls"])) and (
+        median(rows["has_error"] * 1) > median(baseline["has_error"] * 1)
     )
 
 

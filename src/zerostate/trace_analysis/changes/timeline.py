@@ -1,7 +1,7 @@
 """Charges by series and time, completed with the facts that span several traces."""
 
-from collections import defaultdict
-from collections.abc import Collection
+from collections import Counter, defaultdict
+from collections.abc import Collection, Sequence
 from functools import cached_property
 from typing import Final, final
 
@@ -9,12 +9,27 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.arrays import encode
 from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
-from zerostate.trace_analysis.changes.spans import Array, by_start, find
+from zerostate.trace_analysis.changes.spans import Array, Origin, by_start, find
 from zerostate.trace_analysis.changes.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.service_names import service_names
 
 _MIN_UNCONSUMED: Final = 3
 """Messages are overdue once this many should have been consumed, at the usual share."""
+
+
+_SHORT_ID_CHARS: Final = 8
+
+
+def _display_names(origins: Sequence[Origin]) -> dict[str, str]:
+    """Name each service. A peer that takes the name of another cannot pass for it."""
+    names = service_names((each.name, each.namespace) for each in origins)
+    shown = {each.service: names[each.name, each.namespace] for each in origins}
+    counts = Counter(shown.values())
+    return shown | {
+        each.service: f"{each.name}@{each.peer[-_SHORT_ID_CHARS:]}"
+        for each in origins
+        if each.peer and counts[shown[each.service]] > 1
+    }
 
 
 @final
@@ -27,15 +42,16 @@ class Timeline:
     Attributes:
         end_s: The time up to which the rows are complete.
         sources: The code of each series of the charges.
+        peers: The names of the peers of a network, by id.
     """
 
     def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
         """`is_continuous` means that the rows cover a period, at whose end spans are missing."""
-        names = service_names((each.name, each.namespace) for each in charges.origins)
-        shown = {o.service: names[o.name, o.namespace] for o in charges.origins}
+        shown = _display_names(charges.origins)
         self.origins = [o._replace(service=shown[o.service]) for o in charges.origins]
         self.services = frozenset(shown.values())
         self.labels = charges.labels
+        self.peers = {o.peer: o.service for o in self.origins if o.peer}
         by_instance = {o.instance: o.service for o in self.origins if o.instance}
         responders = defaultdict(set)
         for each in charges.series:
@@ -50,7 +66,7 @@ class Timeline:
                 [callee] = callees
                 each = Series(*each[:3], Signal.TRANSIT, callee, callee, each.relay)
             service, resource, server = (
-                shown.get(name, name)
+                shown.get(name) or self.peers.get(name, name)
                 for name in (each.service, each.resource, each.server)
             )
             relay = by_instance.get(each.relay, each.relay)

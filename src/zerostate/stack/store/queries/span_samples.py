@@ -59,14 +59,22 @@ _SHAPE_CACHE_BYTES: Final = 4 * 10**6
 
 _PEER_KEYS: Final = [key for each in keys.PEER_KEYS.values() for key in each]
 SPAN_KEYS: Final = tuple(
-    dict.fromkeys((*_PEER_KEYS, *keys.RELAY, *keys.CALL_KEYS, *ERROR_KEYS))
+    dict.fromkeys(
+        (
+            *_PEER_KEYS,
+            *keys.RELAY,
+            *keys.CALL_KEYS,
+            *ERROR_KEYS,
+            *keys.NETWORK_KEYS.values(),
+        )
+    )
 )
 RESPONSE_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS))
 """The attributes that `Shape.of` reads from every span."""
 
 _NUMERIC_KEYS: Final = frozenset(
     (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
-) | frozenset(ORIGIN_KEYS["process"][-1:])
+) | {ORIGIN_KEYS["process"][-1], keys.NETWORK_KEYS["fuel"]}
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
 
 _MASKS: Final = {

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from zerostate.trace_analysis.changes.network.faults import is_of_network
 from zerostate.trace_analysis.changes.reasons.attributes import shared_value
 from zerostate.trace_analysis.changes.reasons.blamed import blamed_value
 from zerostate.trace_analysis.changes.reasons.blockers import blocking_call
@@ -11,6 +12,7 @@ from zerostate.trace_analysis.changes.reasons.exceptions import root_exception
 from zerostate.trace_analysis.changes.reasons.lines import slower_line
 from zerostate.trace_analysis.changes.reasons.logs import new_message, operator_action
 from zerostate.trace_analysis.changes.reasons.metrics import saturated_resources
+from zerostate.trace_analysis.changes.reasons.peers import recorded_fault
 from zerostate.trace_analysis.changes.reasons.redeliveries import poison_message
 from zerostate.trace_analysis.changes.reasons.restarts import crash_loop
 from zerostate.trace_analysis.changes.reasons.retries import retry_storm
@@ -40,7 +42,9 @@ SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
 
 def reasons_of(case: Case) -> list[Reason]:
     found: dict[str, Reason] = {}
-    for source in SOURCES:
+    # The attributes of the network's spans describe tasks, which are not at fault.
+    is_network = is_of_network(case.timeline, case.main)
+    for source in (recorded_fault,) if is_network else SOURCES:
         for reason in source(case):
             found.setdefault(reason.kind, _with_period(case, reason))
     # The attributes that a message's deliveries share only identify it.

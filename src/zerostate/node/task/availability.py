@@ -1,0 +1,218 @@
+"""Whether executors are usable: the requester's checks, and the executor's responses.
+
+A requester avoids an executor after its first failure, so its tasks show almost nothing of
+a fault. The spans of these checks show its reason and how long it lasts.
+
+Both messages reuse a registered type, because earlier releases end the stream on any other.
+"""
+
+import math
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Final, final
+
+import trio
+
+from zerostate.errors import (
+    MessageRefusedError,
+    P2PError,
+    PeerLostError,
+    PeerUnreachableError,
+    RemoteError,
+    RequestTimeoutError,
+    SpotCheckError,
+    StoreUnavailableError,
+    ZeroStateError,
+)
+from zerostate.ids import PeerId
+from zerostate.node import messages_pb2 as pb
+from zerostate.node.storage.history import ExecutorHistory
+from zerostate.node.tracing import NodeTracer, untraced
+from zerostate.p2p import Message, PeerNode
+from zerostate.p2p.messages.message import MAX_CLOCK_SKEW_S
+from zerostate.units import NS_PER_S, format_duration
+
+POLL_INTERVAL_S: Final = 1.0
+
+CHECK_INTERVAL_S: Final = 10.0
+"""An executor is checked after this time without a task, while others receive some."""
+
+RECHECK_INTERVAL_S: Final = 2.0
+RECHECK_S: Final = 60.0
+"""After a failure, checks are more frequent for this long, so that they prove a recovery."""
+
+WATCH_S: Final = 3600.0
+"""An executor is no longer checked after this time without a task."""
+
+STATUS_TIMEOUT_S: Final = 4.0
+LEAVE_TIMEOUT_S: Final = 1.0
+
+_CRASHED: Final = (
+    "it closed its connection without announcing a shutdown, as in a crash"
+)
+_SILENT: Final = "it stopped responding; it may be suspended, or have lost its network"
+
+
+@final
+@dataclass(slots=True)
+class _Executor:
+    used_s: float = 0.0
+    due_s: float = 0.0
+    failed_s: float = -math.inf
+    tasks: int = 0
+    is_checking: bool = False
+
+    relay: PeerId | None = None
+    is_silent: bool = False
+    """The route and the state of its connection, when that last existed."""
+
+
+@final
+class ExecutorChecks:
+    """Checks the executors that this peer has used, while it runs tasks."""
+
+    def __init__(
+        self, peers: PeerNode, history: ExecutorHistory, tracer: NodeTracer
+    ) -> None:
+        self._peers: Final = peers
+        self._history: Final = history
+        self._tracer: Final = tracer
+        self._executors: Final[dict[PeerId, _Executor]] = {}
+        self._used = trio.Event()
+
+    @contextmanager
+    def using(self, peer_id: PeerId) -> Iterator[None]:
+        """Note that an executor works on a task for the duration of the block."""
+        executor = self._executors.setdefault(peer_id, _Executor())
+        executor.tasks += 1
+        executor.used_s = trio.current_time()
+        if not _has_failed(executor):
+            executor.due_s = executor.used_s + CHECK_INTERVAL_S
+        self._observe(peer_id, executor)
+        self._used.set()
+        try:
+            yield
+        finally:
+            executor.tasks -= 1
+            executor.used_s = trio.current_time()
+
+    def on_leave(self, peer_id: PeerId) -> None:
+        """Record that an executor has announced its shutdown, which is no fault."""
+        if self._executors.pop(peer_id, None) is not None:
+            self._tracer.record_leave(peer_id)
+
+    async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            while True:
+                await self._used.wait()
+                await trio.sleep(POLL_INTERVAL_S)
+                now_s, executors = trio.current_time(), self._executors
+                is_active = any(
+                    each.tasks or now_s - each.used_s < CHECK_INTERVAL_S
+                    for each in executors.values()
+                )
+                if not (is_active or any(map(_has_failed, executors.values()))):
+                    self._used = trio.Event()
+                for peer_id, executor in list(executors.items()):
+                    self._observe(peer_id, executor)
+                    if not executor.tasks and now_s - executor.used_s > WATCH_S:
+                        del executors[peer_id]
+                    elif self._is_due(peer_id, executor, is_active=is_active):
+                        executor.is_checking = True
+                        nursery.start_soon(self._check, peer_id, executor)
+
+    def _observe(self, peer_id: PeerId, executor: _Executor) -> None:
+        if (path := self._peers.path(peer_id)) is not None:
+            executor.relay = path.relay
+            executor.is_silent = peer_id not in self._peers.responsive()
+
+    def _is_due(self, peer_id: PeerId, executor: _Executor, *, is_active: bool) -> bool:
+        routes = {each.relay or key for key, each in self._executors.items()}
+        # If several connections end at once and none remains, this peer is offline.
+        if executor.is_checking or (len(routes) > 1 and not self._peers.responsive()):
+            return False
+        is_time = trio.current_time() >= executor.due_s
+        if _has_failed(executor):
+            return is_time
+        return is_active and (is_time or peer_id not in self._peers.connected())
+
+    async def _check(self, peer_id: PeerId, executor: _Executor) -> None:
+        started_s = trio.current_time()
+        try:
+            with self._tracer.trace_check(peer_id), untraced():
+                await self._require_usable(peer_id, executor)
+        except ZeroStateError:
+            executor.failed_s = trio.current_time()
+            if executor.relay is not None:
+                with suppress(PeerUnreachableError):
+                    self._check_relay(executor.relay)
+        finally:
+            interval_s = (
+                RECHECK_INTERVAL_S if _has_failed(executor) else CHECK_INTERVAL_S
+            )
+            # The next poll may be slightly early.
+            executor.due_s = started_s + interval_s - POLL_INTERVAL_S / 2
+            executor.is_checking = False
+
+    def _check_relay(self, relay: PeerId) -> None:
+        with self._tracer.trace_check(relay):
+            if relay not in self._peers.connected():
+                raise PeerUnreachableError("the relay is not connected")
+
+    async def _require_usable(self, peer_id: PeerId, executor: _Executor) -> None:
+        """Raise an error whose message says why an executor cannot run tasks."""
+        if peer_id in self._history.quarantined():
+            raise SpotCheckError("its result differed from that of a spot check")
+        if peer_id not in self._peers.connected():
+            if executor.is_silent:
+                raise RequestTimeoutError(_SILENT)
+            raise PeerLostError(_CRASHED)
+        try:
+            offset_ns = (await self._peers.health.check(peer_id)).clock_offset_ns or 0
+            if abs(offset_ns) > MAX_CLOCK_SKEW_S * NS_PER_S:
+                direction = "ahead" if offset_ns > 0 else "behind"
+                raise MessageRefusedError(
+                    f"its clock is {format_duration(abs(offset_ns))} {direction}"
+                )
+            await self._peers.request(
+                peer_id, "task_offer", b"", timeout_s=STATUS_TIMEOUT_S
+            )
+        except RemoteError as exc:
+            # Earlier releases reject the request. The executor's own text is not repeated.
+            if exc.remote_code == StoreUnavailableError.code:
+                raise StoreUnavailableError(
+                    "it claims that its disk is full or unusable"
+                ) from exc
+        except RequestTimeoutError as exc:
+            raise RequestTimeoutError(_SILENT) from exc
+
+
+def _has_failed(executor: _Executor) -> bool:
+    return trio.current_time() - executor.failed_s < RECHECK_S
+
+
+@asynccontextmanager
+async def serve_availability(
+    peers: PeerNode, require_usable: Callable[[], None]
+) -> AsyncIterator[None]:
+    """Respond to the checks of requesters, and announce the shutdown on exit."""
+
+    async def respond(_message: Message) -> bytes:
+        require_usable()
+        return pb.Ack().SerializeToString()
+
+    peers.handle("task_offer", respond)
+    try:
+        yield
+    finally:
+        deadline_s = trio.current_time() + LEAVE_TIMEOUT_S
+        with trio.CancelScope(deadline=deadline_s, shield=True), untraced():
+            async with trio.open_nursery() as nursery:
+                for peer_id in peers.connected():
+                    nursery.start_soon(_announce_leave, peers, peer_id)
+
+
+async def _announce_leave(peers: PeerNode, peer_id: PeerId) -> None:
+    with suppress(P2PError):
+        await peers.request(peer_id, "task_bid", pb.TaskBid().SerializeToString())

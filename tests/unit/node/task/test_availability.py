@@ -1,0 +1,176 @@
+"""Tests of the requester's checks of executors, in virtual time."""
+
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+import trio
+
+from zerostate.errors import StoreUnavailableError
+from zerostate.node.storage.history import ExecutorHistory
+from zerostate.node.task import availability
+from zerostate.node.task.availability import (
+    ExecutorChecks,
+    serve_availability,
+)
+from zerostate.node.tracing import NodeTracer
+from zerostate.p2p.background import open_background
+from zerostate.p2p.clock_offset import ClockMeasurer, ClockReading
+from zerostate.testing import FakeClock
+from zerostate.testing.peers import open_memory_peers
+
+
+class _Network:
+    """A requester that has used `idle` once, and keeps `busy` at work."""
+
+    def __init__(self, requester, idle, busy):
+        self.requester, self.idle, self.busy = requester, idle, busy
+        self.history, self.is_full = ExecutorHistory(), False
+        tracer = NodeTracer(requester.recorder.provider)
+        self.checks = ExecutorChecks(requester.node, self.history, tracer)
+        self.serving, self.working = AsyncExitStack(), AsyncExitStack()
+
+    def require_space(self):
+        if self.is_full:
+            raise StoreUnavailableError("/private/path is full")
+
+    async def on_bid(self, message):
+        self.checks.on_leave(message.author)
+        return b""
+
+    async def outcomes(self, length_s, name="task.executor.check"):
+        """Return the status messages of the spans about `idle` in the next period."""
+        self.requester.recorder.clear()
+        await trio.sleep(length_s)
+        return [
+            each.status.description
+            for each in self.requester.recorder.spans
+            if (each.name, each.attributes.get("peer.id")) == (name, self.idle.peer_id)
+        ]
+
+
+@asynccontextmanager
+async def _network(*, is_current=True):
+    async with (
+        open_memory_peers(3, clock=FakeClock()) as peers,
+        open_background() as nursery,
+    ):
+        network = _Network(*peers)
+        network.requester.node.handle("task_bid", network.on_bid)
+        nursery.start_soon(network.checks.run)
+        async with network.serving, network.working:
+            if is_current:
+                await network.serving.enter_async_context(
+                    serve_availability(network.idle.node, network.require_space)
+                )
+            with network.checks.using(network.idle.peer_id):
+                pass
+            network.working.enter_context(network.checks.using(network.busy.peer_id))
+            yield network
+
+
+@pytest.mark.parametrize("is_current", [True, False])
+async def test_healthy_executor_is_checked_every_ten_seconds(
+    is_current, autojump_clock
+):
+    async with _network(is_current=is_current) as network:
+        assert await network.outcomes(35) == [None] * 3
+        names = {each.name for each in network.requester.recorder.spans}
+        assert names.isdisjoint({"p2p.health_check", "p2p.message.task_offer"})
+        assert network.idle.peer_id in network.requester.node.connected()
+
+
+async def test_nothing_is_checked_without_tasks(autojump_clock):
+    async with _network() as network:
+        await network.working.aclose()
+        await trio.sleep(15)
+        await network.idle.host.vanish()
+
+        assert await network.outcomes(100) == []
+
+
+async def _fill_disk(network, _monkeypatch):
+    network.is_full = True
+
+
+async def _crash(network, _monkeypatch):
+    await network.idle.host.vanish()
+
+
+async def _suspend(network, _monkeypatch):
+    network.idle.host.freeze()
+
+
+async def _contradict(network, _monkeypatch):
+    network.history.record(network.idle.peer_id, "contradicted")
+
+
+async def _set_clock_back(_network, monkeypatch):
+    async def measure(*_):
+        return ClockReading(-600 * 10**9, 1)
+
+    monkeypatch.setattr(ClockMeasurer, "measure", measure)
+
+
+@pytest.mark.parametrize(
+    ("fault", "words"),
+    [
+        (_fill_disk, "it claims that its disk is full"),
+        (_crash, "as in a crash"),
+        (_suspend, "may be suspended"),
+        (_contradict, "spot check"),
+        (_set_clock_back, "behind"),
+    ],
+)
+async def test_fault_fails_a_check_every_two_seconds(
+    fault, words, monkeypatch, autojump_clock
+):
+    async with _network() as network:
+        await trio.sleep(3)
+        await fault(network, monkeypatch)
+        await trio.sleep(15)
+
+        outcomes = await network.outcomes(20)
+        network.idle.host.thaw()
+
+    assert len(outcomes) == 10
+    assert all(words in each and "private" not in each for each in outcomes), outcomes
+
+
+async def test_frequent_checks_prove_a_recovery_even_without_tasks(autojump_clock):
+    async with _network() as network:
+        network.is_full = True
+        await trio.sleep(15)
+        await network.working.aclose()
+        network.is_full = False
+
+        assert await network.outcomes(40) == [None] * 20
+        await trio.sleep(30)
+        assert await network.outcomes(100) == []
+
+
+async def test_announced_shutdown_ends_the_checks(autojump_clock):
+    async with _network() as network:
+        await network.serving.aclose()
+        names = [each.name for each in network.requester.recorder.spans]
+        await network.idle.host.vanish()
+
+        assert "task.executor.leave" in names
+        assert await network.outcomes(60) == []
+
+
+async def test_requester_that_is_offline_blames_no_executor(autojump_clock):
+    async with _network() as network:
+        await network.requester.host.vanish()
+
+        assert await network.outcomes(60) == []
+
+
+async def test_unused_executor_is_forgotten(autojump_clock, monkeypatch):
+    monkeypatch.setattr(availability, "WATCH_S", 100)
+    async with _network() as network:
+        await network.idle.host.vanish()
+        await trio.sleep(90)
+
+        assert await network.outcomes(5)
+        await trio.sleep(10)
+        assert await network.outcomes(30) == []

@@ -1,0 +1,255 @@
+"""Tests of the incidents of the task network, on spans like those of its peers."""
+
+import pytest
+
+from kit.stack.incidents import brief, causes
+from kit.stack.recording import MYSQL, Recording
+from zerostate.errors import ERROR_CODES
+from zerostate.semconv import attributes, spans
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.changes.network import faults, tasks
+
+_FAULT_S = range(200, 260)
+_END_S = 400
+_CRASH = "peer_lost", "it crashed"
+
+
+def _id(name):
+    return f"12D3KooW{name:0>12}"
+
+
+class _Network(Recording):
+    """The spans that the requester alice exports, with those that executors return to it."""
+
+    def __init__(self):
+        super().__init__(scope="zerostate.node")
+
+    def span(self, name, at_s, time_s, *, by="alice", to=None, failure=None, **fields):
+        resource = {"peer.id": _id(by), "service.instance.id": _id(by)}
+        if by != "alice":
+            resource["zerostate.reported.by"] = _id(by)
+        facts = dict(fields.pop("facts", ())) | ({"peer.id": _id(to)} if to else {})
+        if failure:
+            facts["error.type"], fields["error"] = failure
+        fields.setdefault("kind", SpanKind.INTERNAL)
+        service = fields.pop("service", by)
+        return self.add(
+            f"{service} {name}", at_s, time_s, resource=resource, facts=facts, **fields
+        )
+
+    def task(self, executor, at_s, *, call_s=0.02, run_s=0.01, fuel=10**6, **fields):
+        """Record a task. `failure` is that of its result, and `relay` forwards its calls."""
+        failure, relay = fields.get("failure"), fields.get("relay")
+        top = self.span("task.run", at_s, call_s + run_s + 0.1, failure=failure)
+        request = self.span(
+            "p2p.message.task_request",
+            at_s,
+            call_s,
+            to=executor,
+            parent=top,
+            kind=SpanKind.CLIENT,
+            facts={"relay.peer.id": _id(relay)} if relay else {},
+        )
+        self.span("task.result", at_s, run_s, to=executor, parent=top, failure=failure)
+        own = {"by": executor, "service": fields.get("name", executor)}
+        run = self.span(
+            "execution.task", at_s, run_s, parent=request, failure=failure, **own
+        )
+        for name, facts in (
+            ("manifest.validate", {"manifest.name": "render"}),
+            ("wasm.execute", {}),
+            ("resources.measure", {"wasm.fuel.used": fuel}),
+        ):
+            self.span(f"execution.{name}", at_s, run_s, parent=run, facts=facts, **own)
+        return run
+
+    def check(self, peer, times_s, failure=None):
+        for at_s in times_s:
+            self.span("task.executor.check", at_s, 0.005, to=peer, failure=failure)
+
+
+def _steady(during=lambda _executor: {}, **usual):
+    """Run tasks on two executors. `during` returns their fields in the fault, or None."""
+    network = _Network()
+    for at in range(_END_S):
+        executor = ("bob", "carol")[at % 2]
+        if (fields := during(executor) if at in _FAULT_S else {}) is not None:
+            network.task(executor, at, **usual | fields)
+    return network
+
+
+def _without_bob(**usual):
+    return _steady(lambda executor: None if executor == "bob" else {}, **usual)
+
+
+def _only_bob(**fields):
+    return _steady(lambda executor: fields if executor == "bob" else {})
+
+
+def _summaries(network):
+    return [each["summary"] for each in network.incidents(_END_S)]
+
+
+def test_names_are_those_of_the_registry():
+    registered = {getattr(each, "name", "") for each in vars(spans).values()}
+    names = tasks.TASK, tasks.RESULT, tasks.EXECUTION, tasks.VALIDATE, tasks.EXECUTE
+    keys = {each for each in vars(attributes).values() if isinstance(each, str)}
+
+    assert {*names, tasks.MEASURE, tasks.CHECK, *tasks.HINTS} <= registered
+    assert set(conventions.NETWORK_KEYS.values()) <= keys
+    assert {*tasks.OWN_ERRORS, *faults.STATES} - {"cancelled"} <= set(ERROR_CODES)
+
+
+@pytest.mark.parametrize(
+    ("failure", "state"),
+    [
+        (_CRASH, "disconnected"),
+        (("request_timeout", "it may be suspended"), "unresponsive"),
+        (("store_unavailable", "it claims that its disk is full"), "unusable"),
+        (("spot_check", "its result differed"), "returning wrong results"),
+    ],
+)
+def test_failed_checks_name_the_executor_and_the_reason(failure, state):
+    network = _without_bob()
+    network.check("bob", _FAULT_S[::2], failure)
+
+    [incident] = network.incidents(_END_S)
+
+    assert brief(incident) == ("bob", "recovered", 200, 258, 0, 0)
+    assert incident["summary"] == f"bob was {state} for 58 s: {failure[1]}."
+    assert incident["reasons"][0]["evidence"] == "30 of 30 failures"
+
+
+def test_incident_ends_with_the_failed_checks_although_no_task_follows():
+    network = _Network()
+    for at in range(_END_S):
+        network.task("bob" if at % 2 and at < 200 else "carol", at)
+    network.check("bob", _FAULT_S[::2], _CRASH)
+    network.check("bob", range(260, 320, 2))
+
+    assert [each["status"] for each in network.incidents(_END_S)] == ["recovered"]
+
+
+def test_brief_disconnect_is_no_incident():
+    network = _steady()
+    network.check("bob", (200, 202), _CRASH)
+
+    assert _summaries(network) == []
+
+
+@pytest.mark.parametrize(("has_failed", "cause"), [(True, "hub"), (False, "bob")])
+def test_relay_is_blamed_if_its_checks_fail_too(has_failed, cause):
+    network = _without_bob(relay="hub")
+    network.check("bob", _FAULT_S[::2], _CRASH)
+    network.check(
+        "hub", _FAULT_S[::2], ("peer_unreachable", "gone") if has_failed else None
+    )
+
+    [incident] = network.incidents(_END_S)
+
+    assert cause in causes(incident)[0]
+    assert incident["summary"].endswith("which cut off bob.") is has_failed
+
+
+@pytest.mark.parametrize(
+    ("failure", "has_left", "count"),
+    [(_CRASH, False, 1), (_CRASH, True, 0), (None, False, 0)],
+    ids=["failed", "announced its shutdown", "merely unused"],
+)
+def test_silence_without_checks_needs_a_failure(failure, has_left, count):
+    network = _without_bob()
+    network.task("bob", 199.5, failure=failure)
+    if has_left:
+        network.span("task.executor.leave", 200, 0, to="bob")
+
+    assert len(_summaries(network)) == count
+
+
+@pytest.mark.parametrize(
+    ("code", "count"), [("exit_code", 0), ("trap", 0), ("worker_lost", 1)]
+)
+def test_error_of_a_program_is_no_fault_of_its_executor(code, count):
+    assert len(_summaries(_only_bob(failure=(code, "it failed")))) == count
+
+
+@pytest.mark.parametrize(
+    ("code", "summary"),
+    [
+        (
+            "chain_unreachable",
+            "chain was unreachable for 59 s: no; 60 requests failed.",
+        ),
+        (
+            "insufficient_balance",
+            "alice was out of funds for 59 s: no; 60 requests failed.",
+        ),
+    ],
+)
+def test_failure_of_the_requester_is_attributed_by_its_code(code, summary):
+    network = _steady(lambda _: None)
+    for at in _FAULT_S:
+        network.span("task.run", at, 0.01, failure=(code, "no"))
+
+    assert _summaries(network) == [summary]
+
+
+def test_executor_is_compared_by_time_per_unit_of_fuel():
+    def network(fuel):
+        during = {"bob": {"run_s": 3.0, "fuel": fuel}, "carol": {}}
+        return _steady(during.get, run_s=0.3, fuel=10**9)
+
+    assert _summaries(network(10**10)) == []
+    [summary] = _summaries(network(2 * 10**9))
+    assert (
+        "by its own account, render ran for 1.5 s instead of 300 ms per gigafuel"
+        in summary
+    )
+
+
+def test_small_task_is_not_compared_with_large_ones():
+    assert _summaries(_steady(lambda _: {"fuel": 10**5}, run_s=0.3, fuel=10**9)) == []
+
+
+@pytest.mark.parametrize(
+    ("run_s", "subject"), [(0.01, "The connection to bob"), (0.05, "bob")]
+)
+def test_slow_calls_are_the_connection_if_programs_run_as_before(run_s, subject):
+    [summary] = _summaries(_only_bob(call_s=0.5, run_s=run_s))
+
+    assert summary.startswith(f"{subject} was slow")
+
+
+@pytest.mark.parametrize(("call_s", "count"), [(0.5, 0), (2.0, 1)])
+def test_large_job_excuses_only_a_small_delay(call_s, count):
+    network = _only_bob(call_s=call_s)
+    for at in _FAULT_S:
+        network.task("bob", at + 0.5, call_s=call_s)
+
+    assert len(_summaries(network)) == count
+
+
+def test_returned_spans_cannot_blame_a_third_party():
+    network = _Network()
+    for at in range(_END_S):
+        run = network.task("bob", at)
+        own = {
+            "by": "bob",
+            "parent": run,
+            "failure": _CRASH if at in _FAULT_S else None,
+        }
+        network.span("task.executor.check", at, 0.001, to="carol", **own)
+        network.span("SELECT", at, 0.001, kind=SpanKind.CLIENT, facts=MYSQL, **own)
+
+    assert _summaries(network) == []
+
+
+def test_executor_cannot_pass_for_another_by_taking_its_name():
+    network = _Network()
+    for at in range(_END_S):
+        network.task("carol", at)
+        network.task("bob", at, name="carol", run_s=1 if at in _FAULT_S else 0.01)
+
+    [incident] = network.incidents(_END_S)
+
+    assert causes(incident) == [f"carol@{_id('bob')[-8:]}"]
