@@ -214,15 +214,18 @@ def test_documented_client_example_works(network, page, monkeypatch, capsys):
 
 
 @pytest.mark.slow
-def test_interrupted_map_cancels_its_tasks(network, tmp_path):
+@pytest.mark.parametrize(
+    ("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)]
+)
+def test_interrupted_map_cancels_its_tasks(network, tmp_path, number, code):
     write_inputs(tmp_path, 20)
     (tmp_path / "terms.json").write_text(json.dumps(ENDLESS))
     terms = ("--manifest", "terms.json")
     command = network.map_command(tmp_path, *terms, module=TASKS / "loop.wasm")
     with running(*command, cwd=tmp_path) as job:
         poll_until(lambda: executing(network) == 3)
-        job.send_signal(signal.SIGINT)
-        assert job.wait(WAIT_S) == 130
+        job.send_signal(number)
+        assert job.wait(WAIT_S) == code
     assert network.call("alice", "stats")["tasks.under_way"] == 0
     poll_until(lambda: executing(network) == 0)
 

@@ -30,7 +30,7 @@ class FakeNode:
     async def call(self, method, params, *, timeout_s, on_progress=None):
         if method == "job_run":
             self._ended = asyncio.Event()
-            on_progress("job.started", "", {})
+            on_progress("job.started", "", {"trace_url": "http://ui/zs/trace/ab"})
             await self._ended.wait()
         elif method == "job_end":
             self._ended.set()
@@ -247,3 +247,11 @@ def test_warning_of_the_node_is_printed_once(node, capsys):
 
     assert run("in") == 0
     assert capsys.readouterr().err.count("warning: old seed") == 1
+
+
+def test_summary_links_to_the_page_of_the_job(node, capsys):
+    write("a", "")
+    run("a", as_json=False)
+
+    last = capsys.readouterr().out.splitlines()[-1]
+    assert last.startswith("View it at http://ui/zs/job/ab?job=job-")

@@ -33,6 +33,7 @@ from zerostate.cli.task.job_directory import (
     open_job_directory,
 )
 from zerostate.cli.task.job_failures import FIRST_INPUTS, FailedInput, JobFailures
+from zerostate.cli.task.termination import run_until_stopped
 from zerostate.errors import InputFileError, PriceError, ZeroStateError
 from zerostate.jobs.control import ControlClient
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
@@ -91,10 +92,7 @@ def run_map(
             job = _Job(client, runner, program, directory, span_params)
             if not keep_going and len(inputs) > FIRST_INPUTS:
                 job.first_labels = list(inputs)[:FIRST_INPUTS]
-            try:
-                asyncio.run(job.run(inputs))
-            except KeyboardInterrupt:
-                job.error = Failure("interrupted", "interrupted")
+            job.error = run_until_stopped(job.run(inputs)) or job.error
     summary = job.summary(len(inputs))
     if as_json:
         print_json(summary)
@@ -277,9 +275,14 @@ class _Job:
         if started.get("trace_url") and not self._trace:
             print_notes([f"Follow it at {started['trace_url']}"])
         self._trace = {name: started.get(name) for name in ("trace_id", "trace_url")}
+        site, is_linked, trace_id = str(started.get("trace_url")).rpartition("/trace/")
+        if is_linked:
+            job_url = f"{site}/job/{trace_id}?job={self._directory.job_id}"
+            self._trace = {**self._trace, "job_url": job_url}
 
     async def _report_progress(self, total: int) -> None:
-        with _progress_display(total) as (show, interval_s):
+        # The terminal may be closed at any time.
+        with suppress(OSError), _progress_display(total) as (show, interval_s):
             while True:
                 await asyncio.sleep(interval_s)
                 failed, compiling = len(self._failures), len(self._runner.compiling)
@@ -296,6 +299,7 @@ class _Job:
             "job_id": self._directory.job_id,
             "trace_id": None,
             "trace_url": None,
+            "job_url": None,
             **self._trace,
             "inputs": total,
             "completed": self.completed,
@@ -346,7 +350,7 @@ class _Job:
                 f"warning: {len(suspect)} outputs of such executors were not checked;"
                 " --json lists them as suspect_outputs"
             )
-        if url := self._trace.get("trace_url"):
+        if url := self._trace.get("job_url"):
             yield one_line(f"View it at {url}")
         elif trace_id := self._trace.get("trace_id"):
             yield one_line(f"Trace {trace_id}")
