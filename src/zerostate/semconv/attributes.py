@@ -26,6 +26,10 @@ REPORTED_OMITTED_SPANS: Final = "zerostate.reported.omitted_spans"
 """The number of the task's spans that the peer had omitted, because of a limit or a
 failed send."""
 
+REPORTED_UNFINISHED: Final = "zerostate.reported.unfinished"
+"""The span was still open when its requester stopped, and ends at the peer's last
+report."""
+
 GUILD_ID: Final = "guild.id"
 """The guild id."""
 

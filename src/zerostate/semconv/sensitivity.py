@@ -143,6 +143,7 @@ SENSITIVITY: Final[Mapping[str, Sensitivity]] = {
     "zerostate.reported.by": "guild",
     "zerostate.reported.clock_offset_ns": "public",
     "zerostate.reported.omitted_spans": "public",
+    "zerostate.reported.unfinished": "public",
     "zerostate.truncated": "public",
 }
 """The sensitivity class of every registered attribute."""

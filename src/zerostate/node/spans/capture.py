@@ -14,7 +14,7 @@ from zerostate.p2p.limits import BoundedDict
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.recorder import RecordedSpan
-from zerostate.telemetry.recorder.bits import SAMPLED
+from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED
 from zerostate.telemetry.sharing import SharedSpanEncoder, is_handler
 from zerostate.units import NS_PER_S
 
@@ -38,6 +38,12 @@ _PHASE_PREFIXES: Final = (
     spans.GUILD_JOIN.name,
     spans.PAYMENT_CHANNEL_UPDATE.name,
 )
+_MESSAGE_PREFIX: Final = spans.P2P_MESSAGE_CLIENT.name.partition("{")[0]
+
+
+def discard(span: RecordedSpan) -> None:
+    """Exclude a span that has just started, and its descendants, from export."""
+    span.bits = span.bits & ~SAMPLED | DISCARDED
 
 
 @final
@@ -60,6 +66,12 @@ class Capture:
     heartbeat_ns: int = 0
     """Time of the last snapshot that was old enough to be reported as running."""
 
+    is_requested: bool = False
+    """Whether the next report is due even if no span has ended."""
+
+    stranded: set[int] = field(default_factory=set)
+    """Ids of the spans that were open when the requester stopped, and of their descendants."""
+
     def has_capacity(self, ratio: float) -> bool:
         size_bytes = self.sent_bytes + len(self.shared) * _TYPICAL_SPAN_BYTES
         return (
@@ -78,6 +90,7 @@ class Captures:
         self._sharing = sharing
         self._encoder = encoder
         self._counts = counts
+        self.is_closed = False
         self._active: dict[tuple[PeerId, str], Capture] = {}
         self._idle: BoundedDict[tuple[PeerId, str], Capture] = BoundedDict(MAX_CAPTURES)
         # For each tracked span: its capture, and the parent id to report for its children.
@@ -104,6 +117,11 @@ class Captures:
         # A handler's parent id is chosen by the message's author, so it proves nothing.
         if parent is not None and not is_handler(span):
             self._add(parent[0], span, parent[1])
+            if span.parent_id in parent[0].stranded:
+                parent[0].stranded.add(span.span_id)
+                if span.name.startswith(_MESSAGE_PREFIX):
+                    # The restarted requester would record a child, but reject this span.
+                    discard(span)
 
     def is_shared(self, span: RecordedSpan, to: PeerId | None) -> bool:
         """Return whether `span` will be returned to `to`, or to anyone if that is None."""
@@ -134,6 +152,20 @@ class Captures:
         capture.omitted += span_count
         self._counts["spans.omitted"] += span_count
 
+    def on_requester_stop(self, requester: PeerId) -> None:
+        for capture in self._active.values():
+            if capture.requester == requester:
+                capture.is_requested = True
+                capture.stranded.update(span.span_id for span, _ in capture.shared)
+
+    def close(self) -> None:
+        """Report the open spans as cancelled, which they are once the connections close."""
+        self.is_closed = True
+        for capture in self._active.values():
+            for span, _ in capture.shared:
+                if span.end_time is None:
+                    span.set_attribute(attr.CANCELLED, True)
+
     def drain(self, requester: PeerId) -> Iterator[tuple[Capture, pb.TaskSpans, int]]:
         """Yield the due reports for `requester`, each with its number of finished spans.
 
@@ -156,8 +188,9 @@ class Captures:
         )
         silent_s = abs(now_ns - capture.heartbeat_ns) / NS_PER_S
         is_due = is_running and silent_s >= limits.HEARTBEAT_INTERVAL_S
-        if not finished and not is_due:
+        if not (finished or is_due or capture.is_requested):
             return None
+        capture.is_requested = False
         if is_running:
             capture.heartbeat_ns = now_ns
         encoded = self._encoder.encode(finished, now_ns)
@@ -184,7 +217,7 @@ class Captures:
         hidden, capture.hidden = capture.hidden, []
         finished = []
         for span, parent_id in shared:
-            if span.end_time is None:
+            if span.end_time is None and not self.is_closed:
                 capture.shared.append((span, parent_id))
                 continue
             del self._tracked[span.span_id]

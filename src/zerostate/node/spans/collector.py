@@ -20,6 +20,7 @@ from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Reporter
 from zerostate.node.spans.validation import MAX_SKEW_NS, ReturnedSpan, accept
 from zerostate.p2p import Message, PeerNode
+from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.running import forward_heartbeat
@@ -118,14 +119,40 @@ class Collector:
         self._counts["spans.accepted"] += len(finished)
         running = [returned for returned in accepted.spans if not returned.is_finished]
         reporter.running = [returned.span for returned in running]
+        reporter.snapshot = _forwarded(resource, running)
         if _is_heartbeat_due(reporter):
             if finished or reporter.heartbeat_s is None:
                 # Start an export without waiting, or the running spans would lack their
                 # finished ancestors and siblings until the next batch.
                 self._provider.force_flush(0)
             reporter.heartbeat_s = trio.current_time()
-            payload = encode_forwarded(_forwarded(resource, running))
-            forward_heartbeat(self._provider, payload)
+            forward_heartbeat(self._provider, encode_forwarded(reporter.snapshot))
+
+    async def close(self, timeout_s: float) -> None:
+        """Request the peers' latest spans, and export those that are still open.
+
+        Executors outlast a requester's restart, after which it cannot validate their spans.
+        """
+        connected = self._peers.connected()
+        sharers = {p for task in self._tasks for p in (*task.sharers, *task.reporters)}
+        with trio.move_on_after(timeout_s):
+            async with trio.open_nursery() as nursery:
+                for peer_id in sharers & connected:
+                    nursery.start_soon(self._request_report, peer_id)
+        marker = pb.Resource()
+        marker.attributes.add(key=attr.REPORTED_UNFINISHED).value.bool_value = True
+        # Concatenated protobuf messages merge.
+        unfinished = (
+            span._replace(resource=span.resource + marker.SerializeToString())
+            for task in self._tasks
+            for peer_id in connected & task.reporters.keys()
+            for span in task.reporters[peer_id].snapshot
+        )
+        forward_spans(self._provider, unfinished)
+
+    async def _request_report(self, peer_id: PeerId) -> None:
+        with suppress(P2PError):
+            await self._peers.request(peer_id, TASK_SPANS, b"")
 
     async def _clock_offset_ns(self, peer_id: PeerId) -> int:
         """Return the peer's clock minus the local one, or 0 if it is unknown or within its error."""

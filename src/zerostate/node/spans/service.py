@@ -10,6 +10,7 @@ from contextlib import (
     contextmanager,
     nullcontext,
 )
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, final
 from weakref import WeakValueDictionary
@@ -22,7 +23,7 @@ from zerostate.errors import P2PError
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
-from zerostate.node.spans.capture import Capture, Captures, Sharing
+from zerostate.node.spans.capture import Capture, Captures, Sharing, discard
 from zerostate.node.spans.collector import Collector, RunningSpan, running_spans
 from zerostate.node.spans.journal import JOURNALLED_NAMES, SpanJournal
 from zerostate.node.spans.tasks import CollectedTasks, Parent
@@ -84,6 +85,7 @@ class SpanReturns(SpanExchange):
             ObservedProvider(provider, self._on_start) if self._recorder else provider
         )
         self._peers: PeerNode | None = None
+        self._collector: Collector | None = None
         self._has_work = trio.Event()
         # Weak: a lock exists while a task holds it or waits for it.
         self._locks: MutableMapping[PeerId, trio.Lock] = WeakValueDictionary()
@@ -127,9 +129,14 @@ class SpanReturns(SpanExchange):
             yield span
 
     def _on_receive(self, span: RecordedSpan, message: Message) -> None:
-        if self._tasks.task_of(span) is not None:
+        if (task := self._tasks.task_of(span)) is not None:
             # A peer cannot obtain the spans of our own tasks by requesting them.
-            if message.topic is None and not message.shares_spans:
+            if message.shares_spans and self._captures.is_closed:
+                # Its parent may have started after the author's last report.
+                discard(span)
+            elif message.shares_spans:
+                task.sharers.add(message.author)
+            elif message.topic is None:
                 span.set_attribute(attr.PEER_SHARES_SPANS, False)
         elif message.wants_spans:
             self._captures.start(message.author, message.wants_spans, span)
@@ -163,20 +170,35 @@ class SpanReturns(SpanExchange):
     ) -> AsyncIterator[None]:
         """Send and accept spans for the duration of the block."""
         if self._recorder is not None:
-            collector = Collector(
+            collector = self._collector = Collector(
                 peers, self._recorder, self._tasks, clock, self._counts
             )
             collector.names = self.names
-            peers.handle(TASK_SPANS, collector.on_message)
+            peers.handle(TASK_SPANS, partial(self._on_message, collector))
         self._peers = peers
         try:
             async with open_background() as nursery:
                 start_clean(nursery, upkeep.run, "returning spans", self._run)
                 yield
         finally:
-            deadline_s = trio.current_time() + SHUTDOWN_TIMEOUT_S
-            with trio.CancelScope(deadline=deadline_s, shield=True):
+            await self.close()
+
+    async def close(self) -> None:
+        """Exchange the last spans, once. The connections must not have been cancelled."""
+        if self._captures.is_closed:
+            return
+        self._captures.close()
+        with trio.CancelScope(shield=True):
+            with trio.move_on_after(SHUTDOWN_TIMEOUT_S):
                 await self.flush()
+            if self._collector is not None:
+                await self._collector.close(SHUTDOWN_TIMEOUT_S)
+
+    async def _on_message(self, collector: Collector, message: Message) -> bytes:
+        if not message.body:  # from a requester that is stopping
+            self._captures.on_requester_stop(message.author)
+            await self._send(message.author, 0.0)
+        return await collector.on_message(message)
 
     async def flush(self) -> None:
         """Send all finished spans to connected requesters now. Never raises."""

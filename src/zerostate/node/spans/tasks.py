@@ -1,6 +1,7 @@
 """A requester's record of its own spans, and of the span contexts that it has sent."""
 
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from time import time_ns
 from typing import Final, NamedTuple, final
@@ -10,6 +11,7 @@ from zerostate.node.spans import messages_pb2 as pb
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.sharing import ForwardedSpan
 from zerostate.units import NS_PER_S
 
 LINGER_S: Final = 60
@@ -44,6 +46,9 @@ class Reporter:
     """The peer's clock offset. It is fixed per task, so that its spans move together."""
 
     running: list[pb.Span] = field(default_factory=list)
+    snapshot: list[ForwardedSpan] = field(default_factory=list)
+    """The `running` spans, ready for export."""
+
     heartbeat_s: float | None = None
 
     logged: Counter[bytes] = field(default_factory=Counter)
@@ -73,6 +78,8 @@ class CollectedTask:
     """The ``task.result`` span of each executor."""
 
     reporters: dict[PeerId, Reporter] = field(default_factory=dict)
+    sharers: set[PeerId] = field(default_factory=set)
+    """The peers that have promised the parent of one of this peer's spans."""
 
     def reserve(self, span_id: int) -> None:
         self.span_ids.append(span_id)
@@ -91,6 +98,9 @@ class CollectedTasks:
         self._traces: dict[int, CollectedTrace] = {}
         self._tasks: dict[str, CollectedTask] = {}
         self._swept_ns = 0
+
+    def __iter__(self) -> Iterator[CollectedTask]:
+        return iter(self._tasks.values())
 
     def get(self, task_id: str) -> CollectedTask | None:
         return self._tasks.get(task_id)

@@ -32,6 +32,11 @@ attributes:
     stability: development
     examples: [12]
     annotations: {sensitivity: public, constant: REPORTED_OMITTED_SPANS}
+  - key: zerostate.reported.unfinished
+    type: boolean
+    brief: The span was still open when its requester stopped, and ends at the peer's last report.
+    stability: development
+    annotations: {sensitivity: public, constant: REPORTED_UNFINISHED}
   - key: guild.id
     type: string
     brief: The guild id.
@@ -101,6 +106,8 @@ attribute_groups:
         requirement_level: {conditionally_required: The offset exceeds its error bound.}
       - ref: zerostate.reported.omitted_spans
         requirement_level: {conditionally_required: Spans were omitted.}
+      - ref: zerostate.reported.unfinished
+        requirement_level: {conditionally_required: The span had not ended.}
   - id: zerostate.link
     visibility: public
     brief: Attributes of a link to the span that sent a message, or paid for or checked a task.

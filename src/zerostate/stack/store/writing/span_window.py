@@ -9,7 +9,7 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.semconv.attributes import PEER_ID
+from zerostate.semconv.attributes import PEER_ID, REPORTED_UNFINISHED
 from zerostate.stack.otlp.column_decoder import ValidRequests, decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.fields import Numbers
@@ -30,6 +30,9 @@ _MAX_RECENT: Final = 4096
 
 _PEER_KEY: Final = b"\x0a%c%b" % (len(PEER_ID), PEER_ID.encode())
 """The encoded key of the resource attribute that identifies a peer of the task network."""
+
+_UNFINISHED_KEY: Final = REPORTED_UNFINISHED.encode()
+"""Marks the resource of a snapshot, which must not displace the peer's finished span."""
 
 _MINUTE_NS: Final = 60 * NS_PER_S
 
@@ -181,7 +184,9 @@ def _peer_keys(
     if not any(_PEER_KEY in r for columns in decoded for r in set(columns.resources)):
         return (np.empty(0, np.int64),) * 3
     columns = Columns.join(decoded)
-    is_peer = np.array([_PEER_KEY in resource for resource in columns.resources])
+    is_peer = np.array(
+        [_PEER_KEY in r and _UNFINISHED_KEY not in r for r in columns.resources]
+    )
     rows = np.flatnonzero(is_peer[Spans(*columns.spans).resource])
     anywhere = identities(columns)[rows].view(np.int64)
     minutes = (columns.starts()[rows] // np.uint64(_MINUTE_NS)).view(np.int64)

@@ -164,6 +164,20 @@ def test_finished_copy_replaces_unfinished_one_in_metrics(tmp_path):
     )
 
 
+def test_snapshot_of_peer_span_does_not_displace_the_finished_span(tmp_path):
+    def of_peer(duration_ms, *marker):
+        copy = span(1, 1, duration_ms=duration_ms)
+        return batch(of_service("a", copy, resource=(("peer.id", "bob"), *marker)))
+
+    async def work(store):
+        snapshot = of_peer(10, ("zerostate.reported.unfinished", True))
+        for item in (snapshot, request(2, 3, 4, duration_ms=0), of_peer(30)):
+            await store.write(item)
+        return await durations_ms(store)
+
+    assert with_store(tmp_path, work, FOUR_SPAN_SEGMENTS)[1] >= 30
+
+
 @pytest.mark.parametrize(("others", "expected_ms"), [((2,), 30), ((2, 3, 4), 10)])
 def test_copy_of_peer_span_is_merged_or_dropped(tmp_path, others, expected_ms):
     def of_peer(duration_ms):
