@@ -31,6 +31,7 @@ from zerostate.node.group.roster import ROSTER_NAME
 from zerostate.node.group.service import Group
 from zerostate.node.layers import Layers
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
+from zerostate.node.signals import delaying_cancellation
 from zerostate.node.spans import SpanReturns, peer_resource
 from zerostate.node.spans.journal import JOURNAL_NAME
 from zerostate.node.storage.archive import TaskArchive
@@ -133,8 +134,11 @@ async def _serve(
 ) -> None:
     async with (
         _open_ops(config, telemetry) as (ops, ops_url),
+        delaying_cancellation() as before_cancellation,
         open_layers(config, identity, telemetry.provider) as layers,
     ):
+        # A cancellation closes the connections at once.
+        before_cancellation(layers.spans.close)
         ops.observe(lambda: snapshot_status(config.bootstrap, layers))
         async with trio.open_nursery() as nursery:
             tasks = TaskCommands(layers, nursery, trace_url=telemetry.trace_url)

@@ -3,18 +3,43 @@
 import gc
 import logging
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from types import FrameType
 from typing import Final
 
 import trio
+
+from zerostate.p2p.background import open_background, start_clean
 
 DRAIN_S: Final = 5.0
 """Grace period after the first signal, after which the process is killed."""
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _logger: Final = logging.getLogger("zerostate.node")
+
+_Step = Callable[[], Awaitable[None]]
+
+
+@asynccontextmanager
+async def delaying_cancellation() -> AsyncIterator[Callable[[_Step], None]]:
+    """Yield a function that sets a step to run before the block is cancelled, or after it."""
+    scope = trio.CancelScope()
+
+    async def wait(step: _Step) -> None:
+        scope.shield = True
+        try:
+            await trio.sleep_forever()
+        finally:
+            try:
+                with trio.CancelScope(shield=True):
+                    await step()
+            finally:
+                scope.shield = False
+
+    async with open_background() as nursery:
+        with scope:
+            yield lambda step: start_clean(nursery, wait, step)
 
 
 @contextmanager
