@@ -168,6 +168,18 @@ def test_call_metrics_include_edges_to_and_from_topics(query_store, extra_attrib
     assert mail_edges == (consumed,)
 
 
+@pytest.mark.parametrize("topic", ["zerostate/guilds/1", "zerostate/guild/1/guild-7"])
+def test_call_metrics_connect_peers_without_their_guilds(query_store, topic):
+    attributes = (("messaging.destination.name", topic),)
+    sent = span(1, 1, kind=SpanKind.PRODUCER, attributes=attributes)
+    received = span(1, 2, parent=1, kind=SpanKind.CONSUMER, attributes=attributes)
+    batches = [batch(of_service("alice", sent), of_service("bob", received))]
+
+    edges = query_store(batches, lambda reader: reader.call_metrics(MetricsQuery()))
+
+    assert [edge.key for edge in edges] == [(0, "alice", "bob", Connection.MESSAGING)]
+
+
 def test_call_metrics_pair_spans_with_shared_id(query_store):
     client = span(1, 2, parent=1, kind=SpanKind.CLIENT)
     server = span(1, 2, parent=1, kind=SpanKind.SERVER)

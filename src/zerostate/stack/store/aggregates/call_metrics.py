@@ -25,6 +25,9 @@ MAX_EXTERNAL_PEERS: Final = 100
 
 OTHER_PEERS: Final = "(other peers)"
 
+_GUILD_TOPICS: Final = ("zerostate/guild/", "zerostate/guilds/")
+"""Prefixes of the task network's gossip topics, of which each task may create one."""
+
 
 class Connection(IntEnum):
     REQUEST = 0
@@ -120,6 +123,7 @@ def call_metrics(
         if part.side != Side.SIGHTING
         and _is_selected(part, query)
         and not _is_stand_in(part)
+        and not _is_guild(part)
     ]
     groups: defaultdict[_EdgeKey, list[EdgePart]] = defaultdict(list)
     for part in _with_limited_peers(selected):
@@ -169,6 +173,15 @@ def _is_stand_in(part: EdgePart) -> bool:
     """
     is_peer = part.connection in (Connection.DATABASE, Connection.EXTERNAL)
     return is_peer and part.client.name == part.server.name
+
+
+def _is_guild(part: EdgePart) -> bool:
+    """Return whether an end is a guild. The edges between peers represent its messages."""
+    topics = {
+        Connection.PUBLISH: part.server.name,
+        Connection.CONSUME: part.client.name,
+    }
+    return topics.get(Connection(part.connection), "").startswith(_GUILD_TOPICS)
 
 
 def _is_selected(part: EdgePart, query: MetricsQuery) -> bool:
