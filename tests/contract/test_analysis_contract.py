@@ -51,6 +51,22 @@ def _partition(table, level):
     return sorted(map(sorted, groups.values()))
 
 
+def test_shapes_distinguish_the_error_classes_of_programs(query_store):
+    texts = ("a\nKeyError: 1", "b\nKeyError: 2", "a\nTypeError: 1")
+    spans = [
+        span(number, 1, error=True, attributes=(("wasm.stderr", text),))
+        for number, text in enumerate(texts, 1)
+    ]
+    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
+
+    table, _ = query_store(
+        [batch(of_service("alice", *spans))],
+        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+    )
+
+    assert _partition(table, "by_frames") == [[1, 2], [3]]
+
+
 def test_shapes_ignore_only_the_variable_parts_of_failures(query_store):
     spans = [
         _failed(1, "order 17 is late\nfirst"),

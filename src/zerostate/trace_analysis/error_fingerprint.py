@@ -27,6 +27,9 @@ FRAME_LINE: Final = (
 )
 """The frames and the types of causes in a stack trace, without messages, for `re` and RE2."""
 
+ERROR_CLASS: Final = "[A-Z][A-Za-z]*(?:Error|Exception)"
+"""The name of an error in a program's standard error, for `re` and RE2."""
+
 # The web UI has a copy of the next two patterns, which a test compares.
 LIBRARY_FILE: Final = re.compile(
     r"/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg/mod|go/src"

@@ -4,14 +4,21 @@ import asyncio
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple, cast, final
 
 from zerostate.errors import PeerLostError, TraceNotFoundError
 from zerostate.semconv import attributes as attr
+from zerostate.semconv.spans import TASK_RUN
 from zerostate.stack.diagnosis.addresses import URL_PARTS, AddressResolver
 from zerostate.stack.diagnosis.error_excerpt import MAX_SPANS, excerpt
 from zerostate.stack.diagnosis.schemas import ErrorOrigin, Impact
+from zerostate.stack.diagnosis.task_errors import (
+    ProgramError,
+    program_error,
+    without_cancelled_tasks,
+)
 from zerostate.stack.diagnosis.trace_sample import condition_of
 from zerostate.stack.otlp import AnyValue, Attributes, Event, Span, SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
@@ -59,6 +66,7 @@ class Cause(NamedTuple):
             without children, such as a worker's polling. ``logged`` for a log record
             outside failed traces. Otherwise ``request``.
         endpoint: The service and the name of the request or job that contains the origin.
+        program: The error of the task's program, if that is what failed.
     """
 
     origin: ErrorOrigin
@@ -68,6 +76,7 @@ class Cause(NamedTuple):
     exception: Mapping[str, AnyValue]
     impact: Impact
     endpoint: tuple[str, str] | None = None
+    program: ProgramError | None = None
 
 
 @final
@@ -122,6 +131,13 @@ class ErrorDiagnoser:
         log_reader: LogReader | None,
         loaded: Sequence[StoredSpan] = (),
     ) -> Cause | None:
+        load = partial(self._spans, trace_id, loaded)
+        if any(span.name == TASK_RUN.name for span in outlines):
+            flags = await self._values(trace_id, attr.CANCELLED, loaded)
+            cancelled = {key for key, flag in flags.items() if flag in (True, "true")}
+            outlines = await asyncio.to_thread(
+                without_cancelled_tasks, outlines, cancelled
+            )
         if not any(span.status == StatusCode.ERROR for span in outlines):
             return None
         logged = await _logged_exceptions(log_reader, trace_id)
@@ -129,9 +145,7 @@ class ErrorDiagnoser:
         spans, origin, log = await asyncio.to_thread(_locate, outlines, logged, types)
         if origin is None:
             return None
-        stored = [
-            row for row in loaded if row.span.span_id == origin.stored_id
-        ] or await self._reader.spans(trace_id, origin.stored_id)
+        stored = await load(origin.stored_id)
         row = next((row for row in stored if row.span.kind == origin.kind), None)
         if row is None:
             raise TraceNotFoundError("No traces found")
@@ -180,7 +194,16 @@ class ErrorDiagnoser:
         if (root.type, root.message) != (kind, message):
             result["message"] = shortened(": ".join(filter(None, root[:2])))
         endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
-        return Cause(result, caller, has_orphans, row, exception, impact, endpoint)
+        program = await program_error(row, outlines, load)
+        return Cause(
+            result, caller, has_orphans, row, exception, impact, endpoint, program
+        )
+
+    async def _spans(
+        self, trace_id: bytes, loaded: Sequence[StoredSpan], span_id: bytes
+    ) -> Sequence[StoredSpan]:
+        rows = [row for row in loaded if row.span.span_id == span_id]
+        return rows or await self._reader.spans(trace_id, span_id)
 
     async def _responder(
         self, call: SpanOutline, attributes: Mapping[str, AnyValue], callee: str | None
@@ -204,19 +227,21 @@ class ErrorDiagnoser:
         parents = [s.parent_id for s in outlines if s.status == StatusCode.ERROR]
         if len(set(parents)) == len(parents):
             return {}
-        types: dict[bytes, object] = {
-            row.span.span_id: dict(row.span.attributes).get(attr.ERROR_TYPE)
-            for row in loaded
-        }
-        if not loaded:
-            field = Attribute(Scope.SPAN, attr.ERROR_TYPE)
-            typed = await self._outlines(trace_id, field)
-            types = {span.stored_id: span.value for span in typed}
+        types = await self._values(trace_id, attr.ERROR_TYPE, loaded)
         return {
             span_id: name
             for span_id, name in types.items()
             if isinstance(name, str) and name[:1].isalpha()
         }
+
+    async def _values(
+        self, trace_id: bytes, key: str, loaded: Sequence[StoredSpan]
+    ) -> dict[bytes, object]:
+        """Return an attribute of each span, as text unless the spans are `loaded`."""
+        if loaded:
+            return {r.span.span_id: dict(r.span.attributes).get(key) for r in loaded}
+        outlines = await self._outlines(trace_id, Attribute(Scope.SPAN, key))
+        return {span.stored_id: span.value for span in outlines}
 
     async def _service_of(self, trace_id: bytes, peer_id: str) -> str:
         """Return the service name of a network peer, or its id if it has no spans."""

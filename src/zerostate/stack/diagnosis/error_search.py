@@ -342,6 +342,9 @@ def _attribute(
         # The samples of a shape may have different causes, and then share its traces.
         owners[matched] = ordered[first + _ranks(first) % counts]
         is_open[matched] = False
+    # The remaining traces resemble one without a cause, such as that of a cancelled task.
+    harmless = [row for row in by_row if row not in failures]
+    is_open &= ~np.isin(by_message, by_message[harmless])
     starts_ns = table["last_ns"].to_numpy().copy()
     starts_ns[rows] = [each.start_ns for each in diagnosed]
     undercounted = np.flatnonzero(np.isin(by_operation[rows], by_operation[is_open]))

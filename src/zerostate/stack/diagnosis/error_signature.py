@@ -5,11 +5,13 @@ import re
 from collections.abc import Hashable
 from typing import Final, NamedTuple, Self
 
+from zerostate.semconv.attributes import STDERR
 from zerostate.stack.diagnosis.error_origin import (
     HANDLED_NOTE,
     MAX_MESSAGE_CHARS,
     Cause,
     exception_fields,
+    shortened,
 )
 from zerostate.stack.diagnosis.schemas import ErrorOrigin, Impact
 from zerostate.stack.diagnosis.trace_sample import Window, quoted
@@ -21,6 +23,7 @@ from zerostate.stack.store.model.service_identity import NAMESPACE_KEY, Service
 from zerostate.trace_analysis.call_status import http_status
 from zerostate.trace_analysis.conventions import STATUS_KEYS, URL, first_text
 from zerostate.trace_analysis.error_fingerprint import (
+    ERROR_CLASS,
     RootCause,
     message_pattern,
     normalise_message,
@@ -39,6 +42,7 @@ _UNTYPED: Final = (
 """The types that Go's libraries give to all errors."""
 
 _NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
+_ERROR_CLASS: Final = re.compile(ERROR_CLASS)
 _MAX_DIGEST_CHARS: Final = 100_000
 
 
@@ -95,13 +99,17 @@ class Signature(NamedTuple):
                 terms.append(f"event.exception.type = {quoted(kind)}")
             if isinstance(text := events[-1].get("exception.message"), str):
                 field, message = "event.exception.message", text
+        pattern = message_pattern(message)
+        if cause.program and cause.program.line and STDERR in attributes:
+            field = f"span.{STDERR}"
+            pattern = f"(?s:.*){message_pattern(cause.program.line)}(?s:.*)"
         is_logged = cause.impact == "logged"
         return cls(
             Service.of(row.origin.resource)._replace(environment=""),
             span.name,
             None if is_logged else span.kind,
             " && ".join(terms[is_logged:]),
-            f"{field} =~ {quoted(message_pattern(message))}",
+            f"{field} =~ {quoted(pattern)}",
         )
 
     @property
@@ -147,6 +155,29 @@ class Failure(NamedTuple):
 
     @classmethod
     def of(cls, cause: Cause) -> Self:
+        if (error := cause.program) is None:
+            return cls._of_span(cause)
+        # The executor is chosen anew for each task, so the requester's span stands for it.
+        span, fingerprint = error.row.span, ("program", error.program, error.key)
+        origin = cause.origin | {
+            "service": error.row.origin.service_name,
+            "operation": span.name,
+            "message": shortened(error.line or span.status.message),
+        }
+        failure = cls._of_span(cause._replace(row=error.row, origin=origin))
+        own = _ERROR_CLASS.search(error.line)
+        name = own[0] if own else failure.exception_type.rpartition(".")[2]
+        return failure._replace(
+            fingerprint=fingerprint,
+            # The spans of a program's different errors would have equal digests.
+            digest=hashlib.sha256(repr(fingerprint).encode()).hexdigest()[:16],
+            ignores_message=False,
+            title=shortened(f"{name or 'Error'} in {error.program or 'a program'}"),
+            frames=[],
+        )
+
+    @classmethod
+    def _of_span(cls, cause: Cause) -> Self:
         span, resource = cause.row.span, cause.row.origin.resource
         own = Service.of(resource)
         is_own = cause.origin["service"] in (own.name, own.qualified_name)

@@ -7,6 +7,7 @@ from typing import Final
 
 from sqlglot import exp, select
 
+from zerostate.semconv.attributes import STDERR
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.aggregates.exception_shapes import (
     MAX_TEXT_CHARS,
@@ -25,7 +26,7 @@ from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Di
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis.conventions import STATUS_KEYS, URL
-from zerostate.trace_analysis.error_fingerprint import FRAME_LINE, VARIABLE
+from zerostate.trace_analysis.error_fingerprint import ERROR_CLASS, FRAME_LINE, VARIABLE
 from zerostate.trace_analysis.stack_traces import MAX_LINE_CHARS
 
 _FUNCTIONS: Final = {
@@ -48,7 +49,7 @@ _STORED: Final = (
     *("status_message", "resource", "trace_state", "events", "attributes"),
     *(
         f"{key}:{suffix}"
-        for key in (*CALLEE_KEYS, *URL, *STATUS_KEYS, "error.type")
+        for key in (*CALLEE_KEYS, *URL, *STATUS_KEYS, "error.type", STDERR)
         for suffix in "si"
     ),
 )
@@ -97,7 +98,7 @@ def _clickhouse_spans() -> tuple[str, Columns]:
             columns[name] = Column(Attribute(scope, key), Type.STRING, is_label=True)
         return f"coalesce({', '.join(names)}, '')"
 
-    own = _own_fields(lambda *keys: first(Scope.SPAN, *keys))
+    own = _own_fields("clickhouse", lambda *keys: first(Scope.SPAN, *keys))
     shared = ", ".join(f"{first(*field)} AS {name}" for name, field in _SHARED.items())
     fields = f"trace_id, start_ns, span_weight, status_text, {own}, {shared}"
     hashes = _hashes("clickhouse")
@@ -144,7 +145,7 @@ def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
         SELECT unnest(ids) AS trace_id, unnest(starts) AS start_ns,
             unnest(weights) AS span_weight, hash0, hash1, hash2
         FROM (SELECT ids, starts, weights, {hashes} FROM (SELECT *, {members} FROM (
-            SELECT {_own_fields(first)}, coalesce(status_message, '') AS status_text, resource,
+            SELECT {_own_fields("duckdb", first)}, coalesce(status_message, '') AS status_text, resource,
                 CASE WHEN events[-1]['name'] = 'exception' THEN events[-1]['attributes']
                     WHEN len(events) > 1 THEN list_last(
                         [one['attributes'] FOR one IN events IF one['name'] = 'exception'])
@@ -155,7 +156,7 @@ def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
     return text, NO_COLUMNS
 
 
-def _own_fields(first: Callable[..., str]) -> str:
+def _own_fields(dialect: Dialect, first: Callable[..., str]) -> str:
     """Return the fields of a span; `first` yields the first of some attributes as text."""
     callee, url = (
         f"CASE WHEN kind = {int(SpanKind.CLIENT)} THEN {first(*keys)} ELSE '' END"
@@ -163,7 +164,8 @@ def _own_fields(first: Callable[..., str]) -> str:
     )
     return f"""
         service, operation, kind, parent_id IS NULL AS is_root, {callee} AS callee,
-        {url} AS url, {first(*STATUS_KEYS)} AS code, {first("error.type")} AS error_type"""
+        {url} AS url, {first(*STATUS_KEYS)} AS code, {first("error.type")} AS error_type,
+        {_matches(dialect, first(STDERR), ERROR_CLASS)} AS classes"""
 
 
 def _hashes(dialect: Dialect) -> str:
@@ -174,7 +176,7 @@ def _hashes(dialect: Dialect) -> str:
         {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,
             callee, code, {_matches(dialect, "url", URL_ORIGIN)},
             coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
-        {hash_of}(hash0, version, {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
+        {hash_of}(hash0, version, classes, {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
         {hash_of}(hash1, {message}, {url}) AS hash2"""
 
 
