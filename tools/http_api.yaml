@@ -424,6 +424,9 @@ sections:
       returns: Spans
       summary: The spans of a trace's tasks in OTLP JSON, in pages of whole tasks.
       query: pageToken
+    /api/zs/tasks/{trace_id}/verdict:
+      returns: TasksVerdict
+      summary: The verdict on all finished tasks of a trace, with the `reasons` of one that has the worst.
     /api/zs/jobs:
       returns: JobList
       summary: The `jobs` that ran in the time range, newest first.

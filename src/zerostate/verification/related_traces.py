@@ -48,8 +48,8 @@ def verify_task_traces(
 ) -> TraceVerdict:
     """Verify a task's trace against the evidence that it carries.
 
-    Of a trace with several tasks, the result is that of the first task with the most
-    severe verdict.
+    Of a trace with several tasks, the result is that of a task with the most severe
+    verdict: the first that was paid, or else the first.
 
     Args:
         traces: The traces. Verification results recorded in spans are treated as claims.
@@ -77,7 +77,19 @@ class TaskTally:
     def __init__(self) -> None:
         self._verdicts: Final = Counter[str]()
         self._reruns: Final = Counter[Rerun]()
-        self._worst: tuple[tuple[int, int], Trace] | None = None
+        self._worst: tuple[tuple[int, ...], Trace] | None = None
+        self._paid = 0
+
+    @property
+    def is_empty(self) -> bool:
+        return self._worst is None
+
+    def add_page(self, page: Trace) -> None:
+        """Add the finished spans of some whole tasks."""
+        page = replace(page, spans=tuple(filter(is_finished, page.spans)))
+        for task in split_tasks(page).values() or [page]:
+            if task.spans:
+                self.add(task)
 
     def add(self, task: Trace) -> None:
         result = _verify(StoredTaskTraces(task), None)
@@ -86,14 +98,17 @@ class TaskTally:
             verdict = NOT_CHARGED
         self._verdicts[verdict] += 1
         self._reruns[result.rerun] += result.rerun != "none"
-        order = _BY_SEVERITY.index(verdict), task.spans[0].start_ns
+        self._paid += result.payment.update.amount if result.payment else 0
+        # A free task, such as a failed one, cannot stand for a job that was paid.
+        is_free = result.payment is None
+        order = _BY_SEVERITY.index(verdict), is_free, task.spans[0].start_ns
         if self._worst is None or order < self._worst[0]:
             self._worst = order, task
 
     def verdict(
         self, settlements: tuple[Trace, ...], chain_lookup: ChainLookup | None
     ) -> TraceVerdict:
-        """Return the verdict of the first task with the most severe one, with the counts.
+        """Return the verdict of a task with the most severe one, with the totals.
 
         Raises:
             QueryError: No task was added.
@@ -104,6 +119,7 @@ class TaskTally:
             _verify(StoredTaskTraces(self._worst[1], settlements), chain_lookup),
             task_verdicts=tuple(self._verdicts.items()),
             task_reruns=tuple((+self._reruns).items()),
+            tasks_paid=self._paid,
         )
 
 

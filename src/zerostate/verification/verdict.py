@@ -31,6 +31,15 @@ Verdict = Literal[
 
 MAX_REASONS: Final = 50
 
+_VERDICT_TEXT: Final[Mapping[Verdict, str]] = {
+    "verified": "verified: signed as claimed, and paid as signed",
+    "differs": "inconsistent with its evidence",
+    "no evidence": "unverified: it has no signed evidence",
+    "unpaid": "signed as claimed, but has no proof of payment",
+    "forged": "forged: its evidence is invalid",
+    "conflicting": "conflicting: its signed evidence is contradictory",
+}
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TraceVerdict:
@@ -59,6 +68,20 @@ class TraceVerdict:
 
     task_reruns: tuple[tuple[Rerun, int], ...] = ()
     """The number of those tasks with each outcome of a spot check."""
+
+    tasks_paid: int | None = None
+    """The total that signed states pay for those tasks."""
+
+    @property
+    def text(self) -> str:
+        if self.verdict == "verified" and self.payment is None:
+            return "The trace is verified: signed as claimed, with nothing to pay."
+        return f"The trace is {_VERDICT_TEXT[self.verdict]}."
+
+    @property
+    def tasks_text(self) -> str:
+        counts = ", ".join(f"{count} {name}" for name, count in self.task_verdicts)
+        return f"Tasks: {counts}. Signed payments: {self.tasks_paid or 0:,}."
 
 
 def judge(

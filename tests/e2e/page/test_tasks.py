@@ -136,10 +136,19 @@ def test_job_page_shows_executors_and_stragglers(
         ):
             fields = {"parent": 1, "duration_ms": run_ms, "attributes": attributes}
             spans.append(span(trace, number + offset, name, **fields))
+    marked = ((attr.PROGRAM_REPORTED, True), (attr.PROGRAM_FUEL, 7000))
+    spans += (
+        span(trace, 30, "execution.task", parent=13, attributes=(task,)),
+        span(trace, 31, "execution.wasm.execute", parent=30),
+        span(trace, 32, MARKUP_NAME, parent=31, attributes=marked),
+    )
     send(stack, of_service("alice", *spans))
 
     for each in (page, phone):
         each.goto(f"{ui}/job/{trace_id(trace).hex()}")
+        expect(each.get_by_test_id("verdict")).to_contain_text("4 no evidence")
+        expect(each.get_by_test_id("phases")).to_contain_text(MARKUP_NAME)
+        expect(each.get_by_test_id("phases")).to_contain_text("7,000")
         expect(each.get_by_test_id("totals")).to_contain_text("4 of 4 completed")
         expect(each.get_by_test_id("executors")).to_contain_text("4,000")
         expect(each.get_by_test_id("stragglers")).to_contain_text(f"{MARKUP_NAME} 13")

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from kit.node.printing_modules import PRINTS_AND_LOOPS
+from kit.node.printing_modules import PRINTS_AND_LOOPS, PRINTS_AND_TRAPS
 from kit.node.reruns import rerun
 from kit.node.task_world import IDENTITIES, open_world
 from kit.stack.recorded_task import recording_of
@@ -65,6 +65,24 @@ async def test_retry_on_the_same_executor_is_verified(tmp_path, monkeypatch):
     assert [span.name for span in recording.spans()].count("execution.task") == 2
     assert report.error_code == "deadline"
     assert verdict_of(recording) == ("verified", "none")
+
+
+async def test_verdict_on_several_tasks_describes_their_payments(tmp_path):
+    parent = {"trace_headers": {"traceparent": f"00-{'ab' * 16}-{'cd' * 8}-01"}}
+    priced = {"price": {"base": 1000, "per_gigafuel": 0, "max_total": 1000}}
+    async with open_world(tmp_path) as world:
+        await world.run(PRINTS_AND_TRAPS, **parent)
+        for _ in range(2):
+            report = await world.run(sha256_module(), manifest=priced, **parent)
+    recording = recording_of(world, report)
+
+    lines = [line for line, _ in recording.verify().lines()]
+    page = recording.answer(f"/api/zs/tasks/{report.trace_id}/verdict")
+
+    verdict = "The trace is verified: signed as claimed, and paid as signed."
+    totals = "Tasks: 3 verified. Signed payments: 2,000."
+    assert (lines[1].startswith(totals), lines[-1]) == (True, verdict)
+    assert (page["judgement"], page["text"]) == ("confirmed", f"{verdict} {totals}")
 
 
 async def until_recorded(recorder, name):

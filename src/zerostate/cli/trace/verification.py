@@ -40,8 +40,6 @@ from zerostate.verification.related_traces import (
 from zerostate.verification.reruns import RERUN_TEXT
 from zerostate.verification.rows import Row
 from zerostate.verification.settlement import OnChainState, Settlement
-from zerostate.verification.span_selection import is_finished
-from zerostate.verification.task_split import split_tasks
 from zerostate.verification.traces import Trace, parse_trace
 from zerostate.verification.verdict import TraceVerdict, Verdict
 
@@ -66,14 +64,6 @@ VERDICT_EXIT_CODES: Final[Mapping[Verdict, int]] = {
     "conflicting": EXIT_CONFLICTING,
 }
 
-_VERDICT_TEXT: Final[Mapping[Verdict, str]] = {
-    "verified": "verified: signed as claimed, and paid as signed",
-    "differs": "inconsistent with its evidence",
-    "no evidence": "unverified: it has no signed evidence",
-    "unpaid": "signed as claimed, but has no proof of payment",
-    "forged": "forged: its evidence is invalid",
-    "conflicting": "conflicting: its signed evidence is contradictory",
-}
 _HEADERS: Final = ("", "spans", "receipt", "channel", "chain")
 
 MAX_PAGES: Final = 64
@@ -101,6 +91,7 @@ class VerifiedTrace:
             "verdict": result.verdict,
             "task_verdicts": dict(result.task_verdicts),
             "task_reruns": dict(result.task_reruns),
+            "tasks_paid": result.tasks_paid,
             "rerun": result.rerun,
             "reasons": list(result.reasons),
             "rows": [asdict(row) for row in result.rows],
@@ -113,19 +104,15 @@ class VerifiedTrace:
         result = self.result
         yield f"Trace {result.trace_id}", False
         if result.task_verdicts:
-            counts = ", ".join(f"{n} {name}" for name, n in result.task_verdicts)
-            yield f"Tasks: {counts}. The first with the worst verdict:", False
+            yield f"{result.tasks_text} One with the worst verdict:", False
         yield from _table(result.rows)
-        verdict = _VERDICT_TEXT[result.verdict]
-        if result.verdict == "verified" and result.payment is None:
-            verdict = "verified: signed as claimed, with nothing to pay"
         yield "", False
         if result.task_reruns:
             counts = ", ".join(f"{n} {name}" for name, n in result.task_reruns)
             yield f"Spot checks of all tasks: {counts}.", False
         if result.receipt and (result.rerun != "none" or not result.task_reruns):
             yield RERUN_TEXT[result.rerun], result.rerun == "contradicted"
-        yield f"The trace is {verdict}.", result.verdict != "verified"
+        yield result.text, result.verdict != "verified"
         for reason in result.reasons:
             yield f"  {one_line(reason)}", True
         settlement = result.settlement
@@ -246,7 +233,7 @@ async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace
 
 async def _verify_pages(query: QueryClient, trace_id: str) -> TaskTally | None:
     """Verify the tasks of a trace that has several pages; otherwise return None."""
-    path, tally = f"/api/zs/tasks/{trace_id}/spans", None
+    path, tally = f"/api/zs/tasks/{trace_id}/spans", TaskTally()
     try:
         document = await query.request(path, {"pageToken": "0"})
     except (InvalidQueryError, QueryError, TraceNotFoundError):
@@ -255,13 +242,9 @@ async def _verify_pages(query: QueryClient, trace_id: str) -> TaskTally | None:
     if not token:
         return None
     while True:
-        page = parse_trace(document, trace_id)
-        page = replace(page, spans=tuple(filter(is_finished, page.spans)))
-        for task in split_tasks(page).values() or [page]:
-            if task.spans:
-                (tally := tally or TaskTally()).add(task)
+        tally.add_page(parse_trace(document, trace_id))
         if not token:
-            return tally
+            return None if tally.is_empty else tally
         document = await query.request(path, {"pageToken": token})
         token = cast("dict[str, str]", document).get("nextPageToken")
 

@@ -35,6 +35,8 @@ class JobSpan:
     error_message: str
     requester: Peer
     """The peer that recorded the span."""
+    span_id: bytes = b""
+    parent_span_id: bytes = b""
 
     @classmethod
     def of(cls, row: StoredSpan) -> "JobSpan":
@@ -59,6 +61,8 @@ class JobSpan:
             attributes,
             span.status.message,
             {"peerId": str(peer_id), "service": row.origin.service_name},
+            span.span_id,
+            span.parent_span_id,
         )
 
     @property
@@ -69,9 +73,13 @@ class JobSpan:
         return str(self.attributes.get(key) or "")
 
     def count(self, key: str) -> int | None:
-        # ClickHouse may return an attribute as a string.
-        text = str(self.attributes.get(key))
-        return int(text) if text.isdecimal() and len(text) < 20 else None  # noqa: PLR2004  # digits of an int64
+        return count_of(self.attributes.get(key))
+
+
+def count_of(value: object) -> int | None:
+    # ClickHouse may return an attribute as a string.
+    text = str(value)
+    return int(text) if text.isdecimal() and len(text) < 20 else None  # noqa: PLR2004  # digits of an int64
 
 
 PHASES: Final[Mapping[str, Phase]] = {

@@ -14,11 +14,13 @@ from zerostate.stack.analysis.job_time import (
     attribute_time,
     summarise,
 )
+from zerostate.stack.analysis.program_phases import total_phases
 from zerostate.stack.analysis.schemas import (
     Job,
     JobExecutor,
     JobSummary,
     JobTaskRow,
+    ProgramPhase,
     TaskError,
 )
 from zerostate.units import NS_PER_S
@@ -74,11 +76,13 @@ def job_details(
     job_id: str | None,
     now_ns: int,
     services: Mapping[str, str],
+    program_spans: Sequence[JobSpan] = (),
 ) -> Job | None:
     """Return the tasks and executors of a job, by default the trace's first, or None.
 
     The totals of a finished job are those that its client reported. Until then they are
     computed from the tasks. `services` names the executors that share their spans.
+    `program_spans` are the programs' phases, and their ancestors up to ``execution.task``.
     """
     ordered = sorted(rows, key=lambda span: span.start_ns)
     job_ids = (span.text(attr.JOB_ID) for span in ordered)
@@ -106,6 +110,8 @@ def job_details(
     times = attribute_time(_intervals(runs, tasks))
     failures, groups = group_failures(tasks)
     waits_ns = [task.wait_ns for task in tasks if task.executions]
+    phases = _program_phases(tasks, program_spans)
+    phases_cost = sum(int(phase["price"]) for phase in phases if not phase["depth"])
     return {
         **summary,
         "summary": summarise(times, services, median_low(waits_ns or [0])),
@@ -113,6 +119,8 @@ def job_details(
             {"phase": phase, "executor": peer_id or None, "durationNano": time_ns}
             for (phase, peer_id), time_ns in times.most_common()
         ],
+        "programPhases": phases,
+        "costOutsidePhases": str(max(0, int(cost) - checks_cost - phases_cost)),
         "cost": summary["cost"] or cost,
         "tasksCost": cost,
         "checksCost": str(checks_cost),
@@ -154,6 +162,23 @@ def _intervals(runs: Iterable[JobSpan], tasks: Iterable[JobTask]) -> Iterator[In
             yield from execution.intervals
 
 
+def _program_phases(
+    tasks: Iterable[JobTask], rows: Sequence[JobSpan]
+) -> list[ProgramPhase]:
+    payees = {t.run.text(attr.TASK_ID): t.executor if t.price else None for t in tasks}
+    is_charged = {
+        row.span_id: payees[task_id] == row.requester["peerId"]
+        for row in rows
+        if (task_id := row.text(attr.TASK_ID)) in payees
+    }
+    executions: dict[object, bool] = {
+        row.span_id: is_charged[row.parent_span_id]
+        for row in sorted(rows, key=lambda row: row.start_ns)
+        if row.parent_span_id in is_charged
+    }
+    return total_phases(rows, executions)
+
+
 def _stragglers(
     executions: Sequence[Execution], limit_ns: int | None, services: Mapping[str, str]
 ) -> set[int]:
@@ -182,10 +207,11 @@ def _executors(
     tasks: Iterable[JobTask], stragglers: set[int], services: Mapping[str, str]
 ) -> list[JobExecutor]:
     executions: defaultdict[str, list[Execution]] = defaultdict(list)
-    costs = Counter[str]()
+    costs, inputs = Counter[str](), Counter[tuple[str, str]]()
     for task in tasks:
         if task.executor:
             costs[task.executor] += task.price
+            inputs[task.executor, task.state] += not task.is_superseded
         for execution in task.executions:
             if execution.is_resumed and execution.state == "completed":
                 # It supersedes the span that was interrupted, or that received the result.
@@ -200,7 +226,8 @@ def _executors(
         entries.append(
             {
                 "peerId": peer_id,
-                "completed": states["completed"],
+                "completed": inputs[peer_id, "completed"] + inputs[peer_id, "unpaid"],
+                "failedInputs": inputs[peer_id, "failed"],
                 "failed": states["failed"],
                 "running": states["running"],
                 "stragglers": sum(id(execution) in stragglers for execution in own),

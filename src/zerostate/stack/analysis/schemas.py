@@ -134,8 +134,18 @@ class TaskWarning(TypedDict):
     text: str | None
 
 
+class ProgramPhase(TypedDict):
+    name: str
+    depth: int
+    count: int
+    durationNano: int
+    fuel: str
+    price: str
+
+
 class TaskTimeline(TypedDict):
     stages: list[Stage]
+    programPhases: list[ProgramPhase]
     guild: Guild | None
     messages: list[TaskMessage]
     limits: list[ResourceLimit]
@@ -181,6 +191,13 @@ class Task(TaskSummary, TaskTimeline):
     settlement: ChannelSettlement | None
 
 
+class TasksVerdict(TypedDict):
+    judgement: Judgement
+    text: str
+    taskId: str | None
+    reasons: Sequence[str]
+
+
 class JobSummary(TypedDict):
     traceId: str
     jobId: str
@@ -212,6 +229,7 @@ class JobExecutor(TypedDict):
     peerId: str
     service: NotRequired[str]
     completed: int
+    failedInputs: int
     failed: int
     running: int
     stragglers: int
@@ -246,6 +264,8 @@ class JobTaskRow(TypedDict):
 class Job(JobSummary):
     summary: str
     phases: list[JobPhase]
+    programPhases: list[ProgramPhase]
+    costOutsidePhases: str
     tasksCost: str
     checksCost: str
     running: int

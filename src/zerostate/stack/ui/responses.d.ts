@@ -486,6 +486,8 @@ export interface Job extends JobSummary {
   /** where the time went */
   summary: string;
   phases: JobPhase[];
+  programPhases: ProgramPhase[];
+  costOutsidePhases: string;
   tasksCost: string;
   checksCost: string;
   running: number;
@@ -515,6 +517,7 @@ export interface JobExecutor {
   peerId: string;
   service?: string;
   completed: number;
+  failedInputs: number;
   failed: number;
   running: number;
   stragglers: number;
@@ -951,6 +954,15 @@ export interface Port {
   protection: "none" | "token" | "certificate" | "bearertokenauth" | "basicauth";
 }
 
+export interface ProgramPhase {
+  name: string;
+  depth: number;
+  count: number;
+  durationNano: number;
+  fuel: string;
+  price: string;
+}
+
 export interface Quantiles {
   /** median duration in µs, estimated from a histogram */
   p50: number;
@@ -1278,6 +1290,7 @@ export interface TaskSummary {
 
 export interface TaskTimeline {
   stages: Stage[];
+  programPhases: ProgramPhase[];
   guild: Guild | null;
   messages: TaskMessage[];
   limits: ResourceLimit[];
@@ -1289,6 +1302,13 @@ export interface TaskWarning {
   spanId: string;
   ratio: number | null;
   text: string | null;
+}
+
+export interface TasksVerdict {
+  judgement: "confirmed" | "contradicts" | "unchecked";
+  text: string;
+  taskId: string | null;
+  reasons: string[];
 }
 
 export interface TimeRange {

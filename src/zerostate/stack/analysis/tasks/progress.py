@@ -4,6 +4,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.task_phases import EXECUTOR_PHASES, PHASES, phase_span
 from zerostate.stack.analysis.schemas import TaskProgress
+from zerostate.trace_analysis.program_errors import message_lines
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -37,7 +38,7 @@ def progress_of(
         "spanId": span.span_id,
         "isStopped": is_abandoned or not is_running,
         "elapsedNano": str(span.duration_ns),
-        "stderr": stderr if isinstance(stderr, str) else None,
+        "stderr": "\n".join(message_lines(stderr)) if isinstance(stderr, str) else None,
     }
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import asdict
-from typing import cast
+from typing import cast, final
 
 from zerostate.errors import TraceNotFoundError
 from zerostate.stack.analysis.schemas import (
@@ -11,13 +11,18 @@ from zerostate.stack.analysis.schemas import (
     ListedTask,
     Payment,
     Task,
+    TasksVerdict,
 )
 from zerostate.stack.analysis.tasks.convert import read_trace
 from zerostate.stack.analysis.tasks.summary import summary_of
 from zerostate.stack.analysis.tasks.timeline import timeline_of
 from zerostate.stack.store import Trace
-from zerostate.verification.field_comparison import compare_fields
-from zerostate.verification.related_traces import StoredTaskTraces, verify_task_traces
+from zerostate.verification.field_comparison import compare_fields, judgement_of
+from zerostate.verification.related_traces import (
+    StoredTaskTraces,
+    TaskTally,
+    verify_task_traces,
+)
 from zerostate.verification.settlement import Settlement
 from zerostate.verification.span_selection import is_finished, last_run
 from zerostate.verification.task_split import split_tasks
@@ -92,6 +97,28 @@ def task_details(task: TaskTrace, settlements: Iterable[Trace], now_ns: int) -> 
         "payment": _payment(verdict),
         "settlement": _settlement(verdict.settlement),
     }
+
+
+@final
+class TasksVerifier:
+    """The verdict on all tasks of a trace, which is read in pages, without settlements."""
+
+    def __init__(self) -> None:
+        self._tally = TaskTally()
+
+    def add(self, page: Trace) -> None:
+        self._tally.add_page(read_trace(page))
+
+    def verdict(self) -> TasksVerdict:
+        if self._tally.is_empty:
+            raise TraceNotFoundError("trace contains no finished task")
+        verdict = self._tally.verdict((), None)
+        return {
+            "judgement": judgement_of(verdict),
+            "text": f"{verdict.text} {verdict.tasks_text}",
+            "reasons": verdict.reasons,
+            "taskId": verdict.receipt.receipt.task_id if verdict.receipt else None,
+        }
 
 
 def _receipt(verdict: TraceVerdict) -> dict[str, str] | None:

@@ -7,8 +7,10 @@ from typing import Any, Final
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.task_phases import EXECUTOR_PHASES
+from zerostate.stack.analysis.program_phases import total_phases
 from zerostate.stack.analysis.schemas import (
     Guild,
+    ProgramPhase,
     ResourceLimit,
     Stage,
     TaskMessage,
@@ -22,6 +24,7 @@ from zerostate.stack.analysis.tasks.summary import (
     peer,
     services_of,
 )
+from zerostate.trace_analysis.program_errors import message_lines
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
 from zerostate.verification.traces import SpanEvent, Trace, TraceSpan
 
@@ -45,6 +48,7 @@ def timeline_of(trace: Trace) -> TaskTimeline:
     services = services_of(trace)
     return {
         "stages": list(_stages(trace)),
+        "programPhases": _program_phases(trace),
         "guild": _guild(trace, services),
         "messages": list(_messages(trace, services))[:MAX_ITEMS],
         "limits": list(_limits(trace)),
@@ -83,6 +87,17 @@ def _stages(trace: Trace) -> Iterator[Stage]:
             "durationNano": str(span.duration_ns),
             "error": _reported(span, attr.ERROR_TYPE),
         }
+
+
+def _program_phases(trace: Trace) -> list[ProgramPhase]:
+    is_charged = attribute(trace, [spans.TASK_RUN], attr.TASK_PRICE) not in (None, "0")
+    executor = executor_of(trace)
+    executions: dict[object, bool] = {
+        span.span_id: is_charged and span.resource.get(attr.PEER_ID) == executor
+        for span in trace.spans
+        if span.name == spans.EXECUTION_EXECUTE.name
+    }
+    return total_phases(trace.spans, executions)
 
 
 def _missing_root(trace: Trace) -> str | None:
@@ -190,10 +205,11 @@ def _warnings(trace: Trace) -> Iterator[TaskWarning]:
     """Yield near-limit warnings and the module's stderr output."""
     for span in trace.spans:
         for event in span.events:
-            if event.name in _EVENTS:
+            text = "\n".join(message_lines(str(event.attributes.get(attr.STDERR, ""))))
+            if event.name in _EVENTS and (text or event.name != attr.EVENT_STDERR):
                 yield {
                     "name": event.name,
                     "spanId": span.span_id,
                     "ratio": _reported(event, attr.LIMIT_USED_RATIO),
-                    "text": _reported(event, attr.STDERR),
+                    "text": text or None,
                 }

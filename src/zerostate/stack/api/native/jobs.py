@@ -75,44 +75,44 @@ class JobsApi:
 
     async def details(self, trace_id: bytes, job_id: str | None = None) -> Job | None:
         """Return `job_details`, and whether spans may be missing as ``partial``."""
-        names, phases = (
-            " || ".join(f'name = "{name}"' for name in group)
-            for group in (_NAMES, PHASES)
-        )
-        selection = f"{names} || (({phases}) && duration >= {MIN_PHASE})"
+        phases = f"({_named(PHASES)}) && duration >= {MIN_PHASE}"
         rows, is_partial = await _find(
             self._reader,
-            TraceQuery(
-                traceql=spanset(
-                    f'{{ trace:id = "{trace_id.hex()}" && ({selection}) }}'
-                ),
-                limit=MAX_SPANS,
-            ),
+            _in_trace(trace_id, f"{_named(_NAMES)} || ({phases})"),
             self._running.of_trace(trace_id),
             (*_NAMES, *PHASES),
             self._running.clock.wall_ns(),
         )
         services = await self._services(trace_id, rows)
-        now_ns = self._clock.wall_ns()
-        job = await asyncio.to_thread(job_details, rows, job_id, now_ns, services)
+        programs, is_cut = await self._program_spans(trace_id)
+        is_partial |= is_cut
+        context = job_id, self._clock.wall_ns(), services, programs
+        job = await asyncio.to_thread(job_details, rows, *context)
         tasks = job["tasks"] if job else []
         if unpaid := [task["taskId"] for task in tasks if task["state"] == "unpaid"]:
             payments, is_cut = await self._payments(trace_id, unpaid)
             rows, is_partial = rows + payments, is_partial or is_cut
-            job = await asyncio.to_thread(job_details, rows, job_id, now_ns, services)
+            job = await asyncio.to_thread(job_details, rows, *context)
         return None if job is None else job | {"partial": is_partial}
+
+    async def _program_spans(self, trace_id: bytes) -> tuple[list[JobSpan], bool]:
+        """Return the programs' phases and, if there are any, the spans that lead to a task."""
+        phases = f"span.{attr.PROGRAM_REPORTED} = true"
+        if not (await self._reader.find_spans(_in_trace(trace_id, phases, 1))).spans:
+            return [], False
+        names = spans.EXECUTION_TASK.name, spans.EXECUTION_EXECUTE.name
+        query = _in_trace(trace_id, f"{phases} || {_named(names)}")
+        return await _find(self._reader, query, (), (), 0)
 
     async def _payments(
         self, trace_id: bytes, task_ids: Sequence[str]
     ) -> tuple[list[JobSpan], bool]:
         """Return the payment spans of tasks whose own spans do not show them as paid."""
-        name = spans.PAYMENT_FLOW.name
-        condition = f'trace:id = "{trace_id.hex()}" && name = "{name}"'
+        condition = _named([spans.PAYMENT_FLOW.name])
         is_plain = all(task_id.replace("-", "").isalnum() for task_id in task_ids)
         if is_plain and len(task_ids) <= MAX_LISTED_IDS:
             condition += f' && span.{attr.TASK_ID} =~ "{"|".join(task_ids)}"'
-        query = TraceQuery(traceql=spanset(f"{{ {condition} }}"), limit=MAX_SPANS)
-        return await _find(self._reader, query, (), (name,), 0)
+        return await _find(self._reader, _in_trace(trace_id, condition), (), (), 0)
 
     async def _services(
         self, trace_id: bytes, rows: Sequence[JobSpan]
@@ -126,11 +126,7 @@ class JobsApi:
         }
         for peer_id in sorted(executors - services.keys())[:MAX_NAMED_EXECUTORS]:
             if peer_id.isalnum():
-                condition = (
-                    f'{{ trace:id = "{trace_id.hex()}"'
-                    f' && resource.{attr.PEER_ID} = "{peer_id}" }}'
-                )
-                query = TraceQuery(traceql=spanset(condition), limit=1)
+                query = _in_trace(trace_id, f'resource.{attr.PEER_ID} = "{peer_id}"', 1)
                 for row in (await self._reader.find_spans(query)).spans:
                     services[peer_id] = row.origin.service_name
         return services
@@ -154,6 +150,15 @@ def spanset(traceql: str) -> SpansetExpression:
     return cast("SpansetExpression", parse(traceql).root)
 
 
+def _named(names: Iterable[str]) -> str:
+    return " || ".join(f'name = "{name}"' for name in names)
+
+
+def _in_trace(trace_id: bytes, condition: str, limit: int | None = None) -> TraceQuery:
+    traceql = spanset(f'{{ trace:id = "{trace_id.hex()}" && ({condition}) }}')
+    return TraceQuery(traceql=traceql, limit=limit or MAX_SPANS)
+
+
 async def _find(
     reader: Reader,
     query: TraceQuery,
@@ -164,7 +169,7 @@ async def _find(
     """Return the result of `query` and the unfinished `entries` that have one of `names`."""
 
     def convert(stored: Iterable[StoredSpan]) -> list[JobSpan]:
-        return [JobSpan.of(row) for row in stored if row.span.name in names]
+        return [JobSpan.of(row) for row in stored]
 
     rows: list[JobSpan] = []
     finished: set[tuple[bytes, bytes]] = set()
@@ -185,5 +190,6 @@ async def _find(
         if entry.key not in finished
         and any(name.encode() in entry.payload for name in names)
     ]
-    rows += convert(await decode_rows(likely, now_ns))
+    unfinished = await decode_rows(likely, now_ns)
+    rows += convert(row for row in unfinished if row.span.name in names)
     return rows, is_partial or has_more

@@ -71,6 +71,7 @@ class TasksApi:
             Route("/api/zs/tasks", v3_errors(self._list)),
             Route("/api/zs/tasks/{trace_id}", v3_errors(self._task)),
             Route("/api/zs/tasks/{trace_id}/spans", v3_errors(self._spans)),
+            Route("/api/zs/tasks/{trace_id}/verdict", v3_errors(self._verdict)),
         ]
 
     async def _list(self, request: Request) -> Response:
@@ -193,6 +194,22 @@ class TasksApi:
         if following is not None:
             body["nextPageToken"] = str(following)
         return await build_in_thread(lambda: lazy_response(body))
+
+    async def _verdict(self, request: Request) -> Response:
+        from zerostate.stack.analysis.tasks.serialise import (  # noqa: PLC0415  # lazy: see its package
+            TasksVerifier,
+        )
+
+        trace_id = await find_trace_id(
+            self._reader, "traceId", request.path_params["trace_id"]
+        )
+        outline, verifier = await self._reader.outline_table(trace_id), TasksVerifier()
+        first: int | None = 0
+        while first is not None:
+            pattern, first = page_pattern(first, len(outline))
+            page = await load_tasks(self._reader, trace_id, outline, pattern)
+            await asyncio.to_thread(verifier.add, page)
+        return await build_in_thread(lambda: json_response(verifier.verdict()))
 
     async def _trace_with(self, trace_id: bytes, task_id: str | None) -> Trace | None:
         """Load a trace or, if it is large, only one task: by default the first."""

@@ -40,7 +40,7 @@ EXECUTING = of_peer(
         "execution.wasm.execute",
         parent=3,
         duration_ms=7000,
-        attributes=((attr.STDERR, "row 7\n"),),
+        attributes=((attr.STDERR, "row 7\n::group::sort\n"),),
     ),
 )
 LOST = result((attr.ERROR_TYPE, "peer_lost"), error=True)
@@ -91,7 +91,7 @@ def test_task_with_only_heartbeats_shows_its_progress(stack):
         "spanId": f"{4:016x}",
         "isStopped": False,
         "elapsedNano": str(7 * 10**9),
-        "stderr": "row 7\n",
+        "stderr": "row 7",
     }
 
 

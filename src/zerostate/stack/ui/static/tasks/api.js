@@ -1,7 +1,7 @@
 // @ts-check
 // Client for `/api/zs/tasks`: tasks of the peer network.
 
-/** @import { Job, JobList, Task, TaskList } from "../../responses.js" */
+/** @import { Job, JobList, Task, TaskList, TasksVerdict } from "../../responses.js" */
 /** @import { Peer } from "../base/peers.js" */
 /** @import { Judgement, State } from "./labels.js" */
 import { getJson } from "../base/api.js";
@@ -44,6 +44,15 @@ export function getJobs(query, signal) {
 export function getJob(traceId, signal, jobId) {
   const query = jobId ? `?job=${encodeURIComponent(jobId)}` : "";
   return getJson(`/api/zs/jobs/${encodeURIComponent(traceId)}${query}`, signal);
+}
+
+/**
+ * @param {string} traceId
+ * @param {AbortSignal} signal
+ * @returns {Promise<TasksVerdict>}
+ */
+export function getVerdict(traceId, signal) {
+  return getJson(`/api/zs/tasks/${encodeURIComponent(traceId)}/verdict`, signal);
 }
 
 /** @param {{traceId: string, jobId: string | null}} job */

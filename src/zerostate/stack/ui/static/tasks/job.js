@@ -10,10 +10,11 @@ import { setTitle } from "../base/page.js";
 import { peerName, shortPeer } from "../base/peers.js";
 import { refreshElement } from "../base/poll.js";
 import { routePath } from "../base/prefix.js";
-import { getJob, taskUrl } from "./api.js";
+import { getJob, getVerdict, taskUrl } from "./api.js";
 import { JOB_STATES, dataTable, stateMark } from "./jobs.js";
-import { groupDigits } from "./labels.js";
+import { JUDGEMENTS, groupDigits } from "./labels.js";
 import { keepFresh, stderrFigure } from "./progress.js";
+import { phasesCard } from "./timeline.js";
 
 const PAGE_SIZE = 50;
 const MAX_HIGHLIGHTS = 5;
@@ -47,8 +48,9 @@ export async function show(page) {
   setTitle(`Job ${truncate(job.name, 40)}`);
   const shown = sections(job);
   const list = taskList(page, job);
-  page.view.replaceChildren(...shown, list.element);
-  if (job.state !== "running") return;
+  const verdict = h("section", { hidden: true });
+  page.view.replaceChildren(shown[0], verdict, ...shown.slice(1), list.element);
+  if (job.state !== "running") return void showVerdict(page, job, verdict);
   page.view.append(
     keepFresh(page, async () => {
       const latest = await load();
@@ -60,14 +62,36 @@ export async function show(page) {
         if (next.isConnected) shown[index] = next;
       }
       list.update(latest);
+      if (latest.state !== "running") void showVerdict(page, latest, verdict);
       return latest.state === "running";
     }),
   );
 }
 
+/**
+ * Replace `place` with the verdict on all tasks, which takes longer than the rest of the page.
+ *
+ * @param {Page} page
+ * @param {Job} job
+ * @param {Element} place
+ */
+async function showVerdict(page, { traceId }, place) {
+  try {
+    const { judgement, text, reasons, taskId } = await getVerdict(traceId, page.signal);
+    const { label, mark } = JUDGEMENTS[judgement];
+    const link = taskId && h("a", { href: taskUrl({ traceId, taskId, sharesTrace: true }), "data-nav": true }, "View task");
+    const summary = h("p", {}, h("span", { class: `mark ${mark}` }, label), " ", text);
+    place.replaceWith(h("section", { class: `card verdict ${judgement}`, "data-testid": "verdict" }, summary, reasons.length > 0 && h("p", {}, untrustedText(reasons[0]), " ", link)));
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 404) return;
+    place.replaceWith(h("p", { class: "hint" }, "The server could not verify this job. Run ", h("code", {}, `zerostate trace verify ${traceId}`)));
+  }
+}
+
 /** @param {Job} job */
 function sections(job) {
-  return [head(job), failuresCard(job), executorsCard(job), h("div", { class: "cards" }, stragglersCard(job))];
+  const phases = phasesCard(job.programPhases, `Cost outside these phases, including base prices: ${groupDigits(job.costOutsidePhases)}`);
+  return [head(job), failuresCard(job), phases, executorsCard(job), h("div", { class: "cards" }, stragglersCard(job))];
 }
 
 /** @param {Job} job */
@@ -119,9 +143,9 @@ function time(ns) {
 
 /** @param {Job} job */
 function executorsCard(job) {
-  const columns = [["Executor"], ["Completed", "n"], ["Failed", "n"], ["Running", "n"], ["Stragglers", "n"], ["Median run time", "n"], ["Cost", "n"]];
+  const columns = [["Executor"], ["Completed", "n"], ["Failed", "n"], ["Executor faults", "n"], ["Running", "n"], ["Stragglers", "n"], ["Median run time", "n"], ["Cost", "n"]];
   const rows = job.executors.flatMap((executor) => {
-    const cells = [number(executor.completed), number(executor.failed), number(executor.running), number(executor.stragglers), time(executor.medianNano), groupDigits(executor.cost)];
+    const cells = [number(executor.completed), number(executor.failedInputs), number(executor.failed), number(executor.running), number(executor.stragglers), time(executor.medianNano), groupDigits(executor.cost)];
     return [
       h("tr", {}, h("th", { scope: "row" }, peerName(executor)), ...cells.map((text, index) => h("td", { class: "n", "data-label": columns[index + 1][0] }, text))),
       h("tr", { class: "lanes" }, h("td", { colspan: columns.length }, timeline(job, executor.peerId))),

@@ -11,7 +11,7 @@ import { peerName } from "../base/peers.js";
 import { refreshElement } from "../base/poll.js";
 import { routePath } from "../base/prefix.js";
 import { getTask, jobUrl } from "./api.js";
-import { guildCard, messagesCard, stagesCard } from "./timeline.js";
+import { guildCard, messagesCard, phasesCard, stagesCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
 import { JUDGEMENTS, STATES, figureLabel, figureValue, groupDigits, splitFigures } from "./labels.js";
 import { keepFresh, progressCard, stderrFigure } from "./progress.js";
@@ -72,6 +72,7 @@ function sections(task) {
     progressCard(task),
     // A confirmed receipt of a failure must not look like a success.
     ...(task.error && task.judgement === "confirmed" ? [stages, verdict] : [verdict, stages]),
+    phasesCard(task.programPhases),
     messagesCard(task),
     h("div", { class: "cards" }, receiptCard(task), paymentCard(task)),
   ];

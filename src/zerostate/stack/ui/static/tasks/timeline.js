@@ -1,12 +1,13 @@
 // @ts-check
 // Timeline, guild and message cards of a task.
 
-/** @import { Stage, Task, TaskMessage } from "../../responses.js" */
+/** @import { ProgramPhase, Stage, Task, TaskMessage } from "../../responses.js" */
 import { h, untrustedText } from "../base/dom.js";
-import { bytes, duration, plural } from "../base/format.js";
+import { bytes, duration, number, plural } from "../base/format.js";
 import { peerName } from "../base/peers.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
-import { figureLabel, figureValue, stageLabel, warningLabel } from "./labels.js";
+import { dataTable } from "./jobs.js";
+import { figureLabel, figureValue, groupDigits, stageLabel, warningLabel } from "./labels.js";
 
 /** @param {Task} task */
 export function stagesCard(task) {
@@ -46,6 +47,23 @@ function stage(task, step, startNs, totalNs) {
     h("span", { class: "stage-track" }, bar),
     h("span", { class: "stage-time" }, duration(Number(step.durationNano)), step.state && step.state !== "ended" && h("span", { class: "mark warn" }, step.state), step.error && h("span", { class: "mark error" }, untrustedText(step.error))),
   );
+}
+
+/**
+ * @param {ProgramPhase[]} phases
+ * @param {string} [note]
+ */
+export function phasesCard(phases, note) {
+  if (!phases.length) return h("div", { hidden: true });
+  const columns = [["Phase"], ["Count", "n"], ["Time", "n"], ["Fuel", "n"], ["Price", "n"]];
+  const rows = phases.map(({ name, depth, count, durationNano, fuel, price }) => {
+    const heading = h("th", { scope: "row" }, untrustedText(name));
+    heading.style.setProperty("text-indent", `${depth}em`);
+    const cells = [number(count), duration(durationNano), groupDigits(fuel), groupDigits(price)];
+    return h("tr", {}, heading, ...cells.map((text, index) => h("td", { class: "n", "data-label": columns[index + 1][0] }, text)));
+  });
+  const title = h("h2", {}, "Program phases ", h("small", {}, "as the program marks them; each includes those nested in it"));
+  return h("section", { class: "card program-phases", "data-testid": "phases" }, title, dataTable(columns, rows, "job-tasks"), note && h("p", { class: "hint" }, note));
 }
 
 /** @param {Task["limits"][number]} usage */
