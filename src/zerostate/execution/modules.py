@@ -17,6 +17,7 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final, final
 
@@ -27,7 +28,7 @@ from zerostate.evidence.identity import Identity
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.pool import WorkerPool
-from zerostate.execution.worker_process import failure_of
+from zerostate.execution.worker_process import failure_of, reply_within
 
 MAC_BYTES: Final = 32
 """Length of the HMAC-SHA-256 that precedes the code in each entry."""
@@ -359,8 +360,8 @@ class ModuleStore:
         async with self._compilers.worker() as compiler:
             before_ns = compiler.cpu_time_ns
             try:
-                with trio.fail_after(timeout_s):
-                    reply = await compiler.request(header, module)
+                request = partial(compiler.request, header, module)
+                reply = await reply_within(timeout_s, request)
             except trio.TooSlowError as exc:
                 await compiler.kill()
                 raise DeadlineError(

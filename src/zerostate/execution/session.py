@@ -1,6 +1,7 @@
 """The phases of one task that involve a worker process."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, final
 
 import trio
@@ -9,6 +10,7 @@ from zerostate import errors
 from zerostate.clock import Clock
 from zerostate.evidence.receipt import OUTCOME_OK
 from zerostate.execution._wasmtime.settings import engine_version
+from zerostate.execution.awake_clock import AwakeClock
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.limit_messages import deadline_message
 from zerostate.execution.manifest import Manifest
@@ -34,7 +36,12 @@ from zerostate.execution.tracing import (
     record_stderr,
     record_usage,
 )
-from zerostate.execution.worker_process import Reply, failure_of
+from zerostate.execution.worker_process import (
+    Reply,
+    failure_of,
+    reply_within,
+    sleep_awake,
+)
 from zerostate.semconv import spans
 from zerostate.units import NS_PER_S
 
@@ -69,7 +76,8 @@ class TaskSession:
         self._config = config
         self._tracer = tracer
         self._clock = clock
-        self._run_started_ns = 0
+        self._awake = AwakeClock(trio.current_time)
+        self._run_started_s = 0.0
         self._compile_cost = CompileCost()
         self._wall_time_ns = 0
         self._input_bytes = 0
@@ -90,7 +98,7 @@ class TaskSession:
         """Whether the program's own phases and log lines are recorded."""
 
         self.run_time_ns = 0
-        """Duration of instantiation and execution, measured by the node."""
+        """Duration of instantiation and execution, without suspensions of the node."""
 
     async def prepare(self) -> None:
         """Acquire a worker early if the module appears to be compiled already.
@@ -124,7 +132,7 @@ class TaskSession:
             waited_ns = self._lease.waited_ns - waited_ns
             self._wall_time_ns = ended_ns - started_ns - waited_ns
             if self._has_run:
-                self.run_time_ns = ended_ns - self._run_started_ns
+                self.run_time_ns = round(self._ran_s() * NS_PER_S)
 
     async def measure(self) -> Usage:
         """Return the resource usage, or upper bounds if the worker is already lost.
@@ -219,7 +227,7 @@ class TaskSession:
             memory_limit_bytes=manifest.limits.memory_bytes
         ) as span:
             self._has_run = True
-            self._run_started_ns = self._clock.monotonic_ns()
+            self._run_started_s = self._awake.now_s()
             reply = await self._request_guest(
                 "instantiate",
                 {
@@ -304,12 +312,12 @@ class TaskSession:
 
     async def _warn_near_deadline(self, span: ExecutionSpan) -> None:
         limits = self._manifest.limits
-        used_ns = self._clock.monotonic_ns() - self._run_started_ns
-        await trio.sleep(seconds_until_warning(limits, wall_ns=used_ns))
-        used_ns = self._clock.monotonic_ns() - self._run_started_ns
-        record_near_limit(
-            span, LimitWarning("wall", used_ns / NS_PER_S / limits.wall_s)
-        )
+        used_ns = round(self._ran_s() * NS_PER_S)
+        await sleep_awake(seconds_until_warning(limits, wall_ns=used_ns), self._awake)
+        record_near_limit(span, LimitWarning("wall", self._ran_s() / limits.wall_s))
+
+    def _ran_s(self) -> float:
+        return self._awake.now_s() - self._run_started_s
 
     @property
     def _run_timeout_s(self) -> float:
@@ -337,8 +345,7 @@ class TaskSession:
                 on_running=on_running,
             )
         except (errors.DeadlineError, errors.WorkerLostError) as exc:
-            ran_ns = self._clock.monotonic_ns() - self._run_started_ns
-            if ran_ns < limits.wall_s * NS_PER_S:
+            if self._ran_s() < limits.wall_s:
                 raise
             raise errors.DeadlineError(deadline_message(limits.wall_s)) from exc
 
@@ -370,9 +377,9 @@ class TaskSession:
             "traceparent": current_traceparent(),
             **(fields or {}),
         }
+        request = partial(self._lease.worker.request, header, body, on_running)
         try:
-            with trio.fail_after(timeout_s):
-                return await self._lease.worker.request(header, body, on_running)
+            return await reply_within(timeout_s, request, self._awake)
         except trio.TooSlowError as exc:
             await self._lease.worker.kill()
             raise errors.DeadlineError(

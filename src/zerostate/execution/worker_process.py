@@ -6,7 +6,7 @@ import signal
 import tempfile
 from base64 import b64decode
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, fields
 from typing import IO, Any, Final, Self, final
@@ -17,6 +17,7 @@ from zerostate import errors
 from zerostate._base.pidfd import pidfd_open
 from zerostate.errors import WorkerLostError
 from zerostate.evidence.receipt import OUTCOME_OK
+from zerostate.execution.awake_clock import TICK_S, AwakeClock
 from zerostate.execution.fork_server import ForkServer
 from zerostate.execution.frames import (
     PREFIX_BYTES,
@@ -223,8 +224,7 @@ class WorkerProcess:
         if self._is_ready:
             return
         try:
-            with trio.fail_after(timeout_s):
-                ready = await self._receive()
+            ready = await reply_within(timeout_s, self._receive)
         except trio.TooSlowError as exc:
             raise await self.lost(f"not ready within {timeout_s:g} s") from exc
         self.unfiltered = ready.message
@@ -337,6 +337,36 @@ class WorkerProcess:
         self._stderr.seek(max(0, size - 4 * MAX_ERROR_TEXT_CHARS))
         text = self._stderr.read().decode("utf-8", "replace")
         return " ".join(text.split())[-MAX_ERROR_TEXT_CHARS:]
+
+
+async def sleep_awake(duration_s: float, clock: AwakeClock) -> None:
+    """Sleep for `duration_s`, not counting the time that this process is suspended."""
+    until_s = clock.now_s() + duration_s
+    while (remaining_s := until_s - clock.now_s()) > 0:
+        await trio.sleep(min(remaining_s, TICK_S))
+
+
+async def reply_within(
+    timeout_s: float,
+    receive: Callable[[], Awaitable[Reply]],
+    clock: AwakeClock | None = None,
+) -> Reply:
+    """Call `receive`; raise `trio.TooSlowError` after `timeout_s` by an `AwakeClock`."""
+    failure: Exception = trio.TooSlowError()
+    async with trio.open_nursery() as nursery:
+
+        async def expire() -> None:
+            await sleep_awake(timeout_s, clock or AwakeClock(trio.current_time))
+            nursery.cancel_scope.cancel()
+
+        nursery.start_soon(expire)
+        try:
+            return await receive()
+        except WorkerLostError as exc:  # the nursery would wrap it in a group
+            failure = exc
+        finally:
+            nursery.cancel_scope.cancel()
+    raise failure
 
 
 def _describe_exit(exit_code: int | None) -> str:

@@ -2,10 +2,13 @@
 
 import time
 from threading import Event, active_count
+from types import SimpleNamespace
 
 import pytest
 
+from zerostate.execution._wasmtime import deadline
 from zerostate.execution._wasmtime.deadline import Watchdog
+from zerostate.execution.awake_clock import TICK_S
 
 
 def test_callback_fires_while_block_overruns():
@@ -64,3 +67,23 @@ def test_exception_disarms_watchdog():
         assert second.wait(10)
 
     assert not first.is_set()
+
+
+def test_suspension_does_not_count_against_a_block(monkeypatch):
+    now_s, read, passed = [0.0], Event(), Event()
+
+    def monotonic():
+        read.set()
+        return now_s[0]
+
+    monkeypatch.setattr(deadline, "time", SimpleNamespace(monotonic=monotonic))
+    watchdog = Watchdog()
+    with watchdog.guard(2 * TICK_S, passed.set):
+        with watchdog._condition:
+            now_s[0] += 3600
+            read.clear()
+        assert read.wait(10)
+        assert watchdog.now_s() == TICK_S
+        assert not passed.is_set()
+        now_s[0] += TICK_S
+        assert passed.wait(10)

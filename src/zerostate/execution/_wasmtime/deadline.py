@@ -7,6 +7,8 @@ from contextlib import contextmanager
 from threading import Condition, Thread
 from typing import Final, final
 
+from zerostate.execution.awake_clock import TICK_S, AwakeClock
+
 
 @final
 class Watchdog:
@@ -14,7 +16,8 @@ class Watchdog:
 
     The thread starts on first use and lives as long as the process. It is notified only
     if a deadline precedes its next wake-up, so a block that finishes in time costs only
-    a lock. The block's exit waits for a callback in progress.
+    a lock. The block's exit waits for a callback in progress. Time during which the
+    process is suspended does not count.
 
     Args:
         repeat_s: Interval at which the callback is repeated until the block ends.
@@ -22,16 +25,22 @@ class Watchdog:
 
     def __init__(self, repeat_s: float = math.inf) -> None:
         self._repeat_s = repeat_s
+        self._clock = AwakeClock(time.monotonic)
         self._condition = Condition()
         self._is_started = False
         self._wakes_at = math.inf
         self._deadline = math.inf
         self._on_timeout: Callable[[], None] | None = None
 
+    def now_s(self) -> float:
+        """Return the time on the clock by which blocks time out."""
+        with self._condition:
+            return self._clock.now_s()
+
     @contextmanager
     def guard(self, seconds: float, on_timeout: Callable[[], None]) -> Iterator[None]:
         """Call `on_timeout` from the watchdog thread if the block still runs after `seconds`."""
-        self._arm(time.monotonic() + seconds, on_timeout)
+        self._arm(self.now_s() + seconds, on_timeout)
         try:
             yield
         finally:
@@ -53,15 +62,15 @@ class Watchdog:
         with self._condition:
             while True:
                 self._wakes_at = self._deadline
-                remaining_s = self._deadline - time.monotonic()
+                remaining_s = self._deadline - self.now_s()
                 if remaining_s > 0:
                     self._condition.wait(
-                        None if remaining_s == math.inf else remaining_s
+                        None if remaining_s == math.inf else min(remaining_s, TICK_S)
                     )
                     continue
                 if self._on_timeout is not None:
                     self._on_timeout()
-                self._deadline = time.monotonic() + self._repeat_s
+                self._deadline = self.now_s() + self._repeat_s
 
 
 WATCHDOG: Final = Watchdog()

@@ -251,14 +251,12 @@ class Run:
     @contextmanager
     def _deadline(self) -> Iterator[None]:
         """Stop the module when its remaining wall-clock time has elapsed."""
-        started = time.monotonic()
+        until_s = WATCHDOG.now_s() + self._remaining_s
         try:
             with WATCHDOG.guard(self._remaining_s, self._on_deadline):
                 yield
         finally:
-            self._remaining_s = max(
-                0.0, self._remaining_s - (time.monotonic() - started)
-            )
+            self._remaining_s = max(0.0, until_s - WATCHDOG.now_s())
 
     def _on_deadline(self) -> None:
         # Epoch interruption would make loops up to twice as slow, so revoke the memory
