@@ -18,7 +18,10 @@ from integration.node.test_lost_executors import (
     paid_by,
 )
 from kit.node.task_world import open_world
+from zerostate.errors import NoExecutorError, TaskDeadlineError
 from zerostate.execution.examples import sha256_module
+from zerostate.node.control.server import CommandError
+from zerostate.node.task import supervision
 
 
 class Gate:
@@ -75,6 +78,59 @@ async def test_task_that_times_out_is_requeued(tmp_path):
 
         assert (report.error_code, report.executor) == (None, SECOND)
         assert await paid_by(world) == {SECOND: 11}
+
+
+async def wait_until_idle(world):
+    with trio.fail_after(10):
+        while list(world.layers["executor"].executing.summaries()):
+            await trio.lowlevel.checkpoint()
+
+
+async def test_task_that_failed_during_an_outage_is_stopped(tmp_path, monkeypatch):
+    reachable = trio.Event()
+
+    async def dial_when_reachable(peers, _requester):
+        await reachable.wait()
+        await peers.connect(layers.peers.addresses[0])
+
+    monkeypatch.setattr(supervision, "keep_dialling", dial_when_reachable)
+    async with open_world(tmp_path) as world:
+        gate, layers = Gate(world), world.layers["requester"]
+        async with recovered_commands(layers) as tasks:
+            ids = await tasks.submit(submission(tmp_path), ignore_progress)
+            await gate.entered.wait()
+            layers.requester._selector.find = find_nobody
+            await world.network.find(FIRST).vanish()
+            with pytest.raises(CommandError, match="no other executor"):
+                await tasks.result(ids, ignore_progress)
+            reachable.set()
+            await wait_until_idle(world)
+
+        assert await paid_by(world) == {}
+
+
+async def find_nobody(*_arguments, **_options):
+    raise NoExecutorError("all are asleep")
+
+
+async def test_task_that_expires_after_a_disconnect_is_stopped(tmp_path):
+    async with open_world(tmp_path) as world, trio.open_nursery() as nursery:
+        gate, requester = Gate(world), world.layers["requester"].requester
+
+        async def expire(_assignment, _deadline_s):
+            requester._selector.find = find_nobody
+            raise TaskDeadlineError("no result")
+
+        async def progress(stage, _text, _data=None):
+            if stage == "task.returned":
+                requester._assignments.wait_for_result = expire
+
+        world.progress = progress
+        nursery.start_soon(disconnect_briefly, world, gate)
+        report = await world.run(sha256_module(), manifest=PRICE)
+
+        assert report.error_code == "task_deadline"
+        await wait_until_idle(world)
 
 
 async def test_running_task_is_requeued_after_a_restart(tmp_path, monkeypatch):

@@ -8,11 +8,12 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import StoreError, TaskInterruptedError
-from zerostate.ids import TaskId
+from zerostate.ids import PeerId, TaskId
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.layers import Layers
 from zerostate.node.storage.earnings import MAX_AGE_S
 from zerostate.node.storage.pending_tasks import ExpectedTask, PendingTask
+from zerostate.node.task.cancellation import cancel_task
 from zerostate.node.task.check_records import load_checks
 from zerostate.node.task.proof import manifest_of
 from zerostate.node.task.report import TaskReport
@@ -45,6 +46,15 @@ class TaskRecovery:
                 self._unresolved[task_id] = pending
             else:
                 await self._layers.pending.end(task_id)
+        self._layers.requester.late.on_probe = self._stop_if_failed
+
+    async def _stop_if_failed(self, task_id: TaskId, executor: PeerId) -> None:
+        """Free the worker of an executor that was absent when its task failed.
+
+        Rejecting the probe would also reject a finished result, which is still paid.
+        """
+        if await self._tasks.has_ended(task_id, 0):
+            await cancel_task(self._layers.peers, task_id, executor)
 
     async def run(self) -> None:
         """Resolve all restored tasks, then return.

@@ -29,6 +29,7 @@ from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.submission import TaskFiles
 from zerostate.node.task.assignment_state import Assignment
 from zerostate.node.task.bids import Bid, BidRanking, agreed
+from zerostate.node.task.cancellation import cancel_task
 from zerostate.node.task.content_cache import shared_ranges, without_ranges
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.report import TaskReport, failure_of, is_no_response
@@ -180,6 +181,10 @@ class Assignments:
         """Undo `allow_late_result`, unless the executor has already reconnected."""
         if self._lost_assignments.get(resumed.expected.task_id) is resumed:
             del self._lost_assignments[resumed.expected.task_id]
+
+    async def cancel(self, assignment: Assignment) -> None:
+        task_id = assignment.expected.task_id
+        await cancel_task(self._parts.peers, task_id, assignment.executor)
 
     def transfer(self, task_id: TaskId) -> str | None:
         assignment = self._assigned.get(task_id)

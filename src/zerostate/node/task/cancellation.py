@@ -1,15 +1,31 @@
-"""Executor-side handling of ``task_cancel``."""
+"""Both sides of ``task_cancel``."""
 
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, final
 
 import trio
 
-from zerostate.ids import PeerId
+from zerostate.errors import P2PError
+from zerostate.ids import PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.task.transfer import parse
 from zerostate.p2p import Message, PeerNode
+
+CANCEL_TIMEOUT_S: Final = 5.0
+
+_logger: Final = logging.getLogger("zerostate.node")
+
+
+async def cancel_task(peers: PeerNode, task_id: TaskId, executor: PeerId) -> None:
+    """Ask an executor to stop a task; best effort. A finished result is not affected."""
+    body = pb.TaskCancel(task_id=task_id).SerializeToString()
+    try:
+        await peers.request(executor, "task_cancel", body, timeout_s=CANCEL_TIMEOUT_S)
+    except P2PError as exc:
+        # It stops when the guild ends, or at the task's time limit.
+        _logger.info("failed to cancel %s on %s: %s", task_id, executor, exc)
 
 
 @final

@@ -26,8 +26,8 @@ from zerostate.execution.manifest import Manifest
 from zerostate.guild import Member, Membership
 from zerostate.guild.config import MAX_TTL_S
 from zerostate.ids import GuildId, PeerId, TaskId
-from zerostate.node import messages_pb2 as pb
 from zerostate.node.task.bids import choose, standing_bid
+from zerostate.node.task.cancellation import cancel_task
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.queue import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 from zerostate.p2p.background import start_clean
@@ -46,8 +46,6 @@ FAULT_BACKOFF: Final = (1.0, 60.0)
 
 POLL_INTERVAL_S: Final = 0.5
 """Interval at which waiting tasks check for reconnected executors."""
-
-CANCEL_TIMEOUT_S: Final = 5.0
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -235,17 +233,7 @@ class ExecutorPool:
         """
         executor = self._executors.get(peer_id)
         if executor and executor.workers and peer_id in self._parts.peers.connected():
-            self._nursery.start_soon(self._cancel, task_id, peer_id)
-
-    async def _cancel(self, task_id: TaskId, peer_id: PeerId) -> None:
-        body = pb.TaskCancel(task_id=task_id).SerializeToString()
-        try:
-            await self._parts.peers.request(
-                peer_id, "task_cancel", body, timeout_s=CANCEL_TIMEOUT_S
-            )
-        except P2PError as exc:
-            # It stops when the guild ends, and its result is rejected.
-            _logger.info("failed to cancel %s on %s: %s", task_id, peer_id, exc)
+            self._nursery.start_soon(cancel_task, self._parts.peers, task_id, peer_id)
 
     def _candidates(
         self, guild: Membership, manifest: Manifest, passed_over: Collection[PeerId]

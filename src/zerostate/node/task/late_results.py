@@ -66,6 +66,7 @@ class LateResults:
 
     Attributes:
         on_late_result: Called with each task's report, before payment.
+        on_probe: Called when the executor of a pending task reports that it has it.
     """
 
     def __init__(
@@ -80,6 +81,7 @@ class LateResults:
     ) -> None:
         self._tracer: Final = tracer or NodeTracer()
         self.on_late_result: LateResultCallback = _ignore_report
+        self.on_probe: Callable[[TaskId, PeerId], Awaitable[None]] | None = None
         self._pending: Final = pending
         self._archive: Final = archive
         self._proofs: Final = proofs
@@ -102,6 +104,14 @@ class LateResults:
             StoreUnavailableError: The result was not persisted and may be resent.
         """
         task_id = TaskId(result.task_id)
+        is_new = await self._take(task_id, result, author)
+        if is_new and result.is_piece and not result.output and self.on_probe:
+            await self.on_probe(task_id, author)
+        return is_new
+
+    async def _take(
+        self, task_id: TaskId, result: pb.TaskResult, author: PeerId
+    ) -> bool:
         async with self._lock:
             pending = self._pending.get(task_id)
             expected = pending.expected if pending else None

@@ -36,7 +36,10 @@ async def test_unassigned_tasks_are_requeued_in_submission_order(tmp_path):
         await pending.save(task_id, replace(PENDING, since_unix_ns=since_unix_ns))
 
     layers = SimpleNamespace(
-        pending=PendingTaskStore(tmp_path), clock=clock, upkeep=Supervisor()
+        pending=PendingTaskStore(tmp_path),
+        clock=clock,
+        upkeep=Supervisor(),
+        requester=SimpleNamespace(late=SimpleNamespace()),
     )
     recovery = TaskRecovery(layers, queue)
     await recovery.restore()
