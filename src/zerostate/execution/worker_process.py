@@ -342,7 +342,7 @@ class WorkerProcess:
 async def sleep_awake(duration_s: float, clock: AwakeClock) -> None:
     """Sleep for `duration_s`, not counting the time that this process is suspended."""
     until_s = clock.now_s() + duration_s
-    while (remaining_s := until_s - clock.now_s()) > 0:
+    while (remaining_s := until_s - clock.now_s()) > 0:  # noqa: ASYNC110  # reads the clock
         await trio.sleep(min(remaining_s, TICK_S))
 
 
