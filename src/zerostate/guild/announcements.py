@@ -70,8 +70,11 @@ class _ExecutorSearch:
 
     unreachable: dict[PeerId, str] = field(default_factory=dict)
 
-    def explain(self, summary: str, *, has_members: bool) -> GuildNotFormedError:
-        """Return an error that distinguishes missing executors from unreachable ones."""
+    def explain(
+        self, summary: str, *, has_members: bool, skew: str
+    ) -> GuildNotFormedError:
+        """Return an error that distinguishes missing executors from unusable ones."""
+        summary = f"{skew}; {summary}" if skew else summary
         if self.unreachable:
             reasons = [f"{peer}: {why}" for peer, why in self.unreachable.items()]
             if (omitted := len(reasons) - MAX_REPORTED_PEERS) > 0:
@@ -82,6 +85,11 @@ class _ExecutorSearch:
                 "check that the executor is running. Behind NAT or a firewall it needs"
                 " a relay or a forwarded port (relays, announce); a relay's limits are"
                 " set on the relay"
+            )
+        if skew:
+            return GuildNotFormedError(summary).with_hint(
+                "correct the clock, for example with NTP; 'zerostate node peers'"
+                " lists the offsets"
             )
         if self.connected == () and not has_members:
             return GuildNotFormedError(
@@ -114,15 +122,17 @@ class GuildFormation:
                 nursery.start_soon(self._search_loop, guild, executors)
                 await self._announce_loop(guild)
         if not guild.is_formed():
-            unmet_needs = (
-                "" if guild.has_needs() else f"; none offers {', '.join(guild.needs)}"
-            )
+            # A peer with a wrong clock cannot join, whatever it offers.
+            skew = self._context.peers.health.describe_skew()
+            is_unmet = not (skew or guild.has_needs())
+            unmet_needs = f"; none offers {', '.join(guild.needs)}" if is_unmet else ""
             connected = len(self._context.peers.connected())
             peers = "1 peer" if connected == 1 else f"{connected or 'no'} peers"
             raise executors.explain(
                 f"{len(guild.workers)} of {guild.needed} members joined within"
-                f" {timeout_s:.0f} s{unmet_needs}; {peers} connected",
+                f" {round(timeout_s, 1):g} s{unmet_needs}; {peers} connected",
                 has_members=bool(guild.workers),
+                skew=skew,
             )
         guild.needed, guild.needs, guild.passed_over = 0, (), frozenset()
 

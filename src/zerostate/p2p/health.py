@@ -23,7 +23,9 @@ from zerostate.p2p.connections import Connections
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import Host
 from zerostate.p2p.limits import BoundedDict
+from zerostate.p2p.messages.message import MAX_CLOCK_SKEW_S
 from zerostate.p2p.sessions import Session
+from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping
@@ -66,6 +68,9 @@ It is short enough that clock offsets are known before a user opens the traces.
 """
 
 MAX_REPORTS: Final = 1024
+
+MAX_NAMED_PEERS: Final = 3
+"""Maximum number of peers that a description of wrong clocks names."""
 
 ROUND_TRIP_BOUNDS_S: Final = (
     0.0001,
@@ -257,6 +262,31 @@ class Health:
     def reports(self) -> Mapping[PeerId, HealthReport]:
         """Return the latest report of each peer, including some disconnected peers."""
         return dict(self._reports)
+
+    def describe_skew(self, *, only_if_all: bool = False) -> str:
+        """Name the connected peers whose clocks are too far off to exchange messages.
+
+        The result is empty if there are none or, with `only_if_all`, if any measured
+        clock is close enough. A request expires by the receiver's clock, so its timeout
+        also limits the offset.
+        """
+        limit_s = min(MAX_CLOCK_SKEW_S, self._context.config.request_timeout_s)
+        claims = []
+        for peer_id in sorted(self._context.presence.peers() & self._reports.keys()):
+            report = self._reports[peer_id]
+            if report.clock_offset_ns is None or report.clock_error_ns is None:
+                continue
+            offset_s = abs(report.clock_offset_ns) / NS_PER_S
+            if offset_s - report.clock_error_ns / NS_PER_S > limit_s:
+                side = "ahead of" if report.clock_offset_ns > 0 else "behind"
+                claims.append(
+                    f"{peer_id} reports a clock {offset_s:,.0f} s {side} this node's"
+                )
+            elif only_if_all:
+                return ""
+        if (omitted := len(claims) - MAX_NAMED_PEERS) > 0:
+            claims[MAX_NAMED_PEERS:] = [f"and {omitted} more"]
+        return f"{', '.join(claims)} (the limit is {limit_s:g} s)" if claims else ""
 
     def round_trips(self) -> RoundTrips:
         return RoundTrips(tuple(self._buckets), self._sum_s)

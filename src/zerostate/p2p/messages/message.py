@@ -185,7 +185,7 @@ def check_times(message: Message, now_unix_ns: int) -> None:
             f"at most {MAX_CLOCK_SKEW_S} s of skew is allowed; check both clocks",
         )
     if now_unix_ns >= message.expires_unix_ns:
-        raise MessageRefusedError("expired")
+        raise MessageRefusedError("expired", "if this recurs, check both clocks")
 
 
 def _check_shape(wire: pb.Message) -> None:
